@@ -21,6 +21,8 @@ from typing import Final
 from msgspec import Struct
 
 DEFAULT_TENANT: Final = "default"
+RECOVERY: Final = "recovery"
+"""How somebody has come whom no rule binds (node/rights): in the audit log, too."""
 
 
 class Known(Struct, frozen=True, array_like=True, gc=False):
@@ -58,6 +60,8 @@ class Caller(Known, frozen=True, array_like=True, gc=False):
     """Number of the request that this call was, before they agreed."""
     carrier: str = ""
     """Tells this try to carry it out from another one: all that it changes passes, and nothing of the other."""
+    issued_at: float = 0.0
+    """Unix seconds at which an issuer has said role and groups: of two logins of a person the later one knows more."""
 
     def as_logged(self) -> Known:
         """As the log has it."""

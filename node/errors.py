@@ -3,7 +3,9 @@
     ThaiyyalError
     ├── RequestInvalid      400/422  the request or the workflow is wrong; `problems` has each place
     ├── Forbidden           403      the caller is known, and may not do that
-    │   └── AgreementNeeded 403      not before others have agreed; `rules` are those that say so
+    │   ├── AgreementNeeded 403      not before others have agreed; `rules` are those that say so
+    │   ├── LoginTooOld     401      not with a login that is older than `max_age_s`
+    │   └── RuleFailed      403      a rule cannot be evaluated, and then nobody may
     ├── NotFound            404      no such execution, workflow, payload
     ├── Conflict            409      the operation does not fit the state (terminal execution, reused key)
     ├── TooLarge            413      a body, a graph or a value over its limit
@@ -79,6 +81,23 @@ class AgreementNeeded(Forbidden):
         super().__init__(message)
         self.rules = tuple(rules)
         self.thing = thing
+
+
+class LoginTooOld(Forbidden):
+    """The caller may do that within `max_age_s` after they have proved who they are (RFC 9470)."""
+
+    code = "login_too_old"
+    http_status = 401
+
+    def __init__(self, message: str, *, max_age_s: int) -> None:
+        super().__init__(message)
+        self.max_age_s = max_age_s
+
+
+class RuleFailed(Forbidden):
+    """A rule cannot be evaluated for this call, so nobody can tell whether it forbids it."""
+
+    code = "rule_failed"
 
 
 class NotFound(ThaiyyalError):

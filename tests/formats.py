@@ -56,6 +56,8 @@ from node.features import features, questions, schema
 from node.features.audit import questions as audit_log
 from node.features.backup.format import Decoder, Encoder, Header, Section, Trailer, encode_frame
 from node.features.dead_letters import views as letters
+from node.features.decisions import approvals
+from node.features.decisions import views as requests
 from node.features.kv import questions as values
 from node.features.kv import state as kv
 from node.features.rules import past
@@ -187,6 +189,7 @@ FAMILIES: Final[dict[str, Family]] = {
         (), (payload_wire.PinCall, payload_wire.Pinned, payload_wire.StoredCall, payload_wire.Looked)
     ),
     "vault": Family((), (vault_keeper.RowsAnswer, vault_keeper.PutCall, vault_keeper.DeleteCall)),
+    "decisions": Family((), (approvals.ApprovalView, requests.RequestView)),
     "schedules": Family(
         (), (schedules.Claim, due_times.DueView, due_times.ScheduleView, due_times.CalendarView)
     ),

@@ -20,16 +20,14 @@ from msgspec import Struct
 
 from node.api.local_access import PREFIX as LOCAL_PREFIX
 from node.api.local_access import LocalCredential
-from node.caller import DEFAULT_TENANT, Caller
+from node.caller import DEFAULT_TENANT, RECOVERY, Caller
 from node.coordinator.state import api_tokens
 from node.coordinator.state.api_tokens import ALL_TENANTS, ApiToken
 from node.errors import Forbidden, ThaiyyalError
-from node.rights.permissions import ROLES
+from node.rights.permissions import role_in
 
 TENANT_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}", re.ASCII)
 VERIFIED_MAX: Final = 10_000  # some 500 bytes each; then they are verified anew
-RECOVERY: Final = "recovery"
-"""How somebody has come whom no rule binds (node/rights): in the audit log, too."""
 CREDENTIAL_CHARS_MAX: Final = 16 * 1024  # a JWT with many groups
 
 
@@ -59,6 +57,15 @@ class Grants(Struct, frozen=True):
     groups: tuple[str, ...] = ()
     login_at: float = 0.0
     """As `Caller` has it."""
+    issued_at: float = 0.0
+
+
+class WithoutRole(Forbidden):
+    """The issuer knows them, and nothing that it says gives them a role here."""
+
+    def __init__(self, message: str, grants: Grants) -> None:
+        super().__init__(message)
+        self.grants = grants
 
 
 class Shown(NamedTuple):
@@ -205,6 +212,7 @@ def caller_of(grants: Grants, shown: Shown) -> Caller:
             for_all,
             grants.groups,
             grants.login_at,
+            issued_at=grants.issued_at,
         )
     if tenant is None:
         named = [each for each in roles if each != ALL_TENANTS]
@@ -214,26 +222,21 @@ def caller_of(grants: Grants, shown: Shown) -> Caller:
             raise Forbidden(f"say for which tenant this is, with the header X-Thaiyyal-Tenant: {listed}")
     elif not TENANT_NAME.fullmatch(tenant):
         raise Forbidden("the header X-Thaiyyal-Tenant has no name of a tenant")
-    everywhere, here = roles.get(ALL_TENANTS), roles.get(tenant)
-    if everywhere is None and here is None:
+    role, for_all = role_in(roles, tenant)
+    if not role:
         raise Forbidden(f"the caller has no role in tenant {tenant}")
-    best = max((here, everywhere), key=_height)
-    assert best is not None
     return Caller(
         grants.subject,
         tenant,
-        best,
+        role,
         grants.method,
         shown.address,
         shown.request_id,
-        everywhere is not None and _height(everywhere) >= _height(here),
+        for_all,
         grants.groups,
         grants.login_at,
+        issued_at=grants.issued_at,
     )
-
-
-def _height(role: str | None) -> int:
-    return ROLES.index(role) if role in ROLES else -1
 
 
 def printable(text: str, chars_max: int = 200) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -39,7 +40,7 @@ _problem_of: Final = msgspec.json.Decoder(_Problem).decode
 
 
 def report_of(
-    request: ApiRequest, route: Route, parameters: dict[str, str], reply: AnyReply
+    request: ApiRequest, route: Route, parameters: Mapping[str, str], reply: AnyReply
 ) -> Reported | None:
     """Of a denied call, of a changing one that was refused, and of one whose route says so.
 

@@ -2,11 +2,23 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, runtime_checkable
+import re
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, runtime_checkable
+
+from node.errors import TooLarge
 
 if TYPE_CHECKING:
+    from node.api.authentication import Grants
+    from node.api.replies import AnyReply
+    from node.api.server import Call
     from node.caller import Caller
     from node.errors import AgreementNeeded
+
+KEPT_BYTES_MAX: Final = 1024 * 1024
+"""Of a body that waits for others to agree: every voter has it in memory."""
+_OF_CALLS: Final = re.compile("idempotency-key$|ce-", re.IGNORECASE)
+"""Headers that are kept with it: CloudEvents may have all but their data there."""
 
 
 class Kept(NamedTuple):
@@ -20,18 +32,34 @@ class Kept(NamedTuple):
     headers: tuple[tuple[str, str], ...] = ()
 
 
-class Repeated(NamedTuple):
-    """How a call was answered that was carried out. `why`: of a status of 400 and more."""
-
-    status: int
-    why: str = ""
+async def kept_of(call: Call) -> Kept:
+    """Raises TooLarge, and what reading a body does."""
+    request = call.request
+    body = request.taken if request.taken is not None else await call.server.read_body(request)
+    if len(body) > KEPT_BYTES_MAX:
+        text = f"the body has {len(body)} bytes; a call that waits for others may have {KEPT_BYTES_MAX}"
+        raise TooLarge(f"{text} (limit: kept_bytes_max)")
+    headers: Mapping[str, str] = request.headers
+    return Kept(
+        call.route.name,
+        call.route.method,
+        request.raw_path,
+        headers.get("Content-Type", ""),
+        body,
+        tuple((name, value) for name, value in headers.items() if _OF_CALLS.match(name)),
+    )
 
 
 class Repeats(Protocol):
     """The server."""
 
-    async def repeat(self, kept: Kept, caller: Caller) -> Repeated:
-        """Carry out a call that was kept, for whoever sent it. Raises for nothing that it meets."""
+    async def repeat(self, kept: Kept, caller: Caller) -> AnyReply:
+        """Carry out a call that was kept, for whoever sent it. Raises AgreementNeeded, and for nothing else that it
+        meets."""
+        ...
+
+    async def before(self, kept: Kept, caller: Caller) -> Any:
+        """What stands where it would write, as `Route.before` has it; None: nothing does, or nobody can tell."""
         ...
 
 
@@ -43,7 +71,15 @@ class Holding(Protocol):
         """The server listens."""
         ...
 
-    async def hold(self, kept: Kept, error: AgreementNeeded, *, outside: bool, key: str) -> Any:
-        """The request that it is. `outside`: there are logins that nobody in the cluster can make; `key`: of its
-        repetitions. Raises what refuses it."""
+    async def hold(self, call: Call, error: AgreementNeeded) -> AnyReply:
+        """202 with where it waits; or its own answer, if it is sent again and all have agreed. Raises what refuses
+        it."""
+        ...
+
+    def is_news(self, login: Grants) -> bool:
+        """Of a login by the issuer: should `pass_on` be run? Who has asked or agreed may have lost the right."""
+        ...
+
+    async def pass_on(self, login: Grants) -> None:
+        """To the leader. Raises nothing."""
         ...

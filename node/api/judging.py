@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from node.api.router import FOUND, Route
 from node.caller import Caller
-from node.coordinator.leader.rights import refuse
+from node.coordinator.leader.sight import refuse
 from node.rights.judge import CLUSTER, TENANT, Thing, Verdict
 from node.rights.permissions import RULES, Permission
 
@@ -37,10 +37,13 @@ class Judging(Protocol):
 
 async def judged(judging: Judging, caller: Caller, route: Route, parameters: Mapping[str, str]) -> Caller:
     """The caller as it goes on. Raises Forbidden, and AgreementNeeded."""
-    caller = replace(caller, asks=str(route.permission))
+    permission = route.permission
+    caller = replace(caller, asks=permission.value)
     thing = thing_of(route, parameters)
     if thing is not None:
-        await check(judging, caller, route.permission, thing)
+        verdict = await judging.verdict(caller, permission, thing)
+        if verdict.answer == "no" or (verdict.answer == "held" and permission is not Permission.LOOK):
+            refuse(caller, permission, thing, verdict)  # to look, and to agree, needs no agreement
     return caller
 
 
@@ -53,9 +56,11 @@ async def check(judging: Judging, caller: Caller, permission: Permission, thing:
 
 def thing_of(route: Route, parameters: Mapping[str, str]) -> Thing | None:
     """None: it is found on the way."""
-    if route.thing == FOUND or route.permission is Permission.LOOK:  # which nobody is refused who gets in
+    if route.thing == FOUND:
         return None
     if route.thing:
         kind, _, parameter = route.thing.partition(" ")
-        return Thing(kind, parameters[parameter])
+        return Thing(kind, parameters[parameter] if parameter else "")
+    if route.permission is Permission.LOOK:  # who gets in may ask who they are, and why they may not
+        return None
     return CLUSTER if RULES[route.permission].everywhere else TENANT

@@ -25,8 +25,8 @@ import msgspec
 
 from node import clocks
 from node.api.access_settings import AccessSettings, is_loopback, parse_grant
-from node.api.authentication import Grants, Unauthenticated, printable
-from node.errors import Forbidden, Unavailable
+from node.api.authentication import Grants, Unauthenticated, WithoutRole, printable
+from node.errors import Unavailable
 from node.rights.permissions import ROLES
 
 log = logging.getLogger(__name__)
@@ -208,13 +208,13 @@ class JwtTokens:
             if value in has and (tenant not in roles or ROLES.index(role) > ROLES.index(roles[tenant])):
                 roles[tenant] = role
         subject = f"jwt:{printable(str(claims['sub']))}"
-        if not roles:
-            raise Forbidden(
-                f"{subject} is known, and nothing in its claim {self._claim!r} gives it a role here"
-            )
         proved = "iat" if claims.get("auth_time") is None else "auth_time"
-        login_at = _moment(claims, proved, default=0.0)
-        return Grants(subject, "jwt", roles, groups=_groups(has), login_at=login_at)
+        login_at, issued_at = (_moment(claims, name, default=0.0) for name in (proved, "iat"))
+        grants = Grants(subject, "jwt", roles, groups=_groups(has), login_at=login_at, issued_at=issued_at)
+        if not roles:
+            text = f"{subject} is known, and nothing in its claim {self._claim!r} gives it a role here"
+            raise WithoutRole(text, grants)
+        return grants
 
 
 def _groups(values: Iterable[str]) -> tuple[str, ...]:

@@ -16,7 +16,15 @@ from typing import Any, Final, NamedTuple
 from msgspec import json as msgspec_json
 
 from node.api.authentication import WHAT_TO_DO
-from node.errors import NotLeader, Overloaded, Problem, RequestInvalid, ThaiyyalError, Unavailable
+from node.errors import (
+    LoginTooOld,
+    NotLeader,
+    Overloaded,
+    Problem,
+    RequestInvalid,
+    ThaiyyalError,
+    Unavailable,
+)
 
 PROBLEM_TYPE: Final = "application/problem+json"
 
@@ -48,13 +56,22 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         "Ask one of those that the detail names; `thaiyyal-node access whoami` (`GET /v1/whoami`) says who you are.",
     ),
     "unauthenticated": Kind(401, "Nobody is logged in", WHAT_TO_DO),
+    "login_too_old": Kind(
+        401, "This needs a fresh login", "Log in again, with `thaiyyal-node login --fresh`, and repeat it."
+    ),
     "signature_invalid": Kind(
         401, "The signature does not fit", "Compare the secret here with the sender's."
     ),
     "forbidden": Kind(
         403,
         "Not permitted",
-        "Ask an admin for a role that may; `thaiyyal-node access whoami` (`GET /v1/whoami`) says what yours may.",
+        "Ask an admin for a role that may (`thaiyyal-node access ask ROLE --why REASON`); `thaiyyal-node access "
+        "whoami` (`GET /v1/whoami`) says what yours may.",
+    ),
+    "rule_failed": Kind(
+        403,
+        "A rule cannot be evaluated",
+        "An admin mends the rule that the detail names: `thaiyyal-node access rules show`.",
     ),
     "cross_origin": Kind(
         403, "Refused for another origin", "Call the API from the same origin, or from a program."
@@ -246,6 +263,9 @@ def _facts(error: ThaiyyalError) -> tuple[str, int, tuple[Problem, ...], Mapping
         return code, error.status, error.problems, {}
     if isinstance(error, Overloaded):
         return error.code, error.http_status, (), {"Retry-After": str(max(1, round(error.retry_after_s)))}
+    if isinstance(error, LoginTooOld):
+        challenge = f'error="insufficient_user_authentication", max_age="{error.max_age_s}"'
+        return error.code, 401, (), {"WWW-Authenticate": f'Bearer realm="thaiyyal-node", {challenge}'}
     if error.http_status == 401:
         return error.code, 401, (), {"WWW-Authenticate": 'Bearer realm="thaiyyal-node"'}
     if error.http_status == 503:

@@ -6,7 +6,7 @@ import difflib
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
 from msgspec import Struct
@@ -58,12 +58,19 @@ class Route:
     """The response with any other status, where it is no problem."""
     content: str = "application/json"
     thing: str = ""
-    """What the permission is asked for, where a tenant has rules: `Workflow id`, by a part of the path; FOUND; else the
-    tenant, or the cluster."""
+    """What the permission is asked for, where a tenant has rules: `Workflow id`, by a part of the path; `Tenant`;
+    `Some` (of its workflows); FOUND. Else the tenant, or the cluster; and nothing, for what all may look at."""
+    row: str = ""
+    """What it changes, beside a workflow: `kv key`, a table and a part of the path. A call that has waited for others
+    is void if that has changed meanwhile (node/coordinator/state/versions.py)."""
+    before: Callable[[Call], Awaitable[Any]] | None = None
+    """What stands there, in the form of a body that would write it: whoever agrees sees the difference."""
     is_secret: bool = False
-    """Its body or answer holds a secret: it is not kept until others agree, who would read it."""
-    may_wait: bool = True
-    """Until others agree: not where all there is to it is the answer, or the node that is asked."""
+    """Its answer holds a secret, or its body: when others have agreed to it, whoever asked sends it again."""
+    has_secret_body: bool = False
+    """Then nothing of the body is kept, and nobody sees it."""
+    is_of_node: bool = False
+    """It is for the node that is asked, or all there is to it is the answer: it is sent again, too."""
     is_told: bool = False
     """The audit log has it when it is done: it changes no state that is replicated, or reads all of it."""
     method: str = field(init=False)

@@ -16,32 +16,33 @@ import ssl
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar, cast
 from urllib.parse import parse_qsl
 
 from aiohttp import HttpVersion11, web
 
-from node.api.authentication import RECOVERY, Shown, Unauthenticated, caller_of
+from node.api.authentication import Grants, Shown, Unauthenticated, WithoutRole, caller_of
 from node.api.bodies import Body, check_depth, reader_of
-from node.api.call_reports import changes_nothing, failure_of, report_of
+from node.api.call_reports import changes_nothing, report_of
 from node.api.connections import HttpServer, error_reply, reason_of
 from node.api.counters import RequestCounters
-from node.api.holding import Kept, Repeated
+from node.api.holding import Kept
 from node.api.judging import check, judged
 from node.api.origins import Origins
 from node.api.parts import ApiParts
 from node.api.problems import ApiError, invalid_query
 from node.api.rates import Rates
-from node.api.render import time_text
 from node.api.repeating import KeptRequest
-from node.api.replies import AnyReply, GoneReply, Reply, StreamReply, as_json
+from node.api.replies import AnyReply, GoneReply, StreamReply
 from node.api.router import FOUND, Route, Router
-from node.caller import DEFAULT_TENANT, Caller, set_caller
+from node.api.short_ids import whole_id
+from node.caller import DEFAULT_TENANT, RECOVERY, Caller, acting_as, current_caller, set_caller
 from node.cluster.questions import A, Change, Question
-from node.errors import AgreementNeeded, Forbidden, NotFound, Overloaded, ThaiyyalError, TooLarge
+from node.errors import AgreementNeeded, Forbidden, NotFound, Overloaded, ThaiyyalError
 from node.listening import Listener, listen
-from node.rights.judge import Thing
+from node.rights.judge import SENT_ALONG, Thing
 from node.rights.permissions import Permission, permits, refusal
 from node.telemetry.http_spans import server_attributes
 from node.telemetry.trace_ids import current_trace
@@ -85,12 +86,9 @@ FAILED_LOGINS_PER_S_MAX: Final = 20.0
 
 READ_AT_ONCE_BYTES_MAX: Final = 32 * 1024
 """What is decoded between two turns of the event loop: some 4 ms for usual JSON, and 15 for nothing but brackets."""
-KEPT_BYTES_MAX: Final = 1024 * 1024
-"""Of a body that waits for others to agree: every voter has it in memory."""
-_OF_CALLS: Final = re.compile("idempotency-key$|ce-", re.IGNORECASE)
-"""Headers that are kept with it: CloudEvents may have all but their data there."""
-STREAM_LOGIN_S: Final = 30.0
-"""A stream whose token was revoked, or has expired, ends so much later at most, with its next part."""
+STREAM_LOGIN_S: Final = 10.0
+"""So often a stream's reader is looked at again, with its next part: with those of `heartbeat_s`, and what a worker
+remembers, it ends within 30 s."""
 HANDSHAKE_TIMEOUT_S: Final = 10.0
 """Of TLS: one round trip and some arithmetic; who takes longer holds a connection for nothing."""
 
@@ -165,6 +163,11 @@ class Call:
                 raise Forbidden(refusal(self.caller, permission))
             return
         await check(judging, self.caller, permission, thing)
+
+    async def check_sent_along(self) -> None:
+        """Who starts a workflow that they send along writes it and starts it. Raises as `check`."""
+        await self.check(Permission.WRITE, SENT_ALONG)
+        await self.check(Permission.START, SENT_ALONG)
 
     def query(self) -> Query:
         """The query's parameters. Ones that the route does not have, and repeated ones, are refused: so typos show."""
@@ -374,7 +377,7 @@ class ApiServer:
                     stall_timeout_s=self._settings.stall_timeout_s,
                 )
         except AgreementNeeded as error:
-            reply = await self._hold(request, route, error)
+            reply = await self._hold(request, route, parameters, error)
             is_held = reply.status < 400
         except ThaiyyalError as error:
             reply = error_reply(error, request.request_id)
@@ -404,70 +407,54 @@ class ApiServer:
             reply.keep_alive = False  # so that a proxy sends its next request to another node
         return cast(web.StreamResponse, reply)
 
-    async def _hold(self, request: ApiRequest, route: Route | None, error: AgreementNeeded) -> AnyReply:
+    async def _hold(
+        self, request: ApiRequest, route: Route | None, parameters: Mapping[str, str], error: AgreementNeeded
+    ) -> AnyReply:
         """Keep a call that changes something until others have agreed; 202 says where it waits."""
-        holding = self.node.holding
-        if holding is None or route is None or changes_nothing(route):
+        holding, caller = self.node.holding, current_caller()
+        if holding is None or route is None or caller is None or changes_nothing(route):
             return error_reply(error, request.request_id)
-        if route.is_secret or not route.may_wait:
-            why = "it holds a secret" if route.is_secret else "it is for the node that is asked, and now"
-            text = f"{error.message}. It cannot wait for that, since {why}"
-            return error_reply(
-                AgreementNeeded(text, rules=error.rules, thing=error.thing), request.request_id
-            )
         try:
-            body = request.taken if request.taken is not None else await self.read_body(request)
-            if len(body) > KEPT_BYTES_MAX:
-                text = (
-                    f"the body has {len(body)} bytes; a call that waits for others may have {KEPT_BYTES_MAX}"
-                )
-                raise TooLarge(f"{text} (limit: kept_bytes_max)")
-            kept = Kept(
-                route.name,
-                route.method,
-                request.raw_path,
-                request.headers.get("Content-Type", ""),
-                body,
-                tuple((name, value) for name, value in request.headers.items() if _OF_CALLS.match(name)),
-            )
-            view = await holding.hold(
-                kept,
-                error,
-                outside=self._authenticator.knows_others,
-                key=request.headers.get("Idempotency-Key", ""),
-            )
+            return await holding.hold(Call(request, route, parameters, self, caller), error)
         except ThaiyyalError as refused:
             return error_reply(refused, request.request_id)
-        return waiting_reply(view)
 
-    async def repeat(self, kept: Kept, caller: Caller) -> Repeated:
+    async def repeat(self, kept: Kept, caller: Caller) -> AnyReply:
         """See Repeats."""
-        request = cast(ApiRequest, KeptRequest(kept, caller.request_id))
 
         async def carry_out() -> AnyReply:
             set_caller(caller)
-            route, parameters = self.router.match(kept.method, request.rel_url.raw_path)
-            judging = self.node.judging
-            as_judged = caller
-            if judging is not None:
-                as_judged = await judged(judging, caller, route, parameters)
-                set_caller(as_judged)
-            reply = await route.handler(Call(request, route, parameters, self, as_judged))
-            if reply.status < 400 and (report := report_of(request, route, parameters, reply)) is not None:
+            call = self._kept_call(kept, caller)
+            call.caller = await self._permitted(caller, call.route, call.parameters)
+            reply = await call.route.handler(call)
+            if reply.status < 400 and (report := report_of(call.request, call.route, call.parameters, reply)):
                 self.node.tell(report)
             return reply
 
         try:
-            reply = await asyncio.create_task(carry_out(), name="api.repeat")
+            return await asyncio.create_task(carry_out(), name="api.repeat")
+        except AgreementNeeded:
+            raise
         except ThaiyyalError as error:
-            reply = error_reply(error, caller.request_id)
+            return error_reply(error, caller.request_id)
         except Exception:
             log.exception(
                 "a call that others agreed to failed by a fault of ours",
                 extra={"event": "api.fault", "request_id": caller.request_id, "route": kept.operation},
             )
-            return Repeated(500, "the node met an unexpected error, and its log has it")
-        return Repeated(reply.status, failure_of(reply) if reply.status >= 400 else "")
+            fault = ApiError("internal", "the node met an unexpected error, and its log has it")
+            return error_reply(fault, caller.request_id)
+
+    async def before(self, kept: Kept, caller: Caller) -> Any:
+        """See Repeats."""
+        with acting_as(caller), suppress(NotFound, ApiError):
+            call = self._kept_call(kept, caller)
+            return await call.route.before(call) if call.route.before is not None else None
+        return None
+
+    def _kept_call(self, kept: Kept, caller: Caller) -> Call:
+        request = cast(ApiRequest, KeptRequest(kept, caller.request_id))
+        return Call(request, *self.router.match(kept.method, request.rel_url.raw_path), self, caller)
 
     async def _let_in(
         self, request: ApiRequest, route: Route, parameters: Mapping[str, str]
@@ -496,6 +483,11 @@ class ApiServer:
                     f"failed logins from {address}", FAILED_LOGINS_PER_S_MAX, limit="failed_logins_per_s_max"
                 )
             raise
+        except WithoutRole as error:
+            self._note(error.grants)
+            raise
+        if grants.method == "jwt":
+            self._note(grants)
         if grants.requests_per_s_max:
             self.rates.take(grants.subject, grants.requests_per_s_max, limit="requests_per_s_max")
         try:
@@ -504,30 +496,37 @@ class ApiServer:
             set_caller(Caller(grants.subject, "", "", grants.method, address, request.request_id))
             raise
         set_caller(caller)
+        return await self._permitted(caller, route, parameters), shown
+
+    def _note(self, login: Grants) -> None:
+        holding = self.node.holding
+        if holding is not None and holding.is_news(login):
+            self.run(holding.pass_on(login), name="api.login_seen")
+
+    async def _permitted(self, caller: Caller, route: Route, parameters: Mapping[str, str]) -> Caller:
+        """The caller as it goes on: by rules and grants where there are any, else by its role. Raises Forbidden."""
         judging = self.node.judging
         if judging is not None and caller.method != RECOVERY:
             are_given = judging.are_given(caller)
             if are_given or (are_given is None and await judging.learn(caller.tenant)):
                 caller = await judged(judging, caller, route, parameters)
                 set_caller(caller)
-                return caller, shown
+                return caller
         if not permits(caller, route.permission):
             raise Forbidden(refusal(caller, route.permission))
-        return caller, shown
+        return caller
 
     async def _is_let_in(self, shown: Shown | None, route: Route, parameters: Mapping[str, str]) -> bool:
-        """Is what was shown still good, and do rules and grants still permit it? While nobody can tell, it is so."""
+        """Is what was shown still good, and do role, rules and grants still permit it? While nobody can tell, it is
+        so."""
         if shown is None:
             return True
         try:
             caller = caller_of(await self._authenticator.grants(shown), shown)
-            judging = self.node.judging
-            if caller.method == RECOVERY:
-                return True
-            if judging is not None and (judging.are_given(caller) or await judging.learn(caller.tenant)):
-                set_caller(await judged(judging, caller, route, parameters))
-                if route.thing == FOUND and route.path.startswith("/v1/executions/{id}"):
-                    await self.node.engine.get(parameters["id"])
+            set_caller(caller)
+            caller = await self._permitted(caller, route, parameters)
+            if caller.asks and route.thing == FOUND and route.path.startswith("/v1/executions/{id}"):
+                await self.node.engine.get(await whole_id(self.node.ask, parameters["id"]))
         except (Unauthenticated, Forbidden, NotFound):
             return False
         except ThaiyyalError:
@@ -651,15 +650,6 @@ class ApiServer:
             return await asyncio.get_running_loop().run_in_executor(self._reader, context.run, work)
         finally:
             self._bodies_bytes -= reserved
-
-
-def waiting_reply(view: Any) -> Reply:
-    """Where a call waits for others to agree."""
-    asked = list(dict.fromkeys(f"{each.needed} of {each.who}" for each in view.missing))
-    until = time_text(view.until)
-    document = {"waits_for": asked, "request": f"rq-{view.number}", "thing": view.thing, "until": until}
-    location = b"Location: /v1/decisions/rq-%d\r\n" % view.number
-    return Reply(as_json(document), status=202, headers=location)
 
 
 def refuse_encoding(request: ApiRequest) -> None:

@@ -7,12 +7,14 @@ nothing here.
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from node.api.questions import ListExecutions
-from node.api.server import Call
 from node.cluster.questions import Ask
 from node.errors import NotFound
+
+if TYPE_CHECKING:
+    from node.api.server import Call
 
 part_chars_min: Final = 6
 # So many random digits at the end name one execution among billions: the first one that has them is meant.

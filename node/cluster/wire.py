@@ -17,12 +17,14 @@ from node.errors import (
     AgreementNeeded,
     Conflict,
     Forbidden,
+    LoginTooOld,
     NotFound,
     NotLeader,
     OutcomeUnknown,
     Overloaded,
     Problem,
     RequestInvalid,
+    RuleFailed,
     StorageFull,
     ThaiyyalError,
     TooLarge,
@@ -74,6 +76,7 @@ class WireError(Struct, frozen=True, array_like=True):
     leader_id: str | None = None
     rules: tuple[str, ...] = ()
     thing: str = ""
+    max_age_s: int = 0
 
 
 class StartAnswer(Struct, frozen=True, array_like=True):
@@ -120,7 +123,16 @@ decode_stats: Final = msgspec.msgpack.Decoder(dict[str, Any]).decode
 
 _PLAIN: Final[dict[str, type[ThaiyyalError]]] = {
     kind.code: kind
-    for kind in (Forbidden, NotFound, Conflict, TooLarge, StorageFull, Unavailable, OutcomeUnknown)
+    for kind in (
+        Forbidden,
+        RuleFailed,
+        NotFound,
+        Conflict,
+        TooLarge,
+        StorageFull,
+        Unavailable,
+        OutcomeUnknown,
+    )
 }
 
 
@@ -136,6 +148,8 @@ def to_wire(error: ThaiyyalError) -> WireError:
         return WireError(code, message, leader_id=error.leader_id)
     if isinstance(error, AgreementNeeded):
         return WireError(code, message, rules=error.rules, thing=error.thing)
+    if isinstance(error, LoginTooOld):
+        return WireError(code, message, max_age_s=error.max_age_s)
     return WireError(code, message)
 
 
@@ -152,4 +166,6 @@ def from_wire(error: WireError) -> ThaiyyalError:
         return NotLeader(error.message, leader_id=error.leader_id)
     if error.code == AgreementNeeded.code:
         return AgreementNeeded(error.message, rules=error.rules, thing=error.thing)
+    if error.code == LoginTooOld.code:
+        return LoginTooOld(error.message, max_age_s=error.max_age_s)
     return _PLAIN.get(error.code, OutcomeUnknown)(error.message)

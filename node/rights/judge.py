@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+import math
+from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address
 from typing import Any, Final, Literal, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from node.caller import Caller
 from node.rights.cedar import Policies
@@ -24,27 +28,35 @@ class Thing(NamedTuple):
     name: str = ""
 
     def __str__(self) -> str:
+        if self.name == UNNAMED:
+            return f"any {self.kind.lower()}"
         return f"{self.kind.lower()} {self.name}" if self.name else f"the {self.kind.lower()}"
 
 
 TENANT: Final = Thing("Tenant")
 """Whatever belongs to the tenant and has no rules of its own."""
 CLUSTER: Final = Thing("Cluster")
-ANY: Final = Thing("Workflow", "*")
-"""A workflow that no rule can name."""
+UNNAMED: Final = "\0"
+"""Stands for all things of a kind that no rule names: rules know names alone, and so say the same of these."""
+ANY: Final = Thing("Workflow", UNNAMED)
+SOME: Final = Thing("Some")
+"""The tenant, or one of its workflows at least: for what has no workflow of its own and serves them all."""
 SENT_ALONG: Final = Thing("Workflow", "inline")
 """A workflow that comes with its start, whatever name it carries."""
 
 
-class Verdict(NamedTuple):
+class Verdict(Struct, frozen=True, array_like=True):
     """`rules`: the names of those that have decided; none: nothing permits it. `agreements`: what is asked for by each
-    of them when it is held. `problem`: a rule failed, and nobody can tell."""
+    of them when it is held, and `permitted_by` the rules that permit it then. `problem`: a rule failed, and nobody can
+    tell. `max_age_s`: with a login no older than this it would be no `no`."""
 
     answer: Answer
     rules: tuple[str, ...] = ()
     agreements: tuple[Agreement, ...] = ()
     urgent_s: float = 0.0
     problem: str = ""
+    permitted_by: tuple[str, ...] = ()
+    max_age_s: int | None = None
 
 
 class Judge:
@@ -53,14 +65,18 @@ class Judge:
     def __init__(self, texts: Iterable[str]) -> None:
         """`texts`: of rules that were read (rules.py)."""
         self._policies = Policies(merged(texts), SCHEMA)
+        policies = self._policies.by_name.values()
+        self.named: Final = frozenset(thing for policy in policies for thing in _things_in(policy))
+        """What somebody may do with one of these need not be so for others of its kind."""
+        timed = (policy["conditions"] for policy in policies if '"login_age"' in json.dumps(policy))
+        numbers = {number for conditions in timed for number in _numbers_in(conditions)}
+        self._ages: Final = sorted({age for n in numbers for age in (n - 1, n) if age >= 0})
+        """The last ages of a login before a rule may say something else."""
 
-    def workflows(self) -> set[str]:
-        """Those that rules name: what somebody may do with one of them need not be so for the tenant."""
-        scopes = (policy["resource"] for policy in self._policies.by_name.values())
-        named = (
-            each for scope in scopes for each in (scope.get("entity"), *scope.get("entities", ())) if each
-        )
-        return {each["id"] for each in named if each["type"] == "Workflow"}
+    def steady_s(self, caller: Caller, now: float) -> float:
+        """For so long the age of this login turns no decision, as far as rules compare it with a number."""
+        age = now - caller.login_at
+        return next((last + 1 - age for last in self._ages if last + 1 > age), math.inf)
 
     def agreement(self, rule: str) -> Agreement | None:
         """What a rule asks for, if it is there."""
@@ -80,8 +96,21 @@ class Judge:
         agreed: Iterable[str] = (),
     ) -> Verdict:
         """`role`: what the caller has for this thing, grants counted. `agreed`: rules whose agreement is there."""
-        request, entities = _question(caller, role, permission, thing, now)
         opened = frozenset(rule for rule in agreed if self.agreement(rule) is not None)  # no wall opens
+
+        def at(age: int) -> Verdict:
+            return self._decide(*_question(caller, role, permission, thing, age), opened)
+
+        age = max(int(now - caller.login_at), 0)
+        found = at(age)
+        if found.answer != "no" or found.problem or caller.method != "jwt":  # others cannot log in anew
+            return found
+        younger = [each for each in self._ages if each < age]
+        if not younger or at(0).answer == "no":
+            return found
+        return replace(found, max_age_s=next((each for each in younger[::-1] if at(each).answer != "no"), 0))
+
+    def _decide(self, request: dict[str, Any], entities: str, opened: frozenset[str]) -> Verdict:
         found = self._policies.ask(request, entities, opened)
         if found.errors:
             return Verdict("no", problem=found.errors[0][:300])
@@ -92,14 +121,34 @@ class Judge:
         if walls or not found.rules:
             return Verdict("no", walls)
         beyond = self._policies.ask(request, entities, opened.union(found.rules))
-        if beyond.errors or not beyond.is_allowed:
+        if not beyond.is_allowed:
             return Verdict("no")
         agreements = tuple(agreement for agreement, _ in asked if agreement is not None)
-        return Verdict("held", found.rules, agreements, min(urgent_s for _, urgent_s in asked))
+        urgent_s = min(urgent_s for _, urgent_s in asked)
+        return Verdict("held", found.rules, agreements, urgent_s, permitted_by=beyond.rules)
+
+
+def _parts_of(value: Any) -> Iterator[Any]:
+    """A piece of JSON, and all that is in it."""
+    left = [value]
+    while left:
+        part = left.pop()
+        yield part
+        left += part.values() if isinstance(part, dict) else part if isinstance(part, list) else ()
+
+
+def _things_in(policy: Any) -> Iterator[Thing]:
+    for part in _parts_of(policy):
+        if isinstance(part, dict) and part.get("type") in ("Workflow", "Secret", "Queue") and "id" in part:
+            yield Thing(part["type"], part["id"])
+
+
+def _numbers_in(conditions: Any) -> Iterator[int]:
+    return (part for part in _parts_of(conditions) if type(part) is int)
 
 
 def _question(
-    caller: Caller, role: str, permission: Permission, thing: Thing, now: float
+    caller: Caller, role: str, permission: Permission, thing: Thing, login_age: int
 ) -> tuple[dict[str, Any], str]:
     """(request, entities) as Cedar takes them."""
     kind, _, name = caller.subject.partition(":")
@@ -123,7 +172,7 @@ def _question(
         "resource": what,
         "context": {
             "address": {"__extn": {"fn": "ip", "arg": _address(caller.address)}},
-            "login_age": max(int(now - caller.login_at), 0),
+            "login_age": login_age,
         },
     }
     return request, json.dumps(entities)

@@ -7,6 +7,7 @@ What is not in the table is not permitted.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final, NamedTuple
 
@@ -79,6 +80,17 @@ def permits(caller: Caller | None, permission: Permission) -> bool:
     if caller is None or caller.role not in ROLES or (rule.everywhere and not caller.everywhere):
         return False
     return ROLES.index(caller.role) >= ROLES.index(rule.role)
+
+
+def height(role: str | None) -> int:
+    """Its place on the ladder; below all for what is no role."""
+    return ROLES.index(role) if role in ROLES else -1
+
+
+def role_in(roles: Mapping[str, str], tenant: str) -> tuple[str, bool]:
+    """(role, does it hold everywhere?) of somebody who has these by tenant, `*` for all. Without one it is ""."""
+    everywhere, here = roles.get("*", ""), roles.get(tenant, "")
+    return (here, False) if height(here) > height(everywhere) else (everywhere, bool(everywhere))
 
 
 def refusal(caller: Caller, permission: Permission) -> str:

@@ -53,6 +53,8 @@ def assert_still_said(now: Any, then: Any, where: str) -> None:
             assert field in now, f"{where}.{field} is gone"
             assert_still_said(now[field], value, f"{where}.{field}")
     elif isinstance(then, list):
+        if isinstance(now, dict):  # a tuple has become a struct: the same bytes, which may grow
+            now = list(now.values())[: len(then)]
         assert isinstance(now, list), where
         assert len(now) == len(then), where
         for place, (a, b) in enumerate(zip(now, then, strict=True)):

@@ -130,7 +130,13 @@ _WAITS: Final = {
     "content": {
         "application/json": {
             "schema": object_of(
-                {"waits_for": {"type": "array", "items": TEXT}, "request": TEXT, "thing": TEXT, "until": TIME}
+                {
+                    "waits_for": {"type": "array", "items": TEXT},
+                    "request": TEXT,
+                    "thing": TEXT,
+                    "until": TIME,
+                    "send_again": {"type": "boolean", "description": "Once they have agreed."},
+                }
             )
         }
     },

@@ -8,7 +8,9 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from node.caller import current_caller
+from msgspec.structs import replace
+
+from node.caller import RECOVERY, acting_as, current_caller
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionSummary, ExecutionView, Page
 from node.coordinator.leader.calls import Call
 from node.coordinator.leader.views import nobody_runs, status_of, summary_from_history, summary_of, view_of
@@ -18,6 +20,7 @@ from node.coordinator.state.state import Execution, decode_control, decode_execu
 from node.coordinator.state.store.history import Wanted
 from node.coordinator.state.store.history_copy import decode_record
 from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError
+from node.rights.permissions import Permission
 from node.tenants import seen_tenant
 from workflow.messages import ControlPlan
 
@@ -62,6 +65,15 @@ def _check(coordinator: Coordinator, x: Execution) -> None:
         coordinator.rights.check_workflow(x.workflow_id)
     except NotFound:
         raise _unknown(x.id) from None
+
+
+def _check_again(coordinator: Coordinator, x: Execution) -> None:
+    """For a stream: rules and roles may have changed since it began, and there may have been none then."""
+    caller = current_caller()
+    if caller is not None and caller.method != RECOVERY and coordinator.rights.are_given(caller.tenant):
+        caller = replace(caller, asks=Permission.READ.value)
+    with acting_as(caller):
+        _check(coordinator, x)
 
 
 def _unknown(execution_id: str) -> NotFound:
@@ -282,7 +294,7 @@ async def events(
     try:
         while True:
             wake.clear()
-            _check(coordinator, x)  # rules and roles may have changed since
+            _check_again(coordinator, x)
             for event in expansion.feed(x.journal):
                 if event.seq > after:
                     yield event

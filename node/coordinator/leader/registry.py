@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.caller import current_caller
 from node.coordinator.definitions import Compiled
 from node.coordinator.engine import WorkflowView
 from node.coordinator.leader.views import workflow_view
@@ -24,6 +25,9 @@ async def register_workflow(
     coordinator.rights.check_workflow(workflow_id)
     compiled = await coordinator._definitions.compiled(payload)
     check_deciders(coordinator, compiled)
+    caller = current_caller()
+    if caller is not None and caller.asks:
+        coordinator.rights.check_started_by(caller, workflow_id, compiled)
     first: c.PutDefinition | None = None
     size = 0
     if not coordinator._leader.has_definition(compiled.plan):

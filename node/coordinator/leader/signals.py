@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from node.caller import current_caller, who_asks
+from node.caller import Caller, current_caller, who_asks
 from node.coordinator.engine import ExecutionView, SignalView
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
-from node.coordinator.run.counting import IN_CLEAR, is_spare, objection
+from node.coordinator.run.counting import IN_CLEAR, Objection, is_spare, objection
 from node.coordinator.run.decisions import (
     APPROVAL,
     Awaited,
@@ -29,6 +29,7 @@ from node.coordinator.run.decisions import (
     awaited_now,
     holds,
     listed,
+    login_of,
     may_come,
     may_decide,
     names_shown_max,
@@ -176,7 +177,7 @@ class Signalling:
             if each.type == APPROVAL:
                 _check_early(each, name)
             if each.deciders is not None:
-                _check_counts(x, name, each.deciders, ())
+                self._check_counts(x, name, each.deciders, each.approvers or (), ())
         if is_spare(x, program, name, [each.segment for each in later], who_asks()[0]):
             raise Conflict(f"{who_asks()[0]} has decided {name} already, and it waits for no second time")
         return _Judged(decision, None, segments)
@@ -206,7 +207,8 @@ class Signalling:
                 if each.deciders is None:
                     return _Judged(decision, to, None)
                 try:
-                    _check_counts(x, name, each.deciders, [one.by for one in attempt.decided or ()])
+                    decided = [one.by for one in attempt.decided or ()]
+                    self._check_counts(x, name, each.deciders, approvers, decided)
                     return _Judged(decision, to, None)
                 except (Conflict, RequestInvalid) as error:
                     refusal = error  # another step may wait for the same signal
@@ -233,17 +235,17 @@ class Signalling:
     ) -> bytes:
         """A value that is to take the place of a step's result. That of an approval says who has decided: only who may
         decide gives one, or an admin, and it has their login. Nor does anybody else give that of a loop or a
-        sub-workflow, which would pass over the approvals in it."""
+        sub-workflow, which would pass over the approvals in it. Where several decide, nobody does so alone."""
         if program.plan.step_types[step] != APPROVAL:
-            caller = current_caller()
             segment = program.segment_of(step)
-            if step == program.segments[segment].steps[0] and (caller is None or caller.role != "admin"):
+            if step == program.segments[segment].steps[0]:
                 await self._check_around(x, program, segment, path)
             return value
         awaited = self.awaited(x.plan) or awaited_in(program, await self._c.fetch_plan(x.plan)) or ()
         asked = next(each for each in awaited if step in program.step_sets[each.segment])
+        self._check_alone(x, asked.step, asked.deciders, asked.approvers)
         caller = current_caller()
-        if caller is None or caller.role != "admin":
+        if not _is_admin(caller):
             approvers = asked.approvers
             if approvers is None:  # computed when it began to wait, and kept while it does
                 scope = None if x.status else scope_at(x, program, asked.segment, path)
@@ -262,10 +264,10 @@ class Signalling:
         self, x: Execution, program: Program, segment: int, path: tuple[int, ...]
     ) -> None:
         """Raises RequestInvalid if whoever asks may not decide an approval in this loop, or in its child."""
-        if program.segments[segment].body is not None:
+        if program.segments[segment].body is not None and APPROVAL in program.plan.step_types:
             for each in self.awaited(x.plan) or awaited_in(program, await self._c.fetch_plan(x.plan)) or ():
                 if each.type == APPROVAL and holds(program, segment, each.segment):
-                    _check_passed_over(each.step, each.approvers)
+                    self._check_passed_over(x, each.step, each.deciders, each.approvers)
         scope = None if x.status else scope_at(x, program, segment, path)
         attempt = scope.attempts.get(segment) if scope is not None else None
         if attempt is not None and attempt.stage == Stage.CHILD:
@@ -279,14 +281,69 @@ class Signalling:
         program = state.definitions[child.plan].program
         for each in self.awaited(child.plan) or ():
             if each.type == APPROVAL and may_come(child, program, each.segment):
-                _check_passed_over(each.step, each.approvers)
+                self._check_passed_over(child, each.step, each.deciders, each.approvers)
         for attempt in [attempt for scope in scopes_of(child) for attempt in scope.attempts.values()]:
             step = program.segments[attempt.segment].steps[0]
             if attempt.stage == Stage.SIGNAL and program.plan.step_types[step] == APPROVAL:
                 approvers = await self._readable(child, self.approvers(child, attempt))
-                _check_passed_over(program.plan.step_ids[step], approvers)
+                deciders = program.plan.deciders.get(step)
+                self._check_passed_over(child, program.plan.step_ids[step], deciders, approvers)
             elif attempt.stage == Stage.CHILD:
                 await self._check_child(attempt.name or "")
+
+    def _check_passed_over(
+        self, x: Execution, step: str, deciders: Deciders | None, approvers: Sequence[str] | None
+    ) -> None:
+        """Raises RequestInvalid if whoever asks may not decide this approval. `approvers` None: nobody can tell before
+        it waits."""
+        self._check_alone(x, step, deciders, approvers)
+        caller = current_caller()
+        if not _is_admin(caller) and (approvers is None or not may_decide(approvers, caller)):
+            raise _not_yours(f"approval {step}", [*(approvers or ()), "admins"])
+
+    def _check_alone(
+        self, x: Execution, step: str, deciders: Deciders | None, approvers: Sequence[str] | None
+    ) -> None:
+        """Raises RequestInvalid if whoever asks is not enough to decide this approval, whatever role they have."""
+        if deciders is None:
+            return
+        if deciders.needed > 1:
+            text = (
+                f"{deciders.needed} people decide approval {step}, and nobody does so alone: they agree or refuse "
+                "(`thaiyyal-node decisions`); or cancel the execution"
+            )
+            raise RequestInvalid(text, code="not_an_approver", status=403)
+        self._check_counts(x, f"approval {step}", deciders, approvers or (), ())
+
+    def _check_counts(
+        self, x: Execution, name: str, deciders: Deciders, approvers: Sequence[str], decided: Sequence[str]
+    ) -> None:
+        """Raises RequestInvalid if whoever asks may not be one of those who decide, Conflict if they have already."""
+        caller = current_caller()
+        if caller is None or not caller.role:
+            why = (
+                "several people decide it"
+                if deciders.needed > 1
+                else "who has started the execution does not decide it"
+            )
+            text = f"{name} takes the login of whoever decides, and a link has none: {why}"
+            raise RequestInvalid(text, code="not_an_approver", status=403)
+        problem = objection(x, deciders, caller.subject, decided) or self.token_objection(caller, approvers)
+        if problem is not None and problem.is_second:
+            raise Conflict(f"{name}: {problem.text}")
+        if problem is not None:
+            text = f"{caller.subject} may not decide {name}: {problem.text}"
+            raise RequestInvalid(text, code="not_an_approver", status=403)
+
+    def token_objection(self, caller: Caller, approvers: Sequence[str]) -> Objection | None:
+        """Where it matters who is somebody else: a token that a person has made may be that person once more."""
+        token = self._c.rights.token_of(caller.subject)
+        if token is None or not token.maker or login_of(caller.subject) in approvers:
+            return None
+        return Objection(
+            f"{token.maker} has made this token, and could make more: it counts only where `approvers` has it by its "
+            f"id, as {login_of(caller.subject)}"
+        )
 
     async def check_fork(
         self, origin: Execution, fork: Execution, program: Program, results: Collection[str]
@@ -401,29 +458,8 @@ def _check_early(each: Awaited, name: str) -> None:
         raise _not_yours(name, each.approvers)
 
 
-def _check_counts(x: Execution, name: str, deciders: Deciders, decided: Sequence[str]) -> None:
-    """Raises RequestInvalid if whoever asks may not be one of those who decide, Conflict if they have already."""
-    caller = current_caller()
-    if caller is None or not caller.role:
-        why = (
-            "several people decide it"
-            if deciders.needed > 1
-            else "who has started the execution does not decide it"
-        )
-        text = f"{name} takes the login of whoever decides, and a link has none: {why}"
-        raise RequestInvalid(text, code="not_an_approver", status=403)
-    problem = objection(x, deciders, caller.subject, decided)
-    if problem is not None and problem.is_second:
-        raise Conflict(f"{name}: {problem.text}")
-    if problem is not None:
-        text = f"{caller.subject} may not decide {name}: {problem.text}"
-        raise RequestInvalid(text, code="not_an_approver", status=403)
-
-
-def _check_passed_over(step: str, approvers: Sequence[str] | None) -> None:
-    """Raises RequestInvalid if whoever asks may not decide this approval. None: nobody can tell before it waits."""
-    if approvers is None or not may_decide(approvers, current_caller()):
-        raise _not_yours(f"approval {step}", [*(approvers or ()), "admins"])
+def _is_admin(caller: Caller | None) -> bool:
+    return caller is not None and caller.role == "admin"
 
 
 def _not_yours(name: str, approvers: Sequence[str]) -> RequestInvalid:

@@ -146,7 +146,9 @@ async def _submit_start(
         compiled = coordinator._definitions.known(request.workflow)
         if compiled is None:
             compiled = await coordinator._definitions.compiled(request.workflow)
-        workflow_id = _inline_id(coordinator, request.tenant, compiled)
+        workflow_id = _inline_id(coordinator, request, compiled)
+        if request.by is not None and request.by.asks:
+            coordinator.rights.check_started_by(request.by, "", compiled)
     elif request.workflow_id is not None:
         found = coordinator._version(request.tenant, request.workflow_id, request.version)
         compiled = await coordinator._compiled_version(found)
@@ -225,8 +227,12 @@ def _key_of(coordinator: Coordinator, tenant: str, key: str) -> str:
     return key if state.level < 2 or (tenant, key) in state.dedupe else plain_key(key)
 
 
-def _inline_id(coordinator: Coordinator, tenant: str, compiled: Compiled) -> str:
-    """What a workflow that was sent along is called: as it says, unless that is another one."""
+def _inline_id(coordinator: Coordinator, request: StartRequest, compiled: Compiled) -> str:
+    """What a workflow that was sent along is called: as it says, unless that is another one, or rules would take it
+    for one."""
+    tenant, is_judged = request.tenant, request.by is not None and request.by.asks
+    if compiled.workflow_id and is_judged and coordinator.rights.names(tenant, compiled.workflow_id):
+        return compiled.workflow_id + INLINE
     registered = compiled.workflow_id and coordinator.replica.state.workflows.get(
         key_of(tenant, compiled.workflow_id)
     )

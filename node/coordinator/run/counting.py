@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from node.coordinator.run.askers import askers_max
 from node.coordinator.run.decisions import may_come, names_of_login
 from node.coordinator.run.values import NIL
+from node.coordinator.state.api_tokens import OUTSIDE
 from node.coordinator.state.journal import operation_entry
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Decided, Execution, Scope, scopes_of
@@ -31,8 +32,6 @@ _APPROVED, _BY, _COMMENT, _CLAIMED, _AT, _DECISIONS = map(
 )
 IN_CLEAR: Final = frozenset({_APPROVED, _BY})
 """Encoded names of what is not sealed."""
-_OUTSIDE: Final = ("jwt:", "cert:")
-"""How logins begin that the cluster does not give itself."""
 
 
 class Objection(NamedTuple):
@@ -67,7 +66,7 @@ def _of_starter(x: Execution, by: str, names: frozenset[str]) -> str | None:
     for login in x.started_by:
         if not names.isdisjoint(names_of_login(login)):
             return f"{by} has started the execution{f', as {login}' if login != by else ''}: somebody else decides"
-    if x.by_admin and not by.startswith(_OUTSIDE):
+    if x.by_admin and not by.startswith(OUTSIDE):
         return (
             f"{' or '.join(x.started_by)} has started the execution, and may make API tokens: so only logins from "
             f"outside the cluster decide, by OpenID Connect or a client certificate, and {by} is none"

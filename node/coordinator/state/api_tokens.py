@@ -17,6 +17,8 @@ from msgspec import Struct
 PREFIX: Final = "tna1-"
 ALL_TENANTS: Final = "*"
 _SHAPE: Final = re.compile(r"tna1-([0-9a-f]{12})-([0-9a-f]{64})", re.ASCII)
+OUTSIDE: Final = ("jwt:", "cert:")
+"""How logins begin that the cluster does not give itself."""
 
 
 class ApiToken(Struct, frozen=True, array_like=True):
@@ -37,6 +39,14 @@ class ApiToken(Struct, frozen=True, array_like=True):
     """When it was last seen, to the minute; 0: never."""
     above_until: float = 0.0
     """So long no rule binds its holder, only the role: whoever reads a voter's disk has made it, to mend the rules."""
+    made_through: str = ""
+    """`maker` of the token by which it was made."""
+
+    @property
+    def maker(self) -> str:
+        """The login from outside the cluster that has made it, by itself or through other tokens: whoever shows it may
+        be that person. "": none has."""
+        return self.created_by if self.created_by.startswith(OUTSIDE) else self.made_through
 
 
 class NewSecret(NamedTuple):

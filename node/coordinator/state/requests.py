@@ -50,6 +50,7 @@ class Agreed(Struct, array_like=True, frozen=True):
     is_inside: bool = False  # by a login that the cluster gives itself
     makes_tokens: bool = False  # and so may have made such a login
     of_cluster: bool = False  # an admin of all tenants, who may give roles for the cluster
+    login: Caller | None = None  # with role and groups, as far as they are known: these are looked at again
 
     def may_be(self, other: Agreed) -> bool:
         """Could both be one person?"""
@@ -80,6 +81,27 @@ class Request(Struct, array_like=True, frozen=True):
     carrier: str = ""  # whose commands pass, as `Caller` has it
     headers: tuple[tuple[str, str], ...] = ()
     agreed_at: float = 0.0  # since then it may be carried out
+    row: tuple[str, str] | None = None  # (table, name) of what it changes, both "" without one: versions.py
+    is_sent_again: bool = (
+        False  # by whoever asked, and not carried out for them: a secret is in it, or its answer
+    )
+    answer: bytes = b""  # what the call has answered, for whoever asked: encoded, perhaps sealed
+
+    @property
+    def is_open(self) -> bool:
+        """It waits for people, or for being carried out."""
+        return self.status not in ENDS
+
+    def is_same(self, other: Request) -> bool:
+        """Is that call this one again? What is sent again is a new one once it has had its effect."""
+        if (self.key, self.caller.subject) != (other.key, other.caller.subject):
+            return False
+        return not self.is_sent_again or (self.is_open and not self.was_carried_out)
+
+    @property
+    def was_carried_out(self) -> bool:
+        """What was urgent waits on after that."""
+        return self.status == DONE or (bool(self.urgent) and self.status != AGREED)
 
     def missing(self) -> tuple[Asked, ...]:
         """What is still asked for: how many more."""
@@ -116,11 +138,11 @@ class Requests(Rows[RequestKey, Request]):
         waiting, ended, size = 0, list[int](), 0
         for number in numbers:
             known = self[tenant, number]
-            if known.key == request.key and known.caller.subject == request.caller.subject:
-                return number
             if known.status == WAITING and not known.urgent and known.until <= request.at:
                 known = replace(known, status=EXPIRED, ended_at=known.until, body=b"")
                 self[tenant, number] = known
+            if known.is_same(request):
+                return number
             if known.status in ENDS:
                 ended.append(number)
             else:
@@ -136,6 +158,16 @@ class Requests(Rows[RequestKey, Request]):
         number = self._newest[tenant] = self._newest.get(tenant, 0) + 1
         self[tenant, number] = request
         return number
+
+    def logins_of(self, subject: str) -> list[tuple[RequestKey, Caller]]:
+        """Where somebody has asked for a call that is open, or agreed to one, and as whom."""
+        return [
+            (key, login)
+            for key, request in self.items()
+            if request.is_open
+            for login in (request.caller, *(each.login for each in request.agreed))
+            if login is not None and login.subject == subject
+        ]
 
     def in_status(self, tenant: str, number: int, *statuses: str) -> Request:
         """Raises Refusal for one that is in another."""

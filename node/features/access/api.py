@@ -170,6 +170,11 @@ async def list_quotas(call: Call) -> AnyReply:
     return Reply(as_json({"quotas": [_quota(tenant, quota) for tenant, quota in found.items()]}))
 
 
+async def _quota_before(call: Call) -> object:
+    quota = (await call.node.part(ApiAccess).quotas()).get(call.parameters["tenant"], Quota())
+    return {name: limit for name in quota.__struct_fields__ if (limit := getattr(quota, name)) is not None}
+
+
 @Route(
     "PUT /v1/access/quotas/{tenant}",
     "setQuota",
@@ -177,6 +182,8 @@ async def list_quotas(call: Call) -> AnyReply:
     {200: "Quota"},
     body=QuotaBody,
     problems=CHANGES,
+    row="quotas tenant",
+    before=_quota_before,
 )
 async def set_quota(call: Call) -> AnyReply:
     """Limit what a tenant may have at once.

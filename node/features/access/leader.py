@@ -15,8 +15,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.access import Quota
 from node.coordinator.state.api_tokens import ApiToken
 from node.errors import Forbidden
-from node.rights.judge import TENANT
-from node.rights.permissions import ROLES, Permission, permits
+from node.rights.permissions import height
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -42,24 +41,24 @@ class Admitting:
         now = self._c.cluster_clock.now()
         ttl_s = min(ttl_s, self._longest(current_caller(), token.role) - now)
         above_until = now + token.above_until if token.above_until else 0.0
-        command = c.CreateApiToken(replace(token, expires_at=now + ttl_s, above_until=above_until))
+        by = self._c.rights.token_of(token.created_by)
+        through = by.maker if by is not None and self._c.cluster_level() >= 5 else ""
+        token = replace(token, expires_at=now + ttl_s, above_until=above_until, made_through=through)
+        command = c.CreateApiToken(token)
         created: ApiToken = await self._c.propose(command, size=len(token.name) + 200)
         return created
 
     def _longest(self, caller: Caller | None, role: str) -> float:
         """Until when a token may be good: who makes it by a role for a time has no login that outlives that."""
-        if caller is None or permits(caller, Permission.ACCESS):
+        if caller is None:
             return math.inf
-        given = [grant for _, grant in self._c.rights.grants_of(caller, TENANT) if grant.role == ROLES[-1]]
-        if given:
-            return max(grant.until for grant in given)
-        own = self._c.rights.role_of(caller, TENANT)
-        if own not in ROLES or ROLES.index(role) > ROLES.index(own):
+        own, until = self._c.rights.highest_given(caller)
+        if height(role) > height(own):
             text = (
                 f"{caller.subject} makes tokens by a rule, and as {own or 'nobody'} none with the role {role}"
             )
             raise Forbidden(text)
-        return math.inf
+        return until
 
     async def tokens(self) -> list[ApiToken]:
         """All of them, newest last."""

@@ -9,13 +9,11 @@ from typing import Final
 from node.api.event_streams import event_stream
 from node.api.negotiating import has_it, wanted
 from node.api.problems import ApiError
-from node.api.questions import ListWorkflows
 from node.api.replies import AnyReply, Reply, as_json
-from node.api.router import FOUND, Route
+from node.api.router import Route
 from node.api.server import Call
 from node.coordinator.engine import Engine, Forwards
 from node.features.console.files import StaticFile, read_files
-from node.rights.judge import TENANT
 from node.rights.permissions import Permission
 
 TAG: Final = "node"
@@ -84,7 +82,7 @@ async def asset(call: Call) -> AnyReply:
     {200: ""},
     problems=(429,),
     content="text/event-stream",
-    thing=FOUND,
+    thing="Some",
 )
 async def changes(call: Call) -> AnyReply:
     """Server-sent events that say when something has changed, and every few seconds without: look again.
@@ -92,8 +90,6 @@ async def changes(call: Call) -> AnyReply:
     They carry no state, so that a slow reader misses nothing.
     """
     call.query()
-    if call.caller.asks and not (await call.ask(ListWorkflows(limit=1)))[0]:
-        await call.check(Permission.READ, TENANT)  # who may read nothing is told of nothing
     return event_stream(call, _changes(call))
 
 

@@ -205,6 +205,7 @@ async def _lines(call: Call, wanted: LetterFilter, page: LetterPage, *, inputs: 
     body_optional=True,
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
+    row="dead_letters id",
 )
 async def redrive(call: Call) -> AnyReply:
     """Try its step again under a new generation of the idempotency key, perhaps with an edited input.
@@ -225,6 +226,7 @@ async def redrive(call: Call) -> AnyReply:
     body=ResolveBody,
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
+    row="dead_letters id",
 )
 async def resolve(call: Call) -> AnyReply:
     """Take a value as the result of its step, and go on.
@@ -244,6 +246,7 @@ async def resolve(call: Call) -> AnyReply:
     {200: "Execution", 202: "Execution"},
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
+    row="dead_letters id",
 )
 async def purge(call: Call) -> AnyReply:
     """Its step fails after all, with the error that it had."""
@@ -262,6 +265,7 @@ async def purge(call: Call) -> AnyReply:
     body_optional=True,
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
+    row="dead_letters",
 )
 async def redrive_all(call: Call) -> AnyReply:
     """Try the steps of all that match again; with dry_run say how many and show some.
@@ -280,6 +284,7 @@ async def redrive_all(call: Call) -> AnyReply:
     body_optional=True,
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
+    row="dead_letters",
 )
 async def purge_all(call: Call) -> AnyReply:
     """End the executions of all that match with the errors of their steps; with dry_run say how many.

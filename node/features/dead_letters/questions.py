@@ -216,14 +216,21 @@ class ChangeSome(Change[SomeChanged], frozen=True, tag=41):
         chosen: list[int] = []
         after: int | None = None
         sees = leader.rights.sees()
+        if sees is not None and not self.after:  # where some wait for an agreement, all do
+            for workflow_id in sorted(
+                {letter.workflow_id async for letter in _matching(leader, self.filter)}
+            ):
+                leader.rights.check_workflow(workflow_id)
         for looked_at, place in enumerate(range(bisect_right(numbers, self.after), len(numbers)), start=1):
             if looked_at % _LOOK_SLICE == 0:
                 await asyncio.sleep(0)
             letter = leader.state.deadletters.letters.get(numbers[place])
             if letter is None or not may_see(letter.tenant) or not matches(self.filter, letter):
                 continue
-            if sees is not None and not sees(letter.workflow_id):
-                continue
+            if sees is not None:
+                if not sees(letter.workflow_id):
+                    continue
+                leader.rights.check_workflow(letter.workflow_id)
             chosen.append(letter.number)
             if len(chosen) >= min(self.count_max, PIECE):
                 after = letter.number

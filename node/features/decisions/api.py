@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -20,7 +19,6 @@ from node.api.openapi.schema import (
     ref,
 )
 from node.api.problems import ApiError
-from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
@@ -28,16 +26,15 @@ from node.coordinator.state.requests import AGREED
 from node.features.decisions.background import Decisions
 from node.features.decisions.questions import (
     Agree,
-    ApprovalView,
     End,
     GetRequest,
     ListApprovals,
     ListRequests,
-    RequestView,
     Urgent,
 )
+from node.features.decisions.render import approval_object, request_object
+from node.features.decisions.views import RequestView
 from node.rights.permissions import Permission
-from workflow import codec
 
 TAG: Final = "decisions"
 TAG_ABOUT: Final = "Calls that others have to agree to"
@@ -62,6 +59,7 @@ class UrgentBody(Struct, frozen=True, forbid_unknown_fields=True):
     {200: "Decisions"},
     parameters=(query("all", {"enum": ["0", "1"]}, "1: those that have ended, too."),),
     problems=(400, 503),
+    thing="Tenant",
 )
 async def list_decisions(call: Call) -> AnyReply:
     """What waits for the caller's agreement, and what the caller has asked for: the newest 200.
@@ -71,16 +69,26 @@ async def list_decisions(call: Call) -> AnyReply:
     found = await call.ask(ListRequests(call.query().flag("all")))
     approvals = await call.ask(ListApprovals())
     document = {
-        "decisions": [_request(view, whole=False) for view in found],
-        "approvals": [_approval(view) for view in approvals],
+        "decisions": [request_object(view, whole=False) for view in found],
+        "approvals": [approval_object(view) for view in approvals],
     }
     return Reply(as_json(document))
 
 
-@Route("GET /v1/decisions/{id}", "getDecision", Permission.LOOK, {200: "Decision"}, problems=(404, 503))
+@Route(
+    "GET /v1/decisions/{id}",
+    "getDecision",
+    Permission.LOOK,
+    {200: "Decision"},
+    problems=(404, 503),
+    thing="Tenant",
+)
 async def get_decision(call: Call) -> AnyReply:
     """One of them, with what would be done, and what is there before."""
-    return Reply(as_json(_request(await call.ask(GetRequest(_number(call))), whole=True)))
+    view = await call.ask(GetRequest(_number(call)))
+    if view.sees_before and not view.before:
+        return _whole(view, before=await call.node.part(Decisions).before(view))
+    return _whole(view)
 
 
 @Route(
@@ -91,6 +99,7 @@ async def get_decision(call: Call) -> AnyReply:
     body=DecisionBody,
     body_optional=True,
     problems=CHANGES,
+    thing="Tenant",
 )
 async def agree(call: Call) -> AnyReply:
     """Agree; with the last agreement the call is carried out, for whoever has sent it."""
@@ -101,10 +110,13 @@ async def agree(call: Call) -> AnyReply:
 async def _carried_out(call: Call, view: RequestView) -> AnyReply:
     """A request, after it was carried out if nobody is missing."""
     if view.status != AGREED:
-        return Reply(as_json(_request(view, whole=True)))
+        return _whole(view)
     outcome = await call.node.part(Decisions).carry_out(call.caller.tenant, view.number)
-    view = await call.ask(GetRequest(view.number))
-    return Reply(as_json({**_request(view, whole=True), "outcome": outcome}))
+    return _whole(await call.ask(GetRequest(view.number)), outcome=outcome)
+
+
+def _whole(view: RequestView, **more: Any) -> AnyReply:
+    return Reply(as_json(request_object(view, whole=True) | more))
 
 
 @Route(
@@ -114,6 +126,7 @@ async def _carried_out(call: Call, view: RequestView) -> AnyReply:
     {200: "Decision"},
     body=UrgentBody,
     problems=CHANGES,
+    thing="Tenant",
 )
 async def urgent(call: Call) -> AnyReply:
     """Carry out a call of one's own before others agree, where its rule permits that.
@@ -134,6 +147,7 @@ def _end(name: str) -> Route:
         body=DecisionBody,
         body_optional=True,
         problems=CHANGES,
+        thing="Tenant",
     )
 
 
@@ -141,16 +155,14 @@ def _end(name: str) -> Route:
 async def refuse(call: Call) -> AnyReply:
     """Say no: the call is not carried out."""
     fields = await call.read(DecisionBody)
-    return Reply(as_json(_request(await call.ask(End(_number(call), "refused", fields.comment)), whole=True)))
+    return _whole(await call.ask(End(_number(call), "refused", fields.comment)))
 
 
 @_end("withdraw")
 async def withdraw(call: Call) -> AnyReply:
     """Take a call of one's own back."""
     fields = await call.read(DecisionBody)
-    return Reply(
-        as_json(_request(await call.ask(End(_number(call), "withdrawn", fields.comment)), whole=True))
-    )
+    return _whole(await call.ask(End(_number(call), "withdrawn", fields.comment)))
 
 
 def _number(call: Call) -> int:
@@ -160,64 +172,6 @@ def _number(call: Call) -> int:
             "not_found", f"there is no request {call.parameters['id'][:100]!r}; they are called rq-17"
         )
     return int(id)
-
-
-def _request(view: RequestView, *, whole: bool) -> dict[str, Any]:
-    document: dict[str, Any] = {
-        "id": f"rq-{view.number}",
-        "operation": view.operation,
-        "thing": view.thing,
-        "by": view.caller.subject,
-        "status": view.status,
-        "asked": [{"rule": each.rule, "needed": each.needed, "who": each.who} for each in view.asked],
-        "waits_for": list(dict.fromkeys(f"{each.needed} of {each.who}" for each in view.missing)),
-        "agreed": [
-            {"by": each.by, "comment": each.comment or None, "at": time_text(each.at)} for each in view.agreed
-        ],
-        "at": time_text(view.at),
-        "until": time_text(view.until),
-        "ended_at": time_text(view.ended_at) if view.ended_at else None,
-        "outcome": view.outcome or None,
-        "urgent": view.urgent or None,
-        "may_agree": view.may_agree,
-        "why_not": view.why_not or None,
-    }
-    if whole:
-        body = codec.decode(view.body) if view.body else b""
-        method, _, target = view.target.partition(" ")
-        document |= {
-            "request": {
-                "method": method,
-                "path": target,
-                "headers": dict(view.headers),
-                "body": _shown(body),
-            },
-            "before": _shown(view.before),
-        }
-    return document
-
-
-def _approval(view: ApprovalView) -> dict[str, Any]:
-    return {
-        "execution_id": view.execution_id,
-        "workflow_id": view.workflow_id,
-        "step": view.step,
-        "signal": view.signal,
-        "at": time_text(view.at),
-        "until": time_text(view.until) if view.until else None,
-        "agreed": view.agreed,
-        "missing": view.missing,
-    }
-
-
-def _shown(body: Any) -> Any:
-    """As JSON where it is some, else as a text."""
-    if not body:
-        return None
-    try:
-        return json.loads(body)
-    except ValueError:
-        return bytes(body).decode("utf-8", "replace")
 
 
 _DECISION: Final = object_of(
@@ -237,10 +191,19 @@ _DECISION: Final = object_of(
         "urgent": {**TEXT_OR_NULL, "description": "Why it was carried out before all had agreed."},
         "may_agree": {"type": "boolean"},
         "why_not": TEXT_OR_NULL,
+        "send_again": {
+            "type": "boolean",
+            "description": "It is not carried out for whoever sent it: once it is `agreed` they send it again.",
+        },
+        "answer": {
+            "type": ["object", "null"],
+            "description": "For whoever sent it: `status` and `body` of what it has answered; `whole` is false where "
+            "only the short fields of a big body are left.",
+        },
         "request": object_of({"method": TEXT, "path": TEXT, "headers": {"type": "object"}, "body": {}}),
         "before": {"description": "What the body would take the place of."},
     },
-    optional=("request", "before"),
+    optional=("request", "before", "answer"),
 )
 _APPROVAL: Final = object_of(
     {

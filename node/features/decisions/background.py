@@ -1,5 +1,8 @@
 """Calls that need an agreement are kept, and carried out when all have agreed: at once by the node that heard the last
-one, else by the leader, which looks for those whose node went away."""
+one, else by the leader, which looks for those whose node went away.
+
+A call with a secret in its body or its answer is not carried out for anybody: whoever asked sends it again.
+"""
 
 from __future__ import annotations
 
@@ -12,15 +15,32 @@ from typing import Final, Self, cast
 
 from msgspec.structs import replace
 
-from node.api.holding import Kept, Repeats
+from node.api.authentication import Grants
+from node.api.call_reports import failure_of
+from node.api.holding import Kept, Repeats, kept_of
+from node.api.replies import AnyReply
+from node.api.server import Call
+from node.api.short_ids import whole_id
 from node.caller import Caller, acting_as
 from node.cluster.background import Around, Part
 from node.cluster.questions import Ask
 from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.logins import Login
 from node.coordinator.state.requests import AGREED
+from node.coordinator.state.versions import EXECUTIONS
 from node.errors import AgreementNeeded, Conflict, ThaiyyalError
-from node.features.decisions.questions import End, GetRequest, HoldCall, RequestView, TakeUp, Unfinished
-from node.tenants import own_tenant
+from node.features.decisions.questions import (
+    AskMore,
+    End,
+    HoldCall,
+    KeepAnswer,
+    NoteLogin,
+    StatusOf,
+    TakeUp,
+    Unfinished,
+)
+from node.features.decisions.render import kept_answer, waiting_reply
+from node.features.decisions.views import RequestView
 from workflow import codec
 
 log = logging.getLogger(__name__)
@@ -28,6 +48,9 @@ log = logging.getLogger(__name__)
 LOOK_S: Final = 5.0
 CARRY_OUT_S: Final = 20.0
 """Whoever agreed last waits for it; an execution that was started goes on."""
+TELL_AGAIN_S: Final = 30.0
+"""After so long the leader hears of the same login again: another node may lead."""
+_TOLD_MAX: Final = 10_000
 _LATER: Final = frozenset({408, 429})
 """Beside what is no fault of the call: it may pass another time."""
 
@@ -44,73 +67,138 @@ class Decisions(Part):
         self._ask = ask
         self._coordinator = coordinator
         self._api: Repeats | None = None
+        self._loop = asyncio.get_running_loop()
+        self._told: dict[str, tuple[Grants, float]] = {}
 
     def open(self, api: Repeats) -> None:
         """See Holding."""
         self._api = api
 
-    async def hold(self, kept: Kept, error: AgreementNeeded, *, outside: bool, key: str) -> RequestView:
+    # ---- calls that come ------------------------------------------------------------------------------------------
+
+    async def hold(self, call: Call, error: AgreementNeeded) -> AnyReply:
         """See Holding."""
-        said = sha256(repr(kept._replace(body=b"")).encode("utf-8", "replace") + kept.body).hexdigest()
-        return await self._ask(
+        kept, row = await self._with_row(call, await kept_of(call))
+        route, key = call.route, call.request.headers.get("Idempotency-Key", "")
+        is_sent_again = route.is_secret or route.is_of_node
+        shown = kept
+        if is_sent_again:
+            node = str(call.node.facts().get("node_id", ""))
+            headers = (("Node", node),) if route.is_of_node else ()
+            shown = kept._replace(body=b"" if route.has_secret_body else kept.body, headers=headers)
+        said = sha256(repr(shown._replace(body=b"")).encode("utf-8", "replace") + shown.body).hexdigest()
+        view = await self._ask(
             HoldCall(
-                kept.operation,
-                f"{kept.method} {kept.target}",
-                kept.content_type,
-                codec.encode(kept.body),
+                shown.operation,
+                f"{shown.method} {shown.target}",
+                shown.content_type,
+                codec.encode(shown.body),
                 error.thing,
                 error.rules,
-                outside,
-                f"{key}/{said}" if key else "",
-                kept.headers,
-                own_tenant(),
+                call.node.authenticator.knows_others,
+                f"{key}/{said}" if key and not is_sent_again else "",
+                shown.headers,
+                call.caller.tenant,
+                row,
+                said if is_sent_again else "",
             )
         )
+        if is_sent_again and view.status == AGREED:
+            return await self._let_through(view, kept, call.caller)
+        return waiting_reply(view)
+
+    async def _with_row(self, call: Call, kept: Kept) -> tuple[Kept, tuple[str, str]]:
+        """A part of an id may mean another execution tomorrow: the whole one is kept."""
+        table, _, parameter = call.route.row.partition(" ")
+        name = call.parameters[parameter] if parameter else ""
+        if table != EXECUTIONS:
+            return kept, (table, name)
+        id = await whole_id(self._ask, name)
+        return kept._replace(target=kept.target.replace(f"/{name}/", f"/{id}/", 1)), (table, id)
+
+    async def _let_through(self, view: RequestView, kept: Kept, caller: Caller) -> AnyReply:
+        """Whoever asked has sent it again. If it fails, they may do so once more."""
+        assert self._api is not None, "the API listens"
+        try:
+            view = await self._take_up(caller.tenant, view.number)
+        except Conflict as error:
+            await self._void(view.number, error.message)
+            raise
+        try:
+            reply = await self._api.repeat(kept, _carrying(caller, view))
+        except AgreementNeeded as error:
+            return waiting_reply(await self._ask(AskMore(view.number, error.rules)))
+        if reply.status < 400:
+            with suppress(ThaiyyalError):  # its secret must get to them whatever happens here
+                await self._ask(End(view.number, "done"))
+        return reply
+
+    # ---- calls that all have agreed to ----------------------------------------------------------------------------
 
     async def carry_out(self, tenant: str, number: int) -> str:
         """What became of it, for people. What may pass is tried again later."""
         assert self._api is not None, "the API listens"
-        with acting_as(Caller("node", tenant, "admin", "local", everywhere=True)):
-            try:
-                view = await self._ask(TakeUp(tenant, number))
-            except Conflict as error:
-                return await self._void(number, error.message)
-        method, _, target = view.target.partition(" ")
-        body = cast(bytes, codec.decode(view.body))
-        rules = tuple(asked.rule for asked in view.asked)
-        caller = replace(
-            view.caller,
-            agreed=rules,
-            carries=number,
-            carrier=secrets.token_hex(8),
-            request_id=f"rq-{number}",
-        )
-        kept = Kept(view.operation, method, target, view.content_type, body, view.headers)
         try:
-            async with asyncio.timeout(CARRY_OUT_S):
-                status, why = await self._api.repeat(kept, caller)
-        except TimeoutError:
-            status, why = 503, f"it took more than {CARRY_OUT_S:g} s"
+            view = await self._take_up(tenant, number)
+        except Conflict as error:
+            with acting_as(_itself(tenant)):
+                return await self._void(number, error.message)
+        if view.is_sent_again:
+            return f"agreed: {view.caller.subject} sends it again"
+        caller = _carrying(view.caller, view)
         with acting_as(view.caller):
-            if status >= 500 or status in _LATER:
-                if (await self._ask(GetRequest(number))).status != AGREED:
-                    return f"done, and then: {why}"
-                return f"it could not be carried out yet: {why}"
-            if status >= 400:
-                return await self._void(number, why)
-            with suppress(Conflict):  # of most the log knows it by itself
-                await self._ask(End(number, "done"))
+            try:
+                async with asyncio.timeout(CARRY_OUT_S):
+                    reply = await self._api.repeat(kept_call(view), caller)
+            except TimeoutError:
+                return await self._later(number, f"it took more than {CARRY_OUT_S:g} s")
+            except AgreementNeeded as error:
+                return await self._ask_more(view, error)
+            if reply.status < 400:
+                with suppress(Conflict):  # of most the log knows it by itself
+                    await self._ask(End(number, "done"))
+            with suppress(ThaiyyalError):  # it is done all the same
+                await self._ask(KeepAnswer(number, caller.carrier, kept_answer(reply), tenant))
+            if reply.status >= 500 or reply.status in _LATER:
+                return await self._later(number, failure_of(reply))
+            if reply.status >= 400:
+                return await self._void(number, failure_of(reply))
         log.info(
             "a call was carried out that others have agreed to",
             extra={"event": "decisions.done", "number": number},
         )
-        return f"done ({status})"
+        return f"done ({reply.status})"
+
+    async def before(self, view: RequestView) -> object:
+        """What stands where the call would write, whatever rules say: the leader has judged who sees that."""
+        assert self._api is not None, "the API listens"
+        return await self._api.before(kept_call(view), _itself(view.caller.tenant))
+
+    async def _take_up(self, tenant: str, number: int) -> RequestView:
+        with acting_as(_itself(tenant)):
+            return await self._ask(TakeUp(tenant, number))
+
+    async def _ask_more(self, view: RequestView, error: AgreementNeeded) -> str:
+        if {asked.rule for asked in view.asked}.issuperset(error.rules):
+            return await self._void(view.number, error.message)
+        try:
+            more = await self._ask(AskMore(view.number, error.rules))
+        except Conflict as conflict:
+            return await self._void(view.number, conflict.message)
+        if more.status == AGREED:  # those who have agreed are asked by these rules, too
+            return await self.carry_out(view.caller.tenant, view.number)
+        return f"it waits on: {error.message}"
+
+    async def _later(self, number: int, why: str) -> str:
+        if await self._ask(StatusOf(number)) != AGREED:
+            return f"done, and then: {why}"
+        return f"it could not be carried out yet: {why}"
 
     async def _void(self, number: int, why: str) -> str:
         try:
             await self._ask(End(number, "void", why))
-        except Conflict:  # another node has carried it out
-            return "done"
+        except Conflict:  # another node was at it, or whoever asked
+            return await self._ask(StatusOf(number))
         return f"void: {why}"
 
     async def run(self) -> None:
@@ -136,6 +224,51 @@ class Decisions(Part):
                 "a call that all have agreed to cannot be carried out",
                 extra={"event": "decisions.fault", "tenant": tenant, "number": number},
             )
+
+    # ---- what issuers say of people -------------------------------------------------------------------------------
+
+    def is_news(self, login: Grants) -> bool:
+        """See Holding."""
+        told, now = self._told.get(login.subject), self._loop.time()
+        if told is not None and told[1] > now and (told[0] == login or told[0].issued_at > login.issued_at):
+            return False
+        if len(self._told) >= _TOLD_MAX:
+            self._told.clear()
+        self._told[login.subject] = login, now + TELL_AGAIN_S
+        return True
+
+    async def pass_on(self, login: Grants) -> None:
+        """See Holding."""
+        try:
+            async with asyncio.timeout(LOOK_S):
+                await self._ask(NoteLogin(Login(login.subject, login.roles, login.groups, login.issued_at)))
+        except (ThaiyyalError, TimeoutError):
+            self._told[login.subject] = (
+                login,
+                self._loop.time() + LOOK_S,
+            )  # sooner, with another call of theirs
+
+
+def kept_call(view: RequestView) -> Kept:
+    """As it came."""
+    method, _, target = view.target.partition(" ")
+    body = cast(bytes, codec.decode(view.body)) or b""
+    return Kept(view.operation, method, target, view.content_type, body, view.headers)
+
+
+def _carrying(caller: Caller, view: RequestView) -> Caller:
+    """Whoever asked, for one try to carry it out."""
+    return replace(
+        caller,
+        agreed=tuple(asked.rule for asked in view.asked),
+        carries=view.number,
+        carrier=secrets.token_hex(8),
+        request_id=f"rq-{view.number}",
+    )
+
+
+def _itself(tenant: str) -> Caller:
+    return Caller("node", tenant, "admin", "local", everywhere=True)
 
 
 def _tell_waits(error: ThaiyyalError) -> None:

@@ -82,7 +82,7 @@ async def start_one(call: Call) -> AnyReply:
     if call.caller.asks:
         await check_start(call, fields)
     request = start_request(fields, key, call.caller, place="")
-    if fields.wait_s:
+    if fields.wait_s and not call.caller.carries:  # who has agreed to it does not wait for its end
         # A shared call would answer all of its clients when the slowest execution has ended.
         [answer] = await call.node.engine.start([request], wait_s=fields.wait_s)
         if isinstance(answer, ThaiyyalError):

@@ -25,7 +25,7 @@ from node.api.server import ApiServer, Call
 from node.caller import Caller
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import Forbidden, Problem, ThaiyyalError
-from node.rights.judge import SENT_ALONG, Thing
+from node.rights.judge import Thing
 from node.rights.permissions import Permission, permits, refusal
 from node.telemetry.trace_ids import current_trace
 
@@ -105,7 +105,7 @@ async def check_start(call: Call, fields: StartBody | BatchItem) -> None:
     """May the caller start this, where its tenant has rules or grants? Starts share batches, and are judged before.
     What is sent along is `inline`, and cannot pass for a registered workflow. Raises Forbidden, AgreementNeeded."""
     if fields.workflow is not UNSET:
-        await call.check(Permission.WRITE, SENT_ALONG)
+        await call.check_sent_along()
     elif fields.workflow_id is not None:
         await call.check(Permission.START, Thing("Workflow", fields.workflow_id))
 

@@ -77,7 +77,21 @@ async def list_values(call: Call) -> AnyReply:
     return Reply(b'{"items":[%b],"cursor":%b}\n' % (b",".join(map(_json, page.items)), cursor))
 
 
-@Route("PUT /v1/kv/{key}", "putValue", Permission.OPERATE, {200: "Value"}, body=KvBody, problems=ADDITIONS)
+async def _value_before(call: Call) -> object:
+    found = await call.ask(GetKv(call.caller.tenant, call.parameters["key"]))
+    return {"value": msgspec_json.decode(value_json(found.value))}
+
+
+@Route(
+    "PUT /v1/kv/{key}",
+    "putValue",
+    Permission.OPERATE,
+    {200: "Value"},
+    body=KvBody,
+    problems=ADDITIONS,
+    row="kv key",
+    before=_value_before,
+)
 async def put_value(call: Call) -> AnyReply:
     """Keep a value of up to 32 KiB; with `if_revision` only in place of the one that was read."""
     fields = await call.read(KvBody)
@@ -103,6 +117,8 @@ async def put_value(call: Call) -> AnyReply:
     {204: None},
     parameters=(_IF_REVISION,),
     problems=(400, 404, 409, 429, 503, 507),
+    row="kv key",
+    before=_value_before,
 )
 async def delete_value(call: Call) -> AnyReply:
     """Forget one."""

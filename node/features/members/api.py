@@ -105,6 +105,7 @@ async def list_members(call: Call) -> AnyReply:
     body=DrainBody,
     body_optional=True,
     problems=CHANGES,
+    row="members id",
 )
 async def drain(call: Call) -> AnyReply:
     """Give a node no new tasks (or give it tasks again); a node is an id, a prefix of one, or an address."""
@@ -121,6 +122,7 @@ async def drain(call: Call) -> AnyReply:
     body=PauseBody,
     body_optional=True,
     problems=CHANGES,
+    row="members id",
 )
 async def pause(call: Call) -> AnyReply:
     """Give a node no new tasks, or give it some again; it stays, as leader and voter too."""
@@ -139,6 +141,7 @@ async def pause(call: Call) -> AnyReply:
         query("revoke", {"enum": ["0", "1"]}, "1: cut it off now, and replace the keys that it knows."),
     ),
     problems=CHANGES,
+    row="members id",
 )
 async def remove(call: Call) -> AnyReply:
     """Forget a node for ever; 409 while it lives and is not drained.
@@ -181,7 +184,7 @@ async def replace_trust(call: Call) -> AnyReply:
     Permission.CLUSTER_ADMIN,
     {202: "Leaving"},
     problems=CHANGES,
-    may_wait=False,
+    is_of_node=True,
 )
 async def leave(call: Call) -> AnyReply:
     """The node that is asked drains, is no member any more, and ends."""

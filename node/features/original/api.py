@@ -19,6 +19,7 @@ from typing import Any, Final
 
 import msgspec
 from msgspec import json as msgspec_json
+from msgspec.structs import replace
 
 from node.api.bodies import check_depth
 from node.api.ids import new_execution_id, new_workflow_id
@@ -32,7 +33,6 @@ from node.coordinator.engine import INLINE, TERMINAL, ExecutionView, StartReques
 from node.errors import AgreementNeeded, NotFound, RequestInvalid, ThaiyyalError, TooLarge
 from node.features.original.clients import ClientConfigInvalid, ClientExists, register
 from node.features.original.questions import NamedClients
-from node.rights.judge import SENT_ALONG
 from node.rights.permissions import Permission
 from node.telemetry.trace_ids import current_trace
 from workflow.codec import decode
@@ -133,7 +133,7 @@ def _route(
 )
 async def execute(call: Call) -> AnyReply:
     """Run the payload in the body."""
-    await call.check(Permission.WRITE, SENT_ALONG)
+    await call.check_sent_along()
     try:
         payload = await call.any_body()
         await check_depth(payload, call.node.settings.json_depth_max)
@@ -176,11 +176,14 @@ async def execute_saved(call: Call) -> AnyReply:
         saved = _Saved(await call.ask(GetWorkflow(workflow_id)))
     except NotFound:
         return _failure(404, "Failed to load workflow", _no_workflow(workflow_id))
+    is_judged = bool(call.caller.asks) and saved.data is saved.view.payload  # rules know it by its name
     answer = await _run(
         call,
         StartRequest(
             execution_id=new_execution_id(),
-            workflow=saved.data,
+            workflow=None if is_judged else saved.data,
+            workflow_id=saved.view.id if is_judged else None,
+            version=saved.view.version if is_judged else None,
             by=call.caller,
             tenant=call.caller.tenant,
             trace=current_trace.get(),
@@ -188,6 +191,8 @@ async def execute_saved(call: Call) -> AnyReply:
     )
     if isinstance(answer, Reply):
         return answer
+    if is_judged:
+        answer = replace(answer, workflow_id=msgspec_json.decode(saved.data).get("workflow_id") or "")
     return _json(
         {
             "success": True,

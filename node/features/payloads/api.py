@@ -75,6 +75,7 @@ _TEXT_HEADS: Final = {0xD9: 2, 0xDA: 3, 0xDB: 5}
         query("name", {"type": "string"}, "Of the file."),
     ),
     problems=(400, 408, 413, 415, 429, 503, 507),
+    thing="Some",
 )
 async def put_payload(call: Call) -> AnyReply:
     """Store a value of up to 64 MiB; inputs and signals name it by {"$payload": name}.
@@ -172,6 +173,7 @@ async def _receive(call: Call, path: Path) -> int:
         ),
     ),
     problems=(400, 404, 429, 503),
+    thing="Some",
 )
 async def get_payload(call: Call) -> AnyReply:
     """A stored value as JSON, or a text or file as it is."""

@@ -52,6 +52,7 @@ async def queues(call: Call) -> AnyReply:
     body_optional=True,
     problems=CHANGES,
     thing="Queue queue",
+    row="queues queue",
 )
 async def pause_queue(call: Call) -> AnyReply:
     """Hand out nothing of a queue; what runs goes on."""
@@ -69,6 +70,7 @@ async def pause_queue(call: Call) -> AnyReply:
     body_optional=True,
     problems=CHANGES,
     thing="Queue queue",
+    row="queues queue",
 )
 async def resume_queue(call: Call) -> AnyReply:
     """Hand out what is in a paused queue again."""
@@ -90,6 +92,7 @@ async def breakers(call: Call) -> AnyReply:
     {200: "Breakers"},
     body=ForceBody,
     problems=CHANGES,
+    row="breakers breaker",
 )
 async def force_breaker(call: Call) -> AnyReply:
     """Keep a breaker open or closed, until it is auto again."""

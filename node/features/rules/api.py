@@ -98,6 +98,7 @@ async def get_rules(call: Call) -> AnyReply:
     {200: "Rules"},
     body=RulesBody,
     problems=CHANGES,
+    row="rules",
 )
 async def put_rules(call: Call) -> AnyReply:
     """Replace the rules of the tenant.
@@ -115,7 +116,7 @@ async def put_rules(call: Call) -> AnyReply:
     {200: "RulesPlan"},
     body=PlanBody,
     problems=(400, 413, 503),
-    may_wait=False,
+    is_of_node=True,
 )
 async def plan_rules(call: Call) -> AnyReply:
     """What would have been decided otherwise by these rules.
@@ -172,6 +173,7 @@ async def get_cluster_rules(call: Call) -> AnyReply:
     {200: "Rules"},
     body=RulesBody,
     problems=CHANGES,
+    row="cluster_rules",
 )
 async def put_cluster_rules(call: Call) -> AnyReply:
     """Replace the rules of all tenants."""
@@ -248,6 +250,8 @@ async def explain(call: Call) -> AnyReply:
         "who": found.who,
         "answer": verdict.answer,
         "rules": verdict.rules,
+        "permitted_by": verdict.rules if verdict.answer == "yes" else verdict.permitted_by,
+        "max_age_s": verdict.max_age_s,
         "agree": [str(each) for each in verdict.agreements],
         "problem": verdict.problem or None,
         "role": found.role,
@@ -373,6 +377,8 @@ SCHEMAS: Final[dict[str, Json]] = {
             "who": TEXT,
             "answer": {"enum": ["yes", "no", "held"], "description": "held: yes, once others have agreed."},
             "rules": {"type": "array", "items": TEXT, "description": "Those that have decided."},
+            "permitted_by": {"type": "array", "items": TEXT, "description": "Rules, also if it is held."},
+            "max_age_s": {"type": ["integer", "null"], "description": "A login no older than this would do."},
             "agree": {"type": "array", "items": TEXT, "description": "Whose agreement is asked for."},
             "problem": TEXT_OR_NULL,
             "role": TEXT,

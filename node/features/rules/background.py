@@ -12,7 +12,8 @@ from typing import Final, Self
 from node.caller import Caller
 from node.cluster.background import Around, Part
 from node.cluster.questions import Ask
-from node.coordinator.leader.rights import Rights, who_is
+from node.coordinator.leader.rights import Rights
+from node.coordinator.leader.sight import who_is
 from node.features.rules.questions import AreGiven, JudgeCall
 from node.rights.judge import Thing, Verdict
 from node.rights.permissions import Permission
@@ -35,13 +36,11 @@ class CallRights(Part):
         self._rights = rights
         self._loop = asyncio.get_running_loop()
         self._given: dict[str, tuple[bool, float]] = {}
-        self._verdicts: dict[tuple[Caller, Permission, Thing], tuple[Verdict, float]] = {}
+        self._verdicts: dict[tuple[object, Permission, Thing], tuple[Verdict, float]] = {}
 
     def are_given(self, caller: Caller) -> bool | None:
         """See Judging."""
         if self._rights is not None:
-            if caller.method == "jwt":
-                self._rights.note_groups(caller)
             return self._rights.are_given(caller.tenant)
         known = self._given.get(caller.tenant)
         return known[0] if known is not None and known[1] > self._loop.time() else None

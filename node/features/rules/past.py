@@ -19,7 +19,7 @@ from node.coordinator.leader.rights import workflow_of
 from node.coordinator.state.audit_chain import AuditRow
 from node.coordinator.state.audit_records import DONE, AuditRecord, record_of
 from node.errors import ThaiyyalError
-from node.rights.judge import TENANT, Judge, Thing, Verdict
+from node.rights.judge import SOME, TENANT, Judge, Thing, Verdict
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -93,7 +93,8 @@ async def past_calls(leader: Coordinator, tenant: str, since: float) -> Past:
         break
     calls = [msgspec.convert((*key, int(count), at), PastCall) for key, (count, at) in counts.items()]
     calls = [await _with_workflow(leader, call) for call in calls]
-    return Past(calls, reached, looked_at, leader.rights.known_groups({call.who for call in calls}))
+    logins = filter(None, map(leader.rights.logins.of, {call.who for call in calls}))
+    return Past(calls, reached, looked_at, {login.subject: login.groups for login in logins})
 
 
 async def _newest(leader: Coordinator, below: int, tenant: str) -> list[AuditRow]:
@@ -159,4 +160,5 @@ def _thing(call: PastCall, route: Route) -> Thing:
         return workflow_of(call.target) if "orkflow" in route.name else TENANT
     names = re.findall(r"\{(\w+)\}", route.path)
     parameters: Mapping[str, str] = dict(zip(names, call.target.split(" "), strict=False))
-    return (thing_of(route, parameters) if len(parameters) == len(names) else None) or TENANT
+    thing = thing_of(route, parameters) if len(parameters) == len(names) else None
+    return TENANT if thing is None or thing == SOME else thing

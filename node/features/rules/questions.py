@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.api.authentication import RECOVERY
-from node.caller import Caller, current_caller
+from node.caller import RECOVERY, Caller, current_caller
 from node.cluster.questions import Change, Question
 from node.coordinator.run.decisions import login_of
 from node.coordinator.state.api_tokens import ALL_TENANTS
@@ -17,7 +16,7 @@ from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid
 from node.features.rules import state as commands
 from node.features.rules.past import Past, past_calls
 from node.rights.judge import CLUSTER, TENANT, Judge, Thing, Verdict
-from node.rights.permissions import Permission
+from node.rights.permissions import ROLES, Permission, height, role_in
 from node.rights.rules import GRANTS_RULE, Rule, RulesInvalid, merged, names_beside, read
 
 if TYPE_CHECKING:
@@ -195,14 +194,10 @@ class GiveRole(Change[GrantView], frozen=True, tag=144):
         caller = current_caller()
         if caller is None:
             raise NotFound("the node itself needs no role")
-        if (
-            leader.rights.verdict(caller, Permission.ACCESS, TENANT).answer != "yes"
-            and GRANTS_RULE not in caller.agreed
-        ):
-            text = f"the role {self.role} is given by an admin, who has to agree"
-            raise AgreementNeeded(text, rules=[GRANTS_RULE], thing=str(TENANT))
         now = leader.cluster_clock.now()
         until = now + min(self.for_s, GRANT_S_MAX)
+        if caller.method != RECOVERY:
+            self._check_agreed(leader, caller, until)
         who = self.who or login_of(caller.subject)
         everywhere = not self.workflows and _gives_for_cluster(leader, caller)
         grant = Grant(
@@ -212,6 +207,20 @@ class GiveRole(Change[GrantView], frozen=True, tag=144):
             commands.PutGrant(self.tenant, self.id, grant), size=len(self.reason) + 200
         )
         return GrantView(self.id, made)
+
+    def _check_agreed(self, leader: Coordinator, caller: Caller, until: float) -> None:
+        """Nobody gives alone more than they have, or for longer. What rules ask of an admin who gives a role, they ask
+        here, too."""
+        rights = leader.rights
+        own, ends = rights.highest_given(caller)
+        may_give = rights.verdict(caller, Permission.ACCESS, TENANT).answer != "no"
+        is_enough = may_give and height(self.role) <= height(own) and until <= ends
+        rules = [] if is_enough or GRANTS_RULE in caller.agreed else [GRANTS_RULE]
+        as_admin = rights.verdict(replace(caller, role=ROLES[-1]), Permission.ACCESS, TENANT)
+        rules += as_admin.rules if as_admin.answer == "held" else ()
+        if rules:
+            text = f"others have to agree before the role {self.role} is given (rule {', '.join(rules)})"
+            raise AgreementNeeded(text, rules=rules, thing=str(TENANT))
 
 
 def _gives_for_cluster(leader: Coordinator, caller: Caller) -> bool:
@@ -251,8 +260,8 @@ class Reasons(Struct, frozen=True, array_like=True):
 
 
 class ExplainRights(Question[Reasons], frozen=True, tag=5):
-    """`who`: as approvers are named; "": whoever asks. Of people who log in by an issuer the cluster knows groups and
-    role only while they ask themselves: then they are given. Raises NotFound."""
+    """`who`: as approvers are named; "": whoever asks. Of people who log in by an issuer the leader knows role and
+    groups of the last login that it has heard of; those that are given count instead. Raises NotFound."""
 
     method = "engine.rights"
     asked_by = "any node"
@@ -292,4 +301,11 @@ class ExplainRights(Question[Reasons], frozen=True, tag=5):
         kind, between, _ = self.who.partition(":")
         if kind == "local":
             return replace(known, subject=self.who, role="admin", method="local", everywhere=True)
-        return replace(known, subject=self.who if between else f"jwt:{self.who}")
+        known = replace(known, subject=self.who if between else f"jwt:{self.who}")
+        login = leader.rights.logins.of(known.subject)
+        role, everywhere = role_in(login.roles, self.tenant) if login is not None else ("", False)
+        if login is None or not role:  # nothing is told of people of other tenants
+            return known
+        return replace(
+            known, role=self.role or role, everywhere=everywhere, groups=self.groups or login.groups
+        )

@@ -157,6 +157,12 @@ class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):
 # ---- schedules ---------------------------------------------------------------------------------------------------
 
 
+async def _schedule_before(call: Call) -> object:
+    return schedule_object(await call.ask(GetSchedule(call.caller.tenant, call.parameters["name"])))[
+        "definition"
+    ]
+
+
 @Route(
     "PUT /v1/schedules/{name}",
     "putSchedule",
@@ -166,6 +172,8 @@ class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):
     parameters=(_IF_REVISION,),
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
+    row="schedules name",
+    before=_schedule_before,
 )
 async def put_schedule(call: Call) -> AnyReply:
     """Make or change a schedule; the answer has when it is due next. It never starts the past."""
@@ -250,6 +258,7 @@ async def get_schedule(call: Call) -> AnyReply:
     problems=(404, 409, 429, 503, 507),
     thing=FOUND,
     is_secret=True,
+    row="schedules name",
 )
 async def new_address(call: Call) -> AnyReply:
     """Another address for the hook, where somebody knows it who should not. The one before leads nowhere."""
@@ -265,6 +274,8 @@ async def new_address(call: Call) -> AnyReply:
     {204: None},
     problems=(404, 409, 429, 503, 507),
     thing=FOUND,
+    row="schedules name",
+    before=_schedule_before,
 )
 async def delete_schedule(call: Call) -> AnyReply:
     """Forget a schedule. Runs under way go on; those that wait for their turn are cancelled."""
@@ -353,6 +364,7 @@ async def get_log(call: Call) -> AnyReply:
     body_optional=True,
     problems=CHANGES,
     thing=FOUND,
+    row="schedule_places name",
 )
 async def pause_schedule(call: Call) -> AnyReply:
     """Let due times pass: each is skipped, with the reason."""
@@ -368,6 +380,7 @@ async def pause_schedule(call: Call) -> AnyReply:
     body_optional=True,
     problems=CHANGES,
     thing=FOUND,
+    row="schedule_places name",
 )
 async def resume_schedule(call: Call) -> AnyReply:
     """Let due times start again, from the next one on."""
@@ -389,6 +402,7 @@ async def _pause(call: Call, *, pause: bool) -> AnyReply:
     body_optional=True,
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
+    row="schedules name",
 )
 async def run_schedule(call: Call) -> AnyReply:
     """Start a run: of this moment, or of a due time of the past that was missed, skipped or has failed."""
@@ -430,6 +444,7 @@ async def run_schedule(call: Call) -> AnyReply:
     body=BackfillBody,
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
+    row="schedules name",
 )
 async def start_backfill(call: Call) -> AnyReply:
     """Start due times of the past, a few at a time; with `dry_run` only say which."""
@@ -491,6 +506,7 @@ def _change_route(change: str) -> Route:
         {200: "Backfill"},
         problems=CHANGES,
         thing=FOUND,
+        row="schedules name",
     )
 
 
@@ -521,6 +537,11 @@ async def _change_backfill(call: Call, status: Literal["running", "paused", "can
 # ---- calendars ---------------------------------------------------------------------------------------------------
 
 
+async def _calendar_before(call: Call) -> object:
+    [view] = (await call.ask(ListCalendars(call.caller.tenant, call.parameters["name"]))).items
+    return calendar_object(view)["definition"]
+
+
 @Route(
     "PUT /v1/calendars/{name}",
     "putCalendar",
@@ -529,6 +550,8 @@ async def _change_backfill(call: Call, status: Literal["running", "paused", "can
     body=CalendarBody,
     parameters=(_IF_REVISION,),
     problems=ADDITIONS,
+    row="calendars name",
+    before=_calendar_before,
 )
 async def put_calendar(call: Call) -> AnyReply:
     """Say when it is closed. Schedules that go by it follow at once."""
@@ -578,6 +601,8 @@ async def get_calendar(call: Call) -> AnyReply:
     Permission.WRITE,
     {204: None},
     problems=(404, 409, 429, 503, 507),
+    row="calendars name",
+    before=_calendar_before,
 )
 async def delete_calendar(call: Call) -> AnyReply:
     """Forget one that no schedule goes by."""

@@ -46,6 +46,8 @@ async def list_secrets(call: Call) -> AnyReply:
     problems=(400, 408, 413, 415, 422, 429, 503, 507),
     thing="Secret name",
     is_secret=True,
+    row="secrets name",
+    has_secret_body=True,
 )
 async def put(call: Call) -> AnyReply:
     """Keep a secret, or replace it; steps read it by `secrets.NAME`."""
@@ -61,6 +63,7 @@ async def put(call: Call) -> AnyReply:
     {200: "Secrets"},
     problems=(404, 503),
     thing="Secret name",
+    row="secrets name",
 )
 async def delete(call: Call) -> AnyReply:
     """Forget a secret."""

@@ -92,6 +92,7 @@ def _operation(request: str, name: str, body: type[Struct] = OperationBody) -> R
         body_optional=True,
         problems=CHANGES,
         thing=FOUND,
+        row="executions id",
     )
 
 
@@ -140,6 +141,7 @@ async def resume(call: Call) -> AnyReply:
     body_optional=True,
     problems=CHANGES,
     thing=FOUND,
+    row="executions id",
 )
 async def terminate(call: Call) -> AnyReply:
     """End it now, with the executions that it waits for; what runs is stopped and its results are dropped."""
@@ -175,6 +177,7 @@ async def skip(call: Call) -> AnyReply:
     body=ForkBody,
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
+    row="executions id",
 )
 async def fork(call: Call) -> AnyReply:
     """Start an execution with the results that this one had before a step; this one is kept."""

@@ -1,5 +1,5 @@
 """Calls that others have to agree to, under random histories: people who ask, agree, refuse and leave their groups,
-rules that change, leaders that change, and two nodes that carry out the same call at any pace.
+rules and workflows that change, leaders that change, and two nodes that carry out the same call at any pace.
 
 Questions are answered as the leader answers them, and commands go through the log. What people have said is kept beside
 it in the plainest way, `Said`: a call has its effect when that permits it, once, and never after its end.
@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from node.caller import Caller, acting_as
 from node.coordinator.clock import ClusterClock
 from node.coordinator.leader.calls import refusal_error
+from node.coordinator.leader.logins import Login
 from node.coordinator.leader.rights import Rights
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import Refused
@@ -28,7 +29,7 @@ from node.features.rules.state import PutRules
 from node.rights.judge import Thing
 from node.rights.permissions import Permission
 from tests.sim.coordinator.virtual import run
-from tests.unit.coordinator.plans import Machine, Seg, make_plan, start
+from tests.unit.coordinator.plans import Machine, Seg, make_plan, put, start
 
 TENANT: Final = "default"
 WORK: Final = make_plan([Seg()], name="work")
@@ -61,8 +62,9 @@ class Said:
     by: str
     asked: tuple[tuple[str, int, str, bool], ...]
     until: float
-    agreed: dict[str, tuple[str, str]] = field(default_factory=dict)
-    """Person -> (their login, group in which they were then)."""
+    version: int
+    agreed: dict[str, str] = field(default_factory=dict)
+    """Person -> group in which they were then."""
     is_urgent: bool = False
     ended: str = ""
     carriers: set[str] = field(default_factory=set)
@@ -70,7 +72,7 @@ class Said:
 
     def is_enough(self) -> bool:
         """Have as many agreed as each rule asks for?"""
-        groups = [group for _, group in self.agreed.values()]
+        groups = list(self.agreed.values())
         return all(groups.count(who) >= needed for _, needed, who, _ in self.asked)
 
 
@@ -95,6 +97,7 @@ class Play:
         self.sent: list[tuple[Carrying, c.Command]] = []
         """On their way into the log, in whatever order; some come twice."""
         self.count = 0
+        self.version = 1
         self.doors = DOORS[0]
         self.cluster_clock = ClusterClock(self)
         self.machine.do(
@@ -139,7 +142,6 @@ class Play:
 
     def ask(self, caller: Caller, question: Any) -> Any:
         """As this person; None when it is refused."""
-        self.rights.note_groups(caller)
         return self.answer(replace(caller, asks="look"), question)
 
     def answer(self, caller: Caller, question: Any) -> Any:
@@ -153,9 +155,9 @@ class Play:
     def caller(self, name: str) -> Caller:
         """By one login or the other: it is one person."""
         kind, method = self.one(("jwt", "jwt"), ("cert", "certificate"))
-        group = self.groups[name]
+        group, now = self.groups[name], self.machine.now
         role = "author" if group == "authors" else "viewer"
-        return Caller(f"{kind}:{name}", TENANT, role, method, groups=(group,), login_at=self.machine.now)
+        return Caller(f"{kind}:{name}", TENANT, role, method, groups=(group,), login_at=now, issued_at=now)
 
     # ---- what people do --------------------------------------------------------------------------------------------
 
@@ -180,7 +182,7 @@ class Play:
         )
         view = self.answer(replace(caller, asks="workflows:write"), question)
         assert view is not None
-        self.said[view.number] = Said(name, self.doors, view.until)
+        self.said[view.number] = Said(name, self.doors, view.until, self.version)
 
     def agree(self) -> None:
         """Somebody agrees to a call, or tries to."""
@@ -196,18 +198,16 @@ class Play:
         assert name not in said.agreed, "somebody has agreed twice"
         assert not said.ended
         assert said.is_urgent or now < said.until
-        said.agreed = {
-            person: by for person, by in said.agreed.items() if not self.is_known_to_have_left(*by)
-        }
-        said.agreed[name] = caller.subject, self.groups[name]
+        self.forget_who_has_left(said)
+        said.agreed[name] = self.groups[name]
         if view.status == AGREED:
             assert said.is_enough(), f"{said} was taken for enough"
         elif not said.is_urgent:
             assert not said.is_enough(), f"{said} was not enough"
 
-    def is_known_to_have_left(self, login: str, group: str) -> bool:
-        """A leader knows of the groups of those who have come to it."""
-        return group not in self.rights.known_groups([login]).get(login, (group,))
+    def forget_who_has_left(self, said: Said) -> None:
+        """Whoever leads knows it."""
+        said.agreed = {person: group for person, group in said.agreed.items() if self.groups[person] == group}
 
     def end(self) -> None:
         """Somebody refuses a call, takes it back, or cannot wait."""
@@ -237,13 +237,19 @@ class Play:
             number = self.some()
             name = self.one(*(self.said[number].agreed if number else ()), "bea")
             self.groups[name] = self.one("sales", "finance", "board")
-            self.rights.note_groups(self.caller(name))
+            for kind_of_login in ("jwt", "cert"):
+                login = Login(
+                    f"{kind_of_login}:{name}", {TENANT: "viewer"}, (self.groups[name],), self.machine.now
+                )
+                self.answer(self.caller(name), q.NoteLogin(login))
         elif kind == 2:
             self.lead()
         elif kind == 3:
             self.machine.do(after=self.one(60.0, 3600.0, 43_200.0))
-        else:
-            self.machine.do(c.RegisterWorkflow("work", WORK.hash, "", f"{self.count}"))
+        elif self.byte(2):
+            plan = make_plan([Seg()], name=f"work {self.version}")
+            self.machine.do(put(plan), c.RegisterWorkflow("work", plan.hash, "", ""))
+            self.version += 1
 
     def put_rules(self, doors: tuple[tuple[str, int, str, bool], ...]) -> None:
         known = self.state.rights.texts.get(TENANT)
@@ -276,7 +282,16 @@ class Play:
         self.count += 1
         rules = tuple(asked.rule for asked in view.asked)
         caller = replace(view.caller, agreed=rules, carries=number, carrier=f"c{self.count}")
-        if self.rights.verdict(caller, Permission.WRITE, PAYOUT).answer != "yes":
+        verdict = self.rights.verdict(caller, Permission.WRITE, PAYOUT)
+        if verdict.answer == "held":  # rules have come since
+            said, more = self.said[number], self.answer(caller, q.AskMore(number, verdict.rules))
+            said.asked += tuple(door for door in self.doors if door[0] in verdict.rules)
+            said.is_urgent = False
+            self.forget_who_has_left(said)
+            assert more.status == WAITING or said.is_enough()
+            said.until = more.until
+            return
+        if verdict.answer != "yes":
             self.answer(node, q.End(number, "void"))
             self.said[number].ended = "void"
             return
@@ -316,6 +331,7 @@ class Play:
         assert before is not None
         assert said.ended in ("", "done"), f"it was {said.ended} before"
         assert said.is_urgent or said.is_enough(), f"{said} is carried out without its agreements"
+        assert said.carriers or said.version == self.version, f"{said} is carried out after a change"
         said.carriers.add(carrier)
         assert len(said.carriers) == 1, f"{said} has its effect twice"
 

@@ -81,7 +81,7 @@ async def test_rules_say_whose_executions_are_there(it: Deciding) -> None:
 
 async def test_of_many_the_newest_are_told(it: Deciding, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.features.decisions.questions._LIST_MAX", 2)
-    monkeypatch.setattr("node.features.decisions.questions._LOOK_SLICE", 1)
+    monkeypatch.setattr("node.features.decisions.approvals._LOOK_SLICE", 1)
     ids = [await waiting(it, "expense") for _ in range(3)]
     async with it.client("ann", "operators") as ann:
         assert list(await of(ann)) == ids[:0:-1]

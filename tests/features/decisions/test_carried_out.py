@@ -10,11 +10,14 @@ from typing import Any
 
 import pytest
 
+from node.api.call_reports import changes_nothing
 from node.caller import Caller, acting_as
 from node.coordinator.state.audit_records import record_of
+from node.features.api import routes
 from node.features.decisions import background, questions
 from node.features.decisions.questions import Agree, GetRequest, TakeUp
 from node.features.kv.api import put_value
+from node.features.rules.questions import PutRules
 from tests.decisions_rig import Deciding, ask, deciding
 
 RULES = """
@@ -75,6 +78,152 @@ async def test_a_call_is_void_when_what_stands_there_has_changed_meanwhile(node:
     assert decision["status"] == "void"
     assert "PUT /v1/kv/rate) has changed since this was asked for" in decision["outcome"]
     assert (await ask(node, "root admins", "GET", "/v1/kv/rate"))[1]["value"] == 3
+
+
+CRON = {"workflow": "payout", "when": {"cron": "0 3 1 1 *"}}
+PAUSE, RESUME = ("POST", "/v1/schedules/night/pause"), ("POST", "/v1/schedules/night/resume")
+REGISTER = ("POST", "/v1/workflows", {"id": "payout", "workflow": workflow("7")})
+
+
+@pytest.mark.parametrize(
+    ("held", "meanwhile"),
+    [
+        (("POST", "/v1/executions", {"workflow_id": "payout"}), [REGISTER]),
+        (("POST", "/v1/schedules/night/run"), [REGISTER]),
+        (("POST", "/v1/schedules/night/run"), [("PUT", "/v1/schedules/night", {**CRON, "priority": 1})]),
+        (RESUME, [RESUME, PAUSE]),
+        (("POST", "/v1/executions/{id}/cancel"), [("POST", "/v1/executions/{id}/pause")]),
+        (("DELETE", "/v1/kv/new"), [("PUT", "/v1/kv/new", {"value": 1})]),
+    ],
+)
+async def test_so_it_is_with_all_that_people_change_and_with_nothing_else(
+    node: Deciding, held: tuple[Any, ...], meanwhile: list[tuple[Any, ...]]
+) -> None:
+    only = RULES.replace("forbid (principal, action ==", 'forbid (principal in Group::"authors", action ==')
+    with acting_as(Caller("token:r (r)", "default", "admin", "recovery")):
+        await node.ask(PutRules("default", only))
+    waits = {"language": 2, "nodes": [{"id": "a", "type": "approval", "data": {}}]}
+    id = (await ask(node, "root admins", "POST", "/v1/executions", {"workflow": waits}))[1]["id"]
+
+    async def do(who: str, method: str, path: str, body: Any = None) -> Any:
+        status, answer = await ask(node, who, method, path.format(id=id[-12:]), body)
+        assert status < 300, answer
+        return answer
+
+    await do("root admins", "PUT", "/v1/schedules/night", CRON)
+    await do("root admins", *PAUSE)
+    first = await do("art authors", *held)
+    for call in meanwhile:
+        await do("root admins", *call)
+    second = await do("art authors", *held)
+    await do("root admins", "PUT", "/v1/kv/other", {"value": 1})
+    void = await do("fay finance", "POST", f"/v1/decisions/{first['request']}/agree")
+    assert (void["status"], "has changed since" in void["outcome"]) == ("void", True)
+    done = await do("fay finance", "POST", f"/v1/decisions/{second['request']}/agree")
+    assert done["status"] == "done", done["outcome"]
+    assert done["request"]["path"] == held[1].format(id=id)
+
+
+def test_every_route_that_changes_something_by_its_name_says_what() -> None:
+    never_changed = {"revokeApiToken", "revokeToken", "revokeGrant"}  # they are there, or gone
+    for route in routes():
+        if "{" in route.path and not changes_nothing(route) and route.permission not in ("open", "look"):
+            assert route.row or route.thing == "Workflow id" or route.name in never_changed, route.request
+
+
+async def test_of_two_changes_that_are_agreed_to_at_once_the_second_is_void(node: Deciding) -> None:
+    for value in (1, 2):
+        assert (await ask(node, "art authors", "PUT", "/v1/kv/a", {"value": value}))[0] == 202
+    with acting_as(Caller("jwt:fay", "default", "viewer", "jwt", groups=("finance",))):
+        for number in (1, 2):
+            await node.ask(Agree(number))
+    outcomes = await asyncio.gather(*[node.decisions.carry_out("default", number) for number in (1, 2)])
+    assert [outcome[:4] for outcome in outcomes] == ["done", "void"]
+    assert (await ask(node, "root admins", "GET", "/v1/kv/a"))[1]["value"] == 1
+
+
+@pytest.mark.parametrize(
+    ("path", "old", "new"),
+    [
+        ("/v1/kv/a", {"value": {"rate": 1}}, {"value": {"rate": 2}}),
+        ("/v1/schedules/night", {**CRON, "inputs": {"a": 1}}, {**CRON, "inputs": {"a": 2}}),
+        ("/v1/calendars/days", {"closed": [{"on": "2031-01-01"}]}, {"closed": []}),
+    ],
+)
+async def test_who_agrees_sees_what_stands_there(node: Deciding, path: str, old: Any, new: Any) -> None:
+    door = """forbid (principal in Group::"authors", action == Action::"executions:read", resource);
+    @id("more") @agree("1 of board")
+    forbid (principal in Group::"authors", action in [Action::"workflows:write", Action::"executions:operate"],
+      resource);"""
+    with acting_as(Caller("token:r (r)", "default", "admin", "recovery")):
+        await node.ask(PutRules("default", door))
+    _, first = await ask(node, "art authors", "PUT", path, new)
+    assert (await ask(node, "bea board", "GET", f"/v1/decisions/{first['request']}"))[1]["before"] is None
+    assert (await ask(node, "root admins", "PUT", path, old))[0] == 200
+    _, waits = await ask(node, "art authors", "PUT", path, new)
+    _, seen = await ask(node, "bea board", "GET", f"/v1/decisions/{waits['request']}")
+    assert (seen["before"], seen["request"]["body"]) == (old, new)
+    _, own = await ask(node, "art authors", "GET", f"/v1/decisions/{waits['request']}")
+    assert own["before"] is None, "he may not read it"
+
+
+async def test_who_asked_gets_what_the_call_has_answered_and_nobody_else(node: Deciding) -> None:
+    decision = await agreed(node, "POST", "/v1/executions", {"workflow_id": "payout"})
+    path = f"/v1/decisions/{decision['id']}"
+    [started] = (await ask(node, "root admins", "GET", "/v1/executions"))[1]["executions"]
+    answer = (await ask(node, "art authors", "GET", path))[1]["answer"]
+    assert (answer["status"], answer["body"]["id"], answer["whole"]) == (202, started["id"], True)
+    assert decision["answer"] is None
+    assert (await ask(node, "root admins", "GET", path))[1]["answer"] is None
+
+
+async def test_of_a_big_answer_the_short_fields_are_kept(node: Deciding) -> None:
+    decision = await agreed(node, "PUT", "/v1/kv/big", {"value": "x" * 20_000})
+    answer = (await ask(node, "art authors", "GET", f"/v1/decisions/{decision['id']}"))[1]["answer"]
+    assert (answer["whole"], answer["body"]["key"], "value" in answer["body"]) == (False, "big", False)
+
+
+STARTS_PAYOUT = {
+    "language": 2,
+    "nodes": [{"id": "s", "type": "sub_workflow", "data": {"workflow_id": "free"}}],
+}
+
+
+async def test_a_rule_that_shows_on_the_way_asks_its_people_too(node: Deciding) -> None:
+    free = '@id("free") @agree("1 of board") forbid (principal, action, resource == Workflow::"free");'
+    text = RULES.replace('Group::"authors"', 'Group::"nobody"') + free
+    with acting_as(Caller("token:r (r)", "default", "admin", "recovery")):
+        await node.ask(PutRules("default", text))
+    decision = await agreed(node, "POST", "/v1/workflows", {"id": "payout", "workflow": STARTS_PAYOUT})
+    assert (decision["status"], decision["waits_for"]) == ("waiting", ["1 of board"])
+    assert (await ask(node, "root admins", "GET", "/v1/workflows/payout"))[1]["version"] == 1
+    _, decision = await ask(node, "bea board", "POST", f"/v1/decisions/{decision['id']}/agree")
+    assert (decision["status"], len(decision["agreed"])) == ("done", 2)
+
+    body = {"id": "payout", "workflow": {**STARTS_PAYOUT, "workflow_id": "again"}}
+    _, waits = await ask(node, "art authors", "POST", "/v1/workflows", body)
+    _, decision = await ask(node, "bo finance-board", "POST", f"/v1/decisions/{waits['request']}/agree")
+    assert decision["status"] == "done", "who is asked by both has agreed for both"
+
+    _, waits = await ask(
+        node, "art authors", "POST", "/v1/workflows", {"id": "payout", "workflow": STARTS_PAYOUT}
+    )
+    _, decision = await ask(
+        node, "art authors", "POST", f"/v1/decisions/{waits['request']}/urgent", {"reason": "x"}
+    )
+    assert (decision["status"], decision["urgent"]) == ("waiting", None), "that rule lets nothing go first"
+    assert (await ask(node, "root admins", "GET", "/v1/access/grants"))[1]["grants"] == []
+
+
+@pytest.mark.parametrize(("later", "why"), [("art finance", "needs operator"), ("art authors", None)])
+async def test_who_asked_has_the_rights_of_their_newest_login(
+    node: Deciding, later: str, why: str | None
+) -> None:
+    _, waits = await ask(node, "art authors", "PUT", "/v1/kv/a", {"value": 1})
+    assert (await ask(node, later, "GET", "/v1/whoami"))[0] == 200
+    _, decision = await ask(node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
+    assert decision["status"] == ("void" if why else "done")
+    assert (why or "done") in decision["outcome"]
 
 
 async def test_a_fault_in_one_call_keeps_no_other_from_its_turn(
@@ -172,9 +321,11 @@ async def test_who_refuses_what_was_urgent_lets_no_more_of_the_kind_go(node: Dec
 
 
 async def test_no_other_node_leaves_instead_of_the_one_that_was_asked(node: Deciding) -> None:
-    status, refused = await ask(node, "eve admins-everywhere", "POST", "/v1/cluster/leave")
-    assert (status, refused["code"]) == (403, "agreement_needed")
-    assert "for the node that is asked" in refused["detail"]
+    status, waits = await ask(node, "eve admins-everywhere", "POST", "/v1/cluster/leave")
+    assert (status, waits["send_again"]) == (202, True)
+    _, decision = await ask(node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
+    assert (decision["status"], decision["request"]["headers"]) == ("agreed", {"Node": "n1"})
+    assert await node.ask(questions.Unfinished()) == []
 
 
 async def test_a_call_is_repeated_under_its_key_and_a_changed_one_is_another(node: Deciding) -> None:

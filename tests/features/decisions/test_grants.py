@@ -69,3 +69,36 @@ async def test_a_role_is_for_who_asked_for_it_and_for_nobody_of_a_like_name(node
     assert (await ask(node, "ada admins", "POST", f"/v1/decisions/{waits['request']}/agree"))[0] == 200
     assert (await ask(node, ["max (ops)", "finance"], "PUT", "/v1/kv/a", {"value": 1}))[0] == 200
     assert (await ask(node, "max finance", "PUT", "/v1/kv/a", {"value": 1}))[0] == 403
+
+
+async def test_who_is_admin_for_an_hour_does_not_make_it_a_month(node: Deciding) -> None:
+    assert (await ask(node, "ada admins", "POST", "/v1/access/grants", GIVEN))[0] == 201
+    status, waits = await ask(node, "max finance", "POST", "/v1/access/grants", {**GIVEN, "for_s": 86_400})
+    assert (status, waits["waits_for"]) == (202, ["1 of role:admin"])
+    shorter = {**GIVEN, "who": "jwt:sue", "for_s": 600}
+    assert (await ask(node, "max finance", "POST", "/v1/access/grants", shorter))[0] == 201
+
+
+async def test_who_manages_access_by_a_rule_gives_no_higher_role_than_their_own(node: Deciding) -> None:
+    text = 'permit (principal == User::"max", action == Action::"access:manage", resource);'
+    assert (await ask(node, "ada admins", "PUT", "/v1/access/rules", {"text": text}))[0] == 200
+    for role, status in (("viewer", 201), ("operator", 202)):
+        assert (await ask(node, "max finance", "POST", "/v1/access/grants", {**GIVEN, "role": role}))[
+            0
+        ] == status
+
+
+@pytest.mark.parametrize(
+    ("who", "asked"), [("ada admins", ["1 of board"]), ("max finance", ["1 of role:admin", "1 of board"])]
+)
+async def test_a_rule_about_access_holds_for_roles_that_are_given(
+    node: Deciding, who: str, asked: list[str]
+) -> None:
+    text = (
+        '@id("board") @agree("1 of board") forbid (principal, action == Action::"access:manage", resource);'
+    )
+    assert (await ask(node, "ada admins", "PUT", "/v1/access/rules", {"text": text}))[0] == 200
+    status, waits = await ask(node, who, "POST", "/v1/access/grants", GIVEN)
+    assert (status, waits["waits_for"]) == (202, asked)
+    _, decision = await ask(node, "bo admins-board", "POST", f"/v1/decisions/{waits['request']}/agree")
+    assert decision["status"] == "done", decision

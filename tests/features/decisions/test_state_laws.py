@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import os
+
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -10,7 +12,7 @@ from tests.features.decisions.state_play import Play
 
 
 @given(st.binary(min_size=60, max_size=300))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=5000 if os.environ.get("THAIYYAL_SOAK") else 100, deadline=None)
 def test_a_call_has_its_effect_once_and_with_all_agreements_that_it_needs(script: bytes) -> None:
     play = Play(script)
     while play.script:

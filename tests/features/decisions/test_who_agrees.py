@@ -64,4 +64,37 @@ async def test_an_admin_of_a_tenant_neither_sees_nor_decides_what_is_done_to_the
     path = f"/v1/decisions/{waits['request']}"
     assert (await ask(node, "ada admins", "GET", path))[0] == 404
     assert (await ask(node, "ada admins", "POST", f"{path}/agree"))[0] == 404
-    assert (await ask(node, "ben admins-everywhere", "GET", path))[1]["may_agree"]
+    assert (await ask(node, "ben admins-everywhere", "GET", "/v1/decisions"))[1]["decisions"][0]["may_agree"]
+
+
+async def test_who_has_lost_the_role_does_not_count(node: Deciding) -> None:
+    path = await held(node, "olga operators")
+    given = {"role": "admin", "reason": "INC-812", "who": "jwt:max"}
+    _, grant = await ask(node, "ada admins", "POST", "/v1/access/grants", given)
+    assert (await ask(node, "max finance", "POST", f"{path}/agree"))[1]["status"] == "waiting"
+    assert (await ask(node, "ada admins", "DELETE", f"/v1/access/grants/{grant['id']}"))[0] == 204
+    _, second = await ask(node, "bob admins", "POST", f"{path}/agree")
+    assert (second["status"], [each["by"] for each in second["agreed"]]) == ("waiting", ["jwt:bob"])
+
+
+async def test_who_is_kept_out_by_a_rule_agrees_to_nothing(node: Deciding) -> None:
+    path = await held(node, "art authors")
+    wall = '@id("office") forbid (principal in Group::"contractors", action, resource);'
+    assert (await ask(node, "ada admins", "PUT", "/v1/access/rules", {"text": RULES + wall}))[0] == 200
+    for method, target in (("GET", "/v1/decisions"), ("GET", path), ("POST", f"{path}/agree")):
+        status, refused = await ask(node, "con finance-contractors", method, target)
+        assert (status, "rule office forbids it" in refused["detail"]) == (403, True)
+    assert (await ask(node, "con finance-contractors", "GET", "/v1/whoami"))[0] == 200
+
+
+async def test_an_admin_sees_no_call_to_a_workflow_that_is_not_there_for_them(node: Deciding) -> None:
+    more = """@id("wages") @agree("1 of finance") forbid (principal, action, resource == Workflow::"wages");
+    forbid (principal == User::"bob", action, resource == Workflow::"wages");"""
+    text = RULES + more.replace("principal, action,", 'principal, action == Action::"workflows:write",')
+    assert (await ask(node, "ada admins", "PUT", "/v1/access/rules", {"text": text}))[0] == 200
+    body = {"id": "wages", "workflow": {"language": 2, "nodes": []}}
+    assert (await ask(node, "art authors", "POST", "/v1/workflows", body))[0] == 202
+    seen = [
+        (await ask(node, f"{who} admins", "GET", "/v1/decisions"))[1]["decisions"] for who in ("ada", "bob")
+    ]
+    assert list(map(len, seen)) == [1, 0]

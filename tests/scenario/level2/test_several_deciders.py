@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.operations import Fork, Retry
+from node.coordinator.operations import Fork, Retry, Skip
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.rights import Grant
-from node.errors import Conflict, Overloaded
+from node.errors import Conflict, Overloaded, RequestInvalid
 from node.features.links.questions import FindLinked
 from node.features.rules.state import PutGrant
 from tests.level2_rig import Level2, level2, output, results
 from tests.scenario.level2.test_decisions import ANN, BOB, EVE, ROOT, YES, refused, send, until, waits
 from tests.scenario.level2.test_running import edges, node
 from tests.unit.coordinator.rig import settle
+from workflow import codec
 from workflow.steps.base import StepFailed, StepType
 
 NO = {"approved": False}
@@ -98,6 +100,38 @@ async def test_a_person_counts_once_whatever_login_they_come_by() -> None:
         assert waits(it, id) == [NAME]
         await send(it, id, NAME, YES, BOB)
         assert [by for by, *_ in told(output(await it.end(id)))] == [ANN.subject, BOB.subject]
+
+
+@pytest.mark.parametrize("who", [ANN, ROOT])
+async def test_nobody_alone_gives_a_value_in_the_place_of_what_several_decide(who: Caller) -> None:
+    yes = codec.encode(YES)
+    async with level2() as it:
+        id = await waiting(it, asks(needed=2))
+        await it.engine.register_workflow(
+            workflow_id="child", payload=json.dumps({"language": 2, **asks(needed=2)}).encode()
+        )
+        parent = await it.start({"nodes": [node("sub", "sub_workflow", workflow_id="child")]})
+        await until(lambda: len(it.engine.state.executions) == 3)
+        fork = Fork(id="00" + "f" * 24, step="end", results={"boss": yes})
+        for execution, operation in (
+            (id, Skip("boss", (), yes)),
+            (id, fork),
+            (parent.id, Skip("sub", (), yes)),
+        ):
+            with acting_as(who), pytest.raises(RequestInvalid, match="2 people decide approval boss"):
+                await it.engine.operate(execution, operation)
+        assert waits(it, id) == [NAME]
+
+
+async def test_who_has_started_an_execution_skips_no_approval_that_keeps_them_out() -> None:
+    skip = Skip("boss", (), codec.encode({**YES, "path": "approved"}))
+    async with level2() as it:
+        id = await waiting(it, {"nodes": [node("boss", "approval", not_starter=True)]}, by=SUE)
+        with acting_as(SUE), pytest.raises(RequestInvalid, match="jwt:sue has started the execution"):
+            await it.engine.operate(id, skip)
+        with acting_as(Caller("jwt:tom", "default", "operator", "jwt")):
+            await it.engine.operate(id, skip)
+        assert output(await it.end(id))["by"] == "jwt:tom"
 
 
 async def test_at_the_end_of_the_time_those_who_had_agreed_are_told() -> None:

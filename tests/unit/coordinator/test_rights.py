@@ -9,14 +9,16 @@ from msgspec.structs import replace
 
 from node.caller import Caller, acting_as
 from node.coordinator.clock import ClusterClock
-from node.coordinator.leader.rights import GRANTS_RULE, REMEMBER_S, Rights
+from node.coordinator.leader.logins import Login
+from node.coordinator.leader.rights import Rights
+from node.coordinator.leader.sight import REMEMBER_S
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.rights import ALL, Grant, RightsLimits, RuleText
 from node.coordinator.state.state import State
 from node.errors import AgreementNeeded, Forbidden, NotFound
-from node.rights.judge import CLUSTER, TENANT, Thing
+from node.rights.judge import CLUSTER, TENANT, Judge, Thing
 from node.rights.permissions import Permission
-from node.rights.rules import Agreement
+from node.rights.rules import GRANTS_RULE, Agreement
 
 ANN = Caller(
     "jwt:ann", "acme", "viewer", "jwt", "10.1.2.3", groups=("support",), login_at=1000.0, asks="look"
@@ -119,15 +121,45 @@ def test_a_lower_role_takes_nothing_away(replica: Replica) -> None:
     assert replica.answer(Permission.CLUSTER, CLUSTER) == "no", "it holds for the tenant that is asked about"
 
 
-def test_a_decision_is_remembered_until_something_changes_or_its_time_is_over(replica: Replica) -> None:
-    replica.put("forbid (principal, action, resource) when { context.login_age > 10 };")
-    assert replica.answer(Permission.READ) == "yes"
-    replica.clock.now += REMEMBER_S - 0.1
-    assert replica.answer(Permission.READ) == "yes"
-    replica.clock.now += 0.1
+@pytest.mark.parametrize(
+    ("condition", "lasts_s"),
+    [
+        ("context.login_age > 10", 11.0),
+        ("context.login_age >= 10", 10.0),
+        ("context.login_age > 2 * 5", REMEMBER_S + 6),
+    ],
+)
+def test_a_decision_is_remembered_until_something_changes_or_its_time_is_over(
+    replica: Replica, condition: str, lasts_s: float
+) -> None:
+    replica.put(f"forbid (principal, action, resource) when {{ {condition} }};")
+    for _ in range(int(lasts_s) * 2):
+        assert replica.answer(Permission.READ) == "yes"
+        replica.clock.now += 0.5
     assert replica.answer(Permission.READ) == "no"
+    assert replica.answer(Permission.READ, caller=replace(ANN, login_at=replica.clock.now)) == "yes"
     replica.put("")
     assert replica.answer(Permission.READ) == "yes"
+
+
+def test_workflows_that_no_rule_names_cost_one_decision_together(
+    replica: Replica, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replica.put('forbid (principal, action, resource) when { resource in [Workflow::"w7", Workflow::"w9"] };')
+    replica.grant("g1", "admin", "w8")
+    decide, asked = Judge.decide, []
+    monkeypatch.setattr(Judge, "decide", lambda *given: asked.append(given[4].name) or decide(*given))
+    for permission, expected in ((Permission.READ, 998), (Permission.WRITE, 1)):
+        found = [replica.answer(permission, Thing("Workflow", f"w{number}")) for number in range(1000)]
+        assert (found.count("yes"), found[7:10]) == (expected, ["no", "yes", "no"])
+    assert len(asked) == 8
+
+
+def test_grants_that_are_over_leave_a_tenant_as_one_without_any(replica: Replica) -> None:
+    replica.grant("g1", "admin", for_s=10.0)
+    assert replica.rights.are_given("acme")
+    replica.clock.now += 10.0
+    assert not replica.rights.are_given("acme")
 
 
 def with_rules(text: str) -> State:
@@ -196,9 +228,19 @@ def test_who_is_asked_is_known_by_group_by_name_and_by_role(replica: Replica) ->
     assert [is_one_of(ANN, who) for who in ("finance", "ann", "jwt:bob", "role:admin")] == [False] * 4
     replica.grant("g1", "admin")
     assert is_one_of(ANN, "role:admin")
-    assert replica.rights.is_still_one_of("jwt:ann", "support")
-    is_one_of(replace(ANN, groups=("sales",)), "support")
-    assert not replica.rights.is_still_one_of("jwt:ann", "support")
+
+
+def test_the_newest_login_says_what_somebody_has_who_came_before(replica: Replica) -> None:
+    rights, before = replica.rights, replace(ANN, issued_at=10.0)
+    rights.logins.note(Login("jwt:ann", {"acme": "admin"}, ("older",), 5.0))
+    assert rights.as_now(before) == before
+    rights.logins.note(Login("jwt:ann", {"*": "guest"}, ("sales",), 20.0))
+    rights.logins.note(Login("jwt:ann", {"acme": "viewer"}, ("support",), 10.0))  # a token that is good still
+    assert rights.as_now(before) == replace(
+        ANN, role="guest", everywhere=True, groups=("sales",), issued_at=20.0
+    )
+    rights.logins.note(Login("jwt:ann", {"other": "admin"}, (), 30.0))
+    assert rights.as_now(before) is None
 
 
 def test_grants_make_room_for_others_when_they_are_over(replica: Replica) -> None:

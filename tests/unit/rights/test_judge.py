@@ -68,8 +68,9 @@ def test_a_call_is_held_when_all_that_stands_before_it_are_doors() -> None:
         '@id("two") @agree("2 of board") @urgent("5m") forbid (principal, action, resource);'
     )
     found = verdict(doors)
-    assert found == Verdict("held", ("one", "two"), (Agreement(1, "finance"), Agreement(2, "board")), 300.0)
-    assert verdict(doors, agreed=("one",)) == Verdict("held", ("two",), (Agreement(2, "board"),), 300.0)
+    both = (Agreement(1, "finance"), Agreement(2, "board"))
+    assert found == Verdict("held", ("one", "two"), both, 300.0, permitted_by=("role author",))
+    assert verdict(doors, agreed=("one",)) == replace(found, rules=("two",), agreements=both[1:])
     assert verdict(doors, agreed=("one", "two")).answer == "yes"
     assert verdict(doors + '@id("wall") forbid (principal, action, resource);') == Verdict("no", ("wall",))
     assert verdict(doors, caller=replace(ANN, role="guest")) == Verdict("no"), "nobody asks for nothing"

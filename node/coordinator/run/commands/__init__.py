@@ -37,7 +37,16 @@ from node.coordinator.run.commands.members import (
 )
 from node.coordinator.run.commands.operations import Fork, Pause, Resume, Revive, SkipStep, Terminate
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
-from node.coordinator.run.commands.requests import AgreeTo, CarryOut, EndRequest, GoAhead, HoldCall
+from node.coordinator.run.commands.requests import (
+    AgreeTo,
+    AskMore,
+    CarryOut,
+    EndRequest,
+    GoAhead,
+    HoldCall,
+    KeepAnswer,
+    Restate,
+)
 from node.coordinator.run.commands.tenants import (
     ApiTokensUsed,
     CreateApiToken,
@@ -73,6 +82,7 @@ __all__ = [
     "Admit",
     "AgreeTo",
     "ApiTokensUsed",
+    "AskMore",
     "Batch",
     "Cancel",
     "CarryOut",
@@ -94,6 +104,7 @@ __all__ = [
     "Grant",
     "Held",
     "HoldCall",
+    "KeepAnswer",
     "Lost",
     "MemberDown",
     "MemberUp",
@@ -115,6 +126,7 @@ __all__ = [
     "RemoveMember",
     "ReportCalls",
     "ResolveLetter",
+    "Restate",
     "Resume",
     "Revive",
     "RevokeApiToken",

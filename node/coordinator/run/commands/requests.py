@@ -6,13 +6,15 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from node.caller import Caller
 from node.coordinator.run.decisions import login_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Answer, Refused
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.requests import AGREED, DONE, DUE_S, WAITING, Agreed, Request
+from node.coordinator.state.requests import AGREED, DONE, DUE_S, WAITING, Agreed, Asked, Request
 from node.coordinator.state.rights import Grant
+from node.coordinator.state.versions import has_changed
 
 
 class HoldCall(Command, frozen=True, tag=150):
@@ -106,9 +108,7 @@ class EndRequest(Command, frozen=True, tag=152):
                 f"rq-{self.number} was urgent, and is carried out: others have to agree to it, or refuse it"
             )
             raise Refusal("conflict", text)
-        grant = self.tenant, grant_of(self.number)
-        if request.urgent and grant in t.state.rights.grants:
-            t.state.rights.take_back(*grant)
+        _end_urgency(t, self.tenant, self.number)
         request = replace(request, status=self.status, outcome=self.outcome, ended_at=t.now, body=b"")
         t.state.requests[self.tenant, self.number] = request
         return request
@@ -118,8 +118,88 @@ class EndRequest(Command, frozen=True, tag=152):
         return Told(action, f"rq-{self.number}", self.about) if action is not None else None
 
 
+class AskMore(Command, frozen=True, tag=159):
+    """More rules ask for an agreement than were seen when it came: it waits again. `counts`: (who has agreed, rule)
+    where they are asked by one of these, too."""
+
+    feature_level = 5
+    tenant: str
+    number: int
+    asked: tuple[Asked, ...]
+    counts: tuple[tuple[str, str], ...]
+    until: float
+    about: str = ""
+    lost: tuple[str, ...] = ()  # as in AgreeTo
+
+    def apply(self, t: Transition) -> Answer:
+        request = t.state.requests.in_status(self.tenant, self.number, AGREED)
+        known = {each.rule for each in request.asked}
+        more = tuple(each for each in self.asked if each.rule not in known)
+        agreed = tuple(
+            replace(each, rules=(*each.rules, *(rule for by, rule in self.counts if by == each.by)))
+            for each in request.agreed
+            if each.by not in self.lost
+        )
+        if not more:  # another node has found them, too
+            return request
+        request = replace(request, asked=(*request.asked, *more), agreed=agreed)
+        if request.missing():
+            _end_urgency(t, self.tenant, self.number)
+            request = replace(request, status=WAITING, urgent="", until=self.until, agreed_at=0.0)
+        t.state.requests[self.tenant, self.number] = request
+        return request
+
+    def told(self) -> Told:
+        return Told("holdCall", f"rq-{self.number}", self.about)
+
+
+class Restate(Own, frozen=True, tag=160):
+    """Who has asked for a call, or agreed to it, has another role or other groups by now."""
+
+    feature_level = 5
+    tenant: str
+    number: int
+    login: Caller
+
+    def apply(self, t: Transition) -> Answer:
+        request = t.state.requests.in_status(self.tenant, self.number, WAITING, AGREED)
+        agreed = tuple(
+            replace(each, login=self._of(each.login)) if each.login is not None else each
+            for each in request.agreed
+        )
+        t.state.requests[self.tenant, self.number] = replace(
+            request, caller=self._of(request.caller), agreed=agreed
+        )
+        return None
+
+    def _of(self, before: Caller) -> Caller:
+        now = self.login
+        if before.subject != now.subject or before.issued_at > now.issued_at:
+            return before
+        return replace(
+            before, role=now.role, everywhere=now.everywhere, groups=now.groups, issued_at=now.issued_at
+        )
+
+
+class KeepAnswer(Own, frozen=True, tag=161):
+    """What a call has answered, when this `carrier` has carried it out."""
+
+    feature_level = 5
+    tenant: str
+    number: int
+    carrier: str
+    answer: bytes
+
+    def apply(self, t: Transition) -> Answer:
+        request = t.state.requests.get((self.tenant, self.number))
+        if request is not None and request.was_carried_out and request.carrier in (self.carrier, ""):
+            t.state.requests[self.tenant, self.number] = replace(request, answer=self.answer)
+        return None
+
+
 class CarryOut(Own, frozen=True, tag=153):
-    """Stands before each command that a request leads to, and lets those of one `carrier` pass. "": there are none."""
+    """Stands before each command that a request leads to, and lets those of one `carrier` pass ("": there are none),
+    if what it is about is as it was."""
 
     feature_level = 5
     tenant: str
@@ -135,6 +215,8 @@ class CarryOut(Own, frozen=True, tag=153):
         if request is None or request.status != AGREED:
             status = request.status if request is not None else "gone"
             raise Refusal("conflict", f"rq-{self.number} is {status}", bars_next=True)
+        if self.carrier and request.row is not None and (why := has_changed(t.state, self.tenant, request)):
+            raise Refusal("conflict", why, bars_next=True)
         if request.urgent:
             done = replace(request, status=WAITING, until=t.now + DUE_S, carrier=self.carrier)
         else:
@@ -151,6 +233,12 @@ def take_back(t: Transition) -> None:
     for _, key, before in t.carried:
         if before is not None and key not in passed:
             t.state.requests[key] = before
+
+
+def _end_urgency(t: Transition, tenant: str, number: int) -> None:
+    """No more of its kind may go before an agreement."""
+    if (tenant, grant_of(number)) in t.state.rights.grants:
+        t.state.rights.take_back(tenant, grant_of(number))
 
 
 def grant_of(number: int) -> str:

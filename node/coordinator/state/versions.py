@@ -1,0 +1,93 @@
+"""What a call that waits is about, as a text that changes when that does. Pure; `apply` asks it, too.
+
+Whoever agrees has seen things as they were. What goes on by itself is no change: an execution that runs, a breaker that
+opens, a member that comes and goes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from hashlib import sha256
+from typing import Final
+
+from node.coordinator.state.requests import Request
+from node.coordinator.state.rights import ALL
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import encode
+from node.tenants import key_of
+
+EXECUTIONS: Final = "executions"
+RULES: Final = "rules"
+CLUSTER_RULES: Final = "cluster_rules"
+_OF_EXECUTIONS: Final = frozenset({EXECUTIONS, "dead_letters"})
+"""They keep the definition that they began with, whatever becomes of their workflow."""
+
+
+def version_of(state: State, tenant: str, request: Request) -> str:
+    """Of the row that it changes, and of the workflow that it is done to."""
+    table, name = request.row or _OF_OPERATIONS.get(request.operation, ("", ""))
+    kind, _, workflow_id = request.thing.partition(" ")
+    parts = []
+    if kind == "workflow" and table not in _OF_EXECUTIONS:
+        workflow = state.workflows.get(key_of(tenant, workflow_id))
+        if workflow is not None:
+            parts.append(f"{workflow.versions[-1].version} {workflow.versions[-1].plan.hex()}")
+    if table in (RULES, CLUSTER_RULES):
+        rules = state.rights.texts.get(tenant if table == RULES else ALL)
+        parts += [str(rules.revision)] if rules is not None else []
+    elif table:
+        row = _ROWS[table](state, tenant, name) if table in _ROWS else _of_feature(state, tenant, table, name)
+        parts += [sha256(encode(row)).hexdigest()] if row is not None else []
+    return " ".join(parts)
+
+
+def has_changed(state: State, tenant: str, request: Request) -> str:
+    """Why it is void; "": it is not."""
+    if version_of(state, tenant, request) == request.version:
+        return ""
+    return f"{request.thing} ({request.target}) has changed since this was asked for: ask for it again"
+
+
+def _execution(state: State, tenant: str, id: str) -> object:
+    """What operators have done to it, while it lives."""
+    x = state.executions.get(id)
+    return (x.paused, x.operations) if x is not None else None
+
+
+def _secret(state: State, tenant: str, name: str) -> object:
+    row = state.vault.rows.get((tenant, "secret", name))
+    return row.changed_at if row is not None else None
+
+
+def _breaker(state: State, tenant: str, id: str) -> object:
+    row = state.breakers.rows.get(id)
+    return (row.state, row.since) if row is not None and row.forced else None
+
+
+def _members(state: State, tenant: str, name: str) -> object:
+    """One may be called by the beginning of its id, or by an address."""
+    members = state.membership.members
+    named = (
+        id for id, row in members.items() if id.startswith(name) or name in (row.address, row.api_address)
+    )
+    return [(id, members[id].draining, members[id].paused) for id in sorted(named)]
+
+
+def _of_feature(state: State, tenant: str, table: str, name: str) -> object:
+    """A row that changes by itself says what of it people have set."""
+    row = state.more[table].get((tenant, name)) if table in state.more else None
+    return getattr(row, "as_set", row)
+
+
+_ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
+    EXECUTIONS: _execution,
+    "dead_letters": lambda state, tenant, id: None,  # one is never changed: the next failure is another one
+    "secrets": _secret,
+    "breakers": _breaker,
+    "members": _members,
+    "queues": lambda state, tenant, name: state.paused_queues.get(name),
+    "quotas": lambda state, tenant, name: state.access.quotas.get(name),
+}
+"""Beside the tables of features, whose rows stand under (tenant, name)."""
+_OF_OPERATIONS: Final = {"putRules": (RULES, ""), "putClusterRules": (CLUSTER_RULES, "")}
+"""For calls that were kept without their row."""

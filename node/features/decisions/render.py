@@ -1,0 +1,107 @@
+"""Calls that wait, and approvals, as the API shows them."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from node.api.render import time_text
+from node.api.replies import AnyReply, Reply, as_json
+from node.features.decisions.approvals import ApprovalView
+from node.features.decisions.views import RequestView
+from workflow import codec
+
+ANSWER_BYTES_MAX: Final = 16 * 1024
+"""Of what a call has answered, as it is kept for whoever sent it: every voter has it in memory."""
+_SHORT_CHARS_MAX: Final = 300
+
+
+def waiting_reply(view: RequestView) -> Reply:
+    """Where a call waits for others to agree."""
+    document = {
+        "waits_for": _waits_for(view),
+        "request": f"rq-{view.number}",
+        "thing": view.thing,
+        "until": time_text(view.until),
+        "send_again": view.is_sent_again,
+    }
+    location = b"Location: /v1/decisions/rq-%d\r\n" % view.number
+    return Reply(as_json(document), status=202, headers=location)
+
+
+def kept_answer(reply: AnyReply) -> bytes:
+    """As a value. Of a big one the short fields are left, such as the id."""
+    content = reply.body if isinstance(reply, Reply) else b""
+    body, is_whole = _shown(content), len(content) <= ANSWER_BYTES_MAX
+    if not is_whole:
+        fields = body.items() if isinstance(body, dict) else ()
+        body = {name: value for name, value in fields if len(json.dumps(value)) <= _SHORT_CHARS_MAX}
+    return codec.encode(
+        json.dumps({"status": reply.status, "body": body, "whole": is_whole}, ensure_ascii=False)
+    )
+
+
+def _waits_for(view: RequestView) -> list[str]:
+    return list(dict.fromkeys(f"{each.needed} of {each.who}" for each in view.missing))
+
+
+def request_object(view: RequestView, *, whole: bool) -> dict[str, Any]:
+    """`whole`: with what would be done."""
+    document: dict[str, Any] = {
+        "id": f"rq-{view.number}",
+        "operation": view.operation,
+        "thing": view.thing,
+        "by": view.caller.subject,
+        "status": view.status,
+        "asked": [{"rule": each.rule, "needed": each.needed, "who": each.who} for each in view.asked],
+        "waits_for": _waits_for(view),
+        "agreed": [
+            {"by": each.by, "comment": each.comment or None, "at": time_text(each.at)} for each in view.agreed
+        ],
+        "at": time_text(view.at),
+        "until": time_text(view.until),
+        "ended_at": time_text(view.ended_at) if view.ended_at else None,
+        "outcome": view.outcome or None,
+        "urgent": view.urgent or None,
+        "may_agree": view.may_agree,
+        "why_not": view.why_not or None,
+        "send_again": view.is_sent_again,
+    }
+    if whole:
+        body = codec.decode(view.body) if view.body else b""
+        method, _, target = view.target.partition(" ")
+        document |= {
+            "request": {
+                "method": method,
+                "path": target,
+                "headers": dict(view.headers),
+                "body": _shown(body),
+            },
+            "before": _shown(view.before),
+            "answer": _shown(codec.decode(view.answer)),
+        }
+    return document
+
+
+def approval_object(view: ApprovalView) -> dict[str, Any]:
+    """A step that whoever asks may decide."""
+    return {
+        "execution_id": view.execution_id,
+        "workflow_id": view.workflow_id,
+        "step": view.step,
+        "signal": view.signal,
+        "at": time_text(view.at),
+        "until": time_text(view.until) if view.until else None,
+        "agreed": view.agreed,
+        "missing": view.missing,
+    }
+
+
+def _shown(body: Any) -> Any:
+    """As JSON where it is some, else as a text."""
+    if not body:
+        return None
+    try:
+        return json.loads(body)
+    except (ValueError, RecursionError):
+        return bytes(body).decode("utf-8", "replace")

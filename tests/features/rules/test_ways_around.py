@@ -1,0 +1,205 @@
+"""What a rule says of a workflow holds on every way to it, and a refusal says what helps."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+
+from tests.decisions_rig import Deciding, ask, deciding, token
+from tests.scenario.level2.test_decisions import until
+
+PLAIN = {"language": 2, "nodes": [{"id": "a", "type": "expression", "data": {"expression": "1"}}]}
+NO_START = (
+    '@id("wall") forbid (principal, action == Action::"executions:start", resource == Workflow::"payout");'
+)
+SUPPORT = """permit (principal in Group::"support", action in [Action::"executions:read", Action::"workflows:write"],
+  resource == Workflow::"refund");"""
+
+
+@pytest.fixture
+async def node(tmp_path: Path) -> AsyncIterator[Deciding]:
+    async with deciding(tmp_path) as node:
+        for id in ("payout", "free"):
+            assert (await ask(node, "ada admins", "POST", "/v1/workflows", {"id": id, "workflow": PLAIN}))[
+                0
+            ] == 201
+        yield node
+
+
+async def put(node: Deciding, text: str) -> None:
+    status, answer = await ask(node, "ada admins", "PUT", "/v1/access/rules", {"text": text})
+    assert status == 200, answer
+
+
+def calling(name: str) -> dict[str, Any]:
+    return {"language": 2, "nodes": [{"id": "sub", "type": "sub_workflow", "data": {"workflow_id": name}}]}
+
+
+@pytest.mark.parametrize(
+    ("name", "is_refused"),
+    [
+        ("payout", True),
+        ("{{ 'pay' + 'out' }}", True),
+        ("pay{{ 'out' }}", True),
+        ("free", False),
+        ("fr{{ 'ee' }}", False),
+    ],
+)
+async def test_nobody_has_a_step_start_what_they_may_not_start(
+    node: Deciding, name: str, is_refused: bool
+) -> None:
+    await put(node, NO_START)
+    for path, body in (
+        ("/v1/workflows", {"id": "mine", "workflow": calling(name)}),
+        ("/v1/executions", {"workflow": calling(name)}),
+        ("/api/v1/workflow/execute", calling(name)),
+        ("/api/v1/workflow/save", {"name": "mine", "data": calling(name)}),
+    ):
+        status, answer = await ask(node, "ada admins", "POST", path, body)
+        assert (status == 403) == is_refused, (path, answer)
+        if is_refused:
+            assert "step sub starts" in str(answer)
+            assert "rule wall forbids it" in str(answer)
+            assert "{{" not in name or "payout" not in str(answer), "it may be hidden from them"
+
+
+async def test_who_may_write_one_workflow_reaches_no_other_by_it(node: Deciding) -> None:
+    await put(node, SUPPORT)
+    for workflow, status in ((PLAIN, 201), (calling("free"), 403)):
+        assert (
+            await ask(node, "sue support", "POST", "/v1/workflows", {"id": "refund", "workflow": workflow})
+        )[0] == status
+
+
+async def test_who_may_start_nothing_sends_no_workflow_along(node: Deciding) -> None:
+    await put(node, '@id("wall") forbid (principal, action == Action::"executions:start", resource);')
+    for path, body in (("/v1/executions", {"workflow": PLAIN}), ("/api/v1/workflow/execute", PLAIN)):
+        assert (await ask(node, "art authors", "POST", path, body))[0] == 403
+
+
+@pytest.mark.parametrize("is_registered", [False, True])
+async def test_what_is_sent_along_passes_for_no_workflow_that_a_rule_names(
+    node: Deciding, is_registered: bool
+) -> None:
+    named = {**PLAIN, "workflow_id": "refund"}
+    if is_registered:
+        await ask(node, "art authors", "POST", "/v1/workflows", {"id": "refund", "workflow": named})
+    await put(node, SUPPORT)
+    _, started = await ask(node, "art authors", "POST", "/v1/executions", {"workflow": named})
+    assert started["workflow_id"] == "refund (inline)"
+    assert (await ask(node, "sue support", "GET", "/v1/executions"))[1]["executions"] == []
+    _, other = await ask(
+        node, "art authors", "POST", "/v1/executions", {"workflow": {**PLAIN, "workflow_id": "x"}}
+    )
+    assert other["workflow_id"] == "x"
+
+
+async def test_a_saved_workflow_runs_under_its_name_by_the_routes_of_the_original(node: Deciding) -> None:
+    await ask(
+        node,
+        "art authors",
+        "POST",
+        "/v1/workflows",
+        {"id": "refund", "workflow": {**PLAIN, "workflow_id": "r"}},
+    )
+    _, before = await ask(node, "art authors", "POST", "/api/v1/workflow/execute/refund")
+    await put(node, SUPPORT)
+    _, after = await ask(node, "art authors", "POST", "/api/v1/workflow/execute/refund")
+    id = after["results"]["execution_id"]
+    assert after == {**before, "results": {**before["results"], "execution_id": id}}
+    assert [
+        each["id"] for each in (await ask(node, "sue support", "GET", "/v1/executions"))[1]["executions"]
+    ] == [id]
+
+
+async def test_a_change_of_many_dead_letters_waits_where_that_of_one_would(node: Deciding) -> None:
+    policy = {"retry": {"max_attempts": 1}, "on_exhausted": "dead_letter"}
+    fails = {
+        "language": 2,
+        "nodes": [{"id": "a", "type": "fail", "data": {"message": "no"}, "policy": policy}],
+    }
+    for id in ("free", "payout"):
+        await ask(node, "art authors", "POST", "/v1/workflows", {"id": id, "workflow": fails})
+        await ask(node, "art authors", "POST", "/v1/executions", {"workflow_id": id})
+    letters = node.level2.engine.state.deadletters.letters
+    await until(lambda: len(letters) == 2)
+    await put(
+        node, '@id("d") @agree("1 of finance") ' + NO_START.partition(" ")[2].replace(":start", ":operate")
+    )
+    status, waits = await ask(node, "art authors", "POST", "/v1/dead-letters:purge", {"all": True})
+    assert (status, len(letters)) == (202, 2), waits
+    _, decision = await ask(node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
+    assert (decision["status"], len(letters)) == ("done", 0)
+
+
+async def test_a_rule_that_fails_refuses_with_a_code_of_its_own(node: Deciding) -> None:
+    overflows = "when { context.login_age * 9223372036854775807 > 0 }"
+    await put(node, f'forbid (principal, action == Action::"executions:start", resource) {overflows};')
+    status, refused = await ask(node, "ada admins", "POST", "/v1/executions", {"workflow_id": "free"})
+    assert (status, refused["code"]) == (403, "rule_failed")
+
+
+async def test_a_refusal_names_the_command_that_asks_for_the_role(node: Deciding) -> None:
+    await put(node, SUPPORT)
+    _, refused = await ask(node, "sue support", "POST", "/v1/executions", {"workflow_id": "refund"})
+    assert "`thaiyyal-node access ask operator --workflow refund --for 2h --why REASON`" in refused["detail"]
+
+
+@pytest.mark.parametrize(
+    ("rule", "max_age"),
+    [
+        (
+            'forbid (principal in Group::"support", action, resource) when { context.login_age > 900 };'
+            + SUPPORT,
+            900,
+        ),
+        (SUPPORT.removesuffix(";") + " when { context.login_age < 900 };", 899),
+    ],
+)
+@pytest.mark.parametrize("path", ["/v1/executions", "/v1/executions/{id}", "/v1/changes"])
+async def test_a_login_that_is_too_old_is_told_so(node: Deciding, rule: str, max_age: int, path: str) -> None:
+    await ask(node, "art authors", "POST", "/v1/workflows", {"id": "refund", "workflow": PLAIN})
+    _, started = await ask(node, "art authors", "POST", "/v1/executions", {"workflow_id": "refund"})
+    await put(node, rule)
+    headers = {"Authorization": f"Bearer {token('sue', 'support')}"}
+    async with (
+        aiohttp.ClientSession(headers=headers) as http,
+        http.get(node.address + path.format(**started)) as answer,
+    ):
+        assert (answer.status, (await answer.json())["code"]) == (401, "login_too_old")
+        challenge = f'error="insufficient_user_authentication", max_age="{max_age}"'
+        assert answer.headers["WWW-Authenticate"].endswith(challenge)
+    assert (await ask(node, "sue support", "POST", "/v1/executions", {"workflow_id": "free"}))[0] == 403
+
+
+async def test_a_stream_ends_with_the_only_role_for_a_time_of_its_tenant(
+    node: Deciding, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.api.server.STREAM_LOGIN_S", 0.0)
+    monkeypatch.setattr("node.features.console.api.QUIET_S", 0.0)
+    _, grant = await ask(
+        node, "ada admins", "POST", "/v1/access/grants", {"role": "viewer", "reason": "x", "who": "sue"}
+    )
+    headers = {"Authorization": f"Bearer {token('sue')}"}
+    async with (
+        aiohttp.ClientSession(headers=headers) as http,
+        http.get(f"{node.address}/v1/changes") as answer,
+    ):
+        assert await answer.content.readline() == b"retry: 1000\n"
+        assert (await ask(node, "ada admins", "DELETE", f"/v1/access/grants/{grant['id']}"))[0] == 204
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await asyncio.wait_for(answer.content.read(), 10)
+
+
+async def test_why_knows_people_by_their_last_login(node: Deciding) -> None:
+    await put(node, '@id("door") @agree("1 of finance") ' + NO_START.partition(" ")[2])
+    await ask(node, "art authors", "GET", "/v1/whoami")
+    _, why = await ask(
+        node, "ada admins", "GET", "/v1/access/why?who=art&permission=executions:start&workflow=payout"
+    )
+    assert (why["answer"], why["role"], why["permitted_by"]) == ("held", "author", ["role operator"])
