@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import json
 import re
+import unicodedata
 from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
@@ -135,7 +136,10 @@ def read(text: str) -> tuple[Rule, ...]:
     """The rules of a text, in their order. Raises RulesInvalid."""
     if len(text.encode()) > rules_bytes_max:
         raise RulesInvalid([("", f"the text has more than {rules_bytes_max} bytes (limit: rules_bytes_max)")])
-    statements = _statements(text.removeprefix(BYTE_ORDER_MARK))
+    text = _LINE_END.sub("\n", text.removeprefix(BYTE_ORDER_MARK))
+    if misleading := _misleading(text):
+        raise RulesInvalid(misleading)
+    statements = _statements(text)
     if len(statements) > rules_max:
         raise RulesInvalid([("", f"there are {len(statements)} rules (limit: rules_max={rules_max})")])
     problems, rules = [], []
@@ -225,6 +229,68 @@ def _plain(error: str) -> str:
 
 
 _PIECE: Final = re.compile(r'"(?:[^"\\]|\\.)*"|//[^\n]*|;|\n|[^"/;\n]+|.', re.DOTALL)
+_LINE_END: Final = re.compile(r"\r\n?")
+"""Cedar ends a comment at a carriage return, too."""
+_SEEMS_ENDED: Final = re.compile(r"([\x0b\x0c\x85\u2028\u2029])\s*\S")
+"""Editors begin a new line there, and Cedar does not."""
+_CURLY: Final = re.compile("[“”„‟‘’«»]")
+_ABOUT: Final = re.compile(r"@about\s*\(\s*$")
+
+
+def _misleading(text: str) -> list[tuple[str, str]]:
+    """Problems of characters that make a text look other than Cedar reads it, one for each line."""
+    found: dict[int, str] = {}
+    lines, line, before = text.split("\n"), 1, ""
+    for piece in _PIECE.findall(text):
+        if piece.startswith("//"):
+            what = _in_comment(piece)
+        elif piece == '"' or (piece.startswith('"') and "\n" in piece):  # not closed where it was meant to be
+            what = _curly(lines[line - 1])
+        elif piece.startswith('"'):
+            what = "" if _ABOUT.search(before) else _in_name(piece)
+        else:
+            what = _curly(piece) or _between_names(piece)
+        if what:
+            found.setdefault(line, what)
+        line, before = line + piece.count("\n"), piece
+    return [(f"line {line}", what) for line, what in found.items()]
+
+
+def _in_comment(comment: str) -> str:
+    end = _SEEMS_ENDED.search(comment)
+    if end is None:
+        return ""
+    return f"{_named(end[1])} ends no line, so what follows it is part of the comment: make it a plain line break"
+
+
+def _in_name(quoted: str) -> str:
+    odd = next((each for each in quoted if _is_unseen(each)), None)
+    if odd is None:
+        return ""
+    return (
+        f"{quoted[:80]!r} has {_named(odd)}, and so is another name than it seems: type it anew, or write "
+        f"\\u{{{ord(odd):x}}} if that is meant"
+    )
+
+
+def _between_names(piece: str) -> str:
+    if "#" in piece:
+        return "# means nothing here: a comment begins with //"
+    odd = next((each for each in piece if _is_unseen(each) and not each.isspace()), None)
+    return "" if odd is None else f"there is {_named(odd)}, which cannot be seen: delete it"
+
+
+def _curly(piece: str) -> str:
+    quote = _CURLY.search(piece)
+    return "" if quote is None else f'there is a curly quote ({quote[0]}): write " instead'
+
+
+def _is_unseen(character: str) -> bool:
+    return character != " " and unicodedata.category(character) in ("Cc", "Cf", "Zs", "Zl", "Zp")
+
+
+def _named(character: str) -> str:
+    return f"U+{ord(character):04X} ({unicodedata.name(character, 'a control character').lower()})"
 
 
 def _statements(text: str) -> list[tuple[int, str]]:

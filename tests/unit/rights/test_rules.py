@@ -133,3 +133,38 @@ def test_each_permission_that_a_login_is_asked_for_has_its_things_and_a_rule_of_
     assert set(THINGS) == set(RULES) - {Permission.OPEN}
     assert all(f'Action::"{permission}"' in BUILT_IN for permission in THINGS)
     assert len(read(BUILT_IN.replace('@id("role', '@id("as role'))) == len(merged([]))
+
+
+def test_a_carriage_return_alone_ends_a_comment_and_a_line() -> None:
+    text = f'// one\r@id("a") {ALL} // two\r@id("b") {WALL}\n@id("c") {WALL}\r'
+    assert [rule.id for rule in read(text)] == list(merged([text]))[-3:] == ["a", "b", "c"]
+    assert problems(f'{ALL}\r{WALL}\r\n@id("a/b") {ALL}')[0][0] == "line 3"
+
+
+@pytest.mark.parametrize("end", ["\u2028", "\u2029", "\x85", "\x0b", "\x0c"])
+def test_no_rule_is_lost_in_a_comment_that_an_editor_shows_as_ended(end: str) -> None:
+    [(place, what)] = problems(f"{ALL}\n// the wall{end}{WALL}")
+    assert (place, f"U+{ord(end):04X}" in what, "comment" in what) == ("line 2", True, True)
+    assert len(read(f"{ALL} // nothing follows{end}\n{WALL}")) == 2
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        (f"@id(“a”) {ALL}", 'curly quote (“): write "'),
+        (f'@id("a”) {ALL}', 'curly quote (”): write "'),
+        ('forbid (principal in Group::"night\xa0shift", action, resource);', "U+00A0 (no-break space)"),
+        ('forbid (principal, action, resource == Workflow::"payout\u200b");', "U+200B (zero width space)"),
+        (f"\ufeff{WALL}", "U+FEFF"),
+        (f"\x1b[31m{WALL}", "U+001B"),
+        (f"# the wall\n{WALL}", "a comment begins with //"),
+    ],
+)
+def test_what_was_pasted_with_a_rule_is_named(text: str, said: str) -> None:
+    place, what = problems(f"{ALL}\n{text}")[0]
+    assert (place, said in what) == ("line 2", True), what
+
+
+def test_such_characters_may_stand_where_they_change_nothing() -> None:
+    assert len(read(f'// “a\xa0b” # c\n@about("the “wall”,\xa0#1")\xa0{WALL.replace(" ", chr(0xA0))}')) == 1
+    assert len(read('forbid (principal in Group::"night\\u{a0}shift", action, resource);')) == 1
