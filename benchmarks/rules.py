@@ -1,10 +1,11 @@
-"""What rules of access cost: CPU time of W1 and of reads, on a node with a hundred rules against one without any; and
-what one decision takes.
+"""What rules of access cost: processor time of a node with a hundred rules against that of one without any, for W1 to
+W5 and for reads; and what one decision takes.
 
-    python -m benchmarks.rules [--rounds 10] [--seconds 3]
+    python -m benchmarks.rules [--rounds 40] [--only W1]
     python -m benchmarks.rules --decisions      a decision alone
 
-Both nodes get their load at the same moments, as in benchmarks/access.py, and the medians of the ratios are reported.
+Two nodes get short bursts of load at the same moments, so that what else the machine does meets both. They change their
+parts after each burst, so that what differs between two processes does, too.
 """
 
 from __future__ import annotations
@@ -13,19 +14,22 @@ import argparse
 import asyncio
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
-from statistics import median, quantiles
-from typing import Final
+from itertools import product
+from pathlib import Path
+from statistics import median
+from typing import Final, NamedTuple
 
 import uvloop
 
-from benchmarks.engine_run import WAIT_S, WARM_UP_S, register
+from benchmarks.cost import Variant, cpu_us
+from benchmarks.engine_run import WAIT_S, register
 from benchmarks.load_client import Load, ask, get, post
 from benchmarks.node_under_test import Node, running_nodes
-from benchmarks.report import machine, print_table, process_use
-from benchmarks.workloads import one_task, start_body
+from benchmarks.report import machine, print_table
+from benchmarks.workloads import Workload, effectful_chain, fan_out, one_task, pure_chain, start_body, waiting
 from node.caller import Caller
 from node.coordinator.clock import ClusterClock, SystemClock
 from node.coordinator.leader.rights import Rights
@@ -43,7 +47,7 @@ def rules(count: int) -> str:
     """As a company has them: who may do what to which workflow, and some walls."""
     lines = []
     for number in range(count):
-        group, workflow = f'Group::"team {number % 10}"', f'Workflow::"workflow {number}"'
+        group, workflow = f'Group::"team {number % 10}"', f'Workflow::"w{number}"'
         if number % 5:
             actions = 'action in [Action::"executions:read", Action::"executions:operate"]'
             lines.append(f"permit (principal in {group}, {actions}, resource == {workflow});")
@@ -53,46 +57,67 @@ def rules(count: int) -> str:
     return "\n".join(lines)
 
 
-async def loads(rounds: int, seconds: float) -> dict[str, list[tuple[float, float]]]:
-    """Microseconds of CPU for a request: of the node without rules, and of the other one."""
-    found: dict[str, list[tuple[float, float]]] = {"starts (W1)": [], "reads": []}
+class Kind(NamedTuple):
+    """A burst."""
+
+    load: Callable[[], Load]
+    requests: int
+    in_flight: int = IN_FLIGHT
+
+
+def _starts(workload: Workload, wait_s: float = WAIT_S) -> Callable[[], Load]:
+    request = post("/v1/executions", start_body(workload, wait_s=wait_s))
+    return lambda: Load(request, statuses=(200 if wait_s else 202,), must_hold=workload.holds)
+
+
+WORKLOADS: Final = (one_task(2), effectful_chain(2), pure_chain(2), fan_out(2), waiting(2))
+KINDS: Final = {
+    "W1": Kind(_starts(WORKLOADS[0]), 600),
+    "W2": Kind(_starts(WORKLOADS[1]), 200),
+    "W2p": Kind(_starts(WORKLOADS[2]), 600),
+    "W3": Kind(_starts(WORKLOADS[3]), 32),
+    "W5": Kind(_starts(WORKLOADS[0]), 200, 1),
+    "a workflow is read": Kind(
+        lambda: Load(get("/v1/workflows/w1"), statuses=(200,), must_hold=b'"hash"'), 2000
+    ),
+    "W4": Kind(_starts(WORKLOADS[4], 0.0), 600),  # the last, for these stay
+}
+
+
+async def loads(rounds: int, kinds: Iterable[str]) -> dict[str, list[tuple[float, float]]]:
+    """Microseconds of processor time for a request: without rules, and with them."""
+    found: dict[str, list[tuple[float, float]]] = {}
     async with AsyncExitStack() as stack:
         nodes = [
             await stack.enter_async_context(running_nodes(nodes=1, data_parent=None, slots="1"))
             for _ in range(2)
         ]
-        put = b"PUT" + post("/v1/access/rules", json.dumps({"text": rules(COUNT)}).encode())[4:]
-        status, answer = await ask(nodes[1].host, nodes[1].port, put)
-        assert status == 200, answer
-        for node in nodes:
-            await register(node, one_task(2))
-            await _starts().run(node.host, node.port, in_flight=IN_FLIGHT, seconds=WARM_UP_S)
-        for _ in range(rounds):
-            starts = await asyncio.gather(*(_cpu_us(node, _starts(), seconds) for node in nodes))
-            reads = await asyncio.gather(*(_cpu_us(node, _reads(), seconds) for node in nodes))
-            found["starts (W1)"].append((starts[0], starts[1]))
-            found["reads"].append((reads[0], reads[1]))
+        for node, workload in product(nodes, WORKLOADS):
+            await register(node, workload)
+        for name in kinds:
+            await _burst(nodes, KINDS[name])  # to warm up
+            for _ in range(rounds):
+                there, back = await _burst(nodes, KINDS[name]), await _burst(nodes[::-1], KINDS[name])
+                found.setdefault(name, []).append(((there[0] + back[0]) / 2, (there[1] + back[1]) / 2))
     return found
 
 
-def _starts() -> Load:
-    workload = one_task(2)
-    return Load(
-        post("/v1/executions", start_body(workload, wait_s=WAIT_S)), statuses=(200,), must_hold=workload.holds
-    )
+async def _burst(nodes: Sequence[Node], kind: Kind) -> list[float]:
+    """Of the first one without rules, and of the second one with them."""
+    for node, text in zip(nodes, ("", rules(COUNT)), strict=True):
+        put = b"PUT" + post("/v1/access/rules", json.dumps({"text": text}).encode())[4:]
+        status, answer = await ask(node.host, node.port, put)
+        assert status == 200, answer
+    for node in nodes:  # rules are read when they are first asked
+        await kind.load().run(node.host, node.port, in_flight=1, requests=2)
+    return await asyncio.gather(*(_cpu_us(node, kind) for node in nodes))
 
 
-def _reads() -> Load:
-    """Of the workflow: an execution is in memory on one node, and on the disk of the other."""
-    name = one_task(2).name
-    return Load(get(f"/v1/workflows/{name}"), statuses=(200,), must_hold=b'"hash"')
-
-
-async def _cpu_us(node: Node, load: Load, seconds: float) -> float:
+async def _cpu_us(node: Node, kind: Kind) -> float:
     pids = node.groups()["node"]
-    before = sum(process_use(pid).cpu_s for pid in pids)
-    await load.run(node.host, node.port, in_flight=IN_FLIGHT, seconds=seconds)
-    return (sum(process_use(pid).cpu_s for pid in pids) - before) / len(load.latencies) * 1e6
+    before = sum(map(cpu_us, pids))
+    await kind.load().run(node.host, node.port, in_flight=kind.in_flight, requests=kind.requests)
+    return (sum(map(cpu_us, pids)) - before) / kind.requests
 
 
 def decisions() -> list[tuple[str, str]]:
@@ -124,23 +149,21 @@ def _took_us(work: Callable[[], object]) -> float:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--rounds", type=int, default=10)
-    parser.add_argument("--seconds", type=float, default=3.0, help="of load on each node in each round")
+    parser.add_argument("--rounds", type=int, default=40)
+    parser.add_argument("--only", choices=list(KINDS), action="append", help="may be repeated")
     parser.add_argument("--decisions", action="store_true", help="one decision alone")
     arguments = parser.parse_args()
     if arguments.decisions:
         rows = decisions()
     else:
-        found = uvloop.run(loads(arguments.rounds, arguments.seconds))
+        found = uvloop.run(loads(arguments.rounds, arguments.only or KINDS))
         rows = [(kind, _compared(pairs)) for kind, pairs in found.items()]
     print_table(f"Rules of access: {COUNT} against none", [*rows, ("machine", machine())])
 
 
 def _compared(pairs: list[tuple[float, float]]) -> str:
-    more = [other / plain - 1 for plain, other in pairs]
-    low, middle, high = quantiles(more, n=4) if len(more) > 1 else more * 3
-    before, after = (median(part) for part in zip(*pairs, strict=True))
-    return f"{middle:+.1%} (quartiles {low:+.1%}, {high:+.1%}): {after:.0f} µs instead of {before:.0f}"
+    plain, ruled = (Variant(Path(), costs=[[each] for each in part]) for part in zip(*pairs, strict=True))
+    return f"{ruled.ratio_to(plain)} of {median(each for each, _ in pairs):.0f} µs"
 
 
 if __name__ == "__main__":
