@@ -27,6 +27,13 @@ from node.rights.permissions import ROLES, RULES, Permission
 rules_max: Final = 300
 """Of one tenant, and of all tenants together: a decision over 1,000 takes most of a millisecond."""
 rules_bytes_max: Final = 64 * 1024
+rule_parts_max: Final = 200
+"""Operators and brackets of one rule. Cedar reads each of them one level deeper, and a stack that overflows there ends
+the process."""
+_DEPTH_MAX: Final = 120
+"""Of a rule as JSON, of which Cedar reads 128 levels: two for each `&&` or `||` in a row."""
+_CHECKED_TOGETHER: Final = 20
+"""Rules. Cedar reads the schema anew each time, and no other thread runs meanwhile: some 6 ms."""
 agreeing_max: Final = 20
 """People whose agreement one rule may ask for."""
 _AGREE: Final = re.compile(r"([1-9][0-9]?) of (\S(?:.{0,198}\S)?)")
@@ -133,7 +140,7 @@ class RulesInvalid(ValueError):
 
 
 def read(text: str) -> tuple[Rule, ...]:
-    """The rules of a text, in their order. Raises RulesInvalid."""
+    """The rules of a text, in their order. For 300 it takes a fifth of a second. Raises RulesInvalid."""
     if len(text.encode()) > rules_bytes_max:
         raise RulesInvalid([("", f"the text has more than {rules_bytes_max} bytes (limit: rules_bytes_max)")])
     text = _LINE_END.sub("\n", text.removeprefix(BYTE_ORDER_MARK))
@@ -142,10 +149,12 @@ def read(text: str) -> tuple[Rule, ...]:
     statements = _statements(text)
     if len(statements) > rules_max:
         raise RulesInvalid([("", f"there are {len(statements)} rules (limit: rules_max={rules_max})")])
-    problems, rules = [], []
+    problems, rules, faults = [], [], _faults([statement for _, statement in statements])
     known: dict[str, int] = {}
     for number, (line, statement) in enumerate(statements, 1):
         try:
+            if number in faults:
+                raise RulesInvalid([("", what) for what in faults[number]])
             rule = _rule(statement, number)
         except RulesInvalid as error:
             problems += [(f"line {line}", what) for _, what in error.problems]
@@ -161,16 +170,55 @@ def read(text: str) -> tuple[Rule, ...]:
     return tuple(rules)
 
 
+@lru_cache(maxsize=16)
+def rules_of(text: str) -> tuple[Rule, ...]:
+    """The same of a text that is in force: it was read when it was put."""
+    return tuple(
+        Rule(
+            id, policy["effect"] == "permit", _meaning(policy), *agreement_of(policy.get("annotations") or {})
+        )
+        for id, policy in policies_of(text).items()
+    )
+
+
+def _meaning(policy: Any) -> str:
+    return json.dumps(policy, sort_keys=True)
+
+
+def _faults(statements: Sequence[str]) -> dict[int, list[str]]:
+    """What Cedar and its schema have against each one, by its number."""
+    found: dict[int, list[str]] = {}
+    numbered = list(enumerate(statements, 1))
+    for number, statement in numbered:
+        code = "".join(piece for piece in _PIECE.findall(statement) if not piece.startswith(('"', "//")))
+        if len(_PART.findall(code)) > rule_parts_max:
+            found[number] = [f"{_TOO_LONG} (limit: rule_parts_max={rule_parts_max} operators and brackets)"]
+    numbered = [each for each in numbered if each[0] not in found]
+    for start in range(0, len(numbered), _CHECKED_TOGETHER):
+        some = numbered[start : start + _CHECKED_TOGETHER]
+        if not problems_of("\n".join(statement for _, statement in some), SCHEMA):
+            continue
+        for number, statement in some:
+            if problems := problems_of(statement, SCHEMA):
+                found[number] = list(dict.fromkeys(map(_plain, problems)))
+    return found
+
+
+def _depth(value: Any) -> int:
+    inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else None
+    return 0 if inner is None else 1 + max(map(_depth, inner), default=0)
+
+
 def _rule(statement: str, number: int) -> Rule:
-    problems = problems_of(statement, SCHEMA)
-    if problems:
-        raise RulesInvalid([("", text) for text in dict.fromkeys(map(_plain, problems))])
+    """Of one in which Cedar finds no fault."""
     found = parsed(statement)
     if found["templates"]:
         raise RulesInvalid(
             [("", "this is a template (?principal, ?resource): write the rule with its names")]
         )
     [policy] = found["staticPolicies"].values()
+    if _depth(policy) > _DEPTH_MAX:
+        raise RulesInvalid([("", f"{_TOO_LONG} (limit: some 50 operators in a row, or in each other)")])
     annotations = policy.get("annotations") or {}
     unknown = sorted(annotations.keys() - {"id", "agree", "urgent", "about"})
     if unknown:
@@ -184,7 +232,7 @@ def _rule(statement: str, number: int) -> Rule:
     if id in _built_in_ids() or id == GRANTS_RULE:
         raise RulesInvalid([("", f"@id({id!r}) is the name of a rule that is built in: take another")])
     agreement, urgent_s = _agreement(annotations, permits)
-    return Rule(id, permits, json.dumps(policy, sort_keys=True), agreement, urgent_s)
+    return Rule(id, permits, _meaning(policy), agreement, urgent_s)
 
 
 def _agreement(annotations: Mapping[str, str | None], permits: bool) -> tuple[Agreement | None, float]:
@@ -229,6 +277,8 @@ def _plain(error: str) -> str:
 
 
 _PIECE: Final = re.compile(r'"(?:[^"\\]|\\.)*"|//[^\n]*|;|\n|[^"/;\n]+|.', re.DOTALL)
+_PART: Final = re.compile(r"&&|\|\||[-+*.!(\[{]|\b(?:if|has|when|unless)\b")
+_TOO_LONG: Final = "the rule is too long: make several of it, or write a list, as in `resource in [A, B]`"
 _LINE_END: Final = re.compile(r"\r\n?")
 """Cedar ends a comment at a carriage return, too."""
 _SEEMS_ENDED: Final = re.compile(r"([\x0b\x0c\x85\u2028\u2029])\s*\S")

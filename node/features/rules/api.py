@@ -42,7 +42,7 @@ from node.features.rules.questions import (
 )
 from node.rights.judge import CLUSTER, TENANT, Thing
 from node.rights.permissions import ROLES, RULES, Permission
-from node.rights.rules import BUILT_IN, rules_bytes_max
+from node.rights.rules import BUILT_IN, rules_bytes_max, rules_of
 
 TAG: Final = "access"
 
@@ -125,7 +125,7 @@ async def plan_rules(call: Call) -> AnyReply:
     count.
     """
     fields = await call.read(PlanBody)
-    read_rules(fields.text)
+    await read_rules(fields.text)
     tenant, now = call.caller.tenant, time.time()
     past = await call.ask(GetPast(tenant, now - fields.days * 86400.0))
     everywhere = (await call.ask(GetRules(ALL))).text
@@ -182,7 +182,7 @@ async def put_cluster_rules(call: Call) -> AnyReply:
 
 
 def _rules_reply(found: RuleText) -> Reply:
-    rules = [] if found.text == BUILT_IN else read_rules(found.text)
+    rules = [] if found.text == BUILT_IN else rules_of(found.text)
     document = {
         "text": found.text,
         "revision": found.revision,

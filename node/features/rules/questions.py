@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -17,7 +18,7 @@ from node.features.rules import state as commands
 from node.features.rules.past import Past, past_calls
 from node.rights.judge import CLUSTER, TENANT, Judge, Thing, Verdict
 from node.rights.permissions import ROLES, Permission, height, role_in
-from node.rights.rules import GRANTS_RULE, Rule, RulesInvalid, merged, names_beside, read
+from node.rights.rules import GRANTS_RULE, Rule, RulesInvalid, merged, names_beside, read, rules_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -74,7 +75,7 @@ class PutRules(Change[RuleText], frozen=True, tag=143):
     if_revision: int | None = None
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> RuleText:
-        written = read_rules(self.text)
+        written = await read_rules(self.text)
         known = leader.state.rights.texts.get(self.tenant) or RuleText("", 0, 0.0, "")
         if known.text == self.text:
             return known
@@ -89,10 +90,10 @@ class PutRules(Change[RuleText], frozen=True, tag=143):
         return made
 
 
-def read_rules(text: str) -> tuple[Rule, ...]:
-    """Raises RequestInvalid, with each place."""
+async def read_rules(text: str) -> tuple[Rule, ...]:
+    """In a thread: the leader has to be heard meanwhile. Raises RequestInvalid, with each place."""
     try:
-        return read(text)
+        return await asyncio.to_thread(read, text)
     except RulesInvalid as error:
         problems = [Problem(place, what) for place, what in error.problems[:50]]
         raise RequestInvalid(str(error), code="invalid_value", status=400, problems=problems) from None
@@ -105,7 +106,7 @@ def _check_agreed(above: list[str], before: str, written: tuple[Rule, ...], thin
     if caller is None or caller.method == RECOVERY:
         return
     kept = {rule.meaning for rule in written}
-    asking = [rule for rule in (read(before) if before else ()) if rule.agreement is not None]
+    asking = [rule for rule in rules_of(before) if rule.agreement is not None]
     changed = {rule.id: rule for rule in asking if rule.meaning not in kept}
     names = names_beside(merged(above), changed) if changed else {}
     gone = {name: changed[id] for id, name in names.items() if name not in caller.agreed}

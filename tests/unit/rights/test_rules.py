@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
+from node.caller import Caller
+from node.rights.judge import TENANT, Judge
 from node.rights.permissions import RULES, Permission
 from node.rights.rules import (
     BUILT_IN,
@@ -14,6 +18,7 @@ from node.rights.rules import (
     read,
     rules_bytes_max,
     rules_max,
+    rules_of,
 )
 
 ALL = "permit (principal, action, resource);"
@@ -168,3 +173,47 @@ def test_what_was_pasted_with_a_rule_is_named(text: str, said: str) -> None:
 def test_such_characters_may_stand_where_they_change_nothing() -> None:
     assert len(read(f'// “a\xa0b” # c\n@about("the “wall”,\xa0#1")\xa0{WALL.replace(" ", chr(0xA0))}')) == 1
     assert len(read('forbid (principal in Group::"night\\u{a0}shift", action, resource);')) == 1
+
+
+def _when(condition: str) -> str:
+    return f"forbid (principal, action, resource) when {{ {condition} }};"
+
+
+LONG = {
+    "brackets": lambda n: _when("(" * n + "true" + ")" * n),
+    "lists": lambda n: _when("[" * n + "1" + "]" * n + ".isEmpty()"),
+    "records": lambda n: _when("{a:" * n + "true" + "}" * n + ".a" * n),
+    "choices": lambda n: _when(" || ".join(["false"] * n)),
+    "sums": lambda n: _when("+".join(["1"] * n) + " > 0"),
+    "ifs": lambda n: _when("if true then true else " * min(n, 2500) + "true"),
+    "clauses": lambda n: "forbid (principal, action, resource)" + "when{true}" * n + ";",
+    "has": lambda n: _when("context has " + ".".join(["a"] * n)),
+}
+
+
+@pytest.mark.parametrize("shape", LONG)
+def test_a_rule_of_any_depth_can_be_asked_or_is_refused(shape: str) -> None:
+    """Cedar itself would overflow the stack, or take a rule that it cannot read again."""
+    caller = Caller("jwt:ann", "acme", "admin", "jwt")
+    for size in (*range(1, 70), 95, 190, 5000):
+        text = LONG[shape](size)
+        with ThreadPoolExecutor(1) as thread:
+            error = thread.submit(read, text).exception()
+        if error is None:
+            assert size < 5000
+            assert not Judge([text]).decide(caller, "admin", Permission.READ, TENANT, 0.0).problem
+        else:
+            assert (size > 20, "the rule is too long" in str(error)) == (True, True), (size, error)
+
+
+def test_a_long_list_is_no_long_rule() -> None:
+    names = ", ".join(f'Workflow::"a.b-{number}"' for number in range(1000))
+    assert len(read(_when(f"resource in [{names}]"))) == 1
+
+
+def test_rules_that_are_in_force_are_as_they_were_read() -> None:
+    text = '// ours\r@id("a") @agree("2 of b") @urgent("5m") forbid (principal, action, resource);\r' + _when(
+        "true"
+    )
+    assert rules_of(text) == read(text)
+    assert rules_of("") == ()
