@@ -16,11 +16,13 @@ if TYPE_CHECKING:
         ApiError,
         Client,
         ExecutionFailed,
+        NotDone,
         Start,
         SyncClient,
         Unreachable,
         WaitsForAgreement,
         WaitTimeout,
+        WhenHeld,
     )
 
 __all__ = [
@@ -28,6 +30,7 @@ __all__ = [
     "Client",
     "ExecutionFailed",
     "File",
+    "NotDone",
     "Start",
     "StepContext",
     "StepFailed",
@@ -36,6 +39,7 @@ __all__ = [
     "Unreachable",
     "WaitTimeout",
     "WaitsForAgreement",
+    "WhenHeld",
     "step_type",
 ]
 
@@ -43,11 +47,13 @@ _OF_THE_CLIENT = {
     "ApiError",
     "Client",
     "ExecutionFailed",
+    "NotDone",
     "Start",
     "SyncClient",
     "Unreachable",
     "WaitTimeout",
     "WaitsForAgreement",
+    "WhenHeld",
 }
 
 

@@ -17,7 +17,7 @@ What it takes care of:
   under names: `client.values` (values.py); workflows that start by themselves: `client.schedules` and
   `client.calendars` (schedules.py); who is let in: `client.access` (access.py), credentials.py for how.
 - Errors are `ApiError` (the node said no; `.code` is stable), `Unreachable` (nobody answered), or `WaitsForAgreement`
-  (by a rule others have to agree first: `client.decisions`, decisions.py).
+  (by a rule others have to agree first: `client.decisions`, decisions.py; `when_held` waits for them, held.py).
 
 How calls find their way is in connection.py, what comes back in answers.py.
 """
@@ -61,6 +61,7 @@ from thaiyyal.cluster import ClusterCalls, SyncCluster
 from thaiyyal.connection import DEFAULT_ADDRESS, Connection, Losses, RetrySettings
 from thaiyyal.decisions import DecisionCalls, SyncDecisions
 from thaiyyal.errors import ApiError, ClientError, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.held import AnswerLost, HeldCalls, NotDone, WhenHeld
 from thaiyyal.letters import LetterCalls, SyncLetters
 from thaiyyal.logins import LoginCalls, SyncLogins
 from thaiyyal.logs import StepLine, line_of
@@ -80,6 +81,7 @@ from thaiyyal.values import SyncValues, ValueCalls
 __all__ = [
     "DEFAULT_ADDRESS",
     "TERMINAL",
+    "AnswerLost",
     "ApiError",
     "Client",
     "ClientError",
@@ -88,6 +90,7 @@ __all__ = [
     "ExecutionError",
     "ExecutionFailed",
     "ExecutionSummary",
+    "NotDone",
     "Page",
     "RetrySettings",
     "Start",
@@ -99,6 +102,7 @@ __all__ = [
     "Usage",
     "WaitTimeout",
     "WaitsForAgreement",
+    "WhenHeld",
     "Workflow",
     "new_idempotency_key",
 ]
@@ -122,11 +126,14 @@ class Client:
         tenant: str | None = None,
         ca: str | os.PathLike[str] | None = None,
         retry: RetrySettings | None = None,
+        when_held: WhenHeld | None = None,
     ) -> None:
         """`token`: without one THAIYYAL_API_TOKEN, the login of `thaiyyal-node login`, or what a node of this machine
         has written for its own user.
-        `tenant`: for a token that holds for several. `ca`: a file with the certificate to trust with https://."""
+        `tenant`: for a token that holds for several. `ca`: a file with the certificate to trust with https://.
+        `when_held`: wait where others have to agree to a call, or go ahead; without it WaitsForAgreement is raised."""
         self._connection = Connection(addresses, token=token, tenant=tenant, ca=ca, retry=retry)
+        self._connection.after_hold = HeldCalls(self._connection, when_held or WhenHeld()).answer
         self.cluster = ClusterCalls(self._connection)
         self.access = AccessCalls(self._connection)
         self.logins = LoginCalls(self._connection)
@@ -179,9 +186,9 @@ class Client:
             tags=tags,
             idempotency_key=idempotency_key or new_idempotency_key(),
         )
-        body = start_body(one)
+        body, key = start_body(one), one.idempotency_key
         if not wait_s:
-            return execution_of(await self._connection.call("POST", "/v1/executions", body=body))
+            return execution_of(await self._connection.call("POST", "/v1/executions", body=body, key=key))
         until = time.monotonic() + wait_s
         first_s = min(wait_s, _wait_slice_s)
         try:
@@ -190,12 +197,13 @@ class Client:
                 "/v1/executions",
                 body={**body, "wait_s": first_s},
                 answer_s=first_s,
+                key=key,
                 not_repeated=WITHOUT_WAITING,
             )
         except ApiError as error:
             if error.limit != WITHOUT_WAITING:
                 raise
-            answer = await self._connection.call("POST", "/v1/executions", body=body)
+            answer = await self._connection.call("POST", "/v1/executions", body=body, key=key)
         execution = execution_of(answer)
         left_s = until - time.monotonic()
         if execution.is_terminal or left_s <= 0:
@@ -396,9 +404,8 @@ class Client:
     async def _operate(self, execution_id: str, what: str, **fields: Any) -> Execution:
         """Each call has a key of its own, so that repeating it after a lost connection does no harm."""
         path = f"/v1/executions/{_segment(execution_id)}/{what}"
-        return execution_of(
-            await self._connection.call("POST", path, body={**fields, "key": new_idempotency_key()})
-        )
+        key = new_idempotency_key()
+        return execution_of(await self._connection.call("POST", path, body={**fields, "key": key}, key=key))
 
     async def signal(
         self, execution_id: str, name: str, payload: Any = None, *, key: str | None = None
@@ -411,8 +418,9 @@ class Client:
         """
         path = f"/v1/executions/{_segment(execution_id)}/signals/{_segment(name)}"
         payload = await sent_ahead(self._connection, payload)
-        body = {"payload": payload, "key": key or new_idempotency_key()}
-        return execution_of(await self._connection.call("POST", path, body=body))
+        key = key or new_idempotency_key()
+        body = {"payload": payload, "key": key}
+        return execution_of(await self._connection.call("POST", path, body=body, key=key))
 
     async def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
         """Everything that has happened so far."""
@@ -569,9 +577,10 @@ class SyncClient:
         tenant: str | None = None,
         ca: str | os.PathLike[str] | None = None,
         retry: RetrySettings | None = None,
+        when_held: WhenHeld | None = None,
     ) -> None:
         """See Client."""
-        self._client = Client(addresses, token=token, tenant=tenant, ca=ca, retry=retry)
+        self._client = Client(addresses, token=token, tenant=tenant, ca=ca, retry=retry, when_held=when_held)
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="thaiyyal-client", daemon=True)
         self._thread.start()

@@ -9,9 +9,10 @@ import logging
 import os
 import random
 import re
+import secrets
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
@@ -49,6 +50,10 @@ class RetrySettings:
     at_once_max: int = 256  # starts and signals under way at once; fewer after a 429
 
 
+AfterHold = Callable[[WaitsForAgreement, str, str, Callable[[], Awaitable[Any]]], Awaitable[Any]]
+"""Gives the answer of a call that waits for others, from its method, its path, and what sends it again (held.py)."""
+
+
 class Connection:
     """Owns a pool of connections, and knows which address to ask."""
 
@@ -71,6 +76,7 @@ class Connection:
         self._session: aiohttp.ClientSession | None = None
         self._window = Window(self._retry.at_once_max)
         self._renewing = asyncio.Lock()
+        self.after_hold: AfterHold | None = None
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -100,7 +106,40 @@ class Connection:
         a key, and registering, cancelling and validating the same thing twice changes nothing more. Of the others
         (`repeatable` false) only errors are repeated that say that nothing happened. A refusal for the limit
         `not_repeated` is raised at once. A File is sent as it is, anything else as JSON.
+
+        Every change goes under a key, so that its repeats are one request where it has to wait for others. A key that
+        the body has must be given as `key`, too: a node refuses two that differ.
         """
+        if key is None and method != "GET":
+            key = secrets.token_hex(12)
+        elif key is not None and not _HEADER_KEY.fullmatch(key):
+            key = None
+
+        def send() -> Awaitable[Any]:
+            return self._repeated(
+                method, path, query, body, answer_s, repeatable, fail_over, key, not_repeated
+            )
+
+        try:
+            return await send()
+        except WaitsForAgreement as error:
+            if self.after_hold is None:
+                raise
+            held = error
+        return await self.after_hold(held, method, path, send)
+
+    async def _repeated(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, str] | None,
+        body: Any,
+        answer_s: float,
+        repeatable: bool,
+        fail_over: bool,
+        key: str | None,
+        not_repeated: str | None,
+    ) -> Any:
         kind = "application/json"
         if isinstance(body, File):
             data: bytes | None = body
@@ -518,6 +557,8 @@ _DEFINITE: Final = frozenset({"not_leader", "unavailable", "key_missing", "overl
 
 # Where a call waits that others have to agree to. A proxy may have put more before it.
 _HELD: Final = re.compile(r"/v1/decisions/rq-[0-9]+$")
+# Keys that mean the same in a header as in a body; others stay in the body alone.
+_HEADER_KEY: Final = re.compile(r"[!#-~]{1,200}")
 
 
 def _encoded(body: Any) -> bytes:

@@ -6,14 +6,14 @@
         await client.decisions.wait(held.request)
 
 A rule may ask that others agree to a call (`client.access.put_rules`). Then it waits as a request, `rq-17`, and the
-cluster carries it out when they have.
+cluster carries it out when they have. `Client(when_held=…)` has each call wait for that by itself (held.py).
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, cast
 from urllib.parse import quote
@@ -25,6 +25,8 @@ ENDS: Final = frozenset({"done", "refused", "withdrawn", "expired", "void"})
 """Of a request. `void`: all had agreed, and it could not be carried out any more."""
 _look_first_s: Final = 0.25
 _look_max_s: Final = 5.0
+_answer_wait_s: Final = 3.0
+"""A node writes what a call has answered just after it was done; one that died in between never does."""
 _APPROVAL: Final = "approval:"
 _OTHER: Final = "signal:"
 
@@ -32,7 +34,11 @@ _OTHER: Final = "signal:"
 @dataclass(frozen=True, slots=True)
 class Decision:
     """A call that waits until others have agreed, or waited. `urgent`: why it was carried out before that. `raw` is the
-    object as the API sent it."""
+    object as the API sent it.
+
+    `send_again`: the cluster has not kept it, and whoever asked sends it again when it is `agreed`. `answer`: for
+    whoever asked, what it answered when it was carried out, `{"status", "body", "whole"}`.
+    """
 
     id: str
     operation: str
@@ -47,11 +53,41 @@ class Decision:
     may_agree: bool
     why_not: str | None
     raw: Mapping[str, Any] = field(repr=False)
+    send_again: bool = False
+    answer: Mapping[str, Any] | None = field(default=None, repr=False)
 
     @property
     def has_ended(self) -> bool:
         """It waits for nobody any more, and is not being carried out."""
         return self.status in ENDS
+
+    @property
+    def was_done(self) -> bool:
+        """It was carried out; as urgent it may still wait for its agreement, or have been refused afterwards."""
+        went_ahead = self.urgent is not None and self.status in ("waiting", "refused")
+        return self.status == "done" or went_ahead
+
+    @property
+    def is_to_be_sent(self) -> bool:
+        """It goes through when whoever asked for it sends it again."""
+        return self.status == "agreed" and self.send_again
+
+    @property
+    def is_settled(self) -> bool:
+        """Whoever asked for it has nothing to wait for."""
+        return self.has_ended or self.was_done or self.is_to_be_sent
+
+    @property
+    def end_text(self) -> str:
+        """Its status with the reason, for people: `refused by jwt:fay: too much`."""
+        if self.status == "expired" and not self.outcome:
+            return (
+                "expired, since it was not " + ("agreed to" if self.waits_for else "sent again") + " in time"
+            )
+        if self.status == "done" or not self.outcome:
+            return self.status
+        is_said = self.status == "agreed" or self.outcome.startswith(self.status)
+        return self.outcome if is_said else f"{self.status} {self.outcome}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,17 +154,22 @@ class DecisionCalls:
         return await self._decide(request, "urgent", {"reason": reason})
 
     async def wait(self, request: str, *, timeout_s: float | None = None) -> Decision:
-        """The call when it was carried out, or never will be; after `timeout_s` as it is then."""
+        """The call when it was carried out, is to be sent again, or never will be done; after `timeout_s` as it is
+        then."""
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
-        pause_s = _look_first_s
-        while True:
-            found = await self.get(request)
-            left_s = pause_s if deadline is None else deadline - time.monotonic()
-            is_done = found.has_ended or (found.status == "waiting" and found.urgent is not None)
-            if is_done or left_s <= 0:
+        pauses = pauses_s()
+        while not (found := await self.get(request)).is_settled:
+            left_s = _look_max_s if deadline is None else deadline - time.monotonic()
+            if left_s <= 0:
                 return found
-            await asyncio.sleep(min(pause_s, left_s))
-            pause_s = min(pause_s * 1.5, _look_max_s)
+            await asyncio.sleep(min(next(pauses), left_s))
+        return await with_answer(self, found) if await self._is_own(found) else found
+
+    async def _is_own(self, decision: Decision) -> bool:
+        """Others would wait for an answer that they never get."""
+        if not _lacks_answer(decision):
+            return False
+        return bool((await self._connection.call("GET", "/v1/whoami"))["subject"] == decision.by)
 
     async def _decide(self, request: str, what: str, body: Mapping[str, str]) -> Decision:
         path = f"{_path(request)}/{what}"
@@ -169,6 +210,27 @@ class SyncDecisions:
     def wait(self, request: str, *, timeout_s: float | None = None) -> Decision:
         """See DecisionCalls.wait."""
         return cast(Decision, self._wait(self._calls.wait(request, timeout_s=timeout_s)))
+
+
+def pauses_s() -> Iterator[float]:
+    """Between two looks at a request: people take their time."""
+    pause_s = _look_first_s
+    while True:
+        yield pause_s
+        pause_s = min(pause_s * 1.5, _look_max_s)
+
+
+async def with_answer(calls: DecisionCalls, decision: Decision) -> Decision:
+    """A call of one's own, after the moment that it takes until its answer is written."""
+    deadline = time.monotonic() + _answer_wait_s
+    while _lacks_answer(decision) and time.monotonic() < deadline:
+        await asyncio.sleep(_look_first_s)
+        decision = await calls.get(decision.id)
+    return decision
+
+
+def _lacks_answer(decision: Decision) -> bool:
+    return decision.was_done and decision.answer is None and not decision.send_again
 
 
 def _path(request: str) -> str:

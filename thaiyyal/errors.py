@@ -23,10 +23,14 @@ class WaitsForAgreement(ClientError):
     `client.decisions.wait(error.request)` waits for that.
 
     `request` is its id, `rq-17`; `waits_for` who has to agree, `("1 of finance",)`; `thing` what it is about, `workflow
-    payout`; `until` the time after which it is forgotten.
+    payout`; `until` the time after which it is forgotten. With `send_again` the cluster has not kept the call, as it
+    holds a secret or is for one node: send it again when they have agreed. `not_urgent`: why it could not go ahead,
+    although that was asked for.
     """
 
-    def __init__(self, held: Mapping[str, Any]) -> None:
+    def __init__(self, held: Mapping[str, Any], *, not_urgent: str = "") -> None:
+        self.send_again: bool = bool(held.get("send_again"))
+        self.not_urgent = not_urgent
         self.request: str = str(held.get("request", ""))
         self.waits_for: tuple[str, ...] = tuple(held.get("waits_for", ()))
         self.thing: str = str(held.get("thing", ""))

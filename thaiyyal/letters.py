@@ -229,5 +229,5 @@ def _letter(item: Mapping[str, Any]) -> DeadLetter:
 
 
 def _changes(item: Mapping[str, Any]) -> LetterChanges:
-    sample = tuple(_letter(letter) for letter in item["sample"])
+    sample = tuple(_letter(letter) for letter in item.get("sample", ()))
     return LetterChanges(item["matched"], item["done"], item["up_to"], item["dry_run"], sample)

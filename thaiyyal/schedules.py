@@ -219,7 +219,9 @@ class ScheduleCalls:
             body["time"] = _text(time)
         if delivery is not None:
             body["delivery"] = delivery
-        return execution_of(await self._connection.call("POST", _path(name, "run"), body=body))
+        return execution_of(
+            await self._connection.call("POST", _path(name, "run"), body=body, key=body["key"])
+        )
 
     async def backfill(
         self,
@@ -237,7 +239,7 @@ class ScheduleCalls:
         Those with a completed run are left out unless `again`. With `dry_run` nothing is started: see `times`. Under
         one `key` one backfill is started.
         """
-        body = {
+        body: dict[str, Any] = {
             "from": _text(start),
             "to": _text(end),
             "max": max,
@@ -245,7 +247,9 @@ class ScheduleCalls:
             "dry_run": dry_run,
             "key": key or secrets.token_hex(12),
         }
-        return _backfill(await self._connection.call("POST", _path(name, "backfills"), body=body))
+        return _backfill(
+            await self._connection.call("POST", _path(name, "backfills"), body=body, key=body["key"])
+        )
 
     async def backfills(self, name: str) -> tuple[Backfill, ...]:
         """Those of a schedule, newest first."""

@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
+from aiohttp import ClientSession, web
+from aiohttp.test_utils import TestServer
 
 from tests.decisions_rig import ONCE, Deciding, deciding, token
-from thaiyyal import SyncClient, WaitsForAgreement
-from thaiyyal.client import ApiError, Client
+from thaiyyal import NotDone, SyncClient, WaitsForAgreement, WhenHeld
+from thaiyyal.client import AnswerLost, ApiError, Client, RetrySettings
 from thaiyyal.decisions import Approval, signal_of
 
 RULES = """
 @id("payouts") @agree("1 of finance")
 forbid (principal, action in [Action::"workflows:write", Action::"executions:start"], resource == Workflow::"payout");
+@id("wages") @agree("1 of finance") @urgent("30m")
+forbid (principal, action == Action::"workflows:write", resource == Workflow::"wages");
+@id("values") @agree("1 of finance")
+forbid (principal in Group::"operators", action == Action::"executions:operate", resource);
 """
 
 
@@ -110,3 +117,153 @@ def test_the_id_of_an_approval_leads_to_its_signal(signal: str) -> None:
     assert signal_of(approval.id) == ("0001", signal)
     assert (approval.id == "0001/boss") == (signal == "approval:boss")
     assert signal_of("rq-17") == ("rq-17", "")
+
+
+def asking(node: Deciding, group: str = "authors", address: str = "", **when: Any) -> Client:
+    retry = RetrySettings(delay_first_s=0.001)
+    return Client(address or node.address, token=token("art", group), retry=retry, when_held=WhenHeld(**when))
+
+
+async def decided(
+    node: Deciding, call: Callable[[Client], Awaitable[Any]], verb: str = "agree", **how: Any
+) -> Any:
+    """What a call returns that waits while Fay decides."""
+    requests: asyncio.Queue[WaitsForAgreement] = asyncio.Queue()
+    async with (
+        asking(node, wait=True, on_wait=requests.put_nowait, **how) as art,
+        node.client("fay", "finance") as fay,
+    ):
+        waiting = asyncio.ensure_future(call(art))
+        await getattr(fay.decisions, verb)((await requests.get()).request, comment="so")
+        return await waiting
+
+
+@asynccontextmanager
+async def proxy(node: Deciding, change: Callable[[str, int, Any], tuple[int, Any]]) -> AsyncIterator[str]:
+    """The address of a proxy before the node, which changes (status, body) of answers by their path."""
+
+    async def forward(request: web.Request) -> web.Response:
+        sent = await request.read()
+        async with session.request(
+            request.method, node.address + request.raw_path, data=sent or None, headers=request.headers
+        ) as answer:
+            status, body = change(request.path, answer.status, await answer.json())
+            return web.json_response(
+                body, status=status, headers={"Location": answer.headers.get("Location", "")}
+            )
+
+    application = web.Application()
+    application.router.add_route("*", "/{path:.*}", forward)
+    async with ClientSession() as session, TestServer(application) as server:
+        yield f"127.0.0.1:{server.port}"
+
+
+async def test_a_client_that_waits_gets_the_answer_of_its_call(node: Deciding) -> None:
+    made = await decided(node, lambda art: art.register_workflow(workflow("6 * 7"), workflow_id="payout"))
+    assert (made.id, made.version) == ("payout", 2)
+    assert (await decided(node, lambda art: art.run(workflow_id="payout"))).final_output == 42
+
+
+async def test_a_long_answer_is_whole_although_the_cluster_keeps_a_part(node: Deciding) -> None:
+    kept = await decided(node, lambda art: art.values.put("long", "x" * 20_000), group="operators")
+    assert (kept.revision > 0, kept.value) == (True, "x" * 20_000)
+
+
+async def test_a_client_that_waits_is_told_of_a_no(node: Deciding) -> None:
+    with pytest.raises(NotDone, match=r"rq-1 was not done: refused by jwt:fay: so$"):
+        await decided(node, lambda art: art.start(workflow_id="payout"), "refuse")
+
+
+async def test_a_wait_that_is_over_leaves_the_request_open(node: Deciding) -> None:
+    async with asking(node, wait=True, timeout_s=0.01) as art:
+        assert (await art.decisions.get(await held(art))).status == "waiting"
+
+
+async def test_what_is_urgent_goes_ahead_where_its_rule_says_so(node: Deciding) -> None:
+    def work() -> None:
+        when = WhenHeld(urgent="INC-812")
+        with SyncClient(node.address, token=token("art", "authors"), when_held=when) as art:
+            assert art.register_workflow(workflow("1"), workflow_id="wages").version == 1
+            assert [each.urgent for each in art.decisions.list()[0]] == ["INC-812"]
+            with pytest.raises(WaitsForAgreement) as waits:
+                art.start(workflow_id="payout")
+            assert "@urgent" in waits.value.not_urgent
+
+    await asyncio.to_thread(work)
+
+
+@pytest.mark.parametrize(
+    ("group", "call"),
+    [
+        ("authors", lambda art, id: art.register_workflow(workflow("2"), workflow_id="payout")),
+        ("authors", lambda art, id: art.start(workflow_id="payout")),
+        ("authors", lambda art, id: art.start(workflow_id="payout", idempotency_key="order-1", wait_s=1)),
+        ("operators", lambda art, id: art.cancel(id)),
+        ("operators", lambda art, id: art.pause(id)),
+        ("operators", lambda art, id: art.signal(id, "paid")),
+    ],
+)
+async def test_a_call_whose_answer_was_lost_waits_once(node: Deciding, group: str, call: Any) -> None:
+    async with node.client("root", "admins") as root:
+        id = (await root.start({"language": 2, "nodes": [{"id": "boss", "type": "approval", "data": {}}]})).id
+    statuses = [502, 502]
+    async with (
+        proxy(node, lambda path, status, body: (statuses.pop() if statuses else status, body)) as address,
+        asking(node, group, address) as art,
+    ):
+        with pytest.raises(WaitsForAgreement):
+            await call(art, id)
+        assert (statuses, len((await art.decisions.list())[0])) == ([], 1)
+
+
+async def test_a_key_that_fits_no_header_starts_once_all_the_same(node: Deciding) -> None:
+    async with node.client("root", "admins") as root:
+        for key in ("Bestellung für Ann", '"quoted"'):
+            assert len({(await root.start(workflow("1"), idempotency_key=key)).id for _ in range(2)}) == 1
+
+
+async def test_a_start_that_was_agreed_to_is_found_under_its_key(node: Deciding) -> None:
+    first = await decided(node, lambda art: art.start(workflow_id="payout", idempotency_key="order-1"))
+    async with node.client("art", "authors") as art:
+        assert (await art.start(workflow_id="payout", idempotency_key="order-1")).id == first.id
+
+
+async def test_a_start_that_was_refused_does_not_seem_to_wait_under_its_key(node: Deciding) -> None:
+    async with node.client("art", "authors") as art, node.client("fay", "finance") as fay:
+        with pytest.raises(WaitsForAgreement):
+            await art.start(workflow_id="payout", idempotency_key="order-1")
+        await fay.decisions.refuse("rq-1")
+        with pytest.raises(NotDone, match="refused"):
+            await art.start(workflow_id="payout", idempotency_key="order-1")
+
+
+async def test_a_call_that_left_no_answer_is_not_taken_for_one_that_failed(
+    node: Deciding, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("thaiyyal.decisions._answer_wait_s", 0.01)
+    async with proxy(node, lambda path, status, body: (status, body | {"answer": None})) as address:
+        with pytest.raises(AnswerLost, match="rq-1 was done"):
+            await decided(node, lambda art: art.start(workflow_id="payout"), address=address)
+
+
+async def test_a_wait_outlasts_a_node_that_is_away(node: Deciding) -> None:
+    away = [503] * 10
+
+    def change(path: str, status: int, body: Any) -> tuple[int, Any]:
+        return away.pop() if away and path.startswith("/v1/decisions/") else status, body
+
+    async with proxy(node, change) as address:
+        assert (await decided(node, lambda art: art.start(workflow_id="payout"), address=address)).id
+
+
+async def test_a_login_that_is_too_old_is_told_and_not_tried_again(node: Deciding) -> None:
+    asked: list[str] = []
+
+    def change(path: str, status: int, body: Any) -> tuple[int, Any]:
+        asked.append(path)
+        return 401, {"code": "login_too_old", "what_to_do": "thaiyyal-node login --fresh"}
+
+    async with proxy(node, change) as address, asking(node, address=address, wait=True) as art:
+        with pytest.raises(ApiError, match="login_too_old") as refused:
+            await art.start(workflow_id="payout")
+    assert (refused.value.what_to_do, asked) == ("thaiyyal-node login --fresh", ["/v1/executions"])
