@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
 import click
 
+from cli.agreements import moment_text
 from cli.files import read_text
+from cli.held import held_options
 from cli.options import Duration, Group, json_option, node_option, workflow_files
-from cli.output import age_text, note, print_json, print_table
+from cli.output import age_text, note, one_line, print_json, print_table
 from cli.questions import ask
+from node.rights.permissions import ROLES as ROLE_NAMES
 from node.rights.permissions import Permission
+from thaiyyal.client import ApiError, Client
 
 ROLES = click.Choice(["guest", "viewer", "operator", "author", "admin"])
 PERMISSIONS = tuple(str(each) for each in Permission if each is not Permission.OPEN)
@@ -50,8 +55,8 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
     if as_json:
         print_json(dict(found))
         return
-    since = found["since"][:16].replace("T", " ")
-    covers = f"{found['calls']} calls since {since} UTC; reads that were allowed are not known"
+    calls = _counted(found["calls"], "call")
+    covers = f"{calls} since {moment_text(found['since'])}; reads that were allowed are not known"
     if found["changes"]:
         print_table(
             ("WHO", "DID", "TO", "WAS", "WOULD BE", "BY RULE", "TIMES", "LAST"),
@@ -74,10 +79,15 @@ def plan_command(file: str, days: float, addresses: list[str], as_json: bool) ->
     else:
         note(f"nothing would have been decided otherwise: {covers}")
     if found["without_groups"]:
-        note(f"of {found['without_groups']} people the groups are not known: they were judged as if in none")
+        people = "1 person" if found["without_groups"] == 1 else f"{found['without_groups']} people"
+        note(f"of {people} the groups are not known: they were judged as if in none")
 
 
 _ANSWERS = {"yes": "allowed", "no": "refused", "held": "with agreement"}
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 @rules.command("put")
@@ -86,6 +96,7 @@ _ANSWERS = {"yes": "allowed", "no": "refused", "held": "with agreement"}
 @click.option(
     "--if-revision", type=click.IntRange(0), help="Only in place of this one, as `show --json` has it."
 )
+@held_options
 @node_option
 @json_option
 def put_command(
@@ -93,10 +104,15 @@ def put_command(
 ) -> None:
     """Put the rules of FILE in place of those that there are. An empty file takes them away."""
     text = read_text(file)
-    made = ask(
-        addresses,
-        lambda client: client.access.put_rules(text, everywhere=everywhere, if_revision=if_revision),
-    )
+
+    async def question(client: Client) -> tuple[list[str], Mapping[str, Any]]:
+        before = await _names(client, everywhere=everywhere)
+        return before, await client.access.put_rules(text, everywhere=everywhere, if_revision=if_revision)
+
+    before, made = ask(addresses, question)
+    kept = {rule["id"] for rule in made["rules"]}
+    if gone := [name for name in before if name not in kept]:
+        note(f"taken away: {', '.join(gone)}")
     if as_json:
         print_json(dict(made))
         return
@@ -108,11 +124,19 @@ def put_command(
             else "there are no rules for all tenants"
         )
         return
-    note(f"{len(made['rules'])} rules for {where}:")
+    note(f"{_counted(len(made['rules']), 'rule')} for {where}:")
     print_table(
         ("RULE", "EFFECT", "UNLESS AGREED BY"),
         [(rule["id"], rule["effect"], rule["agree"] or "") for rule in made["rules"]],
     )
+
+
+async def _names(client: Client, *, everywhere: bool) -> list[str]:
+    """Of the rules that there are, for whoever may read them now."""
+    try:
+        return [rule["id"] for rule in (await client.access.rules(everywhere=everywhere))["rules"]]
+    except ApiError:  # as where a rule asks for an agreement to all that manages access
+        return []
 
 
 @click.command()
@@ -138,16 +162,23 @@ def why(
       thaiyyal-node access why ci workflows:write payout
     """
     who, permission, workflow = _asked(question)
-    found = ask(
-        addresses,
-        lambda client: client.access.why(
+
+    async def answer(client: Client) -> tuple[Mapping[str, Any], str]:
+        found = await client.access.why(
             permission, workflow=workflow, queue=queue, secret=secret, who=who, role=role, groups=groups
-        ),
-    )
+        )
+        return found, (await client.access.whoami())["tenant"]
+
+    found, tenant = ask(addresses, answer)
     if as_json:
         print_json(dict(found))
         return
-    click.echo(f"{found['who']}: {in_words(found)}")
+    click.echo(one_line(in_words(found, tenant)))
+    if who is not None and found["who"].startswith("jwt:") and role is None and not groups:
+        note(
+            f"{one_line(who)} is no token, and only the issuer knows the role and groups of people: "
+            "give them by --role and --group"
+        )
 
 
 def _asked(words: tuple[str, ...]) -> tuple[str | None, str, str | None]:
@@ -159,18 +190,49 @@ def _asked(words: tuple[str, ...]) -> tuple[str | None, str, str | None]:
     return words[0] if place else None, words[place], words[place + 1] if len(words) > place + 1 else None
 
 
-def in_words(found: Mapping[str, Any]) -> str:
+def in_words(found: Mapping[str, Any], tenant: str) -> str:
     """An answer about rights, as a sentence."""
-    rules = ", ".join(found["rules"])
-    has = f"role {found['role']}" if found["role"] else "no role"
-    has += "".join(f", grant {grant['id']} until {grant['until'][:16]}" for grant in found["grants"])
     if found["problem"]:
         return f"no: a rule cannot be evaluated ({found['problem']})"
-    if found["answer"] == "held":
-        return f"when others agree: {' and '.join(found['agree'])} (rule {rules}). Has: {has}"
+    if found["answer"] == "no":
+        has = ", ".join(
+            [f"role {found['role']} in {tenant}" if found["role"] else "no role", *_grants(found, "guest")]
+        )
+        verb = "forbids" if len(found["rules"]) == 1 else "forbid"
+        walls = ", ".join(f"rule {id}" for id in found["rules"])
+        why = f"{walls} {verb} it" if walls else "nothing permits it"
+        return f"no: {why}. Has: {has}"
+    permitted = f"Permitted by: {', '.join(_permitting(found, tenant))}"
     if found["answer"] == "yes":
-        return f"yes: {rules or has}. Has: {has}" if rules else f"yes: {has}"
-    return f"no: rule {rules} forbids it. Has: {has}" if rules else f"no: nothing permits it. Has: {has}"
+        return f"yes. {permitted}"
+    asked = [f"rule {id} ({agree})" for id, agree in zip(found["rules"], found["agree"], strict=False)]
+    is_one = len(set(found["agree"])) == 1 and found["agree"][0].startswith("1 of ")
+    return f"when {'another agrees' if is_one else 'others agree'}: {', '.join(asked)}. {permitted}"
+
+
+_BUILT_IN = re.compile(rf"role ({'|'.join(ROLE_NAMES)})( for all)?")
+
+
+def _permitting(found: Mapping[str, Any], tenant: str) -> list[str]:
+    """Rules that are built in are named for the least role that may: people know the one that they have."""
+    names = found.get("permitted_by") or (found["rules"] if found["answer"] == "yes" else ())
+    built_in = next(filter(None, map(_BUILT_IN.fullmatch, names)), None)
+    own = [f"rule {name}" for name in names if not _BUILT_IN.fullmatch(name)]
+    if own and built_in is None:
+        return own
+    where = "all tenants" if built_in is not None and built_in[2] else tenant
+    least = built_in[1] if built_in is not None else found["role"]
+    return [f"role {found['role']} in {where}", *_grants(found, least), *own]
+
+
+def _grants(found: Mapping[str, Any], least: str) -> list[str]:
+    """Those that give this role, or a higher one."""
+    enough = ROLE_NAMES[ROLE_NAMES.index(least) :] if least in ROLE_NAMES else ROLE_NAMES
+    return [
+        f"grant {each['id']} until {moment_text(each['until'])}"
+        for each in found["grants"]
+        if each["role"] in enough
+    ]
 
 
 @click.command()
@@ -179,6 +241,7 @@ def in_words(found: Mapping[str, Any]) -> str:
 @click.option("--why", "reason", required=True, help="What it is for; the audit log has it.")
 @click.option("--who", help="Somebody else, as approvers are named: ann, group:finance, token:ID.")
 @click.option("--workflow", "workflows", multiple=True, help="Only for this one. May be repeated.")
+@held_options
 @node_option
 @json_option
 def ask_role(
@@ -198,7 +261,12 @@ def ask_role(
     if as_json:
         print_json(dict(made))
         return
-    note(f"{made['who']} is {made['role']} until {made['until'][:16].replace('T', ' ')} UTC ({made['id']})")
+    only = f" for {', '.join(made['workflows'])}" if made["workflows"] else ""
+    note(
+        one_line(
+            f"{made['who']} is {made['role']}{only} until {moment_text(made['until'])}: grant {made['id']}"
+        )
+    )
 
 
 @click.command()
@@ -221,7 +289,7 @@ def grants(addresses: list[str], as_json: bool) -> None:
                 each["who"],
                 each["role"],
                 ", ".join(each["workflows"]) or "everything",
-                each["until"][:16].replace("T", " "),
+                moment_text(each["until"]),
                 age_text(each["made_at"]),
                 each["made_by"],
                 each["reason"],

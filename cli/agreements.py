@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-import json
 import re
+import unicodedata
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime, timedelta
 from difflib import unified_diff
 from typing import Any, Final
+from urllib.parse import unquote
 
+import click
+
+from cli.output import json_text, one_line
 from thaiyyal.client import WaitsForAgreement
 from thaiyyal.decisions import Decision
 
@@ -24,6 +28,10 @@ _SAID: Final = {
     "originalExecuteSaved": "starts",
 }
 """Of operations whose names do not say it."""
+_REPLACING: Final = {"registerWorkflow": "workflow", "putRules": "text", "putClusterRules": "text"}
+"""Of operations whose body has more than what takes the place of `before`: the field that does."""
+_CONDITIONS: Final = ("if_revision", "key")
+"""Fields of a body that say when it is to be done, not what."""
 
 
 def waits_text(error: WaitsForAgreement) -> str:
@@ -31,15 +39,54 @@ def waits_text(error: WaitsForAgreement) -> str:
     thing = error.thing.removeprefix("workflow ")
     thing = "this" if thing.startswith("the ") else thing
     until = moment_text(error.until)
-    return f"{thing} waits for {' and '.join(error.waits_for)}: {error.request}, until {until}"
+    return one_line(f"{thing} waits for {' and '.join(error.waits_for)}: {error.request}, until {until}")
 
 
-def what_next(request: str) -> str:
+def tell_waits(error: WaitsForAgreement, *, before: str = "") -> None:
+    """That on standard error, after why it could not go ahead."""
+    if error.not_urgent:
+        click.echo(f"{before}it cannot go ahead: {one_line(error.not_urgent)}", err=True)
+    click.echo(before + waits_text(error), err=True)
+
+
+def what_next(error: WaitsForAgreement) -> str:
     """For whoever has sent it."""
-    return (
-        f"It is done when they agree. Wait for that: thaiyyal-node decisions wait {request}\n"
-        f"Take it back: thaiyyal-node decisions withdraw {request}"
+    then = (
+        "It is not kept: when they have agreed, run the same command again, within a day."
+        if error.send_again
+        else "It is done when they agree."
     )
+    return (
+        f"{then} Wait for that: thaiyyal-node decisions wait {error.request}\n"
+        f"Take it back: thaiyyal-node decisions withdraw {error.request}"
+    )
+
+
+def way_back(error: WaitsForAgreement) -> str:
+    """For whoever has stopped waiting for it."""
+    return f"{error.request} stays open. {what_next(error)}"
+
+
+def due_text(decision: Decision) -> str:
+    """Of a call that went ahead as urgent."""
+    return f"done, and needs the agreement of {awaited_text(decision)}"
+
+
+def awaited_text(decision: Decision) -> str:
+    """`1 of finance, until tomorrow 14:02`"""
+    return one_line(f"{' and '.join(decision.waits_for)}, until {moment_text(decision.until)}")
+
+
+def made_text(decision: Decision) -> str:
+    """`execution 0001a2…`: what a call of one's own has started or made; empty where nothing is known."""
+    body = (decision.answer or {}).get("body")
+    if not isinstance(body, dict):
+        return ""
+    if "id" not in body:
+        return f"revision {body['revision']}" if "revision" in body else ""
+    if "workflow_id" in body and "status" in body:
+        return f"execution {body['id']}"
+    return f"{body['id']} version {body['version']}" if "version" in body else str(body["id"])
 
 
 def moment_text(time: str, now: datetime | None = None) -> str:
@@ -53,10 +100,11 @@ def moment_text(time: str, now: datetime | None = None) -> str:
 def said(decision: Decision) -> str:
     """`ann registers payout`. A login that is none of the company's issuer keeps its kind."""
     name = decision.by.removeprefix("jwt:")
-    return f"{decision.by if ':' in name else name} {_deed(decision.operation, decision.thing)}"
+    return f"{decision.by if ':' in name else name} {_deed(decision)}"
 
 
-def _deed(operation: str, thing: str) -> str:
+def _deed(decision: Decision) -> str:
+    operation, thing = decision.operation, decision.thing
     kind, _, name = thing.partition(" ")
     shown = name if kind == "workflow" else thing
     if operation in _SAID:
@@ -66,23 +114,48 @@ def _deed(operation: str, thing: str) -> str:
     noun = " ".join(nouns).lower()
     if noun == kind:
         return f"{verb} {shown}"
-    return f"{verb} {noun}" if kind == "the" else f"{verb} {noun} of {shown}"
+    deed = " ".join(filter(None, (verb, noun, _name_in_path(decision))))
+    return deed if kind == "the" else f"{deed} of {shown}"
 
 
 def change_text(decision: Decision) -> str:
     """`1 step changed`: what is new in a call that was asked for as a whole; empty where its name says all."""
     body, before = _sent(decision), decision.raw.get("before")
     if decision.operation == "grantRole":
-        return f"{body.get('role')}, for {body.get('reason')}"
-    if decision.operation == "registerWorkflow" and "workflow" in body:
-        return _steps_changed(before or {}, body["workflow"])
-    return ""
+        return _role_text(body) if body else ""
+    if decision.operation == "registerWorkflow" and isinstance(body.get("workflow"), dict):
+        return "" if _is_past(decision) else _steps_changed(before or {}, body["workflow"])
+    return "only a dry run" if body.get("dry_run") is True else ""
+
+
+def _role_text(body: Mapping[str, Any]) -> str:
+    """`admin for 2 h, for INC-812`"""
+    text = str(body.get("role"))
+    if body.get("who"):
+        text += f" for {body['who']}"
+    if isinstance(body.get("workflows"), list) and body["workflows"]:
+        text += f" in {', '.join(map(str, body['workflows']))}"
+    if isinstance(seconds := body.get("for_s"), int | float):
+        size, unit = next((each for each in _UNITS if seconds >= each[0]), (1, "s"))
+        text += f", {round(seconds / size, 1):g} {unit}"
+    return f"{text}, for {body.get('reason')}"
+
+
+_UNITS: Final = ((86400, "d"), (3600, "h"), (60, "min"))
+
+
+def _name_in_path(decision: Decision) -> str:
+    """Which execution, schedule or value: a rule knows only its workflow, or the tenant."""
+    parts = decision.raw.get("request", {}).get("path", "").partition("?")[0].split("/")
+    place = 4 if parts[2:3] in (["access"], ["cluster"], ["encryption"]) else 3
+    name = unquote(parts[place]) if parts[1:2] == ["v1"] and len(parts) > place else ""
+    return "" if name == decision.thing.partition(" ")[2] else name
 
 
 def _steps_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
     if not before:
         return "new"
-    old, new = ({step.get("id"): step for step in each.get("nodes") or []} for each in (before, after))
+    old, new = _steps_of(before), _steps_of(after)
     counts = {
         "added": len(new.keys() - old.keys()),
         "removed": len(old.keys() - new.keys()),
@@ -92,21 +165,70 @@ def _steps_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
     return ", ".join(parts) or "its steps are the same"
 
 
+def _steps_of(workflow: Mapping[str, Any]) -> dict[str, Any]:
+    """By id. What waits has not been checked yet, and may be anything."""
+    steps = workflow.get("nodes")
+    if not isinstance(steps, list):
+        return {}
+    return {str(step.get("id")): step for step in steps if isinstance(step, dict)}
+
+
+def _is_past(decision: Decision) -> bool:
+    """What it was to replace is not known any more; of a workflow that went ahead as urgent it is."""
+    return decision.has_ended or (decision.was_done and decision.raw.get("before") is None)
+
+
 def _sent(decision: Decision) -> Mapping[str, Any]:
     body = decision.raw.get("request", {}).get("body")
     return body if isinstance(body, dict) else {}
 
 
 def difference(decision: Decision) -> Iterable[str]:
-    """Lines of a unified diff from what is there to what would be; else the body as it was sent."""
-    body, before = _sent(decision), decision.raw.get("before")
-    after = body.get({"registerWorkflow": "workflow", "putRules": "text"}.get(decision.operation, ""))
-    if after is None:
-        return _lines(body) if body else []
-    old = _lines(before) if before else []
-    return unified_diff(old, _lines(after), decision.thing, decision.id, lineterm="")
+    """Lines of a unified diff from what is there to what would be; else the body as it was sent. Nothing in them is
+    invisible, or moves the cursor."""
+    return map(visible, _difference(decision))
+
+
+def _difference(decision: Decision) -> Iterable[str]:
+    request, before = decision.raw.get("request", {}), decision.raw.get("before")
+    after, field = request.get("body"), _REPLACING.get(decision.operation)
+    if _is_past(decision):
+        return _lines(after.get(field, after) if isinstance(after, dict) else after)
+    if field is not None and isinstance(after, dict) and field in after:
+        others = {name: value for name, value in after.items() if name != field and value}
+        beside = [f"{name}: {json_text(value)}" for name, value in others.items()]
+        return [*beside, *_compared(decision.thing, decision.id, before, after[field])]
+    if before is None or request.get("method") not in ("PUT", "DELETE"):
+        return _lines(after)
+    if isinstance(after, dict) and isinstance(before, dict):
+        before, after = _alike(before, after)
+    return _compared(request["path"], decision.id, before, after)
+
+
+def _alike(before: Mapping[str, Any], after: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+    """With their fields in one order."""
+    names = [name for name in {**before, **after} if name in before or name not in _CONDITIONS]
+    return dict(before), {name: after[name] for name in names if name in after}
+
+
+def _compared(what: str, request: str, before: Any, after: Any) -> list[str]:
+    lines = list(unified_diff(_lines(before), _lines(after), what, request, lineterm=""))
+    return lines or ["it is the same as what is there"]
 
 
 def _lines(value: Any) -> list[str]:
-    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, indent=2)
-    return text.splitlines()
+    """They end where a node sees their end, and nowhere else."""
+    if value is None or value in ("", {}):
+        return []
+    text = value if isinstance(value, str) else json_text(value, indent=2)
+    return re.split(r"\r\n|\r|\n", text.rstrip("\r\n"))
+
+
+def visible(text: str) -> str:
+    """What somebody is to agree to: characters that steer a terminal, turn text around or show nothing are spelled."""
+    return "".join(
+        ascii(each)[1:-1] if each != "\t" and unicodedata.category(each) in _UNSEEN else each for each in text
+    )
+
+
+_UNSEEN: Final = frozenset({"Cc", "Cf", "Cs", "Zl", "Zp"})

@@ -10,6 +10,7 @@ import click
 
 from cli import exits
 from cli.due_times import clock_text
+from cli.held import held_options, previewing
 from cli.options import Group, confirm, json_option, node_option, yes_option
 from cli.output import age_text, note, print_json, print_table, status_text, tell
 from cli.schedule_names import ask_about, name_argument
@@ -32,6 +33,7 @@ _times_max: Final = 10
 @click.option("--again", is_flag=True, help="Also those that have a completed run.")
 @click.option("--dry-run", is_flag=True, help="Say which would start, and do nothing.")
 @yes_option
+@held_options
 @node_option
 @json_option
 def backfill_command(
@@ -58,7 +60,8 @@ def backfill_command(
             ),
         )
 
-    plan = ask_for(dry_run=True)
+    with previewing():
+        plan = ask_for(dry_run=True)
     if dry_run and as_json:
         print_json(plan.raw)
         return
@@ -154,6 +157,7 @@ def _change(
     @backfills.command(verb, help=f"{about} ID may be left out where only one can be meant.")
     @name_argument
     @click.argument("backfill_id", metavar="[ID]", default="")
+    @held_options
     @node_option
     @json_option
     def command(name: str, backfill_id: str, addresses: list[str], as_json: bool) -> None:

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 import click
 
 from cli import exits
-from cli.agreements import waits_text
+from cli.agreements import tell_waits
+from cli.held import held_options, when_held
 from cli.options import json_option, node_option
-from cli.output import out_console, print_json, status_text
+from cli.output import one_line, out_console, print_json, status_text
 from cli.questions import ask
-from thaiyyal.client import ApiError, Client, Execution, WaitsForAgreement
+from thaiyyal.client import ApiError, Client, Execution, NotDone, WaitsForAgreement
 
-Answer = Execution | ApiError | WaitsForAgreement
+Answer = Execution | ApiError | WaitsForAgreement | NotDone
 
 reason_option: Callable[[Any], Any] = click.option(
     "--reason", default="", metavar="TEXT", help="Kept in the history."
@@ -35,6 +37,7 @@ def change_command(change: Callable[..., Awaitable[Execution]]) -> click.Command
     @ids_argument
     @reason_option
     @by_option
+    @held_options
     @node_option
     @json_option
     def command(
@@ -54,16 +57,20 @@ def change_each(
     """What became of each: one that is refused, or waits for others, holds up no other. Raises the refusal of the only
     one."""
 
+    when = when_held()
+
+    async def one(client: Client, id: str) -> tuple[str, Answer]:
+        try:
+            return id, await change(client, id)
+        except (ApiError, WaitsForAgreement, NotDone) as error:
+            if len(ids) == 1:
+                raise
+            return id, error
+
     async def question(client: Client) -> list[tuple[str, Answer]]:
-        done: list[tuple[str, Answer]] = []
-        for id in ids:
-            try:
-                done.append((id, await change(client, id)))
-            except (ApiError, WaitsForAgreement) as error:
-                if len(ids) == 1:
-                    raise
-                done.append((id, error))
-        return done
+        if when.wait and when.urgent is None:  # whoever agrees sees them all, not one after the other
+            return await asyncio.gather(*(one(client, id) for id in ids))
+        return [await one(client, id) for id in ids]
 
     return ask(addresses, question)
 
@@ -75,9 +82,14 @@ def tell_refusals(answers: Sequence[tuple[str, Answer]]) -> None:
         click.echo(f"{id}: {error.detail or error.title} ({error.code})", err=True)
     held = [(id, answer) for id, answer in answers if isinstance(answer, WaitsForAgreement)]
     for id, waits in held:
-        click.echo(f"{id}: {waits_text(waits)}", err=True)
+        tell_waits(waits, before=f"{id}: ")
+    not_done = [(id, answer) for id, answer in answers if isinstance(answer, NotDone)]
+    for id, ended in not_done:
+        click.echo(f"{id}: {one_line(str(ended))}", err=True)
     if refused:
         raise exits.Stop(f"{len(refused)} of {len(answers)} were refused", exits.REFUSED)
+    if not_done:
+        raise exits.Stop(f"{len(not_done)} of {len(answers)} were not done", exits.NOT_OK)
     if held:
         raise exits.Stop(
             f"{len(held)} of {len(answers)} wait for others: thaiyyal-node decisions", exits.WAITS

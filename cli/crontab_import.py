@@ -9,16 +9,19 @@ from typing import Any, Final, NamedTuple
 import click
 
 from cli import exits
+from cli.agreements import waits_text
 from cli.crontab import Found, machine_zone, read_crontab
 from cli.due_times import next_text
+from cli.held import held_options
 from cli.options import as_declared, json_option, node_option, workflow_files
 from cli.output import note, print_json, print_table
 from cli.schedule_names import advise, ask_about
-from thaiyyal.client import ApiError, Client
+from thaiyyal.client import ApiError, Client, NotDone, WaitsForAgreement
 from thaiyyal.schedules import Schedule
 
 _KEPT: Final = "kept"
 _REFUSED: Final = "refused"
+_WAITS: Final = "waits"
 _DEFAULTS: Final[Mapping[str, Any]] = {"priority": 5, "tags": {}, "inputs": {}}
 
 
@@ -37,6 +40,7 @@ class _Outcome(NamedTuple):
 @click.option("--zone", metavar="NAME", help="On whose clocks cron runs.  [default: those of this machine]")
 @click.option("--dry-run", is_flag=True, help="Say what would become of each line, and do nothing.")
 @click.option("--force", is_flag=True, help="Replace schedules of the same name that say something else.")
+@held_options
 @node_option
 @json_option
 def import_command(
@@ -71,7 +75,7 @@ def import_command(
         taken = sorted(
             line
             for each, found in zip(outcomes, crontab.schedules, strict=True)
-            if each.became not in (_KEPT, _REFUSED)
+            if each.became not in (_KEPT, _REFUSED, _WAITS)
             for line in (found.line, *found.again)
         )
         if dry_run:
@@ -87,6 +91,10 @@ def import_command(
     if missing:
         text = f"{missing} of {len(outcomes) + unclear} lines that run workflows are no schedules"
         raise exits.Stop(text, exits.NOT_OK)
+    if waiting := sum(each.became == _WAITS for each in outcomes):
+        raise exits.Stop(
+            f"{waiting} of {len(outcomes)} wait for others: thaiyyal-node decisions", exits.WAITS
+        )
 
 
 def _lines(numbers: Sequence[int]) -> str:
@@ -118,6 +126,10 @@ async def _take(client: Client, found: Found, *, dry_run: bool, force: bool) -> 
     except ApiError as refusal:
         advise(refusal)
         return became(_REFUSED, refusal.detail or refusal.title, refusal.what_to_do)
+    except WaitsForAgreement as held:
+        return became(_WAITS, waits_text(held), "leave it in cron until they have agreed")
+    except NotDone as ended:
+        return became(_REFUSED, str(ended))
     return became("new" if known is None else "replaced", next_text(dues))
 
 

@@ -211,7 +211,7 @@ def _run(arguments: Sequence[str] | None) -> int:
 
 def _client_error(error: Exception) -> int:
     """The client's errors as one clear line; anything else is a fault of ours and keeps its traceback."""
-    from thaiyyal.client import ApiError, Unreachable, Untrusted, WaitsForAgreement
+    from thaiyyal.client import AnswerLost, ApiError, NotDone, Unreachable, Untrusted, WaitsForAgreement
     from thaiyyal.ways import CaUnreadable
 
     if isinstance(error, UnicodeEncodeError) and "surrogates" in error.reason:
@@ -244,11 +244,16 @@ def _client_error(error: Exception) -> int:
         )
         return exits.UNREACHABLE
     if isinstance(error, WaitsForAgreement):
-        from cli.agreements import waits_text, what_next
+        from cli.agreements import tell_waits, what_next
 
-        click.echo(waits_text(error), err=True)
-        click.echo(with_node(what_next(error.request)), err=True)
+        tell_waits(error)
+        click.echo(with_node(what_next(error)), err=True)
         return exits.WAITS
+    if isinstance(error, NotDone | AnswerLost):
+        from cli.output import one_line
+
+        click.echo(f"Error: {one_line(str(error))}", err=True)
+        return exits.NOT_OK
     if isinstance(error, ApiError):
         click.echo(with_node(f"Error: {error.detail or error.title} ({error.code})"), err=True)
         for problem in error.problems:

@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
-from thaiyyal.client import Client, RetrySettings
+from cli.held import told_waits
+from thaiyyal.client import Client, RetrySettings, WhenHeld
 
 T = TypeVar("T")
 # For what is shown beside something else, or again in a second: nobody waits a minute for it.
@@ -24,10 +25,11 @@ def ask(
     retry: RetrySettings | None = None,
     token: str | None = None,
 ) -> T:
-    """Run one question against the first node that answers."""
+    """Run one question against the first node that answers. A call that is held goes by `held_options`."""
 
-    async def with_client() -> T:
-        async with Client(addresses, token=token, retry=retry) as client:
+    async def with_client(when_held: WhenHeld) -> T:
+        async with Client(addresses, token=token, retry=retry, when_held=when_held) as client:
             return await question(client)
 
-    return asyncio.run(with_client())
+    with told_waits() as when_held:
+        return asyncio.run(with_client(when_held))

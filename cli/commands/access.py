@@ -10,6 +10,7 @@ import click
 
 from cli import exits
 from cli.access_rules import ROLES, ask_role, grants, rules, why
+from cli.held import held_options
 from cli.options import Duration, Group, json_option, node_option
 from cli.output import age_text, note, print_json, print_table
 from cli.questions import ask
@@ -47,6 +48,7 @@ command.add_command(grants, "grants")
     "--rate", type=click.FloatRange(0), default=0.0, help="Requests a second that each node takes; 0: any."
 )
 @click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
+@held_options
 @node_option
 @json_option
 def create_command(
@@ -127,6 +129,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 
 @command.command("revoke")
 @click.argument("token_id", metavar="ID")
+@held_options
 @node_option
 def revoke_command(token_id: str, addresses: list[str]) -> None:
     """Take back a token, or a role that was given for a time (g-…)."""
@@ -215,6 +218,7 @@ def recover_command(data_dir: Path, quiet: bool, as_json: bool) -> None:
 @click.option("--bytes", "size", type=click.IntRange(0), help="Bytes that live executions hold.")
 @click.option("--payload-bytes", "payloads", type=click.IntRange(0), help="Bytes of uploads and big results.")
 @click.option("--none", "nothing", is_flag=True, help="Take the tenant's own limits away.")
+@held_options
 @node_option
 @json_option
 def quota_command(

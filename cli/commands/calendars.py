@@ -11,6 +11,7 @@ from typing import Any, Final
 import click
 
 from cli.closing_days import make_calendar
+from cli.held import held_options
 from cli.options import Group, json_option, node_option, workflow_files
 from cli.output import age_text, note, print_json, print_table, some
 from cli.schedule_names import ask_about, calendar_argument
@@ -52,6 +53,7 @@ _shown_max: Final = 10
 @click.option("--until", metavar="DAY", help="The last day for which closed days are known.")
 @click.option("--zone", metavar="NAME", help="On whose clocks times in files count: Europe/Berlin.")
 @click.option("--add", is_flag=True, help="Keep what the calendar has, and close these days as well.")
+@held_options
 @node_option
 @json_option
 def put_command(name: str, add: bool, addresses: list[str], as_json: bool, **given: Any) -> None:
@@ -179,6 +181,7 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 
 @command.command("delete")
 @calendar_argument
+@held_options
 @node_option
 def delete_command(name: str, addresses: list[str]) -> None:
     """Forget a calendar that no schedule goes by."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from cli.changes import change_each, ids_argument, reason_option, show_changed
+from cli.held import held_options
 from cli.options import json_option, node_option
 
 SECTION = "Look at executions"
@@ -14,6 +15,7 @@ ORDER = 70
 @click.command()
 @ids_argument
 @reason_option
+@held_options
 @node_option
 @json_option
 def command(execution_ids: tuple[str, ...], reason: str, addresses: list[str], as_json: bool) -> None:

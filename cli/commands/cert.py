@@ -12,6 +12,7 @@ from typing import Final, Literal
 import click
 
 from cli import exits
+from cli.held import held_options
 from cli.members import short_ids, state_text
 from cli.options import Group, json_option, node_option
 from cli.output import note, print_json, print_table
@@ -102,6 +103,7 @@ def ends_text(moment: str | None) -> str:
     "--timeout", "timeout_s", type=click.FloatRange(min=0), default=30.0, show_default=True,
     help="Wait so long, in seconds, for the end; the replacement goes on after it.",
 )  # fmt: skip
+@held_options
 @node_option
 @json_option
 def rotate_ca_command(finish: bool, timeout_s: float, addresses: list[str], as_json: bool) -> None:
@@ -117,6 +119,7 @@ def rotate_ca_command(finish: bool, timeout_s: float, addresses: list[str], as_j
     "--timeout", "timeout_s", type=click.FloatRange(min=0), default=30.0, show_default=True,
     help="Wait so long, in seconds, for the end; the replacement goes on after it.",
 )  # fmt: skip
+@held_options
 @node_option
 @json_option
 def rotate_gossip_command(timeout_s: float, addresses: list[str], as_json: bool) -> None:

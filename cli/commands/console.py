@@ -13,11 +13,12 @@ from urllib.parse import urlsplit
 
 import click
 
+from cli.agreements import waits_text
 from cli.options import node_option
 from cli.output import note
 from cli.questions import IMPATIENT, PATIENT_ONCE, ask
 from thaiyyal.access import ApiToken
-from thaiyyal.client import ApiError, Client, Unreachable, Untrusted
+from thaiyyal.client import ApiError, Client, Unreachable, Untrusted, WaitsForAgreement
 from thaiyyal.credentials import local_access
 from thaiyyal.ways import Ways
 
@@ -77,9 +78,10 @@ def _for_every_node(addresses: list[str]) -> str:
 
     try:
         made = ask(addresses, renew, retry=PATIENT_ONCE)
-    except ApiError as error:
+    except (ApiError, WaitsForAgreement) as error:
+        why = error.detail if isinstance(error, ApiError) else waits_text(error)
         note(
-            f"no token for the way through the proxy can be made now, so this leads to the node itself: {error.detail}"
+            f"no token for the way through the proxy can be made now, so this leads to the node itself: {why}"
         )
         return ""
     assert made.text is not None

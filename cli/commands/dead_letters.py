@@ -13,6 +13,7 @@ import click
 
 from cli.changes import change_each, tell_refusals
 from cli.files import json_value
+from cli.held import held_options
 from cli.hints import again
 from cli.options import Duration, Group, confirm, json_option, node_option, yes_option
 from cli.output import (
@@ -213,6 +214,7 @@ _dry_run_option = click.option("--dry-run", is_flag=True, help="Say how many, sh
 @_all_option
 @_dry_run_option
 @yes_option
+@held_options
 @node_option
 @json_option
 def redrive_command(
@@ -250,6 +252,7 @@ def redrive_command(
 @click.option(
     "--value", "text", metavar="JSON", required=True, help="The result; @FILE, - for standard input."
 )
+@held_options
 @node_option
 @json_option
 def resolve_command(letter_id: str, text: str, addresses: list[str], as_json: bool) -> None:
@@ -264,6 +267,7 @@ def resolve_command(letter_id: str, text: str, addresses: list[str], as_json: bo
 @_all_option
 @_dry_run_option
 @yes_option
+@held_options
 @node_option
 @json_option
 def purge_command(

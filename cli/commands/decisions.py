@@ -14,9 +14,10 @@ import click
 from rich.text import Text
 
 from cli import exits
-from cli.agreements import change_text, difference, moment_text, said
+from cli.agreements import awaited_text, change_text, difference, due_text, made_text, said, visible
+from cli.held import held_options
 from cli.options import Duration, Group, json_option, node_option
-from cli.output import age_text, note, one_line, out_console, print_execution, print_json, print_table, shown
+from cli.output import age_text, note, one_line, out_console, print_execution, print_json, print_table
 from cli.questions import ask
 from thaiyyal.client import ApiError, Client, Execution
 from thaiyyal.decisions import Approval, Decision, signal_of
@@ -78,11 +79,14 @@ def _print_list(calls: Sequence[Decision], approvals: Sequence[Approval]) -> Non
     )
     if not rows[0][0]:
         note(f"decide with: thaiyyal-node decisions agree {rows[0][1]}")
+    for each in calls:
+        if each.is_to_be_sent:
+            note(f"{each.id}: {one_line(_became(each))}")
 
 
 def _call_text(decision: Decision) -> str:
     change = change_text(decision)
-    return f"{said(decision)}: {change}" if change else said(decision)
+    return visible(f"{said(decision)}: {change}" if change else said(decision))
 
 
 def _approval_text(approval: Approval) -> str:
@@ -91,9 +95,12 @@ def _approval_text(approval: Approval) -> str:
 
 
 def _state(decision: Decision) -> str:
+    if decision.is_to_be_sent:
+        return f"{decision.by.removeprefix('jwt:')} to send it again"
     if decision.status != "waiting":
         return f"– ({decision.status})"
-    return "you" if decision.may_agree else " and ".join(decision.waits_for)
+    who = "you" if decision.may_agree else " and ".join(decision.waits_for)
+    return f"{who} (done as urgent)" if decision.urgent else who
 
 
 @command.command("show")
@@ -119,11 +126,14 @@ def show_command(id: str, addresses: list[str], as_json: bool) -> None:
 
 def _print_decision(decision: Decision) -> None:
     console = out_console()
-    console.print(Text.assemble((decision.id, "bold"), f"  {decision.status}  {one_line(said(decision))}"))
+    console.print(Text.assemble((decision.id, "bold"), f"  {decision.status}  {visible(said(decision))}"))
     console.print(f"asked     {age_text(decision.at)} by {one_line(decision.by)}")
+    request = decision.raw["request"]
+    console.print(f"call      {visible(request['method'])} {visible(request['path'])}")
+    for each in decision.raw["asked"]:
+        console.print(one_line(f"rule      {each['rule']}: {each['needed']} of {each['who']}"))
     if decision.status == "waiting":
-        waits_for = " and ".join(decision.waits_for)
-        console.print(f"waits for {waits_for}, until {moment_text(decision.until)}")
+        console.print(f"waits for {awaited_text(decision)}")
     if decision.urgent:
         console.print(f"urgent    {one_line(decision.urgent)}")
     for each in decision.raw["agreed"]:
@@ -131,17 +141,26 @@ def _print_decision(decision: Decision) -> None:
         console.print(f"agreed    {one_line(each['by'])}, {age_text(each['at'])}{comment}")
     if decision.outcome:
         console.print(f"outcome   {one_line(decision.outcome)}")
+    if made := made_text(decision):
+        console.print(f"result    {one_line(made)}")
+    if decision.send_again and not decision.has_ended and not decision.was_done:
+        console.print(
+            f"not kept  {one_line(decision.by)} sends it again after the agreement; no secret is shown"
+        )
     for line in difference(decision):
-        console.print(Text(shown(line), style=_COLOURS.get(line[:1], "")))
+        console.print(Text(line, style=_COLOURS.get(line[:1], "")))
     if decision.may_agree:
         note(f"decide with: thaiyyal-node decisions agree {decision.id}, or refuse")
     elif decision.status == "waiting":
-        note(f"you cannot decide it: {decision.why_not}")
+        note(f"you cannot decide it: {one_line(decision.why_not or '')}")
+    elif decision.is_to_be_sent:
+        note(f"{decision.id}: {one_line(_became(decision))}")
 
 
 @command.command("agree")
 @id_argument
 @comment_option
+@held_options
 @node_option
 @json_option
 def agree_command(id: str, comment: str, addresses: list[str], as_json: bool) -> None:
@@ -157,6 +176,7 @@ def agree_command(id: str, comment: str, addresses: list[str], as_json: bool) ->
 @command.command("refuse")
 @id_argument
 @comment_option
+@held_options
 @node_option
 @json_option
 def refuse_command(id: str, comment: str, addresses: list[str], as_json: bool) -> None:
@@ -195,7 +215,10 @@ def urgent_command(id: str, reason: str, addresses: list[str], as_json: bool) ->
 @node_option
 @json_option
 def wait_command(id: str, timeout_s: float | None, addresses: list[str], as_json: bool) -> None:
-    """Wait until a call is done, or will not be: then the exit status is 1."""
+    """Wait until a call is done, or will not be: then the exit status is 1.
+
+    One that the cluster has not kept, such as a secret, is waited for until it may be sent again.
+    """
     execution_id, signal = signal_of(id)
     if signal:
         raise click.UsageError(
@@ -204,7 +227,7 @@ def wait_command(id: str, timeout_s: float | None, addresses: list[str], as_json
     found = ask(addresses, lambda client: client.decisions.wait(id, timeout_s=timeout_s))
     _tell(found, as_json=as_json)
     _check_done(found)
-    if found.status in ("waiting", "agreed") and not found.urgent:
+    if not found.is_settled:
         raise exits.Stop(f"{id} still waits", exits.WAITS)
 
 
@@ -217,15 +240,16 @@ def _tell(decision: Decision, *, as_json: bool) -> None:
 
 
 def _became(decision: Decision) -> str:
-    waits_for = f"{' and '.join(decision.waits_for)}, until {moment_text(decision.until)}"
-    if decision.status == "waiting":
-        return (
-            f"done, and needs the agreement of {waits_for}" if decision.urgent else f"waits for {waits_for}"
-        )
-    if decision.status == "done" or not decision.outcome:
-        return decision.status
-    is_said = decision.status == "agreed" or decision.outcome.startswith(decision.status)
-    return decision.outcome if is_said else f"{decision.status} {decision.outcome}"
+    if decision.is_to_be_sent:
+        agreed = "may go ahead" if decision.waits_for else "agreed"
+        return f"{agreed}, and not done yet: {decision.by} has to run the same command again, within a day"
+    if decision.status == "waiting" and not decision.urgent:
+        rules = [each["rule"] for each in decision.raw["asked"]]
+        several = f" (rules {', '.join(rules)})" if len(rules) > 1 else ""
+        return f"waits for {awaited_text(decision)}{several}"
+    text = due_text(decision) if decision.status == "waiting" else decision.end_text
+    made = made_text(decision)
+    return f"{text}: {made}" if made and decision.status == "done" else f"{text}; {made}" if made else text
 
 
 def _check_done(decision: Decision) -> None:

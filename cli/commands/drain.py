@@ -13,6 +13,7 @@ import click
 
 from cli import exits
 from cli.addresses import host_and_port, is_loopback
+from cli.held import held_options_with, when_held
 from cli.members import vote_text
 from cli.options import json_option, node_option
 from cli.output import note, print_json
@@ -30,16 +31,17 @@ _poll_s: Final = 0.5
 @click.command()
 @click.argument("name", metavar="NODE")
 @click.option("--off", is_flag=True, help="Take the drain back: the node gets tasks again.")
-@click.option("--wait", is_flag=True, help="Return when nothing runs there, and it neither leads nor votes.")
+@held_options_with(
+    "Return when nothing runs there, and it neither leads nor votes; where others have to agree, wait for that first."
+)
 @click.option(
     "--timeout", "timeout_s", type=click.FloatRange(min=0, min_open=True), default=600.0, show_default=True,
     help="With --wait, in seconds.",
 )  # fmt: skip
 @node_option
 @json_option
-def command(name: str, off: bool, wait: bool, timeout_s: float, addresses: list[str], as_json: bool) -> None:
-    if off and wait:
-        raise click.UsageError("--wait goes with a drain, not with --off")
+def command(name: str, off: bool, timeout_s: float, addresses: list[str], as_json: bool) -> None:
+    wait = when_held().wait and not off
 
     async def question(client: Client) -> Member:
         member = await client.cluster.drain(name, on=not off)

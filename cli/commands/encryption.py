@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from cli.held import held_options
 from cli.options import Group, json_option, node_option
 from cli.output import note, print_json, print_table
 from cli.questions import ask
@@ -39,6 +40,7 @@ def status_command(addresses: list[str], as_json: bool) -> None:
 
 
 @command.command("rewrap")
+@held_options
 @node_option
 @json_option
 def rewrap_command(addresses: list[str], as_json: bool) -> None:
@@ -54,6 +56,7 @@ def rewrap_command(addresses: list[str], as_json: bool) -> None:
 
 @command.command("new-data-key")
 @click.option("--tenant", help="Whose; without it your own.")
+@held_options
 @node_option
 @json_option
 def new_data_key_command(tenant: str | None, addresses: list[str], as_json: bool) -> None:
@@ -62,6 +65,7 @@ def new_data_key_command(tenant: str | None, addresses: list[str], as_json: bool
 
 
 @command.command("new-link-key")
+@held_options
 @node_option
 @json_option
 def new_link_key_command(addresses: list[str], as_json: bool) -> None:

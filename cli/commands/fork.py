@@ -8,6 +8,7 @@ import click
 
 from cli.changes import by_option, reason_option, show_changed
 from cli.files import json_value
+from cli.held import held_options
 from cli.options import json_option, node_option, parse_pairs
 from cli.questions import ask
 
@@ -29,6 +30,7 @@ ORDER = 150
 )
 @reason_option
 @by_option
+@held_options
 @node_option
 @json_option
 def command(

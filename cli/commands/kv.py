@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from cli.files import json_or_text
+from cli.held import held_options
 from cli.hints import again
 from cli.options import Group, json_option, node_option
 from cli.output import json_text, note, print_json, print_table
@@ -33,6 +34,7 @@ def get_command(key: str, addresses: list[str], as_json: bool) -> None:
 @click.option(
     "--if-revision", type=int, help="Only in place of the value of this revision; 0: only a new one."
 )
+@held_options
 @node_option
 @json_option
 def set_command(key: str, value: str, if_revision: int | None, addresses: list[str], as_json: bool) -> None:
@@ -73,6 +75,7 @@ def list_command(prefix: str, limit: int, cursor: str | None, addresses: list[st
 @command.command("delete")
 @click.argument("key")
 @click.option("--if-revision", type=click.IntRange(1), help="Only the value of this revision.")
+@held_options
 @node_option
 def delete_command(key: str, if_revision: int | None, addresses: list[str]) -> None:
     """Forget the value under KEY."""

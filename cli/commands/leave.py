@@ -8,6 +8,7 @@ from __future__ import annotations
 import click
 
 from cli import exits
+from cli.held import held_options
 from cli.options import confirm, json_option, node_option, yes_option
 from cli.output import note, print_json
 from cli.questions import ask
@@ -20,6 +21,7 @@ ORDER = 140
 
 @click.command()
 @yes_option
+@held_options
 @node_option
 @json_option
 def command(yes: bool, addresses: list[str], as_json: bool) -> None:

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from cli.changes import by_option, reason_option
+from cli.held import held_options
 from cli.options import Group, json_option, node_option
 from cli.output import note, print_json, print_table
 from cli.questions import ask
@@ -30,6 +31,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 @click.argument("name")
 @reason_option
 @by_option
+@held_options
 @node_option
 @json_option
 def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json: bool) -> None:
@@ -42,6 +44,7 @@ def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json
 @click.argument("name")
 @reason_option
 @by_option
+@held_options
 @node_option
 @json_option
 def resume_command(name: str, reason: str, by: str, addresses: list[str], as_json: bool) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import click
 
+from cli.held import held_options
 from cli.members import matching, state_text, vote_text
 from cli.options import confirm, json_option, node_option, yes_option
 from cli.output import note, print_json
@@ -20,6 +21,7 @@ ORDER = 160
 @click.argument("name", metavar="NODE")
 @click.option("--force", is_flag=True, help="Even though it lives and is not drained: what it runs is lost.")
 @yes_option
+@held_options
 @node_option
 @json_option
 def command(name: str, force: bool, yes: bool, addresses: list[str], as_json: bool) -> None:

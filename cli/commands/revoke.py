@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import click
 
+from cli.held import held_options
 from cli.members import matching, state_text, vote_text
 from cli.options import confirm, json_option, node_option, yes_option
 from cli.output import note, print_json
@@ -20,6 +21,7 @@ ORDER = 170
 @click.command()
 @click.argument("name", metavar="NODE")
 @yes_option
+@held_options
 @node_option
 @json_option
 def command(name: str, yes: bool, addresses: list[str], as_json: bool) -> None:

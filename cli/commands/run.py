@@ -5,7 +5,6 @@ WORKFLOW is a file as the editor exports it, or YAML; `-` reads standard input.
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +12,7 @@ import click
 
 from cli import exits
 from cli.files import read_workflow_file, tell_warnings
+from cli.held import run_options
 from cli.options import (
     Pairs,
     as_declared,
@@ -28,6 +28,7 @@ from cli.options import (
 )
 from cli.output import StepCount, print_json
 from cli.progress import finish, follow
+from cli.questions import ask
 from thaiyyal.client import ApiError, Client, Execution, new_idempotency_key
 from thaiyyal.files import File
 
@@ -74,6 +75,7 @@ ORDER = 10
     "--allow-localhost/--no-allow-localhost", default=False, help="With --local: loopback addresses."
 )
 @click.option("--http-proxy", metavar="URL", help="With --local: a proxy for http steps, or `environment`.")
+@run_options
 @node_option
 @json_option
 def command(
@@ -132,32 +134,27 @@ def command(
 
     count = StepCount()
 
-    async def work() -> Execution:
-        async with Client(addresses) as client:
-            given = (
-                inputs if workflow_id is None else await as_registered(client, workflow_id, version, pairs)
+    async def work(client: Client) -> Execution:
+        given = inputs if workflow_id is None else await as_registered(client, workflow_id, version, pairs)
+        try:
+            execution = await client.start(
+                text,
+                workflow_id=workflow_id,
+                version=version,
+                inputs=given,
+                tags=tags,
+                priority=priority,
+                idempotency_key=key or new_idempotency_key(),
             )
-            try:
-                execution = await client.start(
-                    text,
-                    workflow_id=workflow_id,
-                    version=version,
-                    inputs=given,
-                    tags=tags,
-                    priority=priority,
-                    idempotency_key=key or new_idempotency_key(),
-                )
-            except ApiError as refusal:
-                if refusal.code == "inputs_invalid" and refusal.problems:
-                    refusal.what_to_do = how_to_give(
-                        (str(problem["path"]) for problem in refusal.problems), text
-                    )
-                raise
-            if no_wait:
-                return execution
-            return await follow(client, execution, count, as_json=as_json, lines=False)
+        except ApiError as refusal:
+            if refusal.code == "inputs_invalid" and refusal.problems:
+                refusal.what_to_do = how_to_give((str(problem["path"]) for problem in refusal.problems), text)
+            raise
+        if no_wait:
+            return execution
+        return await follow(client, execution, count, as_json=as_json, lines=False)
 
-    execution = asyncio.run(work())
+    execution = ask(addresses, work)
     if no_wait:
         if as_json:
             print_json(execution.raw)

@@ -22,6 +22,7 @@ from cli.backfills import backfill_command, backfills
 from cli.crontab_import import import_command
 from cli.due_times import decision_rows, due_rows, last_text, next_text, standing, starts_text, ways_out
 from cli.files import read_object, tell_warnings
+from cli.held import held_options, run_options
 from cli.hints import again
 from cli.options import (
     Group,
@@ -68,6 +69,7 @@ command.add_command(import_command, "import")
     help="An input, as for `run`; '{{ schedule.time }}' is the due time.",
 )
 @click.option("--if-revision", type=int, help="Only in place of this revision; 0: only a new one.")
+@held_options
 @node_option
 @json_option
 def put_command(
@@ -318,6 +320,7 @@ def _object(item: DueTime | Decision) -> Mapping[str, Any]:
 @command.command("pause")
 @name_argument
 @click.option("--reason", default="", metavar="TEXT", help="Shown with each due time that is skipped.")
+@held_options
 @node_option
 @json_option
 def pause_command(name: str, reason: str, addresses: list[str], as_json: bool) -> None:
@@ -329,6 +332,7 @@ def pause_command(name: str, reason: str, addresses: list[str], as_json: bool) -
 
 @command.command("resume")
 @name_argument
+@held_options
 @node_option
 @json_option
 def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
@@ -340,6 +344,7 @@ def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
 
 @command.command("new-address")
 @name_argument
+@held_options
 @node_option
 @json_option
 def new_address_command(name: str, addresses: list[str], as_json: bool) -> None:
@@ -357,6 +362,7 @@ def new_address_command(name: str, addresses: list[str], as_json: bool) -> None:
 @click.option("--delivery", metavar="ID", help="With what its hook was sent, by the ID in the log.")
 @click.option("--key", metavar="TEXT", help="Idempotency key: the same key starts nothing twice.")
 @click.option("--no-wait", is_flag=True, help="Print the execution's id and end at once.")
+@run_options
 @node_option
 @json_option
 def run_command(
@@ -389,6 +395,7 @@ def run_command(
 
 @command.command("delete")
 @name_argument
+@held_options
 @node_option
 def delete_command(name: str, addresses: list[str]) -> None:
     """Forget a schedule and its log. What runs goes on; what waits for its turn is cancelled."""

@@ -7,6 +7,7 @@ import sys
 import click
 
 from cli import exits
+from cli.held import held_options
 from cli.options import Group, json_option, node_option
 from cli.output import note, print_json, print_table
 from cli.questions import ask
@@ -19,6 +20,7 @@ command = Group()
 
 @command.command("set")
 @click.argument("name")
+@held_options
 @node_option
 def set_command(name: str, addresses: list[str]) -> None:
     """Keep a secret, or replace it. Its value is read from standard input, or asked for on a terminal.
@@ -69,6 +71,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 
 @command.command("delete")
 @click.argument("name")
+@held_options
 @node_option
 def delete_command(name: str, addresses: list[str]) -> None:
     """Forget a secret. Steps that read it fail from then on."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import click
 
 from cli.files import json_value
+from cli.held import held_options
 from cli.options import json_option, node_option
 from cli.output import note, out_console, print_json, status_text
 from cli.questions import ask
@@ -21,6 +22,7 @@ ORDER = 80
 @click.argument("name")
 @click.option("--payload", metavar="JSON|@FILE", default="null", help="The value that the step gets.")
 @click.option("--key", metavar="TEXT", help="Under one key the execution takes the signal once.")
+@held_options
 @node_option
 @json_option
 def command(

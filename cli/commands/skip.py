@@ -6,6 +6,7 @@ import click
 
 from cli.changes import by_option, reason_option, show_changed
 from cli.files import json_value
+from cli.held import held_options
 from cli.options import json_option, node_option
 from cli.questions import ask
 
@@ -20,6 +21,7 @@ ORDER = 140
 @click.option("--path", metavar="0,2", default="", help="Of a step inside loops: its loop path.")
 @reason_option
 @by_option
+@held_options
 @node_option
 @json_option
 def command(

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from cli.addresses import host_and_port, is_loopback, port_is_free
+from cli.held import held_options
 from cli.options import Duration, Group, json_option, node_option
 from cli.output import age_text, note, print_json, print_table
 from cli.questions import ask
@@ -35,6 +36,7 @@ command = Group()
 )
 @click.option("--note", "text", metavar="TEXT", default="", help="For `token list`.")
 @click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
+@held_options
 @node_option
 @json_option
 def create_command(
@@ -143,6 +145,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
 
 @command.command("revoke")
 @click.argument("token_id", metavar="ID")
+@held_options
 @node_option
 def revoke_command(token_id: str, addresses: list[str]) -> None:
     """Take a token back: nothing can join with it any more. Nodes that have joined stay."""

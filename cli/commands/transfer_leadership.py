@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from cli.held import held_options
 from cli.options import json_option, node_option
 from cli.output import print_json
 from cli.questions import ask
@@ -14,6 +15,7 @@ ORDER = 150
 
 @click.command()
 @click.argument("name", metavar="[NODE]", required=False)
+@held_options
 @node_option
 @json_option
 def command(name: str | None, addresses: list[str], as_json: bool) -> None:

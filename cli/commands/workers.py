@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from cli.changes import by_option, reason_option
+from cli.held import held_options
 from cli.options import Group, json_option, node_option
 from cli.output import out_console, print_json
 from cli.questions import ask
@@ -21,6 +22,7 @@ command = Group()
 @click.argument("name", metavar="NODE")
 @reason_option
 @by_option
+@held_options
 @node_option
 @json_option
 def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json: bool) -> None:
@@ -31,6 +33,7 @@ def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json
 
 @command.command("resume")
 @click.argument("name", metavar="NODE")
+@held_options
 @node_option
 @json_option
 def resume_command(name: str, addresses: list[str], as_json: bool) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from cli.files import read_workflow_file, tell_warnings
+from cli.held import held_options
 from cli.hints import again
 from cli.options import Group, json_option, node_option, workflow_files
 from cli.output import age_text, note, out_console, print_json, print_table
@@ -28,6 +29,7 @@ command = Group()
 )
 @click.option("--name", default="", help="For people.")
 @click.option("--description", default="")
+@held_options
 @node_option
 @json_option
 def register_command(

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
 
 from cli.agreements import moment_text
+from cli.commands import load, names
 from tests.decisions_rig import Deciding, deciding, token
 from tests.scenario.level2.test_decisions import until, waits
 from tests.unit.cli.conftest import Command, Result
+from thaiyyal import ApiError, WaitsForAgreement
 
 RULES = """
 @id("payouts") @agree("1 of finance")
@@ -163,3 +167,241 @@ def test_times_are_told_as_people_say_them() -> None:
         ("2026-06-01T09:30", "Mon 2026-06-01 09:30"),
     ):
         assert moment_text(here(time).isoformat(), here("2026-05-30T12:00")) == text
+
+
+NEVER_HELD = """
+access rules show, access rules plan, access why, access grants, access list, access whoami, access header, audit list,
+audit export, autoscale, backup, breakers, calendars list, calendars show, cert list, console, dead-letters list,
+dead-letters groups, dead-letters show, dead-letters export, decisions, decisions show, decisions withdraw,
+decisions urgent, decisions wait, doctor, encryption status, get, history, kv get, kv list, list, logs, members,
+queues list, schedules backfills list, schedules list, schedules show, schedules next, schedules log, secret list,
+status, token list, top, usage, watch, why, workflows list, workflows show
+"""
+"""Commands that read, that are about a request itself, or that run until they are ended."""
+
+
+def every_command(words: str, command: click.Command | None) -> Iterator[tuple[str, set[str]]]:
+    assert command is not None
+    yield words, {option for parameter in command.params for option in parameter.opts}
+    for name, inner in getattr(command, "commands", {}).items():
+        yield from every_command(f"{words} {name}", inner)
+
+
+def test_every_command_that_changes_something_can_wait_and_be_urgent() -> None:
+    options = dict(each for name in names() for each in every_command(name, load(name)))
+    lacking = {name for name, has in options.items() if "--node" in has and not {"--wait", "--urgent"} <= has}
+    assert lacking == {name.strip() for name in NEVER_HELD.split(",")}, "give it `held_options`"
+
+
+async def while_fay(node: Deciding, verb: str, command: Awaitable[Result], count: int = 1) -> Result:
+    """What a command ends with, when Fay decides so many calls that wait together."""
+    running = asyncio.ensure_future(command)
+    async with node.client("fay", "finance") as fay, asyncio.timeout(20):
+        while len(calls := (await fay.decisions.list())[0]) < count:
+            assert not running.done(), running.result()
+            await asyncio.sleep(0.02)
+        for each in calls:
+            await getattr(fay.decisions, verb)(each.id, comment="so\x1b[2J")
+    return await running
+
+
+async def put_rule(node: Deciding, scope: str, agree: str = "1 of finance") -> None:
+    async with node.client("root", "admins") as root:
+        text = (await root.access.rules())["text"]
+        await root.access.put_rules(
+            f'{text}@id("r{len(text)}") @agree("{agree}") @urgent("1m") forbid ({scope});'
+        )
+
+
+async def test_a_command_that_waits_prints_what_it_always_does(
+    node: Deciding, asked_by: As, file: str
+) -> None:
+    register = ("workflows", "register", file, "--wait")
+    status, out, _ = await while_fay(node, "agree", asked_by("art/authors", *register))
+    assert (status, out) == (0, "payout version 2\n")
+    status, out, err = await while_fay(node, "refuse", asked_by("art/authors", *register))
+    assert (status, out) == (1, "")
+    assert err.endswith("Error: rq-2 was not done: refused by jwt:fay: so [2J\n")
+
+
+async def test_several_changes_wait_together(node: Deciding, asked_by: As) -> None:
+    async with node.client("root", "admins") as root:
+        ids = [(await root.start(workflow_id="payout")).id for _ in range(2)]
+    status, _, err = await while_fay(node, "refuse", asked_by("ann/operators", "cancel", *ids, "--wait"), 2)
+    assert (status, "2 of 2 were not done" in err) == (1, True)
+    status, out, _ = await while_fay(node, "agree", asked_by("ann/operators", "cancel", *ids, "--wait"), 2)
+    assert (status, [line.split()[0] for line in out.splitlines()]) == (0, ids)
+
+
+async def test_a_run_waits_for_its_agreement_and_not_for_its_end(node: Deciding, asked_by: As) -> None:
+    await put_rule(node, 'principal, action == Action::"executions:start", resource')
+    run = ("run", "--id", "payout", "--no-wait")
+    status, out, _ = await while_fay(node, "agree", asked_by("ann/operators", *run, "--wait"))
+    assert (status, (await asked_by("ann/operators", "get", out.strip())).out.split()[0]) == (0, out.strip())
+    assert (
+        await asked_by("ann/operators", "decisions", "wait", "rq-1")
+    ).err == f"rq-1: done: execution {out}"
+    assert f"result    execution {out}" in (await asked_by("ann/operators", "decisions", "show", "rq-1")).out
+
+
+async def test_a_command_is_urgent_where_the_rule_permits_it(asked_by: As, file: str) -> None:
+    register = ("art/authors", "workflows", "register", file)
+    status, out, err = await asked_by(*register, "--id", "wages", "--urgent", "INC-812")
+    assert (status, out) == (0, "wages version 1\n")
+    assert err.startswith("rq-1: done, and needs the agreement of 1 of finance, until ")
+    assert (await asked_by("fay/finance", "decisions")).out.endswith("\tyou (done as urgent)\n")
+    assert '"expression": "3"' in (await asked_by("fay/finance", "decisions", "show", "rq-1")).out
+    status, _, err = await asked_by(*register, "--urgent", "INC-812")
+    assert (status, err.startswith("it cannot go ahead: "), "decisions wait rq-2" in err) == (7, True, True)
+    for reason in (" ", "--wait", "x" * 1001):
+        assert (await asked_by(*register, "--urgent", reason)).status == 2
+
+
+async def test_who_agrees_sees_which_execution_it_is_about(node: Deciding, asked_by: As) -> None:
+    async with node.client("root", "admins") as root:
+        id = (await root.start(workflow_id="payout")).id
+    assert (await asked_by("ann/operators", "cancel", id)).status == 7
+    assert (
+        f"call      POST /v1/executions/{id}/cancel\n"
+        in (await asked_by("fay/finance", "decisions", "show", "rq-1")).out
+    )
+    assert f"ann cancels execution {id} of payout" in (await asked_by("fay/finance", "decisions")).out
+
+
+async def test_what_somebody_asks_for_is_shown_as_text_whatever_it_is(node: Deciding, asked_by: As) -> None:
+    await put_rule(node, 'principal, action == Action::"executions:start", resource')
+    async with node.client("art", "authors") as art:
+        for call in (
+            art.start(workflow_id="payout", inputs={"logo": b"\x89PNG", "to": "[red]\u202eeve\x9b2J"}),
+            art.register_workflow({"nodes": [7, {"id": []}]}, workflow_id="payout"),
+        ):
+            with pytest.raises((WaitsForAgreement, ApiError)):
+                await call
+    assert (await asked_by("fay/finance", "decisions")).status == 0
+    status, out, _ = await asked_by("fay/finance", "decisions", "show", "rq-1")
+    assert (status, r'"to": "[red]\u202eeve\x9b2J"' in out) == (0, True)
+
+
+async def test_a_value_and_the_rules_of_all_are_shown_as_differences(
+    node: Deciding, asked_by: As, tmp_path: Path
+) -> None:
+    async def changed(request: str, who: str = "fay/finance") -> list[str]:
+        out = (await asked_by(who, "decisions", "show", request)).out
+        return [line[0] + line[1:].strip() for line in out.splitlines() if line[:1] in ("+", "-")][2:]
+
+    await asked_by("root/admins", "kv", "set", "limit", "1")
+    await put_rule(node, 'principal in Group::"operators", action == Action::"executions:operate", resource')
+    await asked_by("ann/operators", "kv", "set", "limit", "2")
+    await asked_by("ann/operators", "kv", "delete", "limit")
+    assert await changed("rq-1") == ['-"value": 1', '+"value": 2']
+    assert await changed("rq-2") == ["-{", '-"value": 1', "-}"]
+    file = tmp_path / "all.cedar"
+    for text, status in ((RULES, 0), (RULES.replace("30m", "8h"), 7)):
+        file.write_text(text)
+        put = await asked_by("root/admins/everywhere", "access", "rules", "put", str(file), "--everywhere")
+        assert put.status == status
+    assert [line[0] + line[-7:] for line in await changed("rq-3", "root/admins/everywhere")] == [
+        '-("30m")',
+        '+t("8h")',
+    ]
+
+
+async def test_the_look_before_a_change_is_not_taken_for_the_change(node: Deciding, asked_by: As) -> None:
+    await put_rule(node, 'principal, action == Action::"executions:operate", resource')
+    async with node.client("root", "admins") as root:
+        await root.register_workflow(workflow(), workflow_id="report")
+        await root.schedules.put("nightly", {"workflow": "report", "when": {"cron": "0 2 * * *"}})
+    days = ("--from", "2020-01-01", "--to", "2020-01-03")
+    status, _, err = await asked_by("ann/operators", "schedules", "backfill", "nightly", *days, "--yes")
+    assert (status, "changes nothing" in err, "add --wait" in err) == (7, True, True)
+
+
+async def test_each_line_of_a_crontab_waits_by_itself(node: Deciding, asked_by: As, tmp_path: Path) -> None:
+    file = tmp_path / "crontab"
+    file.write_text(
+        "".join(f"0 {hour} * * * thaiyyal-node run --id payout --tag at={hour}\n" for hour in (1, 2))
+    )
+    await put_rule(node, 'principal, action == Action::"workflows:write", resource')
+    status, out, err = await asked_by("art/authors", "schedules", "import", str(file), "--zone", "UTC")
+    assert (status, [line.split("\t")[2] for line in out.splitlines()]) == (7, ["waits", "waits"])
+    assert "from cron on every machine" not in err
+
+
+async def test_why_names_what_holds_a_call_and_what_permits_it(asked_by: As) -> None:
+    async def why(who: str, *question: str) -> str:
+        return (await asked_by(who, "access", "why", *question)).out
+
+    assert await why("art/authors", "workflows:write", "payout") == (
+        "when another agrees: rule payouts (1 of finance). Permitted by: role author in default\n"
+    )
+    assert await why("root/admins", "executions:read") == "yes. Permitted by: role admin in default\n"
+    assert (
+        await why("sue/support", "executions:read") == "no: nothing permits it. Has: role guest in default\n"
+    )
+    given = await asked_by(
+        "root/admins", "access", "ask", "author", "--who", "sue", "--for", "1h", "--why", "INC-812"
+    )
+    [grant] = json.loads((await asked_by("root/admins", "access", "grants", "--json")).out)
+    id, end = grant["id"], moment_text(grant["until"])
+    assert given.err == f"sue is author until {end}: grant {id}\n"
+    assert f"\t{end}\t" in (await asked_by("root/admins", "access", "grants")).out
+    assert (await why("sue/support", "workflows:write", "payout")).endswith(
+        f"Permitted by: role author in default, grant {id} until {end}\n"
+    )
+    assert (await asked_by("root/admins", "access", "revoke", id))[::2] == (0, f"{id} is over\n")
+    assert (await why("sue/support", "workflows:write", "payout")).startswith("no: ")
+    assert "--role and --group" in (await asked_by("root/admins", "access", "why", "sue", "look")).err
+
+
+async def test_who_agrees_to_a_role_sees_for_how_long_and_for_what(asked_by: As) -> None:
+    await asked_by(
+        "sue/support", "access", "ask", "operator", "--for", "2h", "--workflow", "refund", "--why", "INC-812"
+    )
+    assert (
+        "sue asks for a role: operator in refund, 2 h, for INC-812"
+        in (await asked_by("root/admins", "decisions")).out
+    )
+
+
+@pytest.mark.parametrize(
+    ("encoding", "end"), [("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-16-be", "\n"), ("cp1252", "\r")]
+)
+async def test_rules_are_read_however_they_were_saved_and_those_that_go_are_named(
+    tmp_path: Path, command: Command, monkeypatch: pytest.MonkeyPatch, encoding: str, end: str
+) -> None:
+    file = tmp_path / "rules.cedar"
+    file.write_bytes(
+        f'// für Ann{end}@id("support") permit (principal in Group::"support", action, resource);'.encode(
+            encoding
+        )
+    )
+    async with deciding(tmp_path) as node:
+        monkeypatch.setenv("THAIYYAL_API_TOKEN", token("root", "admins"))
+        monkeypatch.setenv("THAIYYAL_NODE", node.address)
+        assert (await command("access", "rules", "plan", str(file))).status == 0
+        status, out, err = await command("access", "rules", "put", str(file))
+        assert (status, out, err.endswith("1 rule for the tenant:\n")) == (0, "support\tpermit\t\n", True)
+        file.write_text("// nothing")
+        assert (await command("access", "rules", "put", str(file))).err.startswith("taken away: support\n")
+
+
+async def test_who_agrees_to_what_was_urgent_sees_what_it_has_changed(
+    node: Deciding, asked_by: As, file: str
+) -> None:
+    async with node.client("root", "admins") as root:
+        await root.register_workflow(workflow("1", "2"), workflow_id="bonus")
+    await put_rule(node, 'principal, action == Action::"workflows:write", resource == Workflow::"bonus"')
+    await asked_by("art/authors", "workflows", "register", file, "--id", "bonus", "--urgent", "INC-812")
+    assert "art registers bonus: 1 step changed" in (await asked_by("fay/finance", "decisions")).out
+    assert '-        "expression": "2"' in (await asked_by("fay/finance", "decisions", "show", "rq-1")).out
+
+
+async def test_a_wait_goes_on_when_one_more_rule_asks(node: Deciding, asked_by: As, file: str) -> None:
+    running = asyncio.ensure_future(asked_by("art/authors", "workflows", "register", file, "--wait"))
+    async with node.client("fay", "finance") as fay, node.client("bob", "board") as bob, asyncio.timeout(20):
+        while not (await fay.decisions.list())[0]:
+            await asyncio.sleep(0.02)
+        await put_rule(node, 'principal, action == Action::"workflows:write", resource', "1 of board")
+        assert (await fay.decisions.agree("rq-1")).waits_for == ("1 of board",)
+        assert (await bob.decisions.agree("rq-1")).status == "done"
+    assert (await running)[:2] == (0, "payout version 2\n")
