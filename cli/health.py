@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, Literal
 
+from cli.agreements import moment_text
 from cli.output import some
 from cli.probes import closed_ports, data_directory, sync_s
 from cli.questions import IMPATIENT
@@ -490,7 +491,7 @@ def _clocks(facts: Facts) -> Finding:
 
 def _agreements(facts: Facts) -> Finding:
     texts = [
-        f"{each.id} ({each.operation}, {each.thing}) by {each.by}: {each.urgent}; due by {each.until[:16]}"
+        f"{each.id} ({each.operation}, {each.thing}) by {each.by}: {each.urgent}; due by {moment_text(each.until)}"
         for each in facts.urgent
     ]
     return Finding(

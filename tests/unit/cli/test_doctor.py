@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from cli.agreements import moment_text
 from cli.health import Facts, Finding, examine
 from cli.probes import closed_ports, data_directory, sync_s
 from node.errors import Unavailable
@@ -103,7 +104,7 @@ def test_a_cluster_that_is_well_has_no_warning() -> None:
             replace(WELL, urgent=[URGENT]),
             "agreements",
             "warn",
-            "rq-17 (registerWorkflow, workflow payout) by jwt:art: INC-812; due by 2026-01-03T09:00",
+            f"rq-17 (registerWorkflow, workflow payout) by jwt:art: INC-812; due by {moment_text(URGENT.until)}",
         ),
         (
             replace(WELL, calendars=[closed_until("2025-12-31")]),
