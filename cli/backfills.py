@@ -10,7 +10,7 @@ import click
 
 from cli import exits
 from cli.due_times import clock_text
-from cli.held import held_options, previewing
+from cli.held import held_options
 from cli.options import Group, confirm, json_option, node_option, yes_option
 from cli.output import age_text, note, print_json, print_table, status_text, tell
 from cli.schedule_names import ask_about, name_argument
@@ -60,8 +60,7 @@ def backfill_command(
             ),
         )
 
-    with previewing():
-        plan = ask_for(dry_run=True)
+    plan = ask_for(dry_run=True)
     if dry_run and as_json:
         print_json(plan.raw)
         return

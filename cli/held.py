@@ -9,8 +9,7 @@ from typing import Any, Final
 
 import click
 
-from cli import exits
-from cli.agreements import due_text, tell_waits, waits_text, way_back
+from cli.agreements import due_text, tell_waits, way_back
 from cli.options import Command
 from cli.output import note
 from thaiyyal.client import WaitsForAgreement, WhenHeld
@@ -92,16 +91,3 @@ def told_waits() -> Iterator[WhenHeld]:
         for held in open_requests.values():
             note(way_back(held))
         raise
-
-
-@contextmanager
-def previewing() -> Iterator[None]:
-    """Around the dry run that comes before a change: an agreement to it alone changes nothing."""
-    try:
-        yield
-    except WaitsForAgreement as held:
-        raise exits.Stop(
-            f"{waits_text(held)}\nThat is only the look at what would be done, and changes nothing. Take it back "
-            f"(thaiyyal-node decisions withdraw {held.request}) and add --wait: then the change follows it.",
-            exits.WAITS,
-        ) from None

@@ -21,6 +21,8 @@ from typing import Final
 from msgspec import Struct
 
 DEFAULT_TENANT: Final = "default"
+DRY_RUN: Final = "*"
+"""In the place of a rule, of which none is called so."""
 RECOVERY: Final = "recovery"
 """How somebody has come whom no rule binds (node/rights): in the audit log, too."""
 
@@ -55,7 +57,7 @@ class Caller(Known, frozen=True, array_like=True, gc=False):
     asks: str = ""
     """The permission of the route that they call: what is looked up on the way is judged by it (node/rights)."""
     agreed: tuple[str, ...] = ()
-    """Rules whose agreement this call has."""
+    """Rules whose agreement this call has; DRY_RUN: it changes nothing, and needs none."""
     carries: int = 0
     """Number of the request that this call was, before they agreed."""
     carrier: str = ""

@@ -7,7 +7,7 @@ from typing import Final, NoReturn
 
 from msgspec.structs import replace
 
-from node.caller import Caller
+from node.caller import DRY_RUN, Caller
 from node.coordinator.state.rights import Grant
 from node.errors import AgreementNeeded, Forbidden, LoginTooOld, RuleFailed
 from node.rights.judge import ANY, SOME, TENANT, UNNAMED, Judge, Thing, Verdict
@@ -96,7 +96,8 @@ class Sight:
             return Verdict("yes" if permits(replace(self._caller, role=role), permission) else "no")
         agreed = {rule for _, grant in self.grants if is_for(grant, thing) for rule in grant.rules}
         agreed.update(self._caller.agreed)
-        return judge.decide(self._caller, role, permission, thing, self._wall, agreed)
+        found = judge.decide(self._caller, role, permission, thing, self._wall, agreed)
+        return Verdict("yes", found.permitted_by) if found.answer == "held" and DRY_RUN in agreed else found
 
 
 def who_is(caller: Caller) -> tuple[object, ...]:

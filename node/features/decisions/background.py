@@ -13,11 +13,13 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import Final, Self, cast
 
+import msgspec
 from msgspec.structs import replace
 
 from node.api.authentication import Grants
 from node.api.call_reports import failure_of
 from node.api.holding import Kept, Repeats, kept_of
+from node.api.idempotency import idempotency_key_chars_max
 from node.api.replies import AnyReply
 from node.api.server import Call
 from node.api.short_ids import whole_id
@@ -55,6 +57,11 @@ _LATER: Final = frozenset({408, 429})
 """Beside what is no fault of the call: it may pass another time."""
 
 
+class _Keyed(msgspec.Struct):
+    idempotency_key: str | None = None
+    key: str | None = None
+
+
 class Decisions(Part):
     """Implements `node.api.holding.Holding`."""
 
@@ -79,7 +86,7 @@ class Decisions(Part):
     async def hold(self, call: Call, error: AgreementNeeded) -> AnyReply:
         """See Holding."""
         kept, row = await self._with_row(call, await kept_of(call))
-        route, key = call.route, call.request.headers.get("Idempotency-Key", "")
+        route, key = call.route, call.request.headers.get("Idempotency-Key") or _key_in(call, kept.body)
         is_sent_again = route.is_secret or route.is_of_node
         shown = kept
         if is_sent_again:
@@ -254,6 +261,17 @@ def kept_call(view: RequestView) -> Kept:
     method, _, target = view.target.partition(" ")
     body = cast(bytes, codec.decode(view.body)) or b""
     return Kept(view.operation, method, target, view.content_type, body, view.headers)
+
+
+def _key_in(call: Call, body: bytes) -> str:
+    """Where a body has the key of its repetitions."""
+    if call.route.body is None:
+        return ""
+    try:
+        found = msgspec.json.decode(body, type=_Keyed)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return ""
+    return (found.idempotency_key or found.key or "")[:idempotency_key_chars_max]
 
 
 def _carrying(caller: Caller, view: RequestView) -> Caller:

@@ -30,6 +30,7 @@ from node.api.render import execution_reply, page_json
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
+from node.caller import DRY_RUN, acting_as
 from node.errors import ThaiyyalError
 from node.features.schedules.definition import (
     INPUTS_BYTES_MAX,
@@ -450,8 +451,9 @@ async def start_backfill(call: Call) -> AnyReply:
     """Start due times of the past, a few at a time; with `dry_run` only say which."""
     fields = await call.read(BackfillBody)
     tenant, name = call.caller.tenant, call.parameters["name"]
-    first, last = await _span(call, fields.from_, fields.to)
-    plan = await call.ask(PlanBackfill(tenant, name, first, last, fields.max, fields.again))
+    with acting_as(replace(call.caller, agreed=(DRY_RUN,)) if fields.dry_run else call.caller):
+        first, last = await _span(call, fields.from_, fields.to)
+        plan = await call.ask(PlanBackfill(tenant, name, first, last, fields.max, fields.again))
     if fields.dry_run:
         return Reply(as_json(backfill_object(plan)))
     key = idempotency_key_of(call, fields.key)

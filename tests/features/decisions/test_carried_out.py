@@ -335,6 +335,22 @@ async def test_a_call_is_repeated_under_its_key_and_a_changed_one_is_another(nod
     assert [waits["request"] for _, waits in asked] == ["rq-1", "rq-1", "rq-2"]
 
 
+async def test_so_it_is_with_a_key_in_the_body(node: Deciding) -> None:
+    bodies = [{"workflow_id": "payout", "idempotency_key": key} for key in ("order 1", "order 1", None, None)]
+    asked = [await ask(node, "art authors", "POST", "/v1/executions", body) for body in bodies]
+    assert [waits["request"] for _, waits in asked] == ["rq-1", "rq-1", "rq-2", "rq-3"]
+
+
+async def test_a_dry_run_waits_for_nobody(node: Deciding) -> None:
+    schedule = {"workflow": "free", "when": {"cron": "0 3 1 1 *"}}
+    await ask(node, "root admins", "POST", "/v1/workflows", {"id": "free", "workflow": workflow("1")})
+    await ask(node, "root admins", "PUT", "/v1/schedules/night", schedule)
+    path, span = "/v1/schedules/night/backfills", {"from": "2020-01-01", "to": "2021-06-01"}
+    assert (await ask(node, "art authors", "POST", path, {**span, "dry_run": True}))[0] == 200
+    assert (await ask(node, "fay finance", "POST", path, {**span, "dry_run": True}))[0] == 403
+    assert (await agreed(node, "POST", path, span))["status"] == "done"
+
+
 async def test_a_call_is_carried_out_under_the_key_that_it_came_with(node: Deciding) -> None:
     start, key = {"workflow_id": "payout"}, {"Idempotency-Key": "k1"}
     assert (await agreed(node, "POST", "/v1/executions", start, **key))["status"] == "done"

@@ -313,7 +313,10 @@ async def test_the_look_before_a_change_is_not_taken_for_the_change(node: Decidi
         await root.schedules.put("nightly", {"workflow": "report", "when": {"cron": "0 2 * * *"}})
     days = ("--from", "2020-01-01", "--to", "2020-01-03")
     status, _, err = await asked_by("ann/operators", "schedules", "backfill", "nightly", *days, "--yes")
-    assert (status, "changes nothing" in err, "add --wait" in err) == (7, True, True)
+    async with node.client("fay", "finance") as fay:
+        [waits], _ = await fay.decisions.list()
+        assert (status, waits.id in err) == (7, True)
+        assert not (await fay.decisions.get(waits.id)).raw["request"]["body"].get("dry_run")
 
 
 async def test_each_line_of_a_crontab_waits_by_itself(node: Deciding, asked_by: As, tmp_path: Path) -> None:
