@@ -460,3 +460,30 @@ def test_a_stream_ends_when_its_reader_may_read_no_more(
         told = stream.read().decode()
     assert "execution_paused" not in told
     assert '"code":"not_found"' in told
+
+
+def test_without_logins_from_outside_a_rule_that_needs_them_is_refused(
+    served: NodeProcess, admin: Caller
+) -> None:
+    door = (
+        '@id("door") @agree("1 of %s") forbid (principal, action == Action::"workflows:write", resource)%s;'
+    )
+    but_admins = ' unless { principal in Role::"admin" }'
+    rules(admin, "")
+    for text, why in (
+        (door % ("finance", but_admins), "finance is for logins from outside the cluster"),
+        (door % ("role:admin", ""), "whoever may make API tokens could be two people"),
+    ):
+        refused = admin.ask("PUT", "/v1/access/rules", {"text": text})
+        assert (refused.json()["code"], why in refused.text) == ("nobody_could_agree", True), refused
+    rules(admin, door % ("role:admin", but_admins))
+    body = {"id": "held", "workflow": {"language": 2, "nodes": []}}
+    waits = Caller(served, "author").ask("POST", "/v1/workflows", body).json()
+    assert admin.ask("POST", f"/v1/decisions/{waits['request']}/agree").json()["status"] == "done"
+    assert admin.ask("PUT", "/v1/access/rules", {"text": ""}).json()["code"] == "nobody_could_agree"
+    recovered = served.request("POST", "/v1/access/tokens:recover")["text"]
+    lifts = Request(served.address + "/v1/access/rules", data=b'{"text":""}', method="PUT")
+    lifts.add_header("Authorization", f"Bearer {recovered}")
+    lifts.add_header("X-Thaiyyal-Tenant", TENANT)
+    with urlopen(lifts, timeout=30) as answer:
+        assert answer.status == 200

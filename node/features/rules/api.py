@@ -105,8 +105,12 @@ async def put_rules(call: Call) -> AnyReply:
 
     They count at once on nodes that may vote, and within 5 s on the others.
     """
-    fields = await call.read(RulesBody)
-    return _rules_reply(await call.ask(PutRules(call.caller.tenant, fields.text, fields.if_revision)))
+    return await _put(call, call.caller.tenant)
+
+
+async def _put(call: Call, tenant: str) -> AnyReply:
+    fields, outside = await call.read(RulesBody), call.node.authenticator.knows_others
+    return _rules_reply(await call.ask(PutRules(tenant, fields.text, fields.if_revision, outside)))
 
 
 @Route(
@@ -177,8 +181,7 @@ async def get_cluster_rules(call: Call) -> AnyReply:
 )
 async def put_cluster_rules(call: Call) -> AnyReply:
     """Replace the rules of all tenants."""
-    fields = await call.read(RulesBody)
-    return _rules_reply(await call.ask(PutRules(ALL, fields.text, fields.if_revision)))
+    return await _put(call, ALL)
 
 
 def _rules_reply(found: RuleText) -> Reply:

@@ -16,9 +16,9 @@ from node.coordinator.state.rights import ALL, Grant, RuleText
 from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid
 from node.features.rules import state as commands
 from node.features.rules.past import Past, past_calls
-from node.rights.judge import CLUSTER, TENANT, Judge, Thing, Verdict
+from node.rights.judge import CLUSTER, TENANT, UNNAMED, Judge, Thing, Verdict
 from node.rights.permissions import ROLES, Permission, height, role_in
-from node.rights.rules import GRANTS_RULE, Rule, RulesInvalid, merged, names_beside, read, rules_of
+from node.rights.rules import GRANTS_RULE, THINGS, Rule, RulesInvalid, merged, names_beside, read, rules_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -67,15 +67,19 @@ class GetRules(Question[RuleText], frozen=True, tag=3):
 
 class PutRules(Change[RuleText], frozen=True, tag=143):
     """Instead of those that there are. `if_revision`: only of these. Raises RequestInvalid, Conflict, and
-    AgreementNeeded where a rule that asks for an agreement would change."""
+    AgreementNeeded where a rule that asks for an agreement would change. `outside`: there are logins that nobody in the
+    cluster can make."""
 
     asked_by = "any node"
     tenant: str
     text: str
     if_revision: int | None = None
+    outside: bool = True
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> RuleText:
         written = await read_rules(self.text)
+        if not self.outside:
+            await _check_could_agree(leader, self.tenant, self.text, written)
         known = leader.state.rights.texts.get(self.tenant) or RuleText("", 0, 0.0, "")
         if known.text == self.text:
             return known
@@ -114,6 +118,45 @@ def _check_agreed(above: list[str], before: str, written: tuple[Rule, ...], thin
         asked = " and ".join(dict.fromkeys(str(rule.agreement) for rule in gone.values()))
         text = f"this changes what {', '.join(gone)} says, and needs the agreement that it asks for: {asked}"
         raise AgreementNeeded(text, rules=list(gone), thing=str(thing))
+
+
+async def _check_could_agree(leader: Coordinator, tenant: str, text: str, written: tuple[Rule, ...]) -> None:
+    """Where all logins are the cluster's own: new rules are refused whose agreement nobody could give."""
+    known = leader.state.rights.texts.get(tenant)
+    kept = {rule.meaning for rule in rules_of(known.text if known is not None else "")}
+    new = {rule.id: rule.agreement for rule in written if rule.agreement and rule.meaning not in kept}
+    none_here = "logins from outside the cluster, and this node knows none (--oidc-issuer, --api-client-ca)"
+    for id, agreement in new.items():
+        if not agreement.who.startswith(("role:", "token:", "local:")):
+            text = f"nobody could agree for rule {id}: {agreement.who} is for {none_here}"
+            raise RequestInvalid(text, code="nobody_could_agree", status=403)
+    held = await asyncio.to_thread(_holding_admins, text, leader.judged_wall()) if new else set()
+    for id in sorted(held & new.keys()):
+        raise RequestInvalid(
+            f"nobody could agree for rule {id} to the call of an admin: whoever may make API tokens could be two "
+            f'people, so it takes {none_here}. Else leave admins out: unless {{ principal in Role::"admin" }}',
+            code="nobody_could_agree",
+            status=403,
+        )
+
+
+def _holding_admins(text: str, now: float) -> set[str]:
+    """The rules that hold some call of any admin."""
+    judge = Judge([text])
+    admin = Caller("token:", "", ROLES[-1], "token", everywhere=True, login_at=now)
+    things = {
+        TENANT,
+        CLUSTER,
+        *judge.named,
+        *(Thing(kind, UNNAMED) for kind in ("Workflow", "Secret", "Queue")),
+    }
+    verdicts = (
+        judge.decide(admin, admin.role, permission, thing, now)
+        for permission, kinds in THINGS.items()
+        for thing in things
+        if thing.kind in kinds
+    )
+    return {rule for verdict in verdicts if verdict.answer == "held" for rule in verdict.rules}
 
 
 def _check_keeps_a_way(leader: Coordinator, tenant: str, text: str) -> None:
