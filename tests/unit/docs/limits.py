@@ -21,7 +21,7 @@ import msgspec
 
 from gossip.settings import Settings as GossipSettings
 from node import clocks
-from node.api import issuer
+from node.api import holding, issuer
 from node.api.access_settings import AccessSettings
 from node.api.server import ApiSettings
 from node.cluster import asking, facts, lens, rotating, steering, trust_wire, voters_clocks
@@ -42,6 +42,7 @@ from node.links import calls, door
 from node.links.settings import ClassLimits, LinkSettings
 from node.process import peer
 from node.process.settings import ClusterSettings, NodeSettings
+from node.rights import rules
 from node.telemetry.tracing import TraceSettings
 from node.worker.agent import AgentSettings
 from node.worker.settings import WorkerSettings
@@ -142,6 +143,10 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
         issuer.CALLS_MAX,
         "logins that wait for the OpenID Connect issuer at once; more are refused",
     ),
+    ("rules_max", rules.rules_max, "rules of access of one tenant, and of all tenants together"),
+    ("rules_bytes_max", rules.rules_bytes_max, "of their text"),
+    ("rule_parts_max", rules.rule_parts_max, "operators and brackets of one rule; a list counts once"),
+    ("KEPT_BYTES_MAX", holding.KEPT_BYTES_MAX, "of the body of a call that waits for others to agree"),
     ("KEPT_MAX", snapshots.KEPT_MAX, "snapshots kept"),
     ("WINDOW_CHUNKS", calls.WINDOW_CHUNKS, "chunks under way in one stream between nodes"),
     ("SERVED_MAX", calls.SERVED_MAX, "calls of other nodes carried out at once; more are refused"),
