@@ -124,6 +124,7 @@ class Person(HTTPRedirectHandler):
         self._name = name
         self._refuses = refuses
         self._home = home
+        self.proofs = 0  # so often the issuer has asked for the password
         self._browser = build_opener(HTTPCookieProcessor(), self)
 
     def visit(self, address: str) -> str:
@@ -147,6 +148,7 @@ class Person(HTTPRedirectHandler):
                 dict(re.findall(r'(\w+)="([^"]*)"', tag)) for tag in re.findall(r"<input[^>]*>", forms[0])
             ]
             form = {each["name"]: each.get("value") or self._name for each in fields if "name" in each}
+            self.proofs += "password" in form
             if self._refuses and "confirm" in form:
                 form["abort"] = "yes"
             address = urljoin(

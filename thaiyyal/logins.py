@@ -34,16 +34,19 @@ class LoginCalls:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
-    async def log_in(self, show: Callable[[LoginCode], None]) -> str:
+    async def log_in(self, show: Callable[[LoginCode], None], *, fresh: bool = False) -> str:
         """Wait until somebody has entered the code that `show` gets; who it was.
 
         The login is kept for this user, for all addresses of the client: every client and command that has no token
         finds it there. Raises OSError where it cannot be.
+
+        `fresh`: they prove who they are even if the issuer knows them still, as `login_too_old` asks for.
         """
         async with changing_logins():
             pass  # nobody enters a code for nothing
         call = self._connection.call
-        code = known(LoginCode, await call("POST", "/v1/login/device", repeatable=False))
+        query = {"fresh": "1"} if fresh else None
+        code = known(LoginCode, await call("POST", "/v1/login/device", query=query, repeatable=False))
         show(code)
         deadline, pause_s = time.monotonic() + code.expires_in_s, code.interval_s
         while time.monotonic() < deadline:
@@ -84,9 +87,9 @@ class SyncLogins:
         self._calls = calls
         self._wait = wait
 
-    def log_in(self, show: Callable[[LoginCode], None]) -> str:
+    def log_in(self, show: Callable[[LoginCode], None], *, fresh: bool = False) -> str:
         """See LoginCalls.log_in."""
-        return str(self._wait(self._calls.log_in(show)))
+        return str(self._wait(self._calls.log_in(show, fresh=fresh)))
 
     def log_out(self) -> bool | None:
         """See LoginCalls.log_out."""

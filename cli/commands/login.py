@@ -18,8 +18,13 @@ ORDER = 1
 
 @click.command()
 @node_argument
-def command(addresses: list[str]) -> None:
-    who = ask(addresses, lambda client: client.logins.log_in(_show), retry=PATIENT_ONCE)
+@click.option(
+    "--fresh",
+    is_flag=True,
+    help="Prove who you are even if the issuer knows you still: for rules that want a recent login.",
+)
+def command(addresses: list[str], fresh: bool) -> None:
+    who = ask(addresses, lambda client: client.logins.log_in(_show, fresh=fresh), retry=PATIENT_ONCE)
     note(
         f"{who} is logged in at {' and '.join(addresses)}; end it with: thaiyyal-node logout {','.join(addresses)}"
     )

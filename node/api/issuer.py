@@ -51,6 +51,9 @@ refresh token."""
 AGE_S_MAX: Final = 10 * 365 * 86400
 """Of the session at the issuer. It turns nobody away: who asks for an age is told `auth_time`, and only by that a login
 which was renewed is known from a new one (OpenID Connect Core, 3.1.2.1)."""
+FRESH_AGE_S_MAX: Final = 1
+"""The same for a fresh login, beside `prompt=login`: an issuer may heed only one of them. Not 0: oidc-provider turns
+that into the prompt, which its device flow does not have, and then neither asks anybody nor tells `auth_time`."""
 INTERVAL_S: Final = 5.0  # between two questions of a command, where the issuer says nothing (RFC 8628, 3.2)
 RENEWED_KEEP_S: Final = 5.0
 RENEWALS_MAX: Final = 1000
@@ -130,8 +133,8 @@ class Issuer:
 
     # ---- the device flow --------------------------------------------------------------------------------------
 
-    async def begin_device(self) -> DeviceCode:
-        """Raises ApiError not_implemented where the issuer has no such flow."""
+    async def begin_device(self, *, fresh: bool = False) -> DeviceCode:
+        """`fresh`: as of `begin_browser`. Raises ApiError not_implemented where the issuer has no such flow."""
         about = await self._discovered()
         if "device_authorization_endpoint" not in about:
             raise ApiError(
@@ -140,7 +143,7 @@ class Issuer:
                 what_to_do="Log in by the console; for commands an admin makes you a token "
                 "(`thaiyyal-node access create NAME`): set THAIYYAL_API_TOKEN.",
             )
-        answer = await self._post("device_authorization_endpoint", self._wanted(about))
+        answer = await self._post("device_authorization_endpoint", self._wanted(about, fresh))
         try:
             with_code = answer.get("verification_uri_complete")
             return DeviceCode(
@@ -164,15 +167,18 @@ class Issuer:
 
     # ---- the code flow ----------------------------------------------------------------------------------------
 
-    async def begin_browser(self, page: str) -> tuple[str, str]:
-        """Where to send the browser that shows `page`, and the verifier that it keeps meanwhile."""
+    async def begin_browser(self, page: str, *, fresh: bool = False) -> tuple[str, str]:
+        """Where to send the browser that shows `page`, and the verifier that it keeps meanwhile.
+
+        `fresh`: the issuer has the person prove who they are, even if it knows them still.
+        """
         about = await self._discovered()
         verifier = secrets.token_urlsafe(32)
         asked = {
             "response_type": "code",
             "client_id": self._client_id,
             "redirect_uri": page,
-            **self._wanted(about),
+            **self._wanted(about, fresh),
             "state": _made_of(verifier, "state"),
             "nonce": _made_of(verifier, "nonce"),
             "code_challenge": _text(hashlib.sha256(verifier.encode()).digest()),
@@ -300,10 +306,11 @@ class Issuer:
             "whether the client may do this there.",
         )
 
-    def _wanted(self, about: Mapping[str, Any]) -> dict[str, str]:
+    def _wanted(self, about: Mapping[str, Any], fresh: bool) -> dict[str, str]:
         had = about.get("scopes_supported")
         scopes = [each for each in SCOPES if each == "openid" or had is None or each in had]
-        return {"scope": " ".join(scopes), "max_age": str(AGE_S_MAX)}
+        age = {"max_age": str(FRESH_AGE_S_MAX), "prompt": "login"} if fresh else {"max_age": str(AGE_S_MAX)}
+        return {"scope": " ".join(scopes), **age}
 
     async def _discovered(self) -> Mapping[str, Any]:
         if self._clock() - self._asked_at > KEYS_KEEP_S:

@@ -11,7 +11,7 @@ from msgspec import Meta, Struct
 
 from node.api.authentication import CREDENTIAL_CHARS_MAX
 from node.api.issuer import Issuer, Login, Waiting
-from node.api.openapi.schema import SECONDS, TEXT, TEXT_OR_NULL, Json, object_of
+from node.api.openapi.schema import SECONDS, TEXT, TEXT_OR_NULL, Json, object_of, query
 from node.api.origins import Origins
 from node.api.problems import ApiError
 from node.api.replies import AnyReply, Reply, as_json
@@ -30,6 +30,9 @@ LOGINS_PER_S_MAX: Final = 10.0
 
 _Token = Annotated[str, Meta(min_length=1, max_length=CREDENTIAL_CHARS_MAX)]
 _PROBLEMS: Final = (400, 403, 404, 408, 410, 413, 415, 429, 503)
+_FRESH: Final = query(
+    "fresh", {"enum": ["0", "1"]}, "1: the issuer asks who somebody is, even if it knows them still."
+)
 
 
 class DeviceBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -60,10 +63,17 @@ async def ways(call: Call) -> AnyReply:
     return Reply(as_json({"issuer": None if issuer is None else issuer.address}))
 
 
-@Route("POST /v1/login/device", "beginDeviceLogin", Permission.OPEN, {200: "DeviceLogin"}, problems=_PROBLEMS)
+@Route(
+    "POST /v1/login/device",
+    "beginDeviceLogin",
+    Permission.OPEN,
+    {200: "DeviceLogin"},
+    parameters=(_FRESH,),
+    problems=_PROBLEMS,
+)
 async def begin_device(call: Call) -> AnyReply:
     """Begin a login of a command: somebody enters the code in a browser (RFC 8628)."""
-    return Reply(as_json(await _issuer(call).begin_device()))
+    return Reply(as_json(await _issuer(call).begin_device(fresh=call.query().flag("fresh"))))
 
 
 @Route(
@@ -84,14 +94,19 @@ async def finish_device(call: Call) -> AnyReply:
 
 
 @Route(
-    "POST /v1/login/browser", "beginBrowserLogin", Permission.OPEN, {200: "BrowserLogin"}, problems=_PROBLEMS
+    "POST /v1/login/browser",
+    "beginBrowserLogin",
+    Permission.OPEN,
+    {200: "BrowserLogin"},
+    parameters=(_FRESH,),
+    problems=_PROBLEMS,
 )
 async def begin_browser(call: Call) -> AnyReply:
     """Begin a login of the console: where to send the browser (RFC 7636).
 
     It comes back to the page that asks, which has to be of this node.
     """
-    address, verifier = await _issuer(call).begin_browser(_page(call))
+    address, verifier = await _issuer(call).begin_browser(_page(call), fresh=call.query().flag("fresh"))
     return Reply(as_json({"address": address, "verifier": verifier}))
 
 

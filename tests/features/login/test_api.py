@@ -9,11 +9,12 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
+import jwt
 import pytest
 
 from node.api.access_settings import AccessSettings
 from node.api.authentication import Authenticator
-from node.api.issuer import Issuer
+from node.api.issuer import FRESH_AGE_S_MAX, Issuer
 from node.api.jwt_tokens import JwtTokens
 from tests.api_server import Served, serve
 from tests.oauth_server import CLIENT, NODE_JS, PLACE, Person, free_port, issuer
@@ -161,6 +162,39 @@ async def test_the_console_logs_in_by_a_code_that_is_good_once_and_for_its_own_t
             assert login["refresh_token"]
             status, answer = await post(served, "/browser:finish", third, **page)
             assert (status, answer["code"]) == (410, "login_expired")
+
+
+@pytest.mark.parametrize("flow", ["device", "browser"])
+async def test_for_a_fresh_login_the_issuer_asks_even_whom_it_knows(tmp_path: Path, flow: str) -> None:
+    port = free_port()
+    async with served_with(tmp_path, f"http://127.0.0.1:{port}") as served:
+        page, home = {"Origin": served.address}, f"{served.address}/"
+        person = Person("ann", home=home)
+
+        async def proved_at(query: str) -> int:
+            status, begun = await post(served, f"/{flow}{query}", **page)
+            assert status == 200, begun
+            if flow == "device":
+                await visit(person, begun["address_with_code"])
+                _, login = await finished(served, begun)
+            else:
+                said = dict(parse_qsl(urlsplit(await visit(person, begun["address"])).fragment))
+                back = {"code": said["code"], "state": said["state"], "verifier": begun["verifier"]}
+                _, login = await post(served, "/browser:finish", back, **page)
+            _, renewed = await post(served, ":renew", {"refresh_token": login["refresh_token"]})
+            [time] = {
+                jwt.decode(each["token"], options={"verify_signature": False})["auth_time"]
+                for each in (login, renewed)
+            }
+            return int(time)
+
+        with issuer(port, home):
+            first = await proved_at("")
+            await asyncio.sleep(FRESH_AGE_S_MAX + 1)  # the issuer's clock, in whole seconds
+            assert (await proved_at("?fresh=0"), person.proofs) == (first, 1)
+            assert await proved_at("?fresh=1") > first
+            assert person.proofs == 2
+            assert (await post(served, f"/{flow}?fresh=please", **page))[0] == 400
 
 
 async def test_an_issuer_that_is_down_is_a_503_that_says_when_to_come_back(tmp_path: Path) -> None:
