@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -23,20 +24,18 @@ pytestmark = [
 ]
 
 
+def options_for(host: str) -> tuple[str, ...]:
+    """Of a node whose people log in there."""
+    grants = "--oidc-grant", "anns=viewer", "--oidc-grant", "adas=admin"
+    return "--slots", "1", "--oidc-issuer", f"http://{host}", "--oidc-client-id", CLIENT, *grants
+
+
 @pytest.fixture(scope="module")
 def company(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[NodeProcess, str]]:
     """A node, and the host of the issuer at which people log in there."""
     port = free_port()
-    options = (
-        "--oidc-issuer",
-        f"http://127.0.0.1:{port}",
-        "--oidc-client-id",
-        CLIENT,
-        "--oidc-grant",
-        "anns=viewer",
-    )
     with (
-        node(tmp_path_factory.mktemp("company") / "n", "--slots", "1", *options) as running,
+        node(tmp_path_factory.mktemp("company") / "n", *options_for(f"127.0.0.1:{port}")) as running,
         issuer(port, f"{running.address}/"),
     ):
         yield running, f"127.0.0.1:{port}"
@@ -51,11 +50,15 @@ def guest(browser: playwright.Browser, company: tuple[NodeProcess, str]) -> Iter
     context.close()
 
 
-def log_in(page: Page, host: str) -> None:
-    page.get_by_role("button", name=f"Log in at {host}").click()
-    page.get_by_placeholder("Enter any login").fill("ann")
+def prove(page: Page, name: str) -> None:
+    page.get_by_placeholder("Enter any login").fill(name)
     page.get_by_placeholder("and password").fill("any")
     page.get_by_role("button", name="Sign-in").click()
+
+
+def log_in(page: Page, host: str, name: str = "ann") -> None:
+    page.get_by_role("button", name=f"Log in at {host}").click()
+    prove(page, name)
     page.get_by_role("button", name="Continue").click()
 
 
@@ -115,3 +118,33 @@ def test_who_refuses_at_the_issuer_is_told_so(guest: Page, company: tuple[NodePr
     guest.get_by_role("button", name=f"Log in at {company[1]}").click()
     guest.get_by_role("link", name="Cancel").click()
     expect(guest.get_by_text("The login was refused.")).to_be_visible()
+
+
+def test_two_tabs_renew_their_login_once_even_if_a_proxy_leads_them_to_two_nodes(
+    guest: Page, company: tuple[NodeProcess, str], tmp_path: Path
+) -> None:
+    guest.goto("/#/workflows")
+    log_in(guest, company[1])
+    expect(guest.get_by_role("heading", name="Workflows")).to_be_visible()
+    with guest.expect_popup() as opened:
+        guest.evaluate("window.open(location.href)")
+    tabs = guest, opened.value
+    expect(opened.value.get_by_role("heading", name="Workflows")).to_be_visible()
+    with node(tmp_path / "other", *options_for(company[1])) as other:
+        held: list[playwright.Route] = []
+        guest.context.route("**/v1/login:renew", lambda route: held.append(route))
+        login = json.loads(kept(guest, "login"))
+        for tab in tabs:
+            ended = json.dumps(login | {"ends_at": 0})
+            tab.evaluate("login => sessionStorage.setItem('thaiyyal.login', login)", ended)
+            tab.evaluate("location.hash = '#/schedules'")
+        while not held:
+            guest.wait_for_timeout(50)
+        guest.wait_for_timeout(1000)  # for what must not come
+        for route, asked in zip(held, (company[0], other), strict=False):
+            route.fulfill(json=asked.request("POST", "/v1/login:renew", route.request.post_data_json))
+        for tab in tabs:
+            expect(tab.get_by_text("Nothing runs on a schedule yet")).to_be_visible()
+        [renewed] = {json.loads(kept(tab, "login"))["refresh_token"] for tab in tabs}
+        assert (len(held), renewed != login["refresh_token"]) == (1, True)
+        assert other.request("POST", "/v1/login:renew", {"refresh_token": renewed})["subject"] == "jwt:ann"

@@ -209,6 +209,7 @@ export const session = {
   },
   set token(value: string | null) {
     refused = undefined
+    earlier = []
     keep(TOKEN, value)
     keep(LOGIN, null)
   },
@@ -244,15 +245,23 @@ interface KeptLogin {
 
 const keptLogin = () => JSON.parse(sessionStorage.getItem(LOGIN) ?? "null") as KeptLogin | null
 
+const EARLIER_MAX = 20
+/** Tokens that this login has had: a tab that was at the issuer meanwhile knows it by one of them. */
+let earlier: string[] = []
+const logins = new EventTarget()
+
 function take({ token, refresh_token, expires_in_s }: Login) {
+  const had = [session.token ?? "", ...earlier].slice(0, EARLIER_MAX)
   session.token = token
+  earlier = had
   keep(LOGIN, JSON.stringify({ refresh_token, ends_at: Date.now() + expires_in_s * 1000 }))
+  logins.dispatchEvent(new Event("taken"))
 }
 
 /** Other tabs that have the same login: an issuer may take a refresh token only once. */
 const tabs = typeof document === "undefined" ? null : new BroadcastChannel(LOGIN)
 tabs?.addEventListener("message", ({ data }: MessageEvent<{ before: string; login: Login }>) => {
-  if (data.before !== session.token) return
+  if (data.before !== session.token && !earlier.includes(data.before)) return
   take(data.login)
   session.onRenewed()
 })
@@ -265,22 +274,44 @@ export function keepLogin(login: Login) {
 }
 
 const RENEW_MS = 10_000 // before the end of a token: a request takes its time
-let renewing: Promise<void> | null = null
+let renewing: Promise<unknown> | null = null
 
-async function renew({ refresh_token, ends_at }: KeptLogin) {
+/** Whether there is another token now. */
+async function renew({ refresh_token, ends_at }: KeptLogin): Promise<boolean> {
   try {
     keepLogin(await askOpen<Login>("/v1/login:renew", { refresh_token }))
+    return true
   } catch (error) {
+    if (keptLogin()?.ends_at !== ends_at) return false // another tab has brought one meanwhile
     if (!(error as Problem).isPassing) keep(LOGIN, null)
     else if (ends_at < Date.now()) throw error
+    return false
   }
+}
+
+const HEARD_MS = 3000 // by then all tabs have what one has told them
+
+/** One tab asks, and the others get its answer: an issuer that is shown a refresh token twice ends the whole login, and
+ * a node prevents that only among those who ask the same node. Pages that came by plain HTTP have no locks. */
+function renewInOneTab(login: KeptLogin): Promise<unknown> {
+  if (!navigator.locks) return renew(login)
+  const over = new AbortController()
+  return new Promise((resolve, reject) => {
+    const { signal } = over
+    logins.addEventListener("taken", resolve, { signal })
+    const inTurn = async () => {
+      if (await renew(login)) await new Promise((heard) => setTimeout(heard, HEARD_MS))
+    }
+    const name = `${LOGIN} ${login.refresh_token?.slice(-8)}`
+    navigator.locks.request(name, { signal }, inTurn).then(resolve, reject)
+  }).finally(() => over.abort())
 }
 
 /** Called before each request. All wait for the one that asks for another token. */
 async function stayLoggedIn() {
   const login = keptLogin()
   if (!login?.refresh_token || login.ends_at - Date.now() > RENEW_MS) return
-  renewing ??= renew(login).finally(() => (renewing = null))
+  renewing ??= renewInOneTab(login).finally(() => (renewing = null))
   await renewing
 }
 
