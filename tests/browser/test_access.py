@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -118,3 +119,25 @@ def test_who_may_do_what_is_answered_with_the_rule(people: People) -> None:
     guest = people.page("fay")
     guest.goto("/#/access?permission=workflows:write&who=art")
     expect(guest.get_by_role("alert")).to_contain_text("needs admin")
+
+
+def test_menu_and_buttons_follow_a_role_for_a_time_and_the_rules(people: People) -> None:
+    fay = people.page("fay")
+    fay.goto("/#/workflows/payout")
+    start = fay.get_by_role("button", name="Start")
+    menu = fay.get_by_role("navigation", name="Pages")
+    expect(fay.get_by_role("heading", name="payout")).to_be_visible()
+    expect(start).to_have_count(0)
+    asked: list[str] = []
+    fay.on("request", lambda request: asked.append(request.url))
+    since = time.monotonic()
+    [token] = [each.id for each in people.client.access.tokens() if each.name == "fay"]
+    grant = people.client.access.grant("operator", who=f"token:{token}", reason="a look")
+    expect(start).to_be_visible()
+    people.client.access.revoke_grant(grant["id"])
+    expect(start).to_have_count(0)
+
+    audit = '@id("audit") permit (principal, action == Action::"audit:read", resource);'
+    people.client.access.put_rules(f"{RULES}{audit}")
+    expect(menu.get_by_role("link", name="Audit")).to_be_visible()
+    assert sum(url.endswith("/v1/whoami") for url in asked) <= (time.monotonic() - since) / 5 + 1

@@ -1,9 +1,18 @@
 /** Who is here, and what they may do: what is not permitted is not shown. The node decides all the same. */
 
-import { createContext, type ReactNode, useCallback, useContext, useEffect, useRef, useState } from "react"
+import {
+  createContext,
+  type ReactNode,
+  useCallback,
+  useContext,
+  useEffect,
+  useMemo,
+  useRef,
+  useState,
+} from "react"
 import { askOpen, endLogin, get, Problem, session, tokenIn } from "./api"
 import icon from "./icon.svg"
-import { askAgain } from "./live"
+import { askAgain, useQuery } from "./live"
 import { cameBack, goToIssuer, inWords } from "./login"
 
 export type Permission =
@@ -123,11 +132,22 @@ export function SessionGate({ children }: { children: ReactNode }) {
     location.reload() // so that nothing stays for whoever comes next
   }
   return (
-    <Current value={{ who, leave }}>
+    <Rights who={who} leave={leave}>
       {children}
       {form && <Above>{form}</Above>}
-    </Current>
+    </Rights>
   )
+}
+
+const RIGHTS_MS = 5000
+
+/** Roles for a time begin and end, and rules change: what somebody may do is asked again like all that is shown. */
+function Rights({ who, leave, children }: Session & { children: ReactNode }) {
+  const { data } = useQuery<Who>("/v1/whoami", { gap_ms: RIGHTS_MS })
+  const now = data?.subject === who.subject ? data : who
+  // Most answers are the same, and nothing is drawn anew for them.
+  const value = useMemo(() => ({ who: now, leave }), [JSON.stringify(now), leave])
+  return <Current value={value}>{children}</Current>
 }
 
 /** A token that ends takes nothing away: what somebody was writing stays below, until they are back. */
