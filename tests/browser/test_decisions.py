@@ -157,3 +157,24 @@ def test_a_request_is_seen_by_those_whom_it_concerns(people: People) -> None:
     expect(page.get_by_text("There is no request rq-99")).to_be_visible()
     page.goto("/#/decisions")
     expect(page.get_by_text("Nothing waits for a decision")).to_be_visible()
+
+
+def test_an_approval_that_needs_two_tells_each_of_them_how_far_it_is(people: People) -> None:
+    step = {"id": "boss", "type": "approval", "data": {"approvers": ["ann", "art", "bob"], "needed": 2}}
+    execution = people.client.start(workflow={"language": 2, "nodes": [step], "edges": []})
+    ann, art = people.page("ann"), people.page("art")
+    ann.goto(f"/#/executions/{execution.id}")
+    ann.get_by_role("button", name="Decide…").click()
+    expect(ann.get_by_role("dialog")).to_contain_text("2 of ann, art, bob have to approve")
+    ann.get_by_role("button", name="Approve").click()
+    expect(ann.locator(".messages")).to_have_text("Your approval is counted; 1 more is needed")
+    expect(ann.get_by_role("button", name="Decide…")).to_have_count(0)
+    state(ann, "waiting")
+
+    art.goto("/#/decisions")
+    expect(art.locator(".requests .extent .row")).to_contain_text("1 decision; ann agreed")
+    art.get_by_role("link", name="approval boss").click()
+    art.get_by_role("button", name="Decide…").click()
+    expect(art.get_by_role("dialog")).to_contain_text("Approved so far by ann")
+    art.get_by_role("button", name="Approve").click()
+    state(art, "completed")

@@ -32,6 +32,14 @@ const idOf = ({ id }: Row) => id
 const placeOf = (row: Row): Parameters<typeof href> =>
   isApproval(row) ? [["executions", row.execution_id], { step: row.step }] : [["decisions", row.id]]
 
+/** With who has agreed already. */
+function missingIn(row: Row): string {
+  if (!isApproval(row) && row.status !== "waiting") return "–"
+  const missing = isApproval(row) ? several(row.missing, "decision") : both(row.waits_for)
+  const agreed = new Set(row.agreed.map((one) => nameOf(typeof one === "string" ? one : one.by)))
+  return agreed.size ? `${missing}; ${[...agreed].join(", ")} agreed` : missing
+}
+
 function Decisions() {
   const { query } = useRoute()
   const { who } = useSession()
@@ -118,10 +126,8 @@ function Decisions() {
               <span role="gridcell" title={isApproval(row) ? undefined : row.by}>
                 {isApproval(row) ? "–" : nameOf(row.by)}
               </span>
-              <span role="gridcell">
-                {isApproval(row)
-                  ? several(row.missing, "decision")
-                  : (row.status === "waiting" && both(row.waits_for)) || "–"}
+              <span role="gridcell" title={missingIn(row)}>
+                {missingIn(row)}
               </span>
               <span role="gridcell">{ago(row.at, now)}</span>
             </>

@@ -24,6 +24,7 @@ const approval: Approval = {
   step: "boss",
   signal: "approval:boss",
   at: "2026-12-24T12:00:00Z",
+  agreed: [],
   missing: 1,
 }
 

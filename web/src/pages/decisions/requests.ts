@@ -33,6 +33,7 @@ export interface Approval {
   step: string
   signal: string
   at: string
+  agreed: string[]
   /** So many have to decide yet, where several do. */
   missing: number
 }

@@ -9,12 +9,18 @@ import { Form, useKey } from "../../parts/Form"
 import { TextArea } from "../../parts/TextArea"
 import { nameOf, useSession } from "../../session"
 
-interface SignalProps {
-  execution: string
+export interface Wanted {
   /** What is waited for; without it any name can be given. */
   name?: string
   /** Who may decide, where the approval names them. */
   approvers?: string[]
+  /** So many have to approve; `agreed` have. */
+  needed?: number
+  agreed?: string[]
+}
+
+interface SignalProps extends Wanted {
+  execution: string
   onClose: () => void
 }
 
@@ -36,12 +42,12 @@ function useSignal(execution: string) {
   }
 }
 
-export function SignalDialog({ execution, name: wanted, approvers, onClose }: SignalProps) {
+export function SignalDialog({ execution, name: wanted, onClose, ...deciders }: SignalProps) {
   const [name, setName] = useState(wanted ?? "")
   const [payload, setPayload] = useState<Json>()
   const send = useSignal(execution)
   if (wanted?.startsWith("approval:"))
-    return <ApprovalDialog execution={execution} name={wanted} approvers={approvers} onClose={onClose} />
+    return <ApprovalDialog execution={execution} name={wanted} {...deciders} onClose={onClose} />
   return (
     <Dialog title="Send a signal" onClose={onClose}>
       <Form work={() => send(name.trim(), payload ?? null, "Sent")} onDone={onClose}>
@@ -64,18 +70,28 @@ export function SignalDialog({ execution, name: wanted, approvers, onClose }: Si
   )
 }
 
-function ApprovalDialog({ execution, name, approvers = [], onClose }: SignalProps & { name: string }) {
+function ApprovalDialog(props: SignalProps & { name: string }) {
+  const { execution, name, approvers = [], needed = 1, agreed = [], onClose } = props
   const { who } = useSession()
   const [comment, setComment] = useState("")
   const send = useSignal(execution)
   const decide = (button: string) => {
     const approved = button !== "reject"
-    return send(name, { approved, comment }, approved ? "Approved" : "Rejected")
+    const left = needed - agreed.length - 1
+    const counted = `Your approval is counted; ${left} more ${left === 1 ? "is" : "are"} needed`
+    return send(name, { approved, comment }, !approved ? "Rejected" : left > 0 ? counted : "Approved")
   }
   return (
     <Dialog title={`Decide: ${name.slice("approval:".length)}`} onClose={onClose}>
       <Form work={decide} onDone={onClose}>
-        {!!approvers.length && (
+        {needed > 1 && (
+          <p>
+            {needed} {approvers.length ? `of ${approvers.join(", ")}` : "people"} have to approve, and one who
+            rejects decides it; you are {nameOf(who.subject)}.
+            {!!agreed.length && ` Approved so far by ${agreed.map(nameOf).join(", ")}.`}
+          </p>
+        )}
+        {needed === 1 && !!approvers.length && (
           <p>
             {approvers.join(" or ")} may decide; you are {nameOf(who.subject)}.
           </p>

@@ -6,8 +6,8 @@ import { at, ENDED, type Execution, type Json, post } from "../../api"
 import { useQuery } from "../../live"
 import { attempt, Linked } from "../../parts/basics"
 import { href } from "../../route"
-import { If } from "../../session"
-import { SignalDialog } from "./SignalDialog"
+import { If, useSession } from "../../session"
+import { SignalDialog, type Wanted } from "./SignalDialog"
 
 export interface Reason {
   step: string
@@ -29,11 +29,6 @@ interface WhyAnswer {
 
 const FOLLOWS = new Set(["steps_before", "join"]) // these wait for others, whose own reason says more
 const SHOWN = 4
-
-interface Wanted {
-  name: string
-  approvers?: string[]
-}
 
 interface WhyProps {
   execution: Execution
@@ -122,13 +117,15 @@ function Remedy({
   onSignal: (wanted: Wanted) => void
 }) {
   const { code, detail } = reason
+  const { who } = useSession()
   switch (code) {
     case "signal": {
       const name = `${detail.signal}`
-      const approvers = Array.isArray(detail.approvers) ? detail.approvers.map(String) : undefined
+      const { approvers, needed, agreed } = detail as Wanted
+      if (agreed?.includes(who.subject)) return <em>You have approved.</em>
       return (
         <If may="executions:operate">
-          <button onClick={() => onSignal({ name, approvers })}>
+          <button onClick={() => onSignal({ name, approvers, needed, agreed })}>
             {name.startsWith("approval:") ? "Decide…" : "Send it…"}
           </button>
         </If>
