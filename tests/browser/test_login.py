@@ -148,3 +148,50 @@ def test_two_tabs_renew_their_login_once_even_if_a_proxy_leads_them_to_two_nodes
         [renewed] = {json.loads(kept(tab, "login"))["refresh_token"] for tab in tabs}
         assert (len(held), renewed != login["refresh_token"]) == (1, True)
         assert other.request("POST", "/v1/login:renew", {"refresh_token": renewed})["subject"] == "jwt:ann"
+
+
+@pytest.fixture
+def wants_fresh(company: tuple[NodeProcess, str]) -> Iterator[None]:
+    """People manage access for some seconds after their login."""
+    old = 'when { principal.login == "jwt" && context.login_age > 5 }'
+    with company[0].client() as client:
+        client.access.put_rules(
+            f'@id("fresh") forbid (principal, action == Action::"access:manage", resource) {old};'
+        )
+        yield
+        client.access.put_rules("")
+
+
+@pytest.mark.usefixtures("wants_fresh")
+def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
+    guest: Page, company: tuple[NodeProcess, str]
+) -> None:
+    guest.goto("/#/access?tab=roles")
+    log_in(guest, company[1], "ada")
+    asked: list[str] = []
+    guest.on("request", lambda request: asked.append(request.url))
+    note = guest.locator("main").get_by_role("alert")
+    expect(note).to_contain_text("This needs a fresh login")
+    expect(guest.get_by_role("dialog")).to_have_count(0)
+    guest.get_by_role("link", name="Workflows").click()
+    expect(guest.get_by_role("heading", name="Workflows")).to_be_visible()
+    guest.go_back()
+    note.get_by_role("button", name="Log in afresh").click()
+    prove(guest, "ada")  # the issuer knows her still, and asks all the same
+    expect(guest.get_by_text("Nobody has a role for a time")).to_be_visible()
+    assert guest.url == f"{company[0].address}/#/access?tab=roles"
+
+    expect(note).to_be_visible()
+    guest.get_by_role("tab", name="API tokens").click()
+    guest.get_by_role("button", name="New token…").click()
+    form = guest.get_by_role("dialog")
+    form.get_by_label("Name").fill("typed before")
+    form.get_by_role("button", name="Make it").click()
+    with guest.expect_popup() as opened:
+        form.get_by_role("button", name="Log in afresh").click()
+    with opened.value.expect_event("close"):
+        prove(opened.value, "ada")
+    expect(form).to_contain_text("You are logged in afresh")
+    form.get_by_role("button", name="Make it").click()
+    expect(form).to_contain_text("This is the token of typed before")
+    assert not [url for url in asked if url.endswith(":renew")]

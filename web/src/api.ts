@@ -166,7 +166,13 @@ export class Problem extends Error {
 
   /** Whether the same may be answered in a moment: the node was away, had no leader, or wanted another login. */
   get isPassing() {
+    if (this.wantsFreshLogin) return false
     return this.status === 0 || this.status === 401 || this.status === 429 || this.status >= 500
+  }
+
+  /** The login is good, but too old for this by a rule. A renewed one is as old: only the issuer's page helps. */
+  get wantsFreshLogin() {
+    return this.code === "login_too_old"
   }
 }
 
@@ -260,17 +266,27 @@ function take({ token, refresh_token, expires_in_s }: Login) {
 
 /** Other tabs that have the same login: an issuer may take a refresh token only once. */
 const tabs = typeof document === "undefined" ? null : new BroadcastChannel(LOGIN)
-tabs?.addEventListener("message", ({ data }: MessageEvent<{ before: string; login: Login }>) => {
-  if (data.before !== session.token && !earlier.includes(data.before)) return
-  take(data.login)
-  session.onRenewed()
-})
+tabs?.addEventListener(
+  "message",
+  ({ data }: MessageEvent<{ before: string; login: Login; isFresh: boolean }>) => {
+    if (data.before !== session.token && !earlier.includes(data.before)) return
+    take(data.login)
+    session.onRenewed()
+    if (data.isFresh) logins.dispatchEvent(new Event("fresh"))
+  },
+)
+
+/** Until what it returns is called: somebody has proved in another tab who they are. */
+export function onFreshLogin(listener: () => void) {
+  logins.addEventListener("fresh", listener)
+  return () => logins.removeEventListener("fresh", listener)
+}
 
 /** In the place of what has let in before, in all tabs that had the same. */
-export function keepLogin(login: Login) {
+export function keepLogin(login: Login, { isFresh = false } = {}) {
   const before = session.token
   take(login)
-  if (before) tabs?.postMessage({ before, login })
+  if (before) tabs?.postMessage({ before, login, isFresh })
 }
 
 const RENEW_MS = 10_000 // before the end of a token: a request takes its time
@@ -361,10 +377,6 @@ export async function ask(path: string, init: RequestInit = {}): Promise<Respons
         : "It may be restarting, and may have done it: look, or try again in a moment.",
     )
   }
-  if (response.status === 401) {
-    if (token === session.token) refused = token
-    session.onRefused()
-  }
   if (response.status === 202) {
     const waiting = waitingIn(
       await response
@@ -375,7 +387,12 @@ export async function ask(path: string, init: RequestInit = {}): Promise<Respons
     if (waiting) throw waiting
   }
   if (response.ok) return response
-  throw await problemOf(response)
+  const problem = await problemOf(response)
+  if (problem.status === 401 && !problem.wantsFreshLogin) {
+    if (token === session.token) refused = token
+    session.onRefused()
+  }
+  throw problem
 }
 
 async function problemOf(response: Response): Promise<Problem> {

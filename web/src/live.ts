@@ -19,7 +19,8 @@ async function follow(signal: AbortSignal) {
     } catch (error) {
       if (signal.aborted) return
       askAgain()
-      if ((error as Problem).status === 403) pause_ms = UNTOLD_MS
+      const { status, wantsFreshLogin } = error as Problem
+      if (status === 403 || wantsFreshLogin) pause_ms = UNTOLD_MS
     }
     await new Promise((resolve) => setTimeout(resolve, pause_ms))
   }

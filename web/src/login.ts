@@ -1,15 +1,32 @@
 /** To the company's issuer (OpenID Connect) and back. The node talks to it, and checks what comes back; the secret that
  * this takes stays in the tab meanwhile. */
 
-import { askOpen, keepLogin, type Login, type Problem } from "./api"
+import { askOpen, keepLogin, type Login, Problem } from "./api"
 
 const BEGUN = "thaiyyal.begun"
 
-/** The tab leaves, and comes back to the page that is shown now. */
-export async function goToIssuer(tab: Window) {
-  const { address, verifier } = await askOpen<{ address: string; verifier: string }>("/v1/login/browser", {})
-  tab.sessionStorage.setItem(BEGUN, JSON.stringify({ verifier, page: location.hash }))
-  tab.location.assign(address)
+interface Begun {
+  verifier: string
+  page: string
+  isFresh: boolean
+  isAside: boolean
+}
+
+/** The tab leaves, and comes back to the page that is shown now. `isAside`: another tab does, as this one holds what must
+ * not be lost; that takes a click. `isFresh`: the issuer asks even whom it knows still. Throws a Problem. */
+export async function goToIssuer({ isAside, isFresh }: Pick<Begun, "isAside" | "isFresh">) {
+  const tab = isAside ? window.open("") : window
+  if (!tab) throw new Problem(0, "page", "The browser has opened no tab for that.", "Let this page open one.")
+  try {
+    const path = `/v1/login/browser${isFresh ? "?fresh=1" : ""}`
+    const { address, verifier } = await askOpen<{ address: string; verifier: string }>(path, {})
+    const begun: Begun = { verifier, page: location.hash, isFresh, isAside }
+    tab.sessionStorage.setItem(BEGUN, JSON.stringify(begun))
+    tab.location.assign(address)
+  } catch (problem) {
+    if (isAside) tab.close()
+    throw problem
+  }
 }
 
 /** What an issuer has added to the address: behind the #, where no server sees it, or in the query. */
@@ -23,17 +40,16 @@ export function addedTo({ hash, search }: { hash: string; search: string }): Rec
 async function finish(): Promise<string> {
   const added = addedTo(location)
   if (!added) return ""
-  const begun = JSON.parse(sessionStorage.getItem(BEGUN) ?? "null") as {
-    verifier: string
-    page: string
-  } | null
+  const begun = JSON.parse(sessionStorage.getItem(BEGUN) ?? "null") as Begun | null
   sessionStorage.removeItem(BEGUN)
   history.replaceState(null, "", `/${begun?.page || "#/executions"}`)
   if (!begun) return "This login was not begun in this tab. Log in again."
   const { code, state, error } = added
   if (!code) return error === "access_denied" ? "The login was refused." : "The issuer has logged nobody in."
   try {
-    keepLogin(await askOpen<Login>("/v1/login/browser:finish", { code, state, verifier: begun.verifier }))
+    const { verifier, isFresh, isAside } = begun
+    keepLogin(await askOpen<Login>("/v1/login/browser:finish", { code, state, verifier }), { isFresh })
+    if (isFresh && isAside) window.close() // the form is in the other tab; where a browser refuses, this one has the page
     return ""
   } catch (problem) {
     return inWords(problem as Problem)

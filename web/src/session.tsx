@@ -113,8 +113,11 @@ export function SessionGate({ children }: { children: ReactNode }) {
     session.token = tokenIn(text)
     await ask()
   }
-  const told = problem?.status === 403 ? problem.message : session.token && WRONG
-  const form = isRefused && <Login onLogin={login} wrong={told || ""} failed={failed} isAbove={!!who} />
+  const isTooOld = !!problem?.wantsFreshLogin
+  const told = problem?.status === 403 || isTooOld ? problem?.message : session.token && WRONG
+  const form = isRefused && (
+    <Login onLogin={login} wrong={told || ""} failed={failed} isAbove={!!who} isFresh={isTooOld} />
+  )
   if (!who)
     return (
       form ||
@@ -171,10 +174,12 @@ interface LoginProps {
   failed: string
   /** Something is below that must not be lost: the issuer's page gets a tab of its own. */
   isAbove: boolean
+  /** The login that there is is too old for everything. */
+  isFresh: boolean
 }
 
 /** By the company's issuer, where the node has one, or by a token. */
-function Login({ onLogin, wrong, failed, isAbove }: LoginProps) {
+function Login({ onLogin, wrong, failed, isAbove, isFresh }: LoginProps) {
   const [token, setToken] = useState("")
   const [issuer, setIssuer] = useState<string | null>(null)
   const [refusal, setRefusal] = useState("")
@@ -185,13 +190,8 @@ function Login({ onLogin, wrong, failed, isAbove }: LoginProps) {
     )
   }, [])
   const leave = () => {
-    const tab = isAbove ? window.open("") : window
-    setRefusal(tab ? "" : "Let this page open a tab for that.")
-    if (!tab) return
-    goToIssuer(tab).catch((problem: Problem) => {
-      if (isAbove) tab.close()
-      setRefusal(inWords(problem))
-    })
+    setRefusal("")
+    goToIssuer({ isAside: isAbove, isFresh }).catch((problem: Problem) => setRefusal(inWords(problem)))
   }
   return (
     <main className="login">

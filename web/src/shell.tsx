@@ -3,7 +3,8 @@
 import { LogOut, Moon, Search, Sun } from "lucide-react"
 import { type ReactNode, useEffect, useState } from "react"
 import { session, tryTenant } from "./api"
-import { Dialog, Messages } from "./parts/basics"
+import { cameBack } from "./login"
+import { Dialog, Messages, say } from "./parts/basics"
 import { Form } from "./parts/Form"
 import { Palette } from "./parts/Palette"
 import { useQuery } from "./live"
@@ -128,6 +129,8 @@ export function Shell({ children }: { children: ReactNode }) {
   useKeys(openPalette)
   useNoStrayFiles()
   useNewTabs()
+  // A fresh login that has failed leaves the old one, so no form for a login tells of it.
+  useEffect(() => void cameBack.then((failure) => failure && say(failure, { bad: true })), [])
   return (
     <div className="shell">
       <a

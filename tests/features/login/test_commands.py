@@ -52,8 +52,8 @@ class Terminal:
             out, err = process.communicate(timeout=60)
             return process.returncode, out + err
 
-    def log_in(self, person: Person) -> tuple[int, str]:
-        with self.begin("login", self.node.address) as process:
+    def log_in(self, person: Person, *options: str) -> tuple[int, str]:
+        with self.begin("login", *options, self.node.address) as process:
             assert process.stdout is not None
             shown = ""
             while not (found := re.search(r"http\S+user_code=\S+", shown)):
@@ -78,7 +78,8 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[NodeProc
     port = free_port()
     options = ("--oidc-issuer", f"http://127.0.0.1:{port}", "--oidc-client-id", CLIENT)
     folder = tmp_path_factory.mktemp("login")
-    with node(folder / "n", "--slots", "1", *options, "--oidc-grant", "anns=viewer") as process:
+    grants = "--oidc-grant", "anns=viewer", "--oidc-grant", "adas=admin"
+    with node(folder / "n", "--slots", "1", *options, *grants) as process:
         yield process, port
 
 
@@ -140,6 +141,24 @@ def test_a_login_that_is_over_says_so_and_one_whose_issuer_is_down_waits(termina
             assert "Log in again: `thaiyyal-node login`" in told
         assert terminal.log_in(Person("ann"))[0] == 0
     assert terminal.run("access", "whoami")[0] == 0
+
+
+def test_a_rule_that_wants_a_recent_login_is_met_by_a_fresh_one_alone(terminal: Terminal) -> None:
+    old = 'when { principal.login == "jwt" && context.login_age > 12 }'  # a command asks every 5 s
+    rule = f'@id("fresh") forbid (principal, action == Action::"access:manage", resource) {old};'
+    ada = Person("ada")
+    with issuer(terminal.issuer_port):
+        terminal.log_in(ada)
+        with SyncClient(terminal.node.address) as client:
+            client.access.put_rules(rule)
+            while (listed := terminal.run("access", "list"))[0] == 0:
+                pass
+            assert (listed[0], "thaiyyal-node login --fresh" in listed[1]) == (4, True), listed
+            terminal.change(expires_at=time.time() - 1)
+            assert "login_too_old" in terminal.run("access", "list")[1], "a renewed one is as old"
+            assert terminal.log_in(ada, "--fresh")[0] == 0
+            assert ada.proofs == 2
+            client.access.put_rules("")  # a program that runs finds it, too
 
 
 def test_who_refuses_gets_no_login(terminal: Terminal) -> None:

@@ -3,9 +3,11 @@
 import { ChevronRight, Copy, X } from "lucide-react"
 import { type ReactNode, useEffect, useRef, useState } from "react"
 import { createPortal } from "react-dom"
-import { type Problem, Waiting } from "../api"
+import { onFreshLogin, type Problem, Waiting } from "../api"
 import { count, shortId, words } from "../format"
+import { goToIssuer, inWords } from "../login"
 import { href } from "../route"
+import { useSession } from "../session"
 
 export function StatusMark({ status, text = true }: { status: string; text?: boolean }) {
   return (
@@ -35,8 +37,41 @@ const linkOf = ({ request }: Waiting): Link => ({
   target: href(["decisions", request]),
 })
 
+/** What helps where a login is too old for something. In a form the issuer gets another tab: what is typed stays. */
+function FreshLogin({ problem }: { problem: Problem }) {
+  const { who } = useSession()
+  const [helped, setHelped] = useState<Problem>()
+  const [refusal, setRefusal] = useState("")
+  useEffect(() => onFreshLogin(() => setHelped(problem)), [problem])
+  if (helped === problem) return "You are logged in afresh: try it again."
+  const leave = (isAside: boolean) => {
+    setRefusal("")
+    goToIssuer({ isAside, isFresh: true }).catch((failure: Problem) => setRefusal(inWords(failure)))
+  }
+  return (
+    <span className="fresh">
+      <span>
+        <strong>This needs a fresh login:</strong> {coded(problem.message)}
+        {who.method !== "jwt" && <> {coded(problem.advice)}</>}
+      </span>
+      {who.method === "jwt" && (
+        <button type="button" onClick={({ currentTarget }) => leave(!!currentTarget.closest("form, dialog"))}>
+          Log in afresh
+        </button>
+      )}
+      {refusal && <small className="bad">{refusal}</small>}
+    </span>
+  )
+}
+
 export function ProblemNote({ problem }: { problem: Problem | undefined }) {
   if (!problem) return null
+  if (problem.wantsFreshLogin)
+    return (
+      <p className="note wait" role="alert">
+        <FreshLogin problem={problem} />
+      </p>
+    )
   if (problem instanceof Waiting) {
     const { title, target } = linkOf(problem)
     return (
@@ -254,8 +289,10 @@ export function Fold({
 interface Message {
   id: number
   text: string
-  bad: boolean
+  bad?: boolean
   link?: Link
+  /** What the text tells of. */
+  problem?: Problem
 }
 
 interface Link {
@@ -267,8 +304,8 @@ let show: (message: Message) => void = () => {}
 let messages = 0
 
 /** A line at the edge of the window, gone after a moment. */
-export const say = (text: string, { bad = false, link }: { bad?: boolean; link?: Link } = {}) =>
-  show({ id: ++messages, text, bad, link })
+export const say = (text: string, how: Omit<Message, "id" | "text"> = {}) =>
+  show({ id: ++messages, text, ...how })
 
 /** Do something, and say what came of it. True when it was done. */
 export async function attempt(done: string, work: () => Promise<unknown>): Promise<boolean> {
@@ -281,8 +318,8 @@ export async function attempt(done: string, work: () => Promise<unknown>): Promi
       say(error.message, { link: linkOf(error) })
       return false
     }
-    const advice = (error as Problem).advice
-    say(`${(error as Error).message}${advice ? ` ${advice}` : ""}`, { bad: true })
+    const problem = error as Problem
+    say(problem.advice ? inWords(problem) : problem.message, { bad: true, problem })
     return false
   }
 }
@@ -302,7 +339,14 @@ export function Messages() {
     <div className="messages" role="status" aria-live="polite">
       {shown.map((message) => (
         <div key={message.id} className={message.bad ? "bad" : ""}>
-          {message.text} {message.link && <a href={message.link.target}>{message.link.title}</a>}
+          {message.problem?.wantsFreshLogin ? (
+            <FreshLogin problem={message.problem} />
+          ) : message.problem ? (
+            coded(message.text)
+          ) : (
+            message.text
+          )}{" "}
+          {message.link && <a href={message.link.target}>{message.link.title}</a>}
         </div>
       ))}
     </div>

@@ -22,9 +22,12 @@ export function Grants() {
   const grants = data?.grants ?? NONE
   if (data && !grants.length)
     return (
-      <Empty title="Nobody has a role for a time">
-        Give one to somebody who needs to do more today than on other days: it ends by itself.
-      </Empty>
+      <>
+        <ProblemNote problem={error} />
+        <Empty title="Nobody has a role for a time">
+          Give one to somebody who needs to do more today than on other days: it ends by itself.
+        </Empty>
+      </>
     )
   return (
     <>

@@ -33,10 +33,13 @@ export function Tokens() {
   const tokens = data?.tokens ?? NONE
   if (data && !tokens.length)
     return (
-      <Empty title="There is no API token">
-        Programs log in with one, and people who have no other login. The user of a node needs none on its
-        machine.
-      </Empty>
+      <>
+        <ProblemNote problem={error} />
+        <Empty title="There is no API token">
+          Programs log in with one, and people who have no other login. The user of a node needs none on its
+          machine.
+        </Empty>
+      </>
     )
   return (
     <>

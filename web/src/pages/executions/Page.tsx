@@ -3,7 +3,7 @@
 import { Bookmark, CircleGauge as Gauge, Plus, X } from "lucide-react"
 import { useCallback, useMemo, useRef, useState } from "react"
 import type { Page } from ".."
-import { at, ENDED, post, type Status, type Summary, Waiting } from "../../api"
+import { at, ENDED, post, type Problem, type Status, type Summary, Waiting } from "../../api"
 import { ago, brief, count, duration, fullMoment, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Bars, type Statistics, sum } from "../../parts/Bars"
@@ -297,20 +297,24 @@ function Bulk({ rows, onDone }: { rows: Summary[]; onDone: () => void }) {
   const [left, setLeft] = useState(0)
   const run = async (verb: string, chosen: Summary[]) => {
     const waiting = [...chosen]
-    const refused: string[] = []
+    const refused: Problem[] = []
     let waits = 0
     setLeft(waiting.length)
     const work = async () => {
       for (let row = waiting.pop(); row; row = waiting.pop()) {
         await post(at("executions", row.id, verb), { reason: "from the console" }).catch((problem) =>
-          problem instanceof Waiting ? ++waits : refused.push(problem.message),
+          problem instanceof Waiting ? ++waits : refused.push(problem),
         )
         setLeft(waiting.length)
       }
     }
     await Promise.all(Array.from({ length: AT_ONCE }, work))
-    if (refused.length)
-      say(`${refused.length} of ${chosen.length} were refused: ${refused[0]}`, { bad: true })
+    const [first] = refused
+    if (first)
+      say(`${refused.length} of ${chosen.length} were refused: ${first.message}`, {
+        bad: true,
+        problem: first,
+      })
     else if (chosen.length > waits) say(`${chosen.length - waits} done`)
     if (waits)
       say(`${waits} of ${chosen.length} are not done yet: others have to agree first.`, {
