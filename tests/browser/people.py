@@ -49,6 +49,13 @@ class People:
             self._pages[name].goto(f"/#/login?token={self.tokens[name]}")
         return self._pages[name]
 
+    def sends(self, name: str, method: str, path: str, body: Any = None) -> str:
+        """The request that a call of theirs becomes."""
+        headers = {"Authorization": f"Bearer {self.tokens[name]}"}
+        answer = self.page(name).request.fetch(path, method=method, data=body, headers=headers)
+        assert answer.status == 202, answer.text()
+        return str(answer.json()["request"])
+
     def leave(self) -> None:
         """Close all pages."""
         for page in self._pages.values():
@@ -56,8 +63,8 @@ class People:
 
 
 @contextmanager
-def running_people(browser: Browser, scene: Scene, tenant: str) -> Iterator[People]:
-    """`payout` is registered, and RULES are there."""
+def running_people(browser: Browser, scene: Scene, tenant: str, rules: str = RULES) -> Iterator[People]:
+    """`payout` is registered, and the rules are there."""
     with scene.cluster.client() as client:
         tokens = {
             name: str(client.access.create_token(name, role=role, tenant=tenant).text)  # type: ignore[arg-type]
@@ -65,7 +72,7 @@ def running_people(browser: Browser, scene: Scene, tenant: str) -> Iterator[Peop
         }
     with SyncClient(scene.address, token=tokens["ann"]) as client:
         client.register_workflow(payout(1), workflow_id="payout")
-        client.access.put_rules(RULES)
+        client.access.put_rules(rules)
         people = People(browser, scene, tokens, client)
         yield people
         people.leave()

@@ -141,3 +141,15 @@ def test_menu_and_buttons_follow_a_role_for_a_time_and_the_rules(people: People)
     people.client.access.put_rules(f"{RULES}{audit}")
     expect(menu.get_by_role("link", name="Audit")).to_be_visible()
     assert sum(url.endswith("/v1/whoami") for url in asked) <= (time.monotonic() - since) / 5 + 1
+
+
+def test_a_refusal_names_its_rule_and_the_command_that_helps(people: People) -> None:
+    closed = '@id("closed") forbid (principal, action == Action::"executions:start", resource == Workflow::"payout");'
+    people.client.access.put_rules(f"{RULES}{closed}")
+    art = people.page("art")
+    art.goto("/#/workflows/payout")
+    art.get_by_role("button", name="Start").click()
+    art.get_by_role("dialog").get_by_role("button", name="Start").click()
+    refusal = art.get_by_role("dialog").get_by_role("alert")
+    expect(refusal).to_contain_text("closed")
+    expect(refusal.locator("code", has_text="thaiyyal-node access").first).to_be_visible()

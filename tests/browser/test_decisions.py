@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 import pytest
 
@@ -178,3 +178,33 @@ def test_an_approval_that_needs_two_tells_each_of_them_how_far_it_is(people: Peo
     expect(art.get_by_role("dialog")).to_contain_text("Approved so far by ann")
     art.get_by_role("button", name="Approve").click()
     state(art, "completed")
+
+
+HOLDS: Final = """\
+@id("starts") @agree("1 of role:viewer")
+forbid (principal, action == Action::"executions:start", resource == Workflow::"payout");
+@id("values") @agree("1 of role:viewer")
+forbid (principal, action == Action::"executions:operate", resource) when { principal.name == "art" };
+"""
+
+
+def test_a_request_shows_the_fields_that_it_changes_and_the_execution_that_it_has_started(
+    browser: playwright.Browser, scene: Scene
+) -> None:
+    with running_people(browser, scene, "holds", HOLDS) as people:
+        art, fay = people.page("art"), people.page("fay")
+        people.client.kv.put("limits", {"day": 100, "month": 900})
+        request = people.sends("art", "PUT", "/v1/kv/limits", {"value": {"day": 500, "month": 900}})
+        fay.goto(f"/#/decisions/{request}")
+        expect(fay.get_by_role("heading", name="put value limits")).to_be_visible()
+        expect(fay.get_by_label("Changes").locator("tbody tr")).to_have_text(["value.day100500"])
+
+        request = people.sends("art", "POST", "/v1/executions", {"workflow_id": "payout"})
+        for page in art, fay:
+            page.goto(f"/#/decisions/{request}")
+        fay.get_by_role("button", name="Agree…").click()
+        fay.get_by_role("button", name="Agree", exact=True).click()
+        state(art, "done")
+        art.locator(".fact", has_text="Execution").get_by_role("link").click()
+        expect(art).to_have_url(re.compile("#/executions/[0-9a-f]{26}$"))
+        state(art, "waiting")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from tests.browser.conftest import WAIT_MS
 from tests.node_process import NodeProcess, node
 from tests.oauth_server import CLIENT, NODE_JS, PLACE, free_port, issuer
+from thaiyyal.client import SyncClient
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 Page = playwright.Page
@@ -41,13 +43,19 @@ def company(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[NodeProc
         yield running, f"127.0.0.1:{port}"
 
 
-@pytest.fixture
-def guest(browser: playwright.Browser, company: tuple[NodeProcess, str]) -> Iterator[Page]:
-    context = browser.new_context(base_url=company[0].address)
+@contextmanager
+def somebody(browser: playwright.Browser, address: str) -> Iterator[Page]:
+    context = browser.new_context(base_url=address)
     context.set_default_timeout(WAIT_MS)
     context.route("https://**", lambda route: route.abort())  # the issuer's pages want fonts from elsewhere
     yield context.new_page()
     context.close()
+
+
+@pytest.fixture
+def guest(browser: playwright.Browser, company: tuple[NodeProcess, str]) -> Iterator[Page]:
+    with somebody(browser, company[0].address) as page:
+        yield page
 
 
 def prove(page: Page, name: str) -> None:
@@ -195,3 +203,37 @@ def test_who_needs_a_fresh_login_keeps_the_old_one_and_what_they_have_typed(
     form.get_by_role("button", name="Make it").click()
     expect(form).to_contain_text("This is the token of typed before")
     assert not [url for url in asked if url.endswith(":renew")]
+
+
+def test_a_token_that_others_agree_to_is_made_when_its_form_is_sent_again(
+    browser: playwright.Browser, guest: Page, company: tuple[NodeProcess, str]
+) -> None:
+    """Here, as only logins from outside agree to what an admin asks for."""
+    rule = '@id("tokens") @agree("1 of group:anns") forbid (principal, action == Action::"access:manage", resource);'
+    with SyncClient(company[0].address, tenant="vault") as client:
+        client.access.put_rules(rule)
+    with somebody(browser, company[0].address) as ann:
+        for page, name in (guest, "ada"), (ann, "ann"):
+            page.goto("/#/access")
+            page.evaluate("sessionStorage.setItem('thaiyyal.tenant', 'vault')")
+            log_in(page, company[1], name)
+        guest.get_by_role("button", name="New token…").click()
+        form = guest.get_by_role("dialog")
+        form.get_by_label("Name").fill("deploy")
+        form.get_by_label("Role").select_option("author")
+        form.get_by_role("button", name="Make it").click()
+        expect(form).to_contain_text("Then send the same again, within a day")
+        expect(form.get_by_label("Name")).to_have_value("deploy")
+        form.get_by_role("link", name="Request rq-").click()
+        expect(guest.locator("main")).to_contain_text("Once all have agreed, you send the same call again")
+
+        ann.goto(guest.url)
+        ann.get_by_role("button", name="Agree…").click()
+        ann.get_by_role("button", name="Agree", exact=True).click()
+        expect(ann.locator("main")).to_contain_text("ada has to send the same call again")
+        expect(guest.get_by_role("navigation", name="Pages").locator(".waiting")).to_have_text("1 for you")
+        guest.get_by_role("link", name="Send it again…").click()
+        expect(form.get_by_label("Role")).to_have_value("author")
+        form.get_by_role("button", name="Make it").click()
+        expect(form).to_contain_text("This is the token of deploy")
+        expect(ann.locator("header.top .status")).to_have_text("done")

@@ -184,15 +184,24 @@ export class Waiting extends Problem {
   constructor(
     readonly request: string,
     asked: string[],
+    /** The node does not keep the call, nor carry it out: it holds a secret. */
+    readonly sendAgain = false,
   ) {
-    super(202, "waits", `This is not done yet: it waits for the agreement of ${both(asked)}.`)
+    const again = " Then send the same again, within a day: the cluster does not carry it out by itself."
+    super(
+      202,
+      "waits",
+      `This is not done yet: it waits for the agreement of ${both(asked)}.${sendAgain ? again : ""}`,
+    )
   }
 }
 
 /** An answer that says so; other answers of this status tell of executions and nodes. */
 export function waitingIn(answer: unknown): Waiting | undefined {
-  const { request, waits_for: asked } = (answer ?? {}) as { request?: unknown; waits_for?: unknown }
-  return typeof request === "string" && Array.isArray(asked) ? new Waiting(request, asked) : undefined
+  const { request, waits_for: asked, send_again } = (answer ?? {}) as Record<string, unknown>
+  return typeof request === "string" && Array.isArray(asked)
+    ? new Waiting(request, asked, send_again === true)
+    : undefined
 }
 
 const TOKEN = "thaiyyal.token"

@@ -50,7 +50,7 @@ export function Form({ work, onDone, children }: FormProps) {
     isUnderWay.current = false
     setBusy(false)
   }
-  if (problem instanceof Waiting)
+  if (problem instanceof Waiting && !problem.sendAgain)
     // sent again it would be another request
     return (
       <div ref={focusLink}>

@@ -6,7 +6,7 @@ import type { Definition, Json, WorkflowEdge, WorkflowNode } from "../api"
 
 export type Mark = "added" | "removed" | "changed"
 
-interface Change {
+export interface Change {
   step: string // empty: of the workflow itself
   field: string
   before: Json | undefined
@@ -30,10 +30,16 @@ const isObject = (value: unknown): value is Record<string, Json> =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !isLongNumber(value as Json)
 
 /** Fields that differ, with their dotted names; objects are opened, arrays are compared whole. */
-function fields(before: unknown, after: unknown, step: string, path = ""): Change[] {
+export function fields(
+  before: unknown,
+  after: unknown,
+  step: string,
+  path = "",
+  ignored = IGNORED,
+): Change[] {
   if (isObject(before) && isObject(after))
     return [...new Set([...Object.keys(before), ...Object.keys(after)])]
-      .filter((name) => path || !IGNORED.has(name))
+      .filter((name) => path || !ignored.has(name))
       .flatMap((name) => fields(before[name], after[name], step, path ? `${path}.${name}` : name))
   if (JSON.stringify(before) === JSON.stringify(after)) return []
   return [{ step, field: path, before: before as Json, after: after as Json }]

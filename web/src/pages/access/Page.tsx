@@ -26,9 +26,13 @@ export default function AccessPage() {
   const { query } = useRoute()
   const { who } = useSession()
   const isManager = useMay("access:manage")
-  const [dialog, setDialog] = useState<"token" | "role">()
+  const [dialog, setDialog] = useState<"token" | "role" | undefined>(query.has("again") ? "token" : undefined)
   const wanted = query.get("tab") as Tab
   const tab = !isManager ? "question" : TABS.some(([name]) => name === wanted) ? wanted : "tokens"
+  const close = () => {
+    setDialog(undefined)
+    refine({ again: undefined })
+  }
   return (
     <div className={`page ${["tokens", "roles"].includes(tab) ? "fixed" : ""}`}>
       <header className="top">
@@ -69,8 +73,8 @@ export default function AccessPage() {
       {tab === "roles" && <Grants />}
       {tab === "rules" && <Rules />}
       {tab === "question" && <Question />}
-      {dialog === "token" && <TokenDialog onClose={() => setDialog(undefined)} />}
-      {dialog === "role" && <GrantDialog onClose={() => setDialog(undefined)} />}
+      {dialog === "token" && <TokenDialog onClose={close} />}
+      {dialog === "role" && <GrantDialog onClose={close} />}
     </div>
   )
 }

@@ -1,9 +1,10 @@
 /** API tokens: a program or a person with each. Their text is seen once. */
 
 import { useState } from "react"
-import { at, post, send } from "../../api"
+import { at, send } from "../../api"
 import { ago, fullMoment, moment, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
+import { makeToken, useAgain } from "../../parts/again"
 import { CopyButton, Dialog, Empty, ProblemNote } from "../../parts/basics"
 import { Form } from "../../parts/Form"
 import { SelectField, TextField } from "../../parts/SimpleFields"
@@ -122,14 +123,15 @@ const TTLS: [string, string][] = [
 /** Gives the token its text, which no other answer has. */
 export function TokenDialog({ onClose }: { onClose: () => void }) {
   const { who } = useSession()
-  const [name, setName] = useState("")
-  const [role, setRole] = useState<string>("viewer")
-  const [tenant, setTenant] = useState(who.tenant)
-  const [ttl, setTtl] = useState(TTLS[2][0])
+  const asked = useAgain<{ name: string; role: string; tenant: string; ttl_s: number }>()
+  const [name, setName] = useState(asked?.name ?? "")
+  const [role, setRole] = useState(asked?.role ?? "viewer")
+  const [tenant, setTenant] = useState(asked?.tenant ?? who.tenant)
+  const [ttl, setTtl] = useState(`${asked?.ttl_s ?? TTLS[2][0]}`)
   const [text, setText] = useState<string>()
   const make = async () => {
     const body = { name: name.trim(), role, tenant, ttl_s: Number(ttl) }
-    setText((await post<{ text: string }>("/v1/access/tokens", body)).text)
+    setText(await makeToken("/v1/access/tokens", body))
     return "Token made"
   }
   return (

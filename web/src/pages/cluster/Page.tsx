@@ -6,8 +6,10 @@ import type { Page } from ".."
 import { at, post, send } from "../../api"
 import { count, duration, moment, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
+import { makeToken, useAgain } from "../../parts/again"
 import { attempt, CopyButton, Dialog, Fact, ProblemNote, StatusMark } from "../../parts/basics"
 import { Form } from "../../parts/Form"
+import { refine } from "../../route"
 import { If, useMay } from "../../session"
 import type { ClusterFacts } from "../../shell"
 import { NodeMap } from "./NodeMap"
@@ -47,7 +49,7 @@ export default function ClusterPage() {
     "/v1/cluster",
   )
   const { data, reload } = useQuery<{ members: Member[] }>("/v1/cluster/members")
-  const [isAdding, setAdding] = useState(false)
+  const [isAdding, setAdding] = useState(!!useAgain())
   const members = data?.members ?? []
   return (
     <div className="page">
@@ -100,7 +102,10 @@ export default function ClusterPage() {
       {isAdding && (
         <JoinDialog
           address={members.find(({ vote }) => vote === "leader")?.address ?? ""}
-          onClose={() => setAdding(false)}
+          onClose={() => {
+            setAdding(false)
+            refine({ again: undefined })
+          }}
         />
       )}
     </div>
@@ -213,12 +218,12 @@ function MemberCard({ member, isAsked, onDone }: { member: Member; isAsked: bool
 
 /** A join token, as the command to run on the other host. It is shown once. */
 function JoinDialog({ address, onClose }: { address: string; onClose: () => void }) {
-  const [role, setRole] = useState("any")
+  const [role, setRole] = useState(useAgain<{ role: string }>()?.role ?? "any")
   const [token, setToken] = useState<string>()
   const command = `thaiyyal-node start --join ${address} --token ${token}${role === "worker" ? " --role worker" : ""}`
   const make = async () => {
     const body = { role, note: "from the console" }
-    setToken((await post<{ text: string }>("/v1/cluster/tokens", body)).text)
+    setToken(await makeToken("/v1/cluster/tokens", body))
     return "Token made"
   }
   return (

@@ -3,7 +3,7 @@
 import { both } from "../../api"
 import { count, moment, several } from "../../format"
 import { href } from "../../route"
-import { nameOf, useMay } from "../../session"
+import { nameOf, useMay, useSession } from "../../session"
 import { useLatest } from "./latest"
 import { isUnagreed, type State, titleOf, waitingIn } from "./requests"
 
@@ -27,7 +27,8 @@ export const RequestMark = ({ status, text = status }: { status: State; text?: s
 /** Beside the title of the page, in the navigation. */
 export function WaitingCount() {
   const latest = useLatest()
-  const waiting = latest && waitingIn(latest)
+  const { who } = useSession()
+  const waiting = latest && waitingIn(latest, who.subject)
   if (!waiting) return null
   return (
     <b className="waiting" title={`${several(waiting, "decision")} for you`}>

@@ -12,7 +12,7 @@ import { go, href, refine, useRoute } from "../../route"
 import { nameOf, useSession } from "../../session"
 import { RequestMark, Unagreed, WaitingCount } from "./Marks"
 import { RequestPage } from "./Request"
-import { type Answer, isApproval, type Row, rowsOf, titleOf, waitsForMe } from "./requests"
+import { type Answer, isApproval, isToSend, type Row, rowsOf, titleOf, waitsFor } from "./requests"
 import "./page.css"
 
 export const page: Page = {
@@ -34,6 +34,7 @@ const placeOf = (row: Row): Parameters<typeof href> =>
 
 /** With who has agreed already. */
 function missingIn(row: Row): string {
+  if (!isApproval(row) && isToSend(row)) return `${nameOf(row.by)} sends it again`
   if (!isApproval(row) && row.status !== "waiting") return "–"
   const missing = isApproval(row) ? several(row.missing, "decision") : both(row.waits_for)
   const agreed = new Set(row.agreed.map((one) => nameOf(typeof one === "string" ? one : one.by)))
@@ -48,8 +49,8 @@ function Decisions() {
   const now = useNow(5000)
   const rows = useMemo(() => {
     const isMine = (row: Row) => !isApproval(row) && nameOf(row.by) === nameOf(who.subject)
-    return (data ? rowsOf(data) : []).filter(
-      (row) => !whose || (whose === "me" ? waitsForMe(row) : isMine(row)),
+    return (data ? rowsOf(data, who.subject) : []).filter(
+      (row) => !whose || (whose === "me" ? waitsFor(who.subject, row) : isMine(row)),
     )
   }, [data, whose, who.subject])
   const chips = [
@@ -110,7 +111,7 @@ function Decisions() {
           cells={(row) => (
             <>
               <span role="gridcell">
-                {waitsForMe(row) ? (
+                {waitsFor(who.subject, row) ? (
                   <RequestMark status="waiting" text="waits for you" />
                 ) : (
                   !isApproval(row) && <RequestMark status={row.status} />

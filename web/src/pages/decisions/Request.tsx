@@ -2,13 +2,14 @@
 
 import { Check, X } from "lucide-react"
 import { useMemo, useState } from "react"
-import { at, both, type Definition, post } from "../../api"
-import { fullMoment, moment } from "../../format"
+import { at, type Definition, type Json, post } from "../../api"
+import { brief, fullMoment, moment, several } from "../../format"
 import { Canvas } from "../../graph/Canvas"
 import { useQuery } from "../../live"
-import { Dialog, Empty, Fact, Fold, ProblemNote } from "../../parts/basics"
+import { askedIn } from "../../parts/again"
+import { Dialog, Empty, ExecutionId, Fact, Fold, ProblemNote } from "../../parts/basics"
 import { Changes, TextChanges } from "../../parts/Changes"
-import { difference, edgeKey, told } from "../../parts/difference"
+import { difference, edgeKey, fields, told } from "../../parts/difference"
 import { Form } from "../../parts/Form"
 import { JsonView } from "../../parts/JsonView"
 import { TextArea } from "../../parts/TextArea"
@@ -16,9 +17,7 @@ import { href } from "../../route"
 import { nameOf, useSession } from "../../session"
 import { renew } from "./latest"
 import { RequestMark } from "./Marks"
-import { contentOf, type Request, titleOf } from "./requests"
-
-type Verb = "agree" | "refuse" | "withdraw" | "urgent"
+import { contentOf, executionOf, isToSend, type Request, saidOf, titleOf, type Verb } from "./requests"
 
 export function RequestPage({ id }: { id: string }) {
   const { data: request, error, reload } = useQuery<Request>(at("decisions", id))
@@ -35,6 +34,7 @@ export function RequestPage({ id }: { id: string }) {
   const isWaiting = request.status === "waiting"
   const workflow = /^workflow (.+)$/.exec(request.thing)?.[1]
   const isOwn = nameOf(request.by) === nameOf(who.subject)
+  const execution = executionOf(request)
   return (
     <div className="page">
       <header className="top">
@@ -62,7 +62,9 @@ export function RequestPage({ id }: { id: string }) {
           </div>
         )}
       </header>
-      {request.urgent && (
+      <ProblemNote problem={error} />
+      <SendAgain request={request} />
+      {request.urgent && !isToSend(request) && (
         <p className="note bad">
           It was done before anybody had agreed: “{request.urgent}”.
           {isWaiting && " It still needs the agreement."}
@@ -82,11 +84,15 @@ export function RequestPage({ id }: { id: string }) {
             <a href={href(["workflows", workflow])}>{workflow}</a>
           </Fact>
         )}
-        {isWaiting ? (
-          <Fact name={request.urgent ? "Agreement due" : "Waits until"}>{moment(request.until)}</Fact>
-        ) : (
-          <Fact name="Over since">{moment(request.ended_at)}</Fact>
+        {execution && (
+          <Fact name="Execution">
+            <ExecutionId id={execution} href={href(["executions", execution])} />
+          </Fact>
         )}
+        {isWaiting && (
+          <Fact name={request.urgent ? "Agreement due" : "Waits until"}>{moment(request.until)}</Fact>
+        )}
+        {request.ended_at && <Fact name="Over since">{moment(request.ended_at)}</Fact>}
         {request.outcome && <Fact name="Outcome">{request.outcome}</Fact>}
       </dl>
       <Agreements request={request} />
@@ -106,14 +112,46 @@ export function RequestPage({ id }: { id: string }) {
   )
 }
 
+/** Pages whose form makes a token, by the path of its call. */
+const FORMS: Record<string, string> = { "/v1/access/tokens": "access", "/v1/cluster/tokens": "cluster" }
+
+/** What is left to do for a call that the cluster does not carry out. */
+function SendAgain({ request }: { request: Request }) {
+  const { who } = useSession()
+  const isOwn = request.by === who.subject
+  const form = FORMS[request.request?.path ?? ""]
+  if (isToSend(request))
+    return (
+      <p className="note wait to-send" role="status">
+        <span>
+          <strong>{request.urgent ? "It may go first" : "All have agreed"}, and it is not done yet.</strong>{" "}
+          {isOwn ? "Send" : `${nameOf(request.by)} has to send`} the same call again, within a day: it goes
+          through once.
+        </span>
+        {isOwn && form && !!askedIn(request.id) && (
+          <a className="button primary" href={href([form], { again: request.id })}>
+            Send it again…
+          </a>
+        )}
+      </p>
+    )
+  if (!request.send_again || request.status !== "waiting" || request.urgent) return null
+  return (
+    <p className="note">
+      The cluster does not keep the body of this call, which may hold or make a secret. Once all have agreed,{" "}
+      {isOwn ? "you send" : `${nameOf(request.by)} sends`} the same call again.
+    </p>
+  )
+}
+
 function Agreements({ request }: { request: Request }) {
   const { asked, agreed, waits_for: missing, status } = request
   return (
     <section aria-label="Agreements" className="scroll">
       <table className="plain">
         <tbody>
-          {agreed.map(({ by, comment, at: time }) => (
-            <tr key={by}>
+          {agreed.map(({ by, comment, at: time }, place) => (
+            <tr key={place}>
               <td>
                 <RequestMark status="done" text="agreed" />
               </td>
@@ -158,6 +196,7 @@ function Content({ request }: { request: Request }) {
           <TextChanges before={content.before} after={content.after} />
         </section>
       )}
+      {content.kind === "fields" && <FieldChanges {...content} />}
       {content.kind === "gone" && (
         <Fold title="What would be gone" open>
           <JsonView value={content.before} name="what there is" />
@@ -169,7 +208,47 @@ function Content({ request }: { request: Request }) {
         </p>
         {body !== null && <JsonView value={body} name="body" open={3} />}
       </Fold>
+      {request.answer && (
+        <Fold title={`What it answered: ${request.answer.status}`}>
+          <JsonView value={request.answer.body} name="answer" />
+        </Fold>
+      )}
     </>
+  )
+}
+
+function FieldChanges({ before, after }: { before: Json; after: Json }) {
+  const changes = fields(before, after, "", "", new Set())
+  return (
+    <section aria-label="Changes" className="scroll">
+      <h3>What would change: {changes.length ? several(changes.length, "field") : "nothing"}</h3>
+      {!!changes.length && (
+        <table className="plain">
+          <thead>
+            <tr>
+              <th scope="col">Field</th>
+              <th scope="col">Now</th>
+              <th scope="col">Then</th>
+            </tr>
+          </thead>
+          <tbody>
+            {changes.map((change) => (
+              <tr key={change.field}>
+                <th scope="row" className="mono">
+                  {change.field}
+                </th>
+                <td className="mono before">
+                  {change.before === undefined ? <em>not set</em> : brief(change.before, 1000)}
+                </td>
+                <td className="mono after">
+                  {change.after === undefined ? <em>not set</em> : brief(change.after, 1000)}
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+    </section>
   )
 }
 
@@ -208,16 +287,7 @@ const VERBS: Record<Verb, { title: string; about: string; button: string }> = {
   withdraw: { title: "Withdraw", about: "It is not done, and nobody is asked any more.", button: "Withdraw" },
 }
 
-/** What came of it. */
-function saidOf(verb: Verb, { status, waits_for: missing, outcome }: Request): string {
-  if (verb === "refuse") return "Refused"
-  if (verb === "withdraw") return "Withdrawn"
-  if (verb === "urgent")
-    return status === "waiting" ? "Done; the agreement is due" : `Not done: ${outcome ?? status}`
-  if (status === "done") return "Agreed, and done"
-  if (status === "waiting") return `Agreed; it still waits for ${both(missing)}`
-  return `Agreed, but not done: ${outcome ?? status}`
-}
+const AGREE_ONLY = "When nobody else is missing, whoever asked for it may send it again, once."
 
 interface DecideProps {
   request: Request
@@ -233,12 +303,12 @@ function DecideDialog({ request, verb, onDone, onClose }: DecideProps) {
     const body = verb === "urgent" ? { reason: comment } : { comment }
     const next = await post<Request>(at("decisions", request.id, verb), body)
     onDone()
-    return saidOf(verb, next)
+    return saidOf(verb, request, next)
   }
   return (
     <Dialog title={`${title}: ${titleOf(request)}`} onClose={onClose}>
       <Form work={decide} onDone={onClose}>
-        <p>{about}</p>
+        <p>{verb === "agree" && request.send_again ? AGREE_ONLY : about}</p>
         <TextArea
           label={verb === "urgent" ? "Why it cannot wait" : "Comment"}
           text={comment}

@@ -1,5 +1,15 @@
 import { expect, test } from "vitest"
-import { type Approval, contentOf, isUnagreed, type Request, rowsOf, titleOf, waitingIn } from "./requests"
+import {
+  type Approval,
+  contentOf,
+  executionOf,
+  isUnagreed,
+  type Request,
+  rowsOf,
+  saidOf,
+  titleOf,
+  waitingIn,
+} from "./requests"
 
 const request: Request = {
   id: "rq-1",
@@ -17,6 +27,7 @@ const request: Request = {
   may_agree: false,
   why_not: "this is for finance",
   urgent: null,
+  send_again: false,
 }
 const approval: Approval = {
   execution_id: "e1",
@@ -31,10 +42,10 @@ const approval: Approval = {
 test("what waits for whoever looks stands first", () => {
   const mine = { ...request, id: "rq-0", may_agree: true }
   const answer = { decisions: [request, mine], approvals: [approval] }
-  const rows = rowsOf(answer)
+  const rows = rowsOf(answer, "jwt:fay")
   expect(rows.map((row) => ("step" in row ? row.step : row.id))).toEqual(["rq-0", "boss", "rq-1"])
-  expect(waitingIn(answer)).toBe(2)
-  expect(waitingIn({ decisions: [{ ...mine, status: "done" }], approvals: [] })).toBe(0)
+  expect(waitingIn(answer, "jwt:fay")).toBe(2)
+  expect(waitingIn({ decisions: [{ ...mine, status: "done" }], approvals: [] }, "jwt:fay")).toBe(0)
 })
 
 test("only what was done at once, and waits, lacks its agreement", () => {
@@ -65,7 +76,14 @@ test("a workflow is compared with the one that is there, rules with the text bef
   const rules = { ...request, operation: "putRules", request: sent({ text: "new" }) }
   expect(contentOf({ ...rules, before: "old" })).toEqual({ kind: "text", before: "old", after: "new" })
   expect(contentOf({ ...rules, before: null })).toEqual({ kind: "text", before: "", after: "new" })
-  expect(contentOf({ ...request, operation: "deleteWorkflow", request: sent(null), before: old })).toEqual({
+  expect(
+    contentOf({
+      ...request,
+      operation: "deleteWorkflow",
+      request: { method: "DELETE", path: "/", body: null },
+      before: old,
+    }),
+  ).toEqual({
     kind: "gone",
     before: old,
   })
@@ -77,4 +95,43 @@ test("what is done is compared with nothing: what is there is the same", () => {
   const done = { ...rules, request: { method: "PUT", path: "/", body: { text: "new" } } }
   expect(contentOf({ ...done, status: "done" })).toEqual({ kind: "other" })
   expect(contentOf({ ...done, urgent: "the shop is down" })).toEqual({ kind: "other" })
+})
+
+test("what is to be sent again waits for whoever asked, and for nobody else", () => {
+  const agreed: Request = { ...request, status: "agreed", send_again: true }
+  const answer = { decisions: [agreed, { ...agreed, send_again: false }], approvals: [] }
+  expect([waitingIn(answer, "jwt:art"), waitingIn(answer, "cert:art")]).toEqual([1, 0])
+  expect(saidOf("agree", request, agreed)).toBe("Agreed; it is done when whoever asked sends it again")
+})
+
+test("who agrees is told of a second rule that shows only then", () => {
+  const asked = [...request.asked, { rule: "nights", needed: 2, who: "ops" }]
+  expect(saidOf("agree", request, { ...request, asked, waits_for: ["2 of ops"] })).toBe(
+    "Not done yet: rule nights holds it, too. It waits for 2 of ops",
+  )
+  expect(saidOf("agree", request, request)).toBe("Agreed; it still waits for 1 of finance")
+})
+
+test("what is put under a name is compared field by field, and the rules of all tenants as a text", () => {
+  const put = (path: string, body: unknown) => ({ method: "PUT", path, body }) as Request["request"]
+  const value = { ...request, operation: "putValue", thing: "the tenant", before: { value: 1 } }
+  const held = { ...value, request: put("/v1/kv/a%20b", { value: 2, if_revision: 7 }) }
+  expect(contentOf(held)).toEqual({ kind: "fields", before: { value: 1 }, after: { value: 2 } })
+  expect(titleOf(held)).toBe("put value a b")
+  expect(contentOf({ ...held, before: null })).toEqual({ kind: "other" })
+  const rules = {
+    ...request,
+    operation: "putClusterRules",
+    request: put("/", { text: "new" }),
+    before: "old",
+  }
+  expect(contentOf(rules)).toEqual({ kind: "text", before: "old", after: "new" })
+})
+
+test("the execution of a request is the one that it has started, else the one that it names", () => {
+  const [old, made] = ["a".repeat(26), "b".repeat(26)]
+  const fork = { ...request, request: { method: "POST", path: `/v1/executions/${old}/fork`, body: null } }
+  expect(executionOf(fork)).toBe(old)
+  expect(executionOf({ ...fork, answer: { status: 202, body: { id: made } } })).toBe(made)
+  expect(executionOf({ ...request, answer: { status: 201, body: { id: "payout" } } })).toBeUndefined()
 })

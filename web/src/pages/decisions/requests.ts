@@ -1,6 +1,6 @@
 /** What waits for somebody's decision: changes that others have to agree to, and approvals of executions. Pure. */
 
-import type { Definition, Json } from "../../api"
+import { both, type Definition, type Json } from "../../api"
 import { toldCall } from "../../format"
 
 export type State = "waiting" | "agreed" | "done" | "refused" | "withdrawn" | "expired" | "void"
@@ -22,6 +22,10 @@ export interface Request {
   why_not: string | null
   /** Why it was carried out before anybody had agreed. */
   urgent: string | null
+  /** The cluster does not carry it out: once it is agreed to, whoever asked sends the same again. */
+  send_again: boolean
+  /** What the call answered when it was carried out; for whoever asked. */
+  answer?: { status: number; body: Json } | null
   request?: { method: string; path: string; body: Json }
   before?: Json
 }
@@ -47,34 +51,78 @@ export type Row = (Request | Approval) & { id: string }
 
 export const isApproval = (one: Request | Approval): one is Approval => "execution_id" in one
 
-export const waitsForMe = (one: Request | Approval) =>
-  isApproval(one) || (one.status === "waiting" && one.may_agree)
+/** All have agreed, and nothing happens until whoever asked sends it again. */
+export const isToSend = ({ status, send_again }: Request) => status === "agreed" && send_again
+
+/** `me`: the subject of whoever looks. */
+export const waitsFor = (me: string, one: Request | Approval) =>
+  isApproval(one) || (one.status === "waiting" && one.may_agree) || (isToSend(one) && one.by === me)
 
 /** How many decisions wait for whoever looks. */
-export const waitingIn = ({ decisions, approvals }: Answer) =>
-  decisions.filter(waitsForMe).length + approvals.length
+export const waitingIn = ({ decisions, approvals }: Answer, me: string) =>
+  decisions.filter((one) => waitsFor(me, one)).length + approvals.length
 
 /** It has been done, and still lacks its agreement. */
 export const isUnagreed = ({ urgent, status }: Request) => !!urgent && status === "waiting"
 
 /** What waits for whoever looks stands first. */
-export const rowsOf = ({ decisions, approvals }: Answer): Row[] => [
-  ...decisions.filter(waitsForMe),
+export const rowsOf = ({ decisions, approvals }: Answer, me: string): Row[] => [
+  ...decisions.filter((one) => waitsFor(me, one)),
   ...approvals.map((one) => ({ ...one, id: `${one.execution_id} ${one.signal}` })),
-  ...decisions.filter((one) => !waitsForMe(one)),
+  ...decisions.filter((one) => !waitsFor(me, one)),
 ]
 
-/** `register workflow payout`, `put rules` */
-export function titleOf({ operation, thing }: Request): string {
+/** Of the schedule, calendar, small value or tenant that a path is about. */
+function nameIn(path = ""): string {
+  const name = /^\/v1\/(?:schedules|calendars|kv|access\/quotas)\/([^/?]+)/.exec(path)?.[1] ?? ""
+  try {
+    return decodeURIComponent(name)
+  } catch {
+    return name
+  }
+}
+
+/** `register workflow payout`, `put rules`, `put schedule nightly: workflow payout` */
+export function titleOf({ operation, thing, request }: Request): string {
   const [kind, ...name] = thing.split(" ")
-  if (kind === "the" || !name.length) return toldCall(operation)
-  const call = toldCall(operation)
-  return call.includes(kind) ? `${call} ${name.join(" ")}` : `${call}: ${thing}`
+  const call = `${toldCall(operation)} ${nameIn(request?.path)}`.trim()
+  if (kind === "the" || !name.length) return call
+  return toldCall(operation).includes(kind) ? `${call} ${name.join(" ")}` : `${call}: ${thing}`
+}
+
+/** The execution that a call has started, or has changed. */
+export function executionOf({ answer, request }: Request): string | undefined {
+  const body = isObject(answer?.body) ? answer.body : {}
+  const inPath = /^\/v1\/executions\/(\w+)\//.exec(request?.path ?? "")?.[1]
+  return [body.execution_id, body.id, inPath].find(
+    (id): id is string => typeof id === "string" && /^[0-9a-f]{26}$/.test(id),
+  )
+}
+
+export type Verb = "agree" | "refuse" | "withdraw" | "urgent"
+
+/** What came of it: `before` is the request as it was shown. */
+export function saidOf(verb: Verb, before: Request, after: Request): string {
+  const { status, waits_for: missing, outcome } = after
+  if (verb === "refuse") return "Refused"
+  if (verb === "withdraw") return "Withdrawn"
+  const more = after.asked.slice(before.asked.length).map(({ rule }) => rule)
+  if (status === "waiting" && more.length)
+    return `Not done yet: rule ${both(more)} holds it, too. It waits for ${both(missing)}`
+  if (verb === "urgent") {
+    if (isToSend(after)) return "It may go first: send it again"
+    return status === "waiting" ? "Done; the agreement is due" : `Not done: ${outcome ?? status}`
+  }
+  if (isToSend(after)) return "Agreed; it is done when whoever asked sends it again"
+  if (status === "done") return "Agreed, and done"
+  if (status === "waiting") return `Agreed; it still waits for ${both(missing)}`
+  return `Agreed, but not done: ${outcome ?? status}`
 }
 
 type Content =
   | { kind: "workflow"; before: Definition; after: Definition }
   | { kind: "text"; before: string; after: string }
+  | { kind: "fields"; before: Json; after: Json }
   | { kind: "gone"; before: Json }
   | { kind: "other" }
 
@@ -85,14 +133,20 @@ const isObject = (value: Json | undefined): value is Record<string, Json> =>
 export function contentOf({ operation, request, before = null, status, urgent }: Request): Content {
   const body = request?.body
   if (status === "done" || urgent) return { kind: "other" }
-  if (operation === "putRules" && isObject(body) && typeof body.text === "string")
+  if (["putRules", "putClusterRules"].includes(operation) && isObject(body) && typeof body.text === "string")
     return { kind: "text", before: typeof before === "string" ? before : "", after: body.text }
-  if (operation === "deleteWorkflow" && before !== null) return { kind: "gone", before }
+  if (request?.method === "DELETE" && before !== null) return { kind: "gone", before }
   if (operation === "registerWorkflow" && isObject(body) && isObject(body.workflow))
     return {
       kind: "workflow",
       before: isObject(before) ? (before as Definition) : {},
       after: body.workflow as Definition,
     }
+  if (request?.method === "PUT" && isObject(before) && isObject(body)) {
+    // These two say how it is sent, and are nothing that is kept.
+    const { if_revision: _revision, key: _key, ...after } = body
+    const { if_revision: _oldRevision, key: _oldKey, ...there } = before
+    return { kind: "fields", before: there, after }
+  }
   return { kind: "other" }
 }

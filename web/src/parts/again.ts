@@ -1,0 +1,27 @@
+/** Calls that make a token are not kept by the node while they wait for others: whoever asked sends the same again. The
+ * tab keeps their fields, so that nobody has to remember them. Not for bodies that hold a secret. */
+
+import { post, Waiting } from "../api"
+import { useRoute } from "../route"
+
+const nameOf = (request: string) => `thaiyyal.asked.${request}`
+
+/** The body of this request, if it was sent in this tab. */
+export const askedIn = <T>(request: string) =>
+  JSON.parse(sessionStorage.getItem(nameOf(request)) ?? "null") as T | null
+
+/** The body of the request that the address names: `?again=rq-17`. */
+export function useAgain<T>() {
+  const request = useRoute().query.get("again")
+  return request ? askedIn<T>(request) : null
+}
+
+/** The text of the token. */
+export async function makeToken(path: string, body: unknown): Promise<string> {
+  try {
+    return (await post<{ text: string }>(path, body)).text
+  } catch (error) {
+    if (error instanceof Waiting) sessionStorage.setItem(nameOf(error.request), JSON.stringify(body))
+    throw error
+  }
+}
