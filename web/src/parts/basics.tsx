@@ -83,7 +83,9 @@ export function ProblemNote({ problem }: { problem: Problem | undefined }) {
   const others = (problem.places ?? []).filter(({ message }) => !problem.message.includes(message))
   return (
     <div className="note bad" role="alert">
-      <strong>{problem.status === 403 ? coded(problem.message) : problem.message}</strong>{" "}
+      <strong>
+        {problem.status === 403 ? coded(problem.message.replace(/\.?$/, ".")) : problem.message}
+      </strong>{" "}
       {coded(problem.advice ?? "")}
       {others.length > 0 && (
         <ul>

@@ -220,7 +220,7 @@ function Content({ request }: { request: Request }) {
 function FieldChanges({ before, after }: { before: Json; after: Json }) {
   const changes = fields(before, after, "", "", new Set())
   return (
-    <section aria-label="Changes" className="scroll">
+    <section aria-label="Changes" className="scroll fields-changed">
       <h3>What would change: {changes.length ? several(changes.length, "field") : "nothing"}</h3>
       {!!changes.length && (
         <table className="plain">
@@ -257,6 +257,7 @@ function WorkflowChanges({ before, after }: { before: Definition; after: Definit
   return (
     <section aria-label="Changes">
       <h3>What would change: {told(changed)}</h3>
+      <Changes of={changed} />
       <div className="canvas compared">
         <Canvas
           definition={changed.union}
@@ -266,7 +267,6 @@ function WorkflowChanges({ before, after }: { before: Definition; after: Definit
           edgeClass={(edge) => changed.edges.get(edgeKey(edge)) ?? ""}
         />
       </div>
-      <Changes of={changed} />
     </section>
   )
 }
