@@ -15,6 +15,7 @@ test.each<[Partial<Rights>, string]>([
   [{}, "The role author is not enough, and no rule permits it."],
   [{ role: "" }, "No role, and no rule that permits it."],
   [{ rules: ["night", "payouts"] }, "Forbidden by rules night, payouts."],
+  [{ rules: ["fresh"], max_age_s: 900 }, "Only with a fresh login, at most 900 s old, as rule fresh says."],
   [{ answer: "yes" }, "The role author is enough."],
   [{ answer: "yes", rules: ["support"] }, "Permitted by rule support."],
   [

@@ -47,16 +47,20 @@ export interface Rights {
   rules: string[]
   agree: string[]
   problem: string | null
+  /** A login no older than this would do. */
+  max_age_s?: number | null
   role: string
   grants: Grant[]
 }
 
 /** Why the answer is so, in a sentence. */
-export function reasonOf({ answer, rules, agree, problem, role }: Rights): string {
+export function reasonOf({ answer, rules, agree, problem, role, max_age_s }: Rights): string {
   const named = `${rules.length > 1 ? "rules" : "rule"} ${rules.join(", ")}`
   if (problem) return `A rule cannot be evaluated, and then nobody may: ${problem}`
   if (answer === "held") return `Once others have agreed: ${both(agree)}, as ${named} says.`
   if (answer === "yes") return rules.length ? `Permitted by ${named}.` : `The role ${role} is enough.`
+  if (typeof max_age_s === "number")
+    return `Only with a fresh login, at most ${max_age_s} s old, as ${named} says.`
   if (rules.length) return `Forbidden by ${named}.`
   return role
     ? `The role ${role} is not enough, and no rule permits it.`
