@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, Page
 from tests.browser.conftest import WAIT_MS, Scene
 from thaiyyal.client import SyncClient
 
-ROLES: Final = {"art": "author", "fay": "viewer", "ann": "admin"}
+ROLES: Final = {"art": "author", "fay": "viewer", "otto": "operator", "ann": "admin"}
 RULES: Final = """\
 @id("payouts") @agree("1 of role:viewer") @urgent("30m")
 forbid (principal, action == Action::"workflows:write", resource == Workflow::"payout");

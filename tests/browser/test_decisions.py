@@ -11,7 +11,7 @@ import pytest
 from tests.browser.conftest import Scene
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
-from tests.browser.people import People, running_people  # noqa: E402 - it needs playwright
+from tests.browser.people import RULES, People, payout, running_people  # noqa: E402 - it needs playwright
 
 Page = playwright.Page
 expect = playwright.expect
@@ -193,7 +193,8 @@ def test_a_request_shows_the_fields_that_it_changes_and_the_execution_that_it_ha
 ) -> None:
     with running_people(browser, scene, "holds", HOLDS) as people:
         art, fay = people.page("art"), people.page("fay")
-        people.client.kv.put("limits", {"day": 100, "month": 900})
+        admin = {"Authorization": f"Bearer {people.tokens['ann']}"}
+        assert art.request.put("/v1/kv/limits", data={"value": {"day": 100, "month": 900}}, headers=admin).ok
         request = people.sends("art", "PUT", "/v1/kv/limits", {"value": {"day": 500, "month": 900}})
         fay.goto(f"/#/decisions/{request}")
         expect(fay.get_by_role("heading", name="put value limits")).to_be_visible()
@@ -208,3 +209,21 @@ def test_a_request_shows_the_fields_that_it_changes_and_the_execution_that_it_ha
         art.locator(".fact", has_text="Execution").get_by_role("link").click()
         expect(art).to_have_url(re.compile("#/executions/[0-9a-f]{26}$"))
         state(art, "waiting")
+
+
+def test_a_second_rule_that_shows_after_the_agreement_is_told_and_waited_for(people: People) -> None:
+    refunds = '@id("refunds") @agree("1 of role:operator") forbid (principal, action, resource == Workflow::"refund");'
+    people.client.register_workflow(payout(2), workflow_id="refund")
+    people.client.access.put_rules(RULES + refunds)
+    step = {"id": "back", "type": "sub_workflow", "data": {"workflow_id": "refund"}}
+    request = people.sends(
+        "art", "POST", "/v1/workflows", {"id": "payout", "workflow": {"language": 2, "nodes": [step]}}
+    )
+    fay, otto = people.page("fay"), people.page("otto")
+    for page, said in (fay, "Not done yet: rule refunds holds it, too"), (otto, "Agreed, and done"):
+        page.goto(f"/#/decisions/{request}")
+        if page is otto:
+            expect(otto.get_by_label("Agreements")).to_contain_text("missing1 of role:operatorrule refunds")
+        page.get_by_role("button", name="Agree…").click()
+        page.get_by_role("button", name="Agree", exact=True).click()
+        expect(page.locator(".messages")).to_contain_text(said)

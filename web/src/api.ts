@@ -184,7 +184,7 @@ export class Waiting extends Problem {
   constructor(
     readonly request: string,
     asked: string[],
-    /** The node does not keep the call, nor carry it out: it holds a secret. */
+    /** The cluster does not carry it out: its body or its answer holds a secret. */
     readonly sendAgain = false,
   ) {
     const again = " Then send the same again, within a day: the cluster does not carry it out by itself."

@@ -1,4 +1,4 @@
-/** Calls that make a token are not kept by the node while they wait for others: whoever asked sends the same again. The
+/** Calls that make a token are not carried out when others have agreed: whoever asked sends the same again. The
  * tab keeps their fields, so that nobody has to remember them. Not for bodies that hold a secret. */
 
 import { post, Waiting } from "../api"

@@ -51,7 +51,8 @@ function FreshLogin({ problem }: { problem: Problem }) {
   return (
     <span className="fresh">
       <span>
-        <strong>This needs a fresh login:</strong> {coded(problem.message)}
+        <strong>This needs a fresh login.</strong>{" "}
+        {coded(problem.message.replace(/^./, (first) => first.toUpperCase()))}.
         {who.method !== "jwt" && <> {coded(problem.advice)}</>}
       </span>
       {who.method === "jwt" && (

@@ -138,7 +138,7 @@ function SendAgain({ request }: { request: Request }) {
   if (!request.send_again || request.status !== "waiting" || request.urgent) return null
   return (
     <p className="note">
-      The cluster does not keep the body of this call, which may hold or make a secret. Once all have agreed,{" "}
+      The cluster does not carry out this call by itself. Once all have agreed,{" "}
       {isOwn ? "you send" : `${nameOf(request.by)} sends`} the same call again.
     </p>
   )
