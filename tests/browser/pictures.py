@@ -16,7 +16,7 @@ from pathlib import Path
 from playwright.sync_api import Page, sync_playwright
 
 from tests.browser.conftest import CHROMIUM, WAIT_MS, login
-from tests.browser.scene import OPTIONS, fill, plan, trade
+from tests.browser.scene import OPTIONS, fill, govern, plan, trade
 from tests.cluster_process import running_cluster
 from tests.ledger import Behaviour, ledger
 
@@ -36,7 +36,10 @@ PAGES = {
     "queues": "queues",
     "dead-letters": "dead-letters?letter=dl-2",
     "cluster": "cluster",
+    "access": "access?tab=roles",
     "audit": "audit",
+    "decisions": "decisions",  # from here on as somebody who is asked to agree
+    "request": "decisions/{request}",
 }
 
 
@@ -62,6 +65,7 @@ def main() -> None:
             for day in range(DAYS):
                 ids["done"] = trade(client, day)
                 time.sleep(1)
+            ids["request"], asked = govern(client, cluster.leader().address)
         with sync_playwright() as running:
             browser = running.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
             for theme in ("light", "dark"):
@@ -74,6 +78,9 @@ def main() -> None:
                 page.set_default_timeout(WAIT_MS)
                 page.goto(login(cluster.leader().address))
                 for name, place in PAGES.items():
+                    if name == "decisions":
+                        page.goto(f"/#/login?token={asked}")
+                        page.locator(".who", has_text="ann").wait_for()
                     page.goto("about:blank")
                     page.goto(f"/#/{place.format(**ids)}")
                     page.wait_for_timeout(

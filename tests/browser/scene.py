@@ -7,8 +7,12 @@ from datetime import datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
+import pytest
+
 from tests.cluster_process import eventually
+from thaiyyal.access import Role
 from thaiyyal.client import Execution, Start, SyncClient
+from thaiyyal.errors import WaitsForAgreement
 
 STEPS = "tests.browser.shop_steps"
 OPTIONS = (
@@ -244,3 +248,27 @@ def plan(client: SyncClient) -> None:
         return all(backfill.status == "done" for backfill in client.schedules.backfills("daily-report"))
 
     eventually(is_done, timeout_s=60, what="a report of each day")
+
+
+RULES = """\
+@id("checkout") @agree("2 of role:operator")
+forbid (principal, action == Action::"workflows:write", resource == Workflow::"checkout");
+"""
+
+
+def govern(client: SyncClient, address: str) -> tuple[str, str]:
+    """People with roles for a time, and a change that one of two has agreed to: its request, and the other's token."""
+    roles: dict[str, Role] = {"art": "author", "olga": "operator", "ann": "operator", "sue": "viewer"}
+    tokens = {name: client.access.create_token(name, role=role).text for name, role in roles.items()}
+    client.access.grant(
+        "operator", who="sue", for_s=7200, workflows=["shipping"], reason="INC-812: parcels are stuck"
+    )
+    client.access.grant("viewer", who="group:auditors", for_s=7 * 86400, reason="the yearly audit")
+    client.access.put_rules(RULES)
+    higher = {"data": {"condition": "input.total > 5000"}}
+    nodes = [node | higher if node["id"] == "is_big" else node for node in CHECKOUT["nodes"]]
+    with SyncClient(address, token=tokens["art"]) as art, pytest.raises(WaitsForAgreement) as held:
+        art.register_workflow(CHECKOUT | {"nodes": nodes}, workflow_id="checkout")
+    with SyncClient(address, token=tokens["olga"]) as olga:
+        olga.decisions.agree(held.value.request, comment="as discussed with finance")
+    return held.value.request, str(tokens["ann"])
