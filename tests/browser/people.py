@@ -14,9 +14,11 @@ from thaiyyal.client import SyncClient
 ROLES: Final = {"art": "author", "fay": "viewer", "otto": "operator", "ann": "admin"}
 RULES: Final = """\
 @id("payouts") @agree("1 of role:viewer") @urgent("30m")
-forbid (principal, action == Action::"workflows:write", resource == Workflow::"payout");
+forbid (principal, action == Action::"workflows:write", resource == Workflow::"payout")
+unless { principal in Role::"admin" };
 @id("stops") @agree("1 of role:viewer")
-forbid (principal, action == Action::"executions:operate", resource == Workflow::"payout");
+forbid (principal, action == Action::"executions:operate", resource == Workflow::"payout")
+unless { principal in Role::"admin" };
 """
 
 

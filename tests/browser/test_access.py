@@ -82,7 +82,7 @@ def test_problems_of_rules_stand_beside_the_text_with_their_lines(people: People
     page.get_by_role("button", name="Save").click()
     problems = page.get_by_label("Problems")
     expect(problems).to_contain_text("fly")
-    problems.get_by_role("button", name="line 6").first.click()
+    problems.get_by_role("button", name="line 8").first.click()
     chosen = "(field) => field.value.slice(field.selectionStart, field.selectionEnd)"
     assert field.evaluate(chosen) == wrong
 

@@ -182,9 +182,11 @@ def test_an_approval_that_needs_two_tells_each_of_them_how_far_it_is(people: Peo
 
 HOLDS: Final = """\
 @id("starts") @agree("1 of role:viewer")
-forbid (principal, action == Action::"executions:start", resource == Workflow::"payout");
+forbid (principal, action == Action::"executions:start", resource == Workflow::"payout")
+unless { principal in Role::"admin" };
 @id("values") @agree("1 of role:viewer")
-forbid (principal, action == Action::"executions:operate", resource) when { principal.name == "art" };
+forbid (principal, action == Action::"executions:operate", resource)
+unless { principal in Role::"admin" };
 """
 
 
@@ -212,7 +214,8 @@ def test_a_request_shows_the_fields_that_it_changes_and_the_execution_that_it_ha
 
 
 def test_a_second_rule_that_shows_after_the_agreement_is_told_and_waited_for(people: People) -> None:
-    refunds = '@id("refunds") @agree("1 of role:operator") forbid (principal, action, resource == Workflow::"refund");'
+    refunds = """@id("refunds") @agree("1 of role:operator")
+    forbid (principal, action, resource == Workflow::"refund") unless { principal in Role::"admin" };"""
     people.client.register_workflow(payout(2), workflow_id="refund")
     people.client.access.put_rules(RULES + refunds)
     step = {"id": "back", "type": "sub_workflow", "data": {"workflow_id": "refund"}}
