@@ -79,6 +79,7 @@ def main() -> None:
                 page.goto(login(cluster.leader().address))
                 for name, place in PAGES.items():
                     if name == "decisions":
+                        page.goto("about:blank")
                         page.goto(f"/#/login?token={asked}")
                         page.locator(".who", has_text="ann").wait_for()
                     page.goto("about:blank")

@@ -252,7 +252,8 @@ def plan(client: SyncClient) -> None:
 
 RULES = """\
 @id("checkout") @agree("2 of role:operator")
-forbid (principal, action == Action::"workflows:write", resource == Workflow::"checkout");
+forbid (principal, action == Action::"workflows:write", resource == Workflow::"checkout")
+unless { principal in Role::"admin" };
 """
 
 
