@@ -49,6 +49,8 @@ log = logging.getLogger(__name__)
 TOGETHER_MAX, OTHERS = 8, 5.0
 """Schedules that are decided at once, and for how many times as long others are served then. When thousands are due in
 one moment these start sooner with more, and who else asks for something waits longer: benchmarks/schedules.py."""
+OTHERS_S_MAX: Final = 1.0
+"""A decision that took seconds has waited for a majority, and taken nobody's turn."""
 MANY: Final = 100
 """Due times of one schedule, as after a standstill: these take some milliseconds, and then others have their turn."""
 AGAIN_S: Final = 1.0
@@ -122,7 +124,9 @@ class Timekeeper(Part):
                     begun = coordinator.clock.monotonic()
                     await self._decide(coordinator, keys)
                     if self._due:
-                        await asyncio.sleep(OTHERS * (coordinator.clock.monotonic() - begun))
+                        await asyncio.sleep(
+                            min(OTHERS * (coordinator.clock.monotonic() - begun), OTHERS_S_MAX)
+                        )
 
     async def _look_at_rules(self, coordinator: Coordinator) -> None:
         """Due times that were computed by older rules of zones, or another calendar, are computed anew."""

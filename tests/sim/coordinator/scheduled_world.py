@@ -260,6 +260,8 @@ class ScheduledWorld(ClusterWorld):
                     steps += [0.5, 3.0, 61.0, 7200.0] if leader.name in self.liars else []
                     leader.clock.ahead_s = rng.choice(steps)
                     self.schedules.clock_was_set(leader)
+                    if leader.clock.ahead_s > 0.0:
+                        self.checks.were_ahead.add(leader.name)
                     self.note("*", f"the clock of {leader.name} is {leader.clock.ahead_s:g} s ahead")
             case "refuse" | "doubt":
                 self.refusing = kind

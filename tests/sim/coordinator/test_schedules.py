@@ -37,6 +37,17 @@ def test_each_due_time_is_decided_once_while_the_leader_fails_in_that_second(blo
     assert sum(world.schedules.started for world in worlds) > 5
 
 
+@pytest.mark.parametrize(
+    "seed",
+    [
+        531729832,  # a leader that was cut off while it decided let five times as long pass before it went on
+        747025577,  # two clocks are ahead, one of them by a step of the leader's
+    ],
+)
+def test_seeds_that_have_failed(seed: int) -> None:
+    play(seed)
+
+
 def test_fresh_seeds_decide_each_due_time_once() -> None:
     first = random.SystemRandom().randrange(10**6, 10**9)
     print(f"fresh seeds from {first}")
