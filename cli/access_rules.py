@@ -282,7 +282,7 @@ def grants(addresses: list[str], as_json: bool) -> None:
         note("nobody has a role for a time; ask for one with: thaiyyal-node access ask ROLE --why REASON")
         return
     print_table(
-        ("ID", "WHO", "ROLE", "FOR", "UNTIL", "MADE", "BY", "WHY"),
+        ("ID", "WHO", "ROLE", "FOR", "UNTIL", "LAST USED", "MADE", "BY", "WHY"),
         [
             (
                 each["id"],
@@ -290,6 +290,7 @@ def grants(addresses: list[str], as_json: bool) -> None:
                 each["role"],
                 ", ".join(each["workflows"]) or "everything",
                 moment_text(each["until"]),
+                age_text(each["used_at"]) if each.get("used_at") else "never",
                 age_text(each["made_at"]),
                 each["made_by"],
                 each["reason"],

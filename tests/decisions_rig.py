@@ -77,7 +77,8 @@ async def deciding(data_dir: Path) -> AsyncIterator[Deciding]:
         engine = engine_of(it.engine)
         missing: Any = Missing()
         told: list[Reported] = []
-        rights, decisions = CallRights(engine.ask, it.engine.rights), Decisions(engine.ask, it.engine)
+        rights = CallRights(engine.ask, it.engine.rights)
+        decisions = Decisions(engine.ask, it.engine, it.engine.cluster_level)
         api = Api(
             ApiParts(
                 engine=engine,

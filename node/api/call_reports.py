@@ -74,6 +74,11 @@ def _outcome(reply: AnyReply) -> str:
     return f"http_{reply.status}"
 
 
+def is_fault(reply: AnyReply) -> bool:
+    """Of ours; the routes of the original answer 500 for a workflow that fails, too."""
+    return reply.status == 500 and _outcome(reply) == "internal"
+
+
 class _Failure(msgspec.Struct):
     detail: str = ""
     error: str = ""  # the original server's, with its details

@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, runtime_checkable
 
+from node.api.problems import ApiError
 from node.errors import TooLarge
 
 if TYPE_CHECKING:
@@ -33,21 +34,26 @@ class Kept(NamedTuple):
 
 
 async def kept_of(call: Call) -> Kept:
-    """Raises TooLarge, and what reading a body does."""
+    """Raises TooLarge, ApiError, and what reading a body does."""
     request = call.request
     body = request.taken if request.taken is not None else await call.server.read_body(request)
     if len(body) > KEPT_BYTES_MAX:
         text = f"the body has {len(body)} bytes; a call that waits for others may have {KEPT_BYTES_MAX}"
         raise TooLarge(f"{text} (limit: kept_bytes_max)")
     headers: Mapping[str, str] = request.headers
-    return Kept(
+    kept = Kept(
         call.route.name,
         call.route.method,
         request.raw_path,
         headers.get("Content-Type", ""),
         body,
-        tuple((name, value) for name, value in headers.items() if _OF_CALLS.match(name)),
+        tuple((str(name), value) for name, value in headers.items() if _OF_CALLS.match(name)),
     )
+    try:
+        "".join([kept.target, kept.content_type, *(value for _, value in kept.headers)]).encode()
+    except UnicodeEncodeError:
+        raise ApiError("invalid_value", "the address or a header of this call is no UTF-8 text") from None
+    return kept
 
 
 class Repeats(Protocol):

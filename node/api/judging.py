@@ -12,7 +12,7 @@ from typing import Protocol, runtime_checkable
 from msgspec.structs import replace
 
 from node.api.router import FOUND, Route
-from node.caller import Caller
+from node.caller import DRY_RUN, Caller
 from node.coordinator.leader.sight import refuse
 from node.rights.judge import CLUSTER, TENANT, Thing, Verdict
 from node.rights.permissions import RULES, Permission
@@ -38,7 +38,7 @@ class Judging(Protocol):
 async def judged(judging: Judging, caller: Caller, route: Route, parameters: Mapping[str, str]) -> Caller:
     """The caller as it goes on. Raises Forbidden, and AgreementNeeded."""
     permission = route.permission
-    caller = replace(caller, asks=permission.value)
+    caller = replace(caller, asks=permission.value, agreed=(DRY_RUN,) if route.is_dry_run else caller.agreed)
     thing = thing_of(route, parameters)
     if thing is not None:
         verdict = await judging.verdict(caller, permission, thing)

@@ -65,8 +65,8 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
     "forbidden": Kind(
         403,
         "Not permitted",
-        "Ask an admin for a role that may (`thaiyyal-node access ask ROLE --why REASON`); `thaiyyal-node access "
-        "whoami` (`GET /v1/whoami`) says what yours may.",
+        "`thaiyyal-node access whoami` (`GET /v1/whoami`) says what you may do. Where a role is missing, "
+        "`thaiyyal-node access ask ROLE --why REASON` asks an admin for it; against a rule only its change helps.",
     ),
     "rule_failed": Kind(
         403,

@@ -70,7 +70,9 @@ class Route:
     has_secret_body: bool = False
     """Then nothing of the body is kept, and nobody sees it."""
     is_of_node: bool = False
-    """It is for the node that is asked, or all there is to it is the answer: it is sent again, too."""
+    """It is for the node that is asked: it is sent again, too."""
+    is_dry_run: bool = False
+    """It takes the permission for a change, and only looks: nobody has to agree."""
     is_told: bool = False
     """The audit log has it when it is done: it changes no state that is replicated, or reads all of it."""
     method: str = field(init=False)

@@ -35,7 +35,7 @@ from node.api.parts import ApiParts
 from node.api.problems import ApiError, invalid_query
 from node.api.rates import Rates
 from node.api.repeating import KeptRequest
-from node.api.replies import AnyReply, GoneReply, StreamReply
+from node.api.replies import AnyReply, GoneReply, Reply, StreamReply
 from node.api.router import FOUND, Route, Router
 from node.api.short_ids import whole_id
 from node.caller import DEFAULT_TENANT, RECOVERY, Caller, acting_as, current_caller, set_caller
@@ -387,14 +387,7 @@ class ApiServer:
         except ConnectionError:
             reply = GoneReply()
         except Exception:
-            log.exception(
-                "a request failed by a fault of ours",
-                extra={"event": "api.fault", "request_id": request.request_id, "route": route and route.path},
-            )
-            fault = ApiError(
-                "internal", "the node met an unexpected error and logged it under this request id"
-            )
-            reply = error_reply(fault, request.request_id)
+            reply = _fault(request.request_id, route)
         self.counters.count(route.path if route else "none", reply.status, time.monotonic() - started)
         report = report_of(request, route, parameters, reply) if route is not None and not is_held else None
         if report is not None:
@@ -418,19 +411,21 @@ class ApiServer:
             return await holding.hold(Call(request, route, parameters, self, caller), error)
         except ThaiyyalError as refused:
             return error_reply(refused, request.request_id)
+        except Exception:
+            return _fault(request.request_id, route)
 
     async def repeat(self, kept: Kept, caller: Caller) -> AnyReply:
         """See Repeats."""
 
         async def carry_out() -> AnyReply:
             set_caller(caller)
-            call = self._kept_call(kept, caller)
             call.caller = await self._permitted(caller, call.route, call.parameters)
             reply = await call.route.handler(call)
             if reply.status < 400 and (report := report_of(call.request, call.route, call.parameters, reply)):
                 self.node.tell(report)
             return reply
 
+        call = self._kept_call(kept, caller)
         try:
             return await asyncio.create_task(carry_out(), name="api.repeat")
         except AgreementNeeded:
@@ -438,12 +433,7 @@ class ApiServer:
         except ThaiyyalError as error:
             return error_reply(error, caller.request_id)
         except Exception:
-            log.exception(
-                "a call that others agreed to failed by a fault of ours",
-                extra={"event": "api.fault", "request_id": caller.request_id, "route": kept.operation},
-            )
-            fault = ApiError("internal", "the node met an unexpected error, and its log has it")
-            return error_reply(fault, caller.request_id)
+            return _fault(caller.request_id, call.route)
 
     async def before(self, kept: Kept, caller: Caller) -> Any:
         """See Repeats."""
@@ -650,6 +640,16 @@ class ApiServer:
             return await asyncio.get_running_loop().run_in_executor(self._reader, context.run, work)
         finally:
             self._bodies_bytes -= reserved
+
+
+def _fault(request_id: str, route: Route | None) -> Reply:
+    """For the exception that is being handled, which the log gets."""
+    log.exception(
+        "a request failed by a fault of ours",
+        extra={"event": "api.fault", "request_id": request_id, "route": route and route.path},
+    )
+    fault = ApiError("internal", "the node met an unexpected error and logged it under this request id")
+    return error_reply(fault, request_id)
 
 
 def refuse_encoding(request: ApiRequest) -> None:

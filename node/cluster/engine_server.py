@@ -302,7 +302,9 @@ class EngineServer:
         except ThaiyyalError as error:
             self._commands.keep(call.operation, error)
         else:
-            self._commands.keep(call.operation, outcome)
+            (self._commands.keep if call.command.is_remembered else self._commands.forget)(
+                call.operation, outcome
+            )
 
     def _lose(self, operation: str) -> None:
         if self._commands.is_under_way(operation):

@@ -303,7 +303,8 @@ class ClusterEngine:
         read = answer_reader(type(question))
         if isinstance(question, Change):
             if self._local is not None:  # a leader of an older version could not even read it
-                self._local.check_level(self._local.replica.schema.level_of(question.__struct_config__.tag))
+                level = self._local.replica.schema.level_of(question.__struct_config__.tag)
+                self._local.check_level(max(level, question.feature_level))
             answer: A = read(await self._command(self._as_own(question)))
             return answer
         if stale and self._local is not None:

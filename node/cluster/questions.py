@@ -74,6 +74,10 @@ class Change(Struct, Generic[A], frozen=True, array_like=True):
 
     method: ClassVar[str] = COMMAND
     asked_by: ClassVar[Literal["voters", "any node"]] = "voters"
+    feature_level: ClassVar[int] = 1
+    """Where no command has its tag, and says that."""
+    is_remembered: ClassVar[bool] = True
+    """A repetition gets the first answer. Else the state tells repetitions, and each is answered as that is then."""
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> A:
         """As of a question. `in_doubt`: an earlier leader may have carried it out. Where a repetition is refused

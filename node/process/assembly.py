@@ -109,6 +109,7 @@ class Assembly:
             watch=watch,
             coordinator=coordinator,
             voters=voters,
+            level=self.cluster_level,
         )
         self.background: dict[str, Part] = {}
         """What features do in it, by their names."""

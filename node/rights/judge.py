@@ -66,12 +66,26 @@ class Judge:
         """`texts`: of rules that were read (rules.py)."""
         self._policies = Policies(merged(texts), SCHEMA)
         policies = self._policies.by_name.values()
-        self.named: Final = frozenset(thing for policy in policies for thing in _things_in(policy))
+        self._naming: Final = [
+            (policy, things)
+            for policy in sorted(policies, key=lambda each: each["effect"] != "permit")
+            if (things := tuple(_things_in(policy)))
+        ]
+        self.named: Final = frozenset(thing for _, things in self._naming for thing in things)
         """What somebody may do with one of these need not be so for others of its kind."""
         timed = (policy["conditions"] for policy in policies if '"login_age"' in json.dumps(policy))
         numbers = {number for conditions in timed for number in _numbers_in(conditions)}
         self._ages: Final = sorted({age for n in numbers for age in (n - 1, n) if age >= 0})
         """The last ages of a login before a rule may say something else."""
+
+    def named_for(self, caller: Caller, permission: Permission) -> list[Thing]:
+        """Those of `named` whose rules may be about this caller and permission; first what permits name."""
+        return [
+            thing
+            for policy, things in self._naming
+            if _may_be_about(policy, caller, permission)
+            for thing in things
+        ]
 
     def steady_s(self, caller: Caller, now: float) -> float:
         """For so long the age of this login turns no decision, as far as rules compare it with a number."""
@@ -126,6 +140,17 @@ class Judge:
         agreements = tuple(agreement for agreement, _ in asked if agreement is not None)
         urgent_s = min(urgent_s for _, urgent_s in asked)
         return Verdict("held", found.rules, agreements, urgent_s, permitted_by=beyond.rules)
+
+
+def _may_be_about(policy: Any, caller: Caller, permission: Permission) -> bool:
+    """False only where its scope names another action, another person, or a group that they are not in."""
+    action, who = policy["action"], policy["principal"].get("entity")
+    actions = [action["entity"]] if "entity" in action else action.get("entities")
+    if actions is not None and all(each["id"] != permission for each in actions):
+        return False
+    if who is None or who["type"] == "Role":
+        return True
+    return bool(who["id"] in (caller.groups if who["type"] == "Group" else caller.subject))
 
 
 def _parts_of(value: Any) -> Iterator[Any]:

@@ -18,7 +18,8 @@ from tests.process.test_cluster_rules import Person, workflow
 pytestmark = pytest.mark.timeout(300)
 
 RULES = """
-@id("secrets") @agree("1 of finance") forbid (principal in Group::"authors", action, resource is Secret);
+@id("secrets") @agree("1 of finance") @urgent("1m")
+forbid (principal in Group::"authors", action, resource is Secret);
 @id("tokens") @agree("1 of finance")
 forbid (principal in Group::"juniors", action in [Action::"access:manage", Action::"cluster:admin",
   Action::"cluster:operate"], resource);
@@ -96,6 +97,17 @@ def test_a_secret_is_put_when_it_is_sent_again_and_is_on_no_disk_before(
     _, deletes = author.ask(worker, "DELETE", "/v1/secrets/bank")
     cluster.leader().request("PUT", "/v1/secrets/bank", {"value": "another one"})
     assert agree(worker, finance, deletes)["status"] == "void"
+
+
+def test_a_secret_that_was_urgent_is_owed_its_agreement(cluster: Cluster, issuer: Issuer) -> None:
+    author, node = Person(issuer, "uma", "authors"), cluster.leader()
+    call = ("PUT", "/v1/secrets/quick", {"value": "in a hurry"})
+    _, waits = author.ask(node, *call)
+    path = f"/v1/decisions/{waits['request']}"
+    assert author.ask(node, "POST", f"{path}/urgent", {"reason": "INC-812"})[1]["status"] == "agreed"
+    assert [author.ask(node, *call)[0] for _ in range(2)] == [200, 200], "and more of the kind for a minute"
+    assert author.ask(node, "GET", path)[1]["status"] == "waiting"
+    assert agree(node, Person(issuer, "fay", "finance"), waits)["status"] == "done"
 
 
 def test_a_token_is_made_as_it_was_agreed_and_only_its_maker_gets_it(

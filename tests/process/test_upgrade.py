@@ -216,6 +216,26 @@ def test_schedules_and_approvals_of_several_wait_until_the_last_node_is_upgraded
         cluster.close()
 
 
+@pytest.mark.parametrize("release", [WHEELS[VERSIONS.index("0.5.0")]], ids=version, indirect=True)
+def test_nodes_that_know_rules_serve_under_a_leader_that_does_not(tmp_path: Path, release: Release) -> None:
+    cluster = Cluster(tmp_path, options=OPTIONS)
+    try:
+        for name in ("v0", "v1", "w0"):
+            (release.run if name == "v0" else upgrade)(cluster.add(name, start=False)).start()
+            cluster.note(name)
+        for name in ("v1", "w0"):
+            assert cluster.nodes[name].request("GET", "/v1/executions")["executions"] == []
+        for method, path, body in (
+            ("PUT", "/v1/access/rules", {"text": "permit (principal, action, resource);"}),
+            ("POST", "/v1/access/grants", {"role": "viewer", "reason": "to see"}),
+        ):
+            with pytest.raises(urllib.error.HTTPError) as refused:
+                cluster.nodes["v1"].request(method, path, body)
+            assert (refused.value.code, b"upgrade" in refused.value.read()) == (409, True)
+    finally:
+        cluster.close()
+
+
 def test_files_and_long_numbers_pass_nodes_that_do_not_know_them(tmp_path: Path, release: Release) -> None:
     workflow = {
         "language": 2,

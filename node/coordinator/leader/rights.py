@@ -23,13 +23,13 @@ from node.coordinator.leader.sight import Sight, is_barred, is_for, refuse, too_
 from node.coordinator.leader.started import children_of
 from node.coordinator.run.decisions import LOGINS, names_of
 from node.coordinator.state.api_tokens import ApiToken
-from node.coordinator.state.rights import ALL, Grant
+from node.coordinator.state.rights import ALL, Grant, GrantKey
 from node.coordinator.state.rights import Rights as RightsRows
 from node.coordinator.state.state import State
 from node.errors import AgreementNeeded, Forbidden, NotFound
 from node.rights.judge import ANY, CLUSTER, SENT_ALONG, SOME, TENANT, Judge, Thing, Verdict
 from node.rights.permissions import Permission, height, permits
-from node.rights.rules import GRANTS_RULE, THINGS, Agreement
+from node.rights.rules import GRANTS_RULE, Agreement
 
 _READS: Final = frozenset({Permission.READ, Permission.WORKFLOWS})
 _REMEMBERED_MAX: Final = 50_000  # decisions, some 400 bytes each; then they are decided anew
@@ -43,11 +43,12 @@ class _Given:
         self.changes = rows.changes
         self.grants: dict[str, dict[str, list[tuple[str, Grant]]]] = {}
         """By tenant, and by who has them."""
-        self.until: dict[str, float] = {}
-        """When the last grant of a tenant ends."""
+        self.until: dict[tuple[str, str], float] = {}
+        """When the last grant ends: by (tenant, ""), and by (tenant, workflow) of those that name it."""
         for (tenant, id), grant in rows.grants.items():
             self.grants.setdefault(tenant, {}).setdefault(grant.who, []).append((id, grant))
-            self.until[tenant] = max(grant.until, self.until.get(tenant, 0.0))
+            for name in ("", *grant.workflows):
+                self.until[tenant, name] = max(grant.until, self.until.get((tenant, name), 0.0))
         known = (
             before.judges if before is not None else {}
         )  # reading 300 rules takes longer than a grant should
@@ -73,9 +74,9 @@ class _Given:
             self.judges[owner] = texts, Judge(texts)
         return self.judges[owner][1]
 
-    def grown(self) -> None:
-        """One more thing is remembered."""
-        self._remembered += 1
+    def grown(self, count: int) -> None:
+        """So many more things are remembered."""
+        self._remembered += count
         if self._remembered > _REMEMBERED_MAX:
             self._remembered = 0
             self.sights.clear()
@@ -89,6 +90,7 @@ class Rights:
         self._clock = clock
         self._cluster_clock = cluster_clock
         self._known = _Given(RightsRows(), None)
+        self._used: set[GrantKey] = set()
         self.logins: Final = Logins()
 
     def are_given(self, tenant: str) -> bool:
@@ -99,7 +101,7 @@ class Rights:
         if not rows.grants:
             return False
         until = self._given().until
-        return max(until.get(tenant, 0.0), until.get(ALL, 0.0)) > self._cluster_clock.now()
+        return max(until.get((tenant, ""), 0.0), until.get((ALL, ""), 0.0)) > self._cluster_clock.now()
 
     def _given(self) -> _Given:
         rows, known = self._state().rights, self._known
@@ -120,8 +122,11 @@ class Rights:
             for each in given.grants.get(tenant, {}).get(name, ())
             if each[1].until > now
         ]
+        asks = current_caller()
+        if asks is not None and asks.subject == caller.subject:  # else somebody asks about them
+            self._used.update((caller.tenant, id) for id, _ in grants)
         judges = given.judge(caller.tenant), given.judge(ALL)
-        given.grown()
+        given.grown(1)
         found = Sight(caller, judges, grants, now=now, wall=self._clock.wall(), grown=given.grown)
         given.sights[key] = found
         return found
@@ -141,13 +146,7 @@ class Rights:
     def permitted(self, caller: Caller) -> list[Permission]:
         """What the caller may do to something in its tenant, if others agree or after a fresh login."""
         sight = self.sight(caller)
-        things = [TENANT, CLUSTER, *sight.workflows()]
-
-        def is_possible(permission: Permission) -> bool:
-            found = (sight.verdict(permission, thing) for thing in things if thing.kind in THINGS[permission])
-            return any(each.answer != "no" or each.max_age_s is not None for each in found)
-
-        return [each for each in Permission if each is Permission.OPEN or is_possible(each)]
+        return [each for each in Permission if each is Permission.OPEN or sight.is_possible(each)]
 
     def names(self, tenant: str, workflow_id: str) -> bool:
         """Does a rule or a grant speak of this workflow, or of those that are sent along?"""
@@ -157,11 +156,13 @@ class Rights:
             return True
         now = self._cluster_clock.now()
         return any(
-            grant.until > now and any(thing.name in grant.workflows for thing in things)
-            for owner in (tenant, ALL)
-            for grants in given.grants.get(owner, {}).values()
-            for _, grant in grants
+            given.until.get((owner, thing.name), 0.0) > now for owner in (tenant, ALL) for thing in things
         )
+
+    def take_used(self) -> list[GrantKey]:
+        """Grants whose holders have called something here since the last time."""
+        used, self._used = sorted(self._used), set()
+        return used
 
     def highest_given(self, caller: Caller) -> tuple[str, float]:
         """(role, until when) of the most that the caller may give to others: nobody gives what they do not have."""
@@ -170,7 +171,11 @@ class Rights:
         role = self.role_of(caller, TENANT)
         if role == caller.role:
             return role, math.inf
-        return role, max(grant.until for _, grant in self.grants_of(caller, TENANT) if grant.role == role)
+        return role, max(
+            grant.until
+            for _, grant in self.grants_of(caller, TENANT)
+            if grant.role == role and not grant.rules
+        )
 
     # ---- agreements -------------------------------------------------------------------------------------------
 
@@ -231,7 +236,9 @@ class Rights:
         does, about the workflow that is written."""
         sight, own = self.sight(caller), workflow_of(workflow_id)
         for child in children_of(compiled):
-            found = [each for each in sight.workflows() if each == ANY or child.may_be(each.name)]
+            found = [
+                each for each in sight.workflows(Permission.START) if each == ANY or child.may_be(each.name)
+            ]
             for thing in found if child.name is None else [Thing("Workflow", child.name)]:
                 verdict = sight.verdict(Permission.START, thing)
                 if verdict.answer == "yes":
@@ -282,12 +289,17 @@ class Rights:
             return permits(caller, permission)
         return self.verdict(caller, permission, thing).answer == "yes"
 
-    def may_start(self, workflow_id: str) -> bool:
-        """Is there no rule that forbids whoever asks to start it, or asks for an agreement first?"""
+    def may_start(self, workflow_id: str, *, or_wait: bool = False) -> bool:
+        """Is there no rule that forbids whoever asks to start it, or asks for an agreement first? `or_wait`: for such
+        a one it raises AgreementNeeded."""
         caller = current_caller()
         if caller is None or not caller.asks:
             return True
-        return not is_barred(self.verdict(caller, Permission.START, workflow_of(workflow_id)))
+        thing = workflow_of(workflow_id)
+        verdict = self.verdict(caller, Permission.START, thing)
+        if or_wait and (verdict.answer == "held" or verdict.max_age_s is not None):
+            refuse(caller, Permission.START, thing, verdict)
+        return not is_barred(verdict)
 
     def may_read(self, thing: Thing) -> bool:
         """Is it there for the caller at all?"""

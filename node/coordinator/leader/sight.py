@@ -10,12 +10,15 @@ from msgspec.structs import replace
 from node.caller import DRY_RUN, Caller
 from node.coordinator.state.rights import Grant
 from node.errors import AgreementNeeded, Forbidden, LoginTooOld, RuleFailed
-from node.rights.judge import ANY, SOME, TENANT, UNNAMED, Judge, Thing, Verdict
+from node.rights.judge import ANY, CLUSTER, SOME, TENANT, UNNAMED, Judge, Thing, Verdict
 from node.rights.permissions import RULES, Permission, height, permits, refusal
 from node.rights.rules import THINGS
 
 REMEMBER_S: Final = 30.0
 """So long a decision counts at most, unless rules or grants change."""
+_TRIED_MAX: Final = 20
+"""Workflows, for whether a caller may do something to any: each takes up to a millisecond, and the first one that a
+permit names for them mostly does."""
 _OF_CLUSTER: Final = frozenset({"Cluster", "Queue"})
 
 
@@ -32,26 +35,24 @@ class Sight:
         *,
         now: float,
         wall: float,
-        grown: Callable[[], None],
+        grown: Callable[[int], None],
     ) -> None:
         """`judges`: by the rules of its tenant with those of all, and by these alone. `grants`: (id, grant) of those
-        that it has. `grown` hears of each verdict that is remembered."""
+        that it has. `grown` hears how many more things are remembered."""
         self._caller = caller
         self._judge, self._above = judges
         self.grants = grants
         self._wall = wall
         self._grown = grown
         self._verdicts: dict[tuple[str, Thing], Verdict] = {}
-        given = {Thing("Workflow", name) for _, grant in grants for name in grant.workflows}
-        named = self._judge.named if self._judge is not None else frozenset()
-        self._named = named | given if given else named
+        self._named: dict[str, dict[Thing, None]] = {}
         steady_s = self._judge.steady_s(caller, wall) if self._judge is not None else REMEMBER_S
         self.until: Final = min([now + min(steady_s, REMEMBER_S), *(grant.until for _, grant in grants)])
         """Cluster time from which it may be wrong."""
 
     def role(self, thing: Thing) -> str:
         """The highest that it has for this thing."""
-        given = (grant.role for _, grant in self.grants if is_for(grant, thing))
+        given = (grant.role for _, grant in self.grants if is_for(grant, thing) and not grant.rules)
         return max([self._caller.role, *given], key=height)
 
     def verdict(self, permission: str, thing: Thing) -> Verdict:
@@ -59,17 +60,31 @@ class Sight:
         found = self._verdicts.get((permission, thing))
         if found is None:
             found = self._verdicts[permission, thing] = self._decide(Permission(permission), thing)
-            self._grown()
+            self._grown(1)
         return found
 
-    def workflows(self) -> list[Thing]:
-        """One of each kind: those that rules or its grants name, and one that stands for all others."""
-        return [ANY, *sorted(thing for thing in self._named if thing.kind == "Workflow" and thing != ANY)]
+    def workflows(self, permission: Permission) -> list[Thing]:
+        """One that stands for all others, and those of which its grants or rules may say something else."""
+        return [ANY, *(thing for thing in self._named_for(permission) if thing.kind == "Workflow")]
+
+    def is_possible(self, permission: Permission) -> bool:
+        """May it do that to something, if others agree or after a fresh login?"""
+        things = [TENANT, CLUSTER, *self.workflows(permission)[:_TRIED_MAX]]
+        found = (self.verdict(permission, thing) for thing in things if thing.kind in THINGS[permission])
+        return any(each.answer != "no" or each.max_age_s is not None for each in found)
+
+    def _named_for(self, permission: Permission) -> dict[Thing, None]:
+        if permission not in self._named:
+            given = [Thing("Workflow", name) for _, grant in self.grants for name in grant.workflows]
+            ruled = self._judge.named_for(self._caller, permission) if self._judge is not None else []
+            self._named[permission] = dict.fromkeys(given + ruled)
+            self._grown(len(given) + len(ruled))
+        return self._named[permission]
 
     def _decide(self, permission: Permission, thing: Thing) -> Verdict:
         if thing == SOME:
             return self._for_some(permission)
-        if thing.name and thing.name != UNNAMED and thing not in self._named:
+        if thing.name and thing.name != UNNAMED and thing not in self._named_for(permission):
             return self.verdict(permission, Thing(thing.kind, UNNAMED))
         if thing.kind in _OF_CLUSTER:  # no tenant's rules permit anything there
             found = self._by(self._above, permission, thing)
@@ -82,7 +97,7 @@ class Sight:
         best = self.verdict(permission, TENANT)
         if best.answer == "yes" or "Workflow" not in THINGS[permission]:
             return best
-        for thing in self.workflows():
+        for thing in self.workflows(permission)[:_TRIED_MAX]:
             found = self.verdict(permission, thing)
             if found.answer == "yes" and not is_barred(best):
                 return found

@@ -86,6 +86,7 @@ class Request(Struct, array_like=True, frozen=True):
         False  # by whoever asked, and not carried out for them: a secret is in it, or its answer
     )
     answer: bytes = b""  # what the call has answered, for whoever asked: encoded, perhaps sealed
+    urgent_until: float = 0.0  # so long more of its kind may go, from when it is carried out
 
     @property
     def is_open(self) -> bool:
@@ -93,10 +94,13 @@ class Request(Struct, array_like=True, frozen=True):
         return self.status not in ENDS
 
     def is_same(self, other: Request) -> bool:
-        """Is that call this one again? What is sent again is a new one once it has had its effect."""
+        """Is that call this one again? What came to nothing may be asked for anew, and so may what is sent again once
+        it has had its effect."""
         if (self.key, self.caller.subject) != (other.key, other.caller.subject):
             return False
-        return not self.is_sent_again or (self.is_open and not self.was_carried_out)
+        if self.is_sent_again:
+            return self.is_open and not self.was_carried_out
+        return self.is_open or (self.status in (DONE, "refused") and other.at < self.ended_at + DUE_S)
 
     @property
     def was_carried_out(self) -> bool:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
@@ -38,10 +40,13 @@ class Grant(Struct, array_like=True, frozen=True):
     made_at: float
     made_by: str
     workflows: tuple[str, ...] = ()  # only for these; (): for all that the tenant has
-    rules: tuple[str, ...] = ()  # that ask for an agreement, and let this one go before it
+    rules: tuple[
+        str, ...
+    ] = ()  # that ask for an agreement, and let this one go before it: then it gives no role
     everywhere: bool = (
         False  # an admin of the cluster has given it: it counts for what belongs to no tenant, too
     )
+    used_at: float = 0.0  # when whoever has it has last called something, to the minute; 0: never
 
 
 GrantKey = tuple[str, str]
@@ -65,6 +70,8 @@ class Rights:
         if revision != (known.revision if known is not None else 0):
             raise Refusal("conflict", "the rules were changed meanwhile: look at them, and put yours again")
         self.changes += 1
+        for key in [key for key, grant in self.grants.items() if grant.rules and tenant in (key[0], ALL)]:
+            del self.grants[key]  # it opens rules by their names, which others may have from now on
         written = RuleText(text, revision + 1, now, by)
         if text:
             self.texts[tenant] = written
@@ -96,6 +103,12 @@ class Rights:
             raise Refusal("not_found", f"there is no grant {id}")
         self.changes += 1
         del self.grants[tenant, id]
+
+    def used(self, keys: Iterable[GrantKey], now: float) -> None:
+        """Nothing is decided otherwise by that."""
+        for key in keys:
+            if key in self.grants:
+                self.grants[key] = replace(self.grants[key], used_at=now)
 
     def check_invariants(self) -> None:
         """Raise AssertionError where the tables contradict themselves."""

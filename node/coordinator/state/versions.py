@@ -1,7 +1,8 @@
 """What a call that waits is about, as a text that changes when that does. Pure; `apply` asks it, too.
 
 Whoever agrees has seen things as they were. What goes on by itself is no change: an execution that runs, a breaker that
-opens, a member that comes and goes.
+opens, a member that comes and goes. Replicas of two releases have to find the same text, so it is made of named fields,
+and never of a whole row, which may grow.
 """
 
 from __future__ import annotations
@@ -10,6 +11,9 @@ from collections.abc import Callable, Mapping
 from hashlib import sha256
 from typing import Final
 
+from msgspec.structs import asdict
+
+from node.coordinator.state.members import Paused
 from node.coordinator.state.requests import Request
 from node.coordinator.state.rights import ALL
 from node.coordinator.state.state import State
@@ -51,7 +55,7 @@ def has_changed(state: State, tenant: str, request: Request) -> str:
 def _execution(state: State, tenant: str, id: str) -> object:
     """What operators have done to it, while it lives."""
     x = state.executions.get(id)
-    return (x.paused, x.operations) if x is not None else None
+    return (_since(x.paused), x.operations) if x is not None else None
 
 
 def _secret(state: State, tenant: str, name: str) -> object:
@@ -70,13 +74,28 @@ def _members(state: State, tenant: str, name: str) -> object:
     named = (
         id for id, row in members.items() if id.startswith(name) or name in (row.address, row.api_address)
     )
-    return [(id, members[id].draining, members[id].paused) for id in sorted(named)]
+    return [(id, members[id].draining, _since(members[id].paused)) for id in sorted(named)]
 
 
 def _of_feature(state: State, tenant: str, table: str, name: str) -> object:
-    """A row that changes by itself says what of it people have set."""
+    """A row has a revision, or it changes by itself, and people only pause it."""
     row = state.more[table].get((tenant, name)) if table in state.more else None
-    return getattr(row, "as_set", row)
+    if row is None:
+        return None
+    return (row.revision, row.changed_at) if hasattr(row, "revision") else _since(row.paused)
+
+
+def _quota(state: State, tenant: str, name: str) -> object:
+    row = state.access.quotas.get(name)
+    return (
+        {field: limit for field, limit in asdict(row).items() if limit is not None}
+        if row is not None
+        else None
+    )
+
+
+def _since(paused: Paused | None) -> float | None:
+    return paused.since if paused is not None else None
 
 
 _ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
@@ -85,8 +104,8 @@ _ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "secrets": _secret,
     "breakers": _breaker,
     "members": _members,
-    "queues": lambda state, tenant, name: state.paused_queues.get(name),
-    "quotas": lambda state, tenant, name: state.access.quotas.get(name),
+    "queues": lambda state, tenant, name: _since(state.paused_queues.get(name)),
+    "quotas": _quota,
 }
 """Beside the tables of features, whose rows stand under (tenant, name)."""
 _OF_OPERATIONS: Final = {"putRules": (RULES, ""), "putClusterRules": (CLUSTER_RULES, "")}

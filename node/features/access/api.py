@@ -136,7 +136,14 @@ async def recover(call: Call) -> AnyReply:
     return Reply(as_json({**_token(token), "text": text}), status=201)
 
 
-@Route("GET /v1/access/tokens", "listApiTokens", Permission.ACCESS, {200: "ApiTokens"}, problems=(400, 503))
+@Route(
+    "GET /v1/access/tokens",
+    "listApiTokens",
+    Permission.ACCESS,
+    {200: "ApiTokens"},
+    problems=(400, 503),
+    is_dry_run=True,
+)
 async def list_tokens(call: Call) -> AnyReply:
     """The API tokens of the tenant.
 

@@ -15,7 +15,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.access import Quota
 from node.coordinator.state.api_tokens import ApiToken
 from node.errors import Forbidden
-from node.rights.permissions import height
+from node.rights.permissions import ROLES, height
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -58,6 +58,8 @@ class Admitting:
                 f"{caller.subject} makes tokens by a rule, and as {own or 'nobody'} none with the role {role}"
             )
             raise Forbidden(text)
+        if role == ROLES[-1] and until < math.inf:  # what that one made would last
+            raise Forbidden(f"{caller.subject} is admin for a time, and makes no token of an admin")
         return until
 
     async def tokens(self) -> list[ApiToken]:

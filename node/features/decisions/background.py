@@ -9,15 +9,16 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
+from collections.abc import Callable
 from contextlib import suppress
 from hashlib import sha256
-from typing import Final, Self, cast
+from typing import Final, Self
 
 import msgspec
 from msgspec.structs import replace
 
 from node.api.authentication import Grants
-from node.api.call_reports import failure_of
+from node.api.call_reports import failure_of, is_fault
 from node.api.holding import Kept, Repeats, kept_of
 from node.api.idempotency import idempotency_key_chars_max
 from node.api.replies import AnyReply
@@ -28,6 +29,7 @@ from node.cluster.background import Around, Part
 from node.cluster.questions import Ask
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.logins import Login
+from node.coordinator.run.commands import Restate
 from node.coordinator.state.requests import AGREED
 from node.coordinator.state.versions import EXECUTIONS
 from node.errors import AgreementNeeded, Conflict, ThaiyyalError
@@ -41,9 +43,8 @@ from node.features.decisions.questions import (
     TakeUp,
     Unfinished,
 )
-from node.features.decisions.render import kept_answer, waiting_reply
+from node.features.decisions.render import kept_answer, kept_call, kept_value, waiting_reply
 from node.features.decisions.views import RequestView
-from workflow import codec
 
 log = logging.getLogger(__name__)
 
@@ -53,8 +54,8 @@ CARRY_OUT_S: Final = 20.0
 TELL_AGAIN_S: Final = 30.0
 """After so long the leader hears of the same login again: another node may lead."""
 _TOLD_MAX: Final = 10_000
-_LATER: Final = frozenset({408, 429})
-"""Beside what is no fault of the call: it may pass another time."""
+_LATER: Final = frozenset({408, 429, 503, 507})
+"""It may pass another time."""
 
 
 class _Keyed(msgspec.Struct):
@@ -68,11 +69,12 @@ class Decisions(Part):
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""
-        return cls(node.ask, node.coordinator)
+        return cls(node.ask, node.coordinator, node.level)
 
-    def __init__(self, ask: Ask, coordinator: Coordinator | None) -> None:
+    def __init__(self, ask: Ask, coordinator: Coordinator | None, level: Callable[[], int]) -> None:
         self._ask = ask
         self._coordinator = coordinator
+        self._level = level
         self._api: Repeats | None = None
         self._loop = asyncio.get_running_loop()
         self._told: dict[str, tuple[Grants, float]] = {}
@@ -99,12 +101,12 @@ class Decisions(Part):
                 shown.operation,
                 f"{shown.method} {shown.target}",
                 shown.content_type,
-                codec.encode(shown.body),
+                kept_value(shown),
                 error.thing,
                 error.rules,
                 call.node.authenticator.knows_others,
                 f"{key}/{said}" if key and not is_sent_again else "",
-                shown.headers,
+                (),
                 call.caller.tenant,
                 row,
                 said if is_sent_again else "",
@@ -164,10 +166,10 @@ class Decisions(Part):
             if reply.status < 400:
                 with suppress(Conflict):  # of most the log knows it by itself
                     await self._ask(End(number, "done"))
+            elif reply.status in _LATER or is_fault(reply):
+                return await self._later(number, failure_of(reply))
             with suppress(ThaiyyalError):  # it is done all the same
                 await self._ask(KeepAnswer(number, caller.carrier, kept_answer(reply), tenant))
-            if reply.status >= 500 or reply.status in _LATER:
-                return await self._later(number, failure_of(reply))
             if reply.status >= 400:
                 return await self._void(number, failure_of(reply))
         log.info(
@@ -236,6 +238,8 @@ class Decisions(Part):
 
     def is_news(self, login: Grants) -> bool:
         """See Holding."""
+        if self._level() < Restate.feature_level:
+            return False
         told, now = self._told.get(login.subject), self._loop.time()
         if told is not None and told[1] > now and (told[0] == login or told[0].issued_at > login.issued_at):
             return False
@@ -254,13 +258,6 @@ class Decisions(Part):
                 login,
                 self._loop.time() + LOOK_S,
             )  # sooner, with another call of theirs
-
-
-def kept_call(view: RequestView) -> Kept:
-    """As it came."""
-    method, _, target = view.target.partition(" ")
-    body = cast(bytes, codec.decode(view.body)) or b""
-    return Kept(view.operation, method, target, view.content_type, body, view.headers)
 
 
 def _key_in(call: Call, body: bytes) -> str:

@@ -15,7 +15,7 @@ from node.coordinator.leader.starts import makes_tokens
 from node.coordinator.run import commands as c
 from node.coordinator.state.requests import AGREED, WAITING, Asked, Request
 from node.coordinator.state.versions import has_changed, version_of
-from node.errors import Conflict, Forbidden, NotFound, RequestInvalid
+from node.errors import Conflict, Forbidden, NotFound, Overloaded, RequestInvalid, TooLarge
 from node.features.decisions.approvals import ApprovalView, approvals_for
 from node.features.decisions.views import (
     CHANGES_RULES,
@@ -30,6 +30,7 @@ from node.features.decisions.views import (
 )
 from node.rights.judge import CLUSTER
 from node.rights.permissions import Permission
+from node.rights.rules import GRANTS_RULE
 from node.values.fields import Value
 
 if TYPE_CHECKING:
@@ -39,6 +40,10 @@ KEPT_S: Final = 86_400.0
 """So long a call waits for its agreement, and one that was urgent may be without it."""
 TURN_S: Final = 30.0
 """So long the node that heard the last agreement has its turn, before the leader carries out a call."""
+ROLES_ASKED_MAX: Final = 10
+"""By one person at a time."""
+ROLE_BYTES_MAX: Final = 32 * 1024
+"""Of such a request: its reason and a hundred workflows fit."""
 _LIST_MAX: Final = 200
 
 
@@ -48,6 +53,7 @@ class HoldCall(Change[RequestView], frozen=True, tag=154):
     sends it again; by this it is known then. Raises RequestInvalid when nobody could ever agree."""
 
     asked_by = "any node"
+    is_remembered = False
     operation: str
     target: str
     content_type: str
@@ -72,6 +78,8 @@ class HoldCall(Change[RequestView], frozen=True, tag=154):
                 status=403,
             )
         now = leader.cluster_clock.now()
+        if GRANTS_RULE in self.rules:
+            _check_room(leader, caller, len(self.body), now)
         request = Request(
             self.operation,
             self.target,
@@ -345,6 +353,20 @@ def _asked(leader: Coordinator, tenant: str, rules: Iterable[str]) -> tuple[Aske
             raise Conflict("the rules have changed meanwhile; send it again")
         asked.append(Asked(rule, agreement.needed, agreement.who))
     return tuple(asked)
+
+
+def _check_room(leader: Coordinator, caller: Caller, size: int, now: float) -> None:
+    """Every guest may ask for a role, and is not to take all the room of their tenant by that."""
+    if size > ROLE_BYTES_MAX:
+        raise TooLarge(f"a request for a role has {size} bytes (limit: role_bytes_max={ROLE_BYTES_MAX})")
+    own = sum(
+        tenant == caller.tenant and request.caller.subject == caller.subject
+        for (tenant, _), request in leader.state.requests.items()
+        if request.status == WAITING and request.until > now and request.asked[0].rule == GRANTS_RULE
+    )
+    if own >= ROLES_ASKED_MAX:
+        text = f"{caller.subject} waits for {own} roles already; withdraw some (limit {ROLES_ASKED_MAX})"
+        raise Overloaded(text, limit="roles_asked_max", retry_after_s=60.0)
 
 
 def _kept(leader: Coordinator, number: int) -> RequestView:

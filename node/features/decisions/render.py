@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
+from node.api.holding import Kept
 from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.features.decisions.approvals import ApprovalView
@@ -27,6 +28,19 @@ def waiting_reply(view: RequestView) -> Reply:
     }
     location = b"Location: /v1/decisions/rq-%d\r\n" % view.number
     return Reply(as_json(document), status=202, headers=location)
+
+
+def kept_value(kept: Kept) -> bytes:
+    """What of a call is sealed where values are: its body, with the headers that may have an event's attributes."""
+    return codec.encode([kept.body, list(map(list, kept.headers))] if kept.headers else kept.body)
+
+
+def kept_call(view: RequestView) -> Kept:
+    """As it came. Of one that has ended body and headers are gone."""
+    method, _, target = view.target.partition(" ")
+    value: Any = codec.decode(view.body)
+    body, headers = value if isinstance(value, list) else (value or b"", view.headers)
+    return Kept(view.operation, method, target, view.content_type, body, tuple(map(tuple, headers)))
 
 
 def kept_answer(reply: AnyReply) -> bytes:
@@ -68,14 +82,13 @@ def request_object(view: RequestView, *, whole: bool) -> dict[str, Any]:
         "send_again": view.is_sent_again,
     }
     if whole:
-        body = codec.decode(view.body) if view.body else b""
-        method, _, target = view.target.partition(" ")
+        kept = kept_call(view)
         document |= {
             "request": {
-                "method": method,
-                "path": target,
-                "headers": dict(view.headers),
-                "body": _shown(body),
+                "method": kept.method,
+                "path": kept.target,
+                "headers": dict(kept.headers),
+                "body": _shown(kept.body),
             },
             "before": _shown(view.before),
             "answer": _shown(codec.decode(view.answer)),
@@ -102,6 +115,8 @@ def _shown(body: Any) -> Any:
     if not body:
         return None
     try:
-        return json.loads(body)
+        found = json.loads(body)
+        as_json(found)  # half of a surrogate pair can be read, and not written
     except (ValueError, RecursionError):
-        return bytes(body).decode("utf-8", "replace")
+        return body if isinstance(body, str) else bytes(body).decode("utf-8", "replace")
+    return found

@@ -14,7 +14,7 @@ from node.coordinator.state.requests import AGREED, EXPIRED, WAITING, Agreed, As
 from node.coordinator.state.rights import ALL
 from node.errors import NotFound
 from node.rights.judge import CLUSTER, TENANT, Thing
-from node.rights.permissions import Permission
+from node.rights.permissions import Permission, permits
 from node.rights.rules import GRANTS_RULE
 from node.tenants import key_of
 from node.values.fields import Plain, Value
@@ -115,9 +115,14 @@ def is_own(caller: Caller, asker: Caller) -> bool:
 
 
 def asked_of(leader: Coordinator, caller: Caller, thing: str, asked: Iterable[Asked]) -> tuple[str, ...]:
-    """The rules among these that ask this caller."""
+    """The rules among these that ask this caller. An admin for a time agrees to no role: it could last longer."""
     where = CLUSTER if _is_of_cluster(thing) else TENANT
-    return tuple(each.rule for each in asked if leader.rights.is_one_of(caller, each.who, where))
+    return tuple(
+        each.rule
+        for each in asked
+        if leader.rights.is_one_of(caller, each.who, where)
+        and (each.rule != GRANTS_RULE or permits(caller, Permission.ACCESS))
+    )
 
 
 def agreeing(leader: Coordinator, caller: Caller) -> Agreed:
@@ -187,7 +192,7 @@ def _workflow_of(thing: str) -> Thing | None:
 
 def _manages(leader: Coordinator, caller: Caller, thing: str) -> bool:
     right = (Permission.CLUSTER_ADMIN, CLUSTER) if _is_of_cluster(thing) else (Permission.ACCESS, TENANT)
-    return leader.rights.verdict(caller, *right).answer == "yes"
+    return leader.rights.verdict(caller, *right).answer != "no"
 
 
 def _sees_before(leader: Coordinator, caller: Caller, request: Request) -> bool:

@@ -230,7 +230,14 @@ async def create_token(call: Call) -> AnyReply:
     return Reply(as_json({**_token(made), "text": made.text}), status=201)
 
 
-@Route("GET /v1/cluster/tokens", "listTokens", Permission.CLUSTER_ADMIN, {200: "Tokens"}, problems=(400, 503))
+@Route(
+    "GET /v1/cluster/tokens",
+    "listTokens",
+    Permission.CLUSTER_ADMIN,
+    {200: "Tokens"},
+    problems=(400, 503),
+    is_dry_run=True,
+)
 async def list_tokens(call: Call) -> AnyReply:
     """Tokens that can still be used."""
     call.query()

@@ -93,12 +93,11 @@ def _route(
     permission: Permission,
     success: Mapping[int, str],
     *failures: int,
-    any_body: bool = False,
-    thing: str = "",
+    **more: Any,
 ) -> Callable[[Handler], Route]:
     """With every other error (overload, a full disk, a stopping node) in the original's envelope."""
     answers = {**success, **dict.fromkeys(failures, "OriginalFailure")}
-    route = Route(request, name, permission, answers, any_body=any_body, others=_OTHERS, thing=thing)
+    route = Route(request, name, permission, answers, others=_OTHERS, **more)
 
     def enveloped(handler: Handler) -> Route:
         @functools.wraps(handler)
@@ -358,6 +357,8 @@ async def delete(call: Call) -> AnyReply:
     400,
     409,
     any_body=True,
+    is_secret=True,
+    has_secret_body=True,
 )
 async def register_client(call: Call) -> AnyReply:
     """Register a named HTTP client.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 import time
+from contextlib import suppress
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
@@ -27,6 +28,7 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import READ_AT_ONCE_BYTES_MAX, Call
 from node.coordinator.state.rights import ALL, RuleText
+from node.errors import AgreementNeeded
 from node.features.rules.past import changes
 from node.features.rules.questions import (
     GRANT_S_MAX,
@@ -83,6 +85,7 @@ _BUILT_IN_QUERY: Final = query("built_in", {"enum": ["0", "1"]}, "1: what the ro
     {200: "Rules"},
     parameters=(_BUILT_IN_QUERY,),
     problems=(400, 503),
+    is_dry_run=True,
 )
 async def get_rules(call: Call) -> AnyReply:
     """The rules of the tenant, as they were written."""
@@ -120,7 +123,7 @@ async def _put(call: Call, tenant: str) -> AnyReply:
     {200: "RulesPlan"},
     body=PlanBody,
     problems=(400, 413, 503),
-    is_of_node=True,
+    is_dry_run=True,
 )
 async def plan_rules(call: Call) -> AnyReply:
     """What would have been decided otherwise by these rules.
@@ -162,7 +165,12 @@ async def plan_rules(call: Call) -> AnyReply:
 
 
 @Route(
-    "GET /v1/cluster/rules", "getClusterRules", Permission.CLUSTER_ADMIN, {200: "Rules"}, problems=(400, 503)
+    "GET /v1/cluster/rules",
+    "getClusterRules",
+    Permission.CLUSTER_ADMIN,
+    {200: "Rules"},
+    problems=(400, 503),
+    is_dry_run=True,
 )
 async def get_cluster_rules(call: Call) -> AnyReply:
     """The rules of all tenants, and of the cluster itself."""
@@ -238,7 +246,8 @@ async def explain(call: Call) -> AnyReply:
         raise invalid_query("permission", f"must be one of {', '.join(RULES)}")
     permission = Permission(asked["permission"])
     if "who" in asked:
-        await call.check(Permission.ACCESS, TENANT)
+        with suppress(AgreementNeeded):  # that is for changes
+            await call.check(Permission.ACCESS, TENANT)
     given = [Thing(kind, asked[name]) for name, kind in _THINGS.items() if asked.get(name)]
     if len(given) > 1:
         raise invalid_query("workflow", "only one thing can be asked about: workflow, secret or queue")
@@ -266,7 +275,14 @@ async def explain(call: Call) -> AnyReply:
 # ---- grants ------------------------------------------------------------------------------------------------------
 
 
-@Route("GET /v1/access/grants", "listGrants", Permission.ACCESS, {200: "Grants"}, problems=(400, 503))
+@Route(
+    "GET /v1/access/grants",
+    "listGrants",
+    Permission.ACCESS,
+    {200: "Grants"},
+    problems=(400, 503),
+    is_dry_run=True,
+)
 async def list_grants(call: Call) -> AnyReply:
     """Roles that somebody has for a time."""
     call.query()
@@ -281,6 +297,7 @@ async def list_grants(call: Call) -> AnyReply:
     {201: "Grant"},
     body=GrantBody,
     problems=CHANGES,
+    thing="Tenant",
 )
 async def grant_role(call: Call) -> AnyReply:
     """Give a role for a time, or ask for one: then an admin has to agree."""
@@ -315,6 +332,7 @@ def _grant(view: GrantView) -> dict[str, Any]:
         "reason": grant.reason,
         "made_at": time_text(grant.made_at),
         "made_by": grant.made_by,
+        "used_at": time_text(grant.used_at) if grant.used_at else None,
     }
 
 
@@ -328,6 +346,10 @@ _GRANT: Final = object_of(
         "reason": TEXT,
         "made_at": TIME,
         "made_by": TEXT,
+        "used_at": {
+            **TIME_OR_NULL,
+            "description": "When whoever has it has last called something, to the minute.",
+        },
     }
 )
 SCHEMAS: Final[dict[str, Json]] = {

@@ -7,6 +7,8 @@ change may be unknown to it.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, Self
 
 from node.caller import Caller
@@ -14,11 +16,14 @@ from node.cluster.background import Around, Part
 from node.cluster.questions import Ask
 from node.coordinator.leader.rights import Rights
 from node.coordinator.leader.sight import who_is
-from node.features.rules.questions import AreGiven, JudgeCall
+from node.errors import ThaiyyalError
+from node.features.rules.questions import LEVEL, AreGiven, JudgeCall, NoteUses
 from node.rights.judge import Thing, Verdict
 from node.rights.permissions import Permission
 
 REMEMBER_S: Final = 5.0
+USED_EVERY_S: Final = 60.0
+"""Which grants are in use is told in one go."""
 _REMEMBERED_MAX: Final = 10_000
 
 
@@ -28,12 +33,13 @@ class CallRights(Part):
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""
-        return cls(node.ask, node.coordinator.rights if node.coordinator is not None else None)
+        return cls(node.ask, node.coordinator.rights if node.coordinator is not None else None, node.level)
 
-    def __init__(self, ask: Ask, rights: Rights | None) -> None:
+    def __init__(self, ask: Ask, rights: Rights | None, level: Callable[[], int] = lambda: LEVEL) -> None:
         """`rights`: of the node's replica, if it has one."""
         self._ask = ask
         self._rights = rights
+        self._level = level
         self._loop = asyncio.get_running_loop()
         self._given: dict[str, tuple[bool, float]] = {}
         self._verdicts: dict[tuple[object, Permission, Thing], tuple[Verdict, float]] = {}
@@ -42,6 +48,8 @@ class CallRights(Part):
         """See Judging."""
         if self._rights is not None:
             return self._rights.are_given(caller.tenant)
+        if 1 < self._level() < LEVEL:  # a leader has said so, and may not know the question
+            return False
         known = self._given.get(caller.tenant)
         return known[0] if known is not None and known[1] > self._loop.time() else None
 
@@ -66,3 +74,16 @@ class CallRights(Part):
             self._verdicts.clear()
         self._verdicts[key] = verdict, self._loop.time() + REMEMBER_S
         return verdict
+
+    async def run(self) -> None:
+        """See Part."""
+        while True:
+            await asyncio.sleep(USED_EVERY_S)
+            await self.tell_uses()
+
+    async def tell_uses(self) -> None:
+        """What the leader does not hear of now it does when they are used again."""
+        used = self._rights.take_used() if self._rights is not None else []
+        if used:
+            with suppress(ThaiyyalError):
+                await self._ask(NoteUses(used))

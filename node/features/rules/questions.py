@@ -23,6 +23,8 @@ from node.rights.rules import GRANTS_RULE, THINGS, Rule, RulesInvalid, merged, n
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
+LEVEL: Final = 5
+"""The feature level below which there are neither rules nor grants."""
 GRANT_S_MAX: Final = 30 * 86400.0
 
 
@@ -70,6 +72,7 @@ class PutRules(Change[RuleText], frozen=True, tag=143):
     AgreementNeeded where a rule that asks for an agreement would change. `outside`: there are logins that nobody in the
     cluster can make."""
 
+    feature_level = LEVEL
     asked_by = "any node"
     tenant: str
     text: str
@@ -225,6 +228,7 @@ class ListGrants(Question[list[GrantView]], frozen=True, tag=4):
 class GiveRole(Change[GrantView], frozen=True, tag=144):
     """`who`: "" is whoever asks. Who may not give it himself asks for it: an admin agrees. Raises AgreementNeeded."""
 
+    feature_level = LEVEL
     asked_by = "any node"
     tenant: str
     id: str
@@ -279,6 +283,7 @@ def _gives_for_cluster(leader: Coordinator, caller: Caller) -> bool:
 class TakeRole(Change[None], frozen=True, tag=145):
     """End a grant. Raises NotFound."""
 
+    feature_level = LEVEL
     asked_by = "any node"
     tenant: str
     id: str
@@ -289,6 +294,16 @@ class TakeRole(Change[None], frozen=True, tag=145):
         except NotFound:
             if not in_doubt:
                 raise
+
+
+class NoteUses(Change[None], frozen=True, tag=162):
+    """Those who have these grants, each as (tenant, id), have called something."""
+
+    asked_by = "any node"
+    grants: list[tuple[str, str]]
+
+    async def answer(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.propose(commands.GrantsUsed(self.grants), size=100 * len(self.grants))
 
 
 # ---- why ---------------------------------------------------------------------------------------------------------

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.coordinator.state.commands import Command, Told
+from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.moment import Moment
 from node.coordinator.state.rights import ALL, Grant, RuleText
 
@@ -50,3 +50,13 @@ class RevokeGrant(Command, frozen=True, tag=142):
 
     def told(self) -> Told:
         return Told("revokeGrant", self.id, of_cluster=self.tenant == ALL)
+
+
+class GrantsUsed(Own, frozen=True, tag=162):
+    """Those who have these, each as (tenant, id), have called something of late."""
+
+    feature_level = 5
+    grants: list[tuple[str, str]]
+
+    def apply(self, at: Moment) -> None:
+        at.state.rights.used(self.grants, at.now)

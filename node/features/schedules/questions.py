@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from node.cluster.questions import Change, Question
 from node.coordinator.leader.rights import workflow_of
 from node.coordinator.state.members import Paused
-from node.errors import Conflict, NotFound, Problem, RequestInvalid, TooLarge
+from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, TooLarge
 from node.features.schedules import state as commands
 from node.features.schedules.deciding import SCHEDULES
 from node.features.schedules.definition import (
@@ -219,7 +219,7 @@ class Started(Struct, frozen=True, array_like=True):
 
 class FindByEvent(Question[list[Started]], frozen=True, tag=10):
     """Schedules for events of these types and sources, but for those that a rule lets nobody start who asks. Raises
-    TooLarge."""
+    AgreementNeeded, TooLarge."""
 
     method = "engine.schedules"
     asked_by = "any node"
@@ -232,7 +232,7 @@ class FindByEvent(Question[list[Started]], frozen=True, tag=10):
             for name in schedules.started_by(self.tenant, kind):
                 schedule = schedules[self.tenant, name]
                 wanted = definition_of(schedule.definition).body.when.get("source")
-                if wanted in (None, source) and leader.rights.may_start(schedule.workflow):
+                if wanted in (None, source) and leader.rights.may_start(schedule.workflow, or_wait=True):
                     since = PLACES.of(leader.state)[self.tenant, name].since
                     inputs = schedule.inputs or None
                     is_seen = leader.rights.may_read(workflow_of(schedule.workflow))
@@ -362,11 +362,13 @@ class PutSchedule(Change[ScheduleView], frozen=True, tag=121):
         )
         definition = read_definition(text)
         body = definition.body
+        with suppress(AgreementNeeded):  # not before all is known to be there for them
+            leader.rights.check_workflow(body.workflow)
+        if known is not None:
+            schedule_of(leader, key)
         for workflow in filter(None, (body.workflow, body.tell)):  # it starts both
             leader.rights.check_workflow(workflow)
             leader.rights.check_workflow(workflow, also=Permission.START)
-        if known is not None:
-            schedule_of(leader, key)
         for other in body.after:
             first = SCHEDULES.of(leader.state).get((self.tenant, other))
             if first is not None and not leader.rights.may_read(workflow_of(first.workflow)):
@@ -431,7 +433,8 @@ class NewAddress(Change[ScheduleView], frozen=True, tag=133):
     hook: Value
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> ScheduleView:
-        schedule_of(leader, (self.tenant, self.name))
+        schedule = schedule_of(leader, (self.tenant, self.name))
+        leader.rights.check_workflow(schedule.workflow, also=Permission.START)
         await leader.propose(commands.NewAddress(self.tenant, self.name, self.hook))
         return schedule_view(leader, (self.tenant, self.name), _NEXT)
 
@@ -450,6 +453,13 @@ class DeleteSchedule(Change[None], frozen=True, tag=122):
         except NotFound:
             if not in_doubt:
                 raise
+        except Conflict:  # it names them all
+            followers = list(SCHEDULES.of(leader.state).followers((self.tenant, self.name)))
+            if seen_users(leader, self.tenant, followers) == followers:
+                raise
+            raise Conflict(
+                "its runs are waited for by other schedules: take it out of `after` there first"
+            ) from None
 
 
 class PauseSchedule(Change[ScheduleView], frozen=True, tag=123):

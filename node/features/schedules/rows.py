@@ -80,11 +80,6 @@ class Place(Struct, array_like=True, frozen=True, gc=False):
     told_late: float = 0.0  # the due time of which was told that it is late, though nothing had started
     last: Line | None = None  # the newest run that was started
 
-    @property
-    def as_set(self) -> Paused | None:
-        """What of it does not go on by itself (node/coordinator/state/versions.py)."""
-        return self.paused
-
 
 class Unsettled(Struct, array_like=True, frozen=True):
     """A due time without a completed run: those that come after it wait. Belongs to the slice of its schedule."""

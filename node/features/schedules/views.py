@@ -115,6 +115,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int) -> ScheduleView:
         _at_risk(place, runs, leader.judged_wall()),
         (schedule.hook or None)
         if leader.rights.may(Permission.WRITE, workflow_of(schedule.workflow))
+        and leader.rights.may_start(schedule.workflow)
         else None,
     )
 

@@ -83,6 +83,7 @@ async def _listed(call: Call) -> Reply:
     {200: "Encryption"},
     tag="cluster",
     problems=(503,),
+    is_dry_run=True,
 )
 async def encryption(call: Call) -> AnyReply:
     """Master keys by id, and how much is sealed under each."""

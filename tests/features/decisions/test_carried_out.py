@@ -27,6 +27,10 @@ RULES = """
 forbid (principal, action == Action::"workflows:write", resource == Workflow::"payout");
 @id("nodes") @agree("1 of finance") forbid (principal, action == Action::"cluster:admin", resource);
 """
+CYCLE = {
+    "nodes": [{"id": id, "type": "number", "data": {"value": 1}} for id in "ab"],
+    "edges": [{"source": "a", "target": "b"}, {"source": "b", "target": "a"}],
+}
 
 
 def workflow(expression: str) -> dict[str, Any]:
@@ -37,6 +41,7 @@ async def agreed(node: Deciding, method: str, path: str, body: Any = None, **hea
     """What became of an author's call after finance has agreed."""
     status, waits = await ask(node, "art authors", method, path, body, **headers)
     assert status == 202, waits
+    assert (await ask(node, "fay finance", "GET", f"/v1/decisions/{waits['request']}"))[0] == 200
     status, decision = await ask(node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
     assert status == 200, decision
     found: dict[str, Any] = decision
@@ -58,6 +63,8 @@ async def node(tmp_path: Path) -> AsyncIterator[Deciding]:
         ("POST", "/api/v1/workflow/execute/nothing", None, "workflow with ID nothing not found"),
         ("PUT", "/v1/kv/a", {"valeu": 1}, "valeu"),
         ("POST", "/v1/executions", {"workflow_id": "payout", "version": 7}, "has no version 7"),
+        ("POST", "/api/v1/workflow/execute", CYCLE, "cycles"),  # a 500 there
+        ("PUT", "/v1/kv/a", {"valeu": "\ud83d"}, ""),
         ("DELETE", "/v1/kv/a", None, "no value"),  # the state refuses it
     ],
 )
@@ -309,6 +316,37 @@ async def test_what_was_urgent_is_not_taken_back_by_who_did_it(node: Deciding) -
     status, refused = await ask(node, "art authors", "POST", f"{path}/withdraw")
     assert (status, refused["code"]) == (409, "conflict")
     assert (await ask(node, "fay finance", "POST", f"{path}/agree"))[1]["status"] == "done"
+    assert node.level2.engine.state.requests["default", 1].body == b""
+
+
+async def test_what_was_urgent_keeps_no_role_and_opens_no_rule_that_is_put_later(node: Deciding) -> None:
+    await urgent(node, "2")
+    other = {"id": "other", "workflow": workflow("1")}
+    assert (await ask(node, "art finance", "POST", "/v1/workflows", other))[0] == 403
+    text = RULES + 'permit (principal == User::"nobody", action, resource);'
+    assert (await ask(node, "root admins", "PUT", "/v1/access/rules", {"text": text}))[0] == 200
+    assert (await ask(node, "art authors", "POST", "/v1/workflows", {**other, "id": "payout"}))[0] == 202
+
+
+async def test_what_came_to_nothing_may_be_asked_for_again_under_its_key(node: Deciding) -> None:
+    start = (
+        "art authors",
+        "POST",
+        "/v1/executions",
+        {"workflow_id": "payout", "idempotency_key": "order-17"},
+    )
+    assert (await ask(node, *start))[1]["request"] == "rq-1"
+    await ask(node, "art authors", "POST", "/v1/decisions/rq-1/withdraw")
+    assert (await ask(node, *start))[1]["request"] == "rq-2"
+    await ask(node, "fay finance", "POST", "/v1/decisions/rq-2/agree")
+    assert (await ask(node, *start))[1]["request"] == "rq-2"
+
+
+async def test_a_header_that_is_no_text_is_refused(node: Deciding) -> None:
+    status, refused = await ask(
+        node, "art authors", "PUT", "/v1/kv/a", {"value": 1}, **{"ce-subject": "caf\xe9"}
+    )
+    assert (status, refused["code"]) == (400, "invalid_value")
 
 
 async def test_who_refuses_what_was_urgent_lets_no_more_of_the_kind_go(node: Deciding) -> None:
@@ -364,9 +402,14 @@ async def test_an_event_whose_attributes_are_headers_is_kept_with_them(node: Dec
     schedule = {"when": {"event": "paid"}, "workflow": "free"}
     assert (await ask(node, "root admins", "PUT", "/v1/schedules/first", schedule))[0] == 200
     headers = {"ce-specversion": "1.0", "ce-id": "1", "ce-source": "bank", "ce-type": "paid"}
-    decision = await agreed(node, "POST", "/v1/events", {"amount": 5}, **headers)
-    assert decision["status"] == "done", decision
-    shown = {name.lower(): value for name, value in decision["request"]["headers"].items()}
+    _, waits = await ask(node, "art authors", "POST", "/v1/events", {"amount": 5}, **headers)
+    path = f"/v1/decisions/{waits['request']}"
+    seen = (await ask(node, "fay finance", "GET", path))[1]["request"]
+    assert node.level2.engine.state.requests["default", 1].headers == (), (
+        "they are values, and sealed as such"
+    )
+    assert (await ask(node, "fay finance", "POST", f"{path}/agree"))[1]["status"] == "done"
+    shown = {name.lower(): value for name, value in seen["headers"].items()}
     assert shown == headers
     assert len((await ask(node, "root admins", "GET", "/v1/executions"))[1]["executions"]) == 1
 

@@ -11,6 +11,7 @@ from node.caller import Caller, acting_as
 from node.coordinator.state.api_tokens import ApiToken
 from node.errors import Forbidden
 from node.features.access.leader import Admitting
+from node.features.rules.background import CallRights
 from tests.decisions_rig import Deciding, ask, deciding
 
 
@@ -102,3 +103,49 @@ async def test_a_rule_about_access_holds_for_roles_that_are_given(
     assert (status, waits["waits_for"]) == (202, asked)
     _, decision = await ask(node, "bo admins-board", "POST", f"/v1/decisions/{waits['request']}/agree")
     assert decision["status"] == "done", decision
+
+
+async def test_who_is_admin_for_an_hour_makes_no_other_admin_who_could_make_it_longer(node: Deciding) -> None:
+    assert (await ask(node, "ada admins", "POST", "/v1/access/grants", GIVEN))[0] == 201
+    _, waits = await ask(node, "sue finance", "POST", "/v1/access/grants", {**GIVEN, "for_s": 86_400})
+    assert (await ask(node, "max finance", "POST", f"/v1/decisions/{waits['request']}/agree"))[0] == 403
+    with (
+        acting_as(Caller("jwt:max", "default", "viewer", "jwt")),
+        pytest.raises(Forbidden, match="for a time"),
+    ):
+        await Admitting(node.level2.engine).create(
+            ApiToken("4f1c", b"", "me", "default", "admin", 0.0, 0.0), 60.0
+        )
+
+
+async def test_a_guest_who_asks_for_roles_takes_little_room(node: Deciding) -> None:
+    asked = {"role": "viewer", "reason": "please"}
+    statuses = [(await ask(node, "gil", "POST", "/v1/access/grants", asked))[0] for _ in range(11)]
+    assert statuses == [202] * 10 + [429]
+    assert (await ask(node, "gus", "POST", "/v1/access/grants", asked))[0] == 202
+
+
+async def test_a_grant_says_when_it_was_last_used(node: Deciding) -> None:
+    async def used() -> list[bool]:
+        await rights.tell_uses()
+        found = (await ask(node, "ada admins", "GET", "/v1/access/grants"))[1]["grants"]
+        return [each["used_at"] is not None for each in found]
+
+    rights = CallRights(node.ask, node.level2.engine.rights)
+    for who, for_s in (("jwt:max", 3600), ("jwt:sue", 7200)):
+        await ask(node, "ada admins", "POST", "/v1/access/grants", {**GIVEN, "who": who, "for_s": for_s})
+    await ask(node, "ada admins", "GET", "/v1/access/why?who=sue&permission=audit:read")
+    assert await used() == [False, False]
+    await ask(node, "max finance", "GET", "/v1/access/rules")
+    assert await used() == [True, False]
+
+
+async def test_who_needs_an_agreement_to_change_access_looks_at_it_without(node: Deciding) -> None:
+    text = (
+        '@id("board") @agree("1 of board") forbid (principal, action == Action::"access:manage", resource);'
+    )
+    assert (await ask(node, "ada admins", "PUT", "/v1/access/rules", {"text": text}))[0] == 200
+    for path in ("rules", "grants", "why?who=max&permission=look"):
+        assert (await ask(node, "ada admins", "GET", f"/v1/access/{path}"))[0] == 200
+    assert (await ask(node, "ada admins", "POST", "/v1/access/rules:plan", {"text": ""}))[0] == 200
+    assert (await ask(node, "ada admins", "PUT", "/v1/access/rules", {"text": ""}))[0] == 202

@@ -203,3 +203,52 @@ async def test_why_knows_people_by_their_last_login(node: Deciding) -> None:
         node, "ada admins", "GET", "/v1/access/why?who=art&permission=executions:start&workflow=payout"
     )
     assert (why["answer"], why["role"], why["permitted_by"]) == ("held", "author", ["role operator"])
+
+
+DOOR = """@id("door") @agree("1 of finance")
+forbid (principal in Group::"authors", action == Action::"%s", resource is Workflow);"""
+HIDDEN = 'forbid (principal in Group::"authors", action, resource == Workflow::"payout");'
+
+
+async def schedule(node: Deciding, name: str, workflow: str, when: Any, **more: Any) -> None:
+    body = {"workflow": workflow, "when": when, **more}
+    status, answer = await ask(node, "ada admins", "PUT", f"/v1/schedules/{name}", body)
+    assert status == 200, answer
+
+
+async def test_an_event_waits_where_a_start_would(node: Deciding) -> None:
+    await schedule(node, "paid", "payout", {"event": "paid"})
+    await put(node, DOOR % "executions:start")
+    event = {"specversion": "1.0", "id": "1", "source": "bank", "type": "paid"}
+    _, waits = await ask(node, "art authors", "POST", "/v1/events", event)
+    assert (await ask(node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree"))[1][
+        "status"
+    ] == "done"
+    assert len((await ask(node, "ada admins", "GET", "/v1/executions"))[1]["executions"]) == 1
+
+
+async def test_who_may_not_start_a_workflow_gets_no_address_of_its_hook(node: Deciding) -> None:
+    await schedule(node, "hook", "payout", {"hook": True})
+    assert "address" in (await ask(node, "art authors", "GET", "/v1/schedules/hook"))[1]
+    await put(node, NO_START)
+    assert "address" not in (await ask(node, "art authors", "GET", "/v1/schedules/hook"))[1]
+    assert (await ask(node, "art authors", "POST", "/v1/schedules/hook/address"))[0] == 403
+
+
+async def test_a_hidden_schedule_shows_neither_in_a_difference_nor_in_a_refusal(node: Deciding) -> None:
+    await schedule(node, "first", "free", {"every": "1h"})
+    await schedule(node, "secret-run", "payout", {"every": "1h"}, after=["first"])
+    await put(node, HIDDEN)
+    status, refused = await ask(node, "art authors", "DELETE", "/v1/schedules/first")
+    assert (status, "secret-run" in str(refused)) == (409, False)
+    await put(node, HIDDEN + DOOR % "workflows:write")
+    body = {"workflow": "free", "when": {"every": "1h"}}
+    assert (await ask(node, "art authors", "PUT", "/v1/schedules/secret-run", body))[0] == 404
+
+
+async def test_nobody_who_agrees_reads_the_password_of_an_http_client(node: Deciding) -> None:
+    await put(node, (DOOR % "workflows:write").replace(" is Workflow", ""))
+    body = {"config": {"uid": "bank", "auth": {"type": "basic", "basic_auth": {"password": "hunter2"}}}}
+    _, waits = await ask(node, "art authors", "POST", "/api/v1/httpclient/register", body)
+    assert waits["send_again"]
+    assert "hunter2" not in repr(node.level2.engine.state.requests["default", 1])

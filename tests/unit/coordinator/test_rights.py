@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import product
 
 import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from node.caller import Caller, acting_as
@@ -153,6 +156,56 @@ def test_workflows_that_no_rule_names_cost_one_decision_together(
         found = [replica.answer(permission, Thing("Workflow", f"w{number}")) for number in range(1000)]
         assert (found.count("yes"), found[7:10]) == (expected, ["no", "yes", "no"])
     assert len(asked) == 8
+
+
+def test_what_a_guest_may_do_is_told_by_few_decisions_however_many_rules_there_are(
+    replica: Replica, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rule = (
+        'permit (principal in Group::"%s", action == Action::"executions:read", resource == Workflow::"w%d");'
+    )
+    replica.put("".join(rule % ("support" if number == 250 else "other", number) for number in range(300)))
+    decide, asked = Judge.decide, []
+    monkeypatch.setattr(Judge, "decide", lambda *given: asked.append(given[4]) or decide(*given))
+    assert replica.rights.permitted(replace(ANN, role="guest")) == ["open", "look", "executions:read"]
+    assert len(asked) < 20
+
+
+_WHO = [
+    "",
+    '== User::"ann"',
+    '== User::"bob"',
+    'in Group::"support"',
+    'in Group::"x"',
+    'in Role::"viewer"',
+    "is User",
+]
+_WHAT = ["", '== Action::"executions:read"', 'in [Action::"executions:start", Action::"executions:read"]']
+_WHERE = [
+    ")",
+    '== Workflow::"a")',
+    'in Workflow::"b")',
+    ') unless { resource in [Workflow::"a", Workflow::"c"] }',
+]
+
+
+@given(
+    st.lists(
+        st.tuples(*map(st.sampled_from, (["permit", "forbid"], _WHO, _WHAT, _WHERE))), min_size=1, max_size=5
+    )
+)
+@settings(max_examples=60, deadline=None)
+def test_what_is_decided_for_many_workflows_at_once_is_what_cedar_says_of_each(
+    rules: list[tuple[str, ...]],
+) -> None:
+    text = "".join("{} (principal {}, action {}, resource {};".format(*rule) for rule in rules)
+    replica, judge = Replica(), Judge([text])
+    replica.put(text)
+    for permission, name in product((Permission.READ, Permission.START, Permission.WRITE), "abcd"):
+        thing = Thing("Workflow", name)
+        assert replica.rights.verdict(ANN, permission, thing) == judge.decide(
+            ANN, ANN.role, permission, thing, 1000.0
+        )
 
 
 def test_grants_that_are_over_leave_a_tenant_as_one_without_any(replica: Replica) -> None:

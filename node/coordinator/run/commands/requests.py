@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -47,11 +48,8 @@ class AgreeTo(Command, frozen=True, tag=151):
         if any(self.agreed.may_be(each) for each in kept):
             raise Refusal("conflict", f"{self.agreed.by} has agreed already")
         request = replace(request, agreed=(*kept, replace(self.agreed, at=t.now)))
-        if request.urgent:  # it was carried out before
-            ended = not request.missing()
-            request = replace(
-                request, status=DONE if ended else request.status, ended_at=t.now if ended else 0.0
-            )
+        if request.urgent and not request.missing():  # it was carried out before
+            request = replace(request, status=DONE, ended_at=t.now, body=b"")
         elif not request.missing():
             request = replace(request, status=AGREED, agreed_at=t.now)
         t.state.requests[self.tenant, self.number] = request
@@ -76,13 +74,11 @@ class GoAhead(Command, frozen=True, tag=157):
         request = t.state.requests.in_status(self.tenant, self.number, WAITING)
         if request.urgent:
             raise Refusal("conflict", f"rq-{self.number} was carried out already")
-        caller, rules = request.caller, tuple(asked.rule for asked in request.asked)
-        who = login_of(caller.subject)
-        grant = Grant(
-            who, caller.role, self.until, self.reason, t.now, caller.subject, (), rules, caller.everywhere
+        request = replace(
+            request, status=AGREED, urgent=self.reason, agreed_at=t.now, urgent_until=self.until
         )
-        t.state.rights.grant(self.tenant, grant_of(self.number), grant, t.now, t.state.limits.rights)
-        request = replace(request, status=AGREED, urgent=self.reason, agreed_at=t.now)
+        if not request.is_sent_again:  # else it would pass by the grant, and not as this request
+            _begin_urgency(t, self.tenant, self.number, request)
         t.state.requests[self.tenant, self.number] = request
         return request
 
@@ -103,7 +99,8 @@ class EndRequest(Command, frozen=True, tag=152):
 
     def apply(self, t: Transition) -> Answer:
         request = t.state.requests.in_status(self.tenant, self.number, *_BEFORE.get(self.status, (WAITING,)))
-        if request.urgent and self.status == "withdrawn":
+        is_unsent = request.is_sent_again and request.status == AGREED
+        if request.urgent and self.status == "withdrawn" and not is_unsent:
             text = (
                 f"rq-{self.number} was urgent, and is carried out: others have to agree to it, or refuse it"
             )
@@ -218,6 +215,9 @@ class CarryOut(Own, frozen=True, tag=153):
         if self.carrier and request.row is not None and (why := has_changed(t.state, self.tenant, request)):
             raise Refusal("conflict", why, bars_next=True)
         if request.urgent:
+            if request.is_sent_again:
+                with suppress(Refusal):  # the call itself goes all the same
+                    _begin_urgency(t, self.tenant, self.number, request)
             done = replace(request, status=WAITING, until=t.now + DUE_S, carrier=self.carrier)
         else:
             done = replace(request, status=DONE, ended_at=t.now, body=b"", carrier=self.carrier)
@@ -233,6 +233,18 @@ def take_back(t: Transition) -> None:
     for _, key, before in t.carried:
         if before is not None and key not in passed:
             t.state.requests[key] = before
+            if before.is_sent_again:
+                _end_urgency(t, *key)
+
+
+def _begin_urgency(t: Transition, tenant: str, number: int, request: Request) -> None:
+    """More of its kind may go before an agreement. Raises Refusal."""
+    caller, rules = request.caller, tuple(asked.rule for asked in request.asked)
+    who, until = login_of(caller.subject), request.urgent_until
+    grant = Grant(
+        who, caller.role, until, request.urgent, t.now, caller.subject, (), rules, caller.everywhere
+    )
+    t.state.rights.grant(tenant, grant_of(number), grant, t.now, t.state.limits.rights)
 
 
 def _end_urgency(t: Transition, tenant: str, number: int) -> None:

@@ -45,6 +45,7 @@ export function Grants() {
             <span role="columnheader">For</span>
             <span role="columnheader">Why</span>
             <span role="columnheader">Given by</span>
+            <span role="columnheader">Last used</span>
             <span role="columnheader">Ends</span>
             <span role="columnheader" aria-label="Actions" />
           </>
@@ -64,6 +65,7 @@ export function Grants() {
             <span role="gridcell" title={`${grant.made_by}, ${fullMoment(grant.made_at)}`}>
               {nameOf(grant.made_by)} <small>{ago(grant.made_at, now)}</small>
             </span>
+            <span role="gridcell">{grant.used_at ? ago(grant.used_at, now) : "never"}</span>
             <span role="gridcell" title={fullMoment(grant.until)}>
               in {duration(Math.max(0, ms(grant.until) - now))}
             </span>
