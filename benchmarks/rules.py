@@ -1,21 +1,19 @@
-"""What rules of access cost: processor time of a node with a hundred rules against that of one without any, for W1 to
-W5 and for reads; and what one decision takes.
+"""What rules of access cost: processor time of a node for a tenant with a hundred rules against that for one without
+any, for W1 to W5 and for reads; and what one decision takes.
 
-    python -m benchmarks.rules [--rounds 40] [--only W1]
+    python -m benchmarks.rules [--rounds 200] [--only W1]
     python -m benchmarks.rules --decisions      a decision alone
 
-Two nodes get short bursts of load at the same moments, so that what else the machine does meets both. They change their
-parts after each burst, so that what differs between two processes does, too.
+Two processes differ by more than rules cost. So it is one, whose two tenants get short bursts of load in turn, and the
+median of the ratios of neighbouring bursts is the figure to go by.
 """
 
 from __future__ import annotations
 
 import argparse
-import asyncio
 import json
 import time
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import product
 from pathlib import Path
@@ -25,11 +23,20 @@ from typing import Final, NamedTuple
 import uvloop
 
 from benchmarks.cost import Variant, cpu_us
-from benchmarks.engine_run import WAIT_S, register
+from benchmarks.engine_run import WAIT_S
 from benchmarks.load_client import Load, ask, get, post
 from benchmarks.node_under_test import Node, running_nodes
 from benchmarks.report import machine, print_table
-from benchmarks.workloads import Workload, effectful_chain, fan_out, one_task, pure_chain, start_body, waiting
+from benchmarks.workloads import (
+    Workload,
+    effectful_chain,
+    fan_out,
+    one_task,
+    pure_chain,
+    registration,
+    start_body,
+    waiting,
+)
 from node.caller import Caller
 from node.coordinator.clock import ClusterClock, SystemClock
 from node.coordinator.leader.rights import Rights
@@ -39,6 +46,7 @@ from node.rights.permissions import Permission
 
 COUNT: Final = 100
 IN_FLIGHT: Final = 32
+WARM_UP: Final = 10
 DECISIONS: Final = 300
 ANN: Final = Caller("jwt:ann", "default", "operator", "jwt", "10.1.2.3", groups=("support",), login_at=1000.0)
 
@@ -60,63 +68,58 @@ def rules(count: int) -> str:
 class Kind(NamedTuple):
     """A burst."""
 
-    load: Callable[[], Load]
+    request: bytes
+    status: int
+    holds: bytes
     requests: int
     in_flight: int = IN_FLIGHT
 
 
-def _starts(workload: Workload, wait_s: float = WAIT_S) -> Callable[[], Load]:
+def _starts(workload: Workload, requests: int, *, wait_s: float = WAIT_S, in_flight: int = IN_FLIGHT) -> Kind:
     request = post("/v1/executions", start_body(workload, wait_s=wait_s))
-    return lambda: Load(request, statuses=(200 if wait_s else 202,), must_hold=workload.holds)
+    return Kind(request, 200 if wait_s else 202, workload.holds, requests, in_flight)
 
 
 WORKLOADS: Final = (one_task(2), effectful_chain(2), pure_chain(2), fan_out(2), waiting(2))
 KINDS: Final = {
-    "W1": Kind(_starts(WORKLOADS[0]), 600),
-    "W2": Kind(_starts(WORKLOADS[1]), 200),
-    "W2p": Kind(_starts(WORKLOADS[2]), 600),
-    "W3": Kind(_starts(WORKLOADS[3]), 32),
-    "W5": Kind(_starts(WORKLOADS[0]), 200, 1),
-    "a workflow is read": Kind(
-        lambda: Load(get("/v1/workflows/w1"), statuses=(200,), must_hold=b'"hash"'), 2000
-    ),
-    "W4": Kind(_starts(WORKLOADS[4], 0.0), 600),  # the last, for these stay
+    "W1": _starts(WORKLOADS[0], 128),
+    "W2": _starts(WORKLOADS[1], 32),
+    "W2p": _starts(WORKLOADS[2], 128),
+    "W3": _starts(WORKLOADS[3], 4),
+    "W5": _starts(WORKLOADS[0], 20, in_flight=1),
+    "a workflow is read": Kind(get("/v1/workflows/w1"), 200, b'"hash"', 320),
+    "W4": _starts(WORKLOADS[4], 96, wait_s=0.0),  # the last, for these stay
 }
+PLAIN, RULED = "plain", "ruled"
 
 
 async def loads(rounds: int, kinds: Iterable[str]) -> dict[str, list[tuple[float, float]]]:
     """Microseconds of processor time for a request: without rules, and with them."""
     found: dict[str, list[tuple[float, float]]] = {}
-    async with AsyncExitStack() as stack:
-        nodes = [
-            await stack.enter_async_context(running_nodes(nodes=1, data_parent=None, slots="1"))
-            for _ in range(2)
-        ]
-        for node, workload in product(nodes, WORKLOADS):
-            await register(node, workload)
+    async with running_nodes(nodes=1, data_parent=None, slots="1") as node:
+        put = b"PUT" + post("/v1/access/rules", json.dumps({"text": rules(COUNT)}).encode())[4:]
+        registers = [post("/v1/workflows", registration(workload)) for workload in WORKLOADS]
+        for tenant, request in (*product((PLAIN, RULED), registers), (RULED, put)):
+            status, answer = await ask(node.host, node.port, _of(tenant, request))
+            assert status < 300, answer
         for name in kinds:
-            await _burst(nodes, KINDS[name])  # to warm up
-            for _ in range(rounds):
-                there, back = await _burst(nodes, KINDS[name]), await _burst(nodes[::-1], KINDS[name])
-                found.setdefault(name, []).append(((there[0] + back[0]) / 2, (there[1] + back[1]) / 2))
+            for round in range(-WARM_UP, rounds):
+                order = (PLAIN, RULED) if round % 2 else (RULED, PLAIN)
+                costs = {tenant: await _cpu_us(node, tenant, KINDS[name]) for tenant in order}
+                if round >= 0:
+                    found.setdefault(name, []).append((costs[PLAIN], costs[RULED]))
     return found
 
 
-async def _burst(nodes: Sequence[Node], kind: Kind) -> list[float]:
-    """Of the first one without rules, and of the second one with them."""
-    for node, text in zip(nodes, ("", rules(COUNT)), strict=True):
-        put = b"PUT" + post("/v1/access/rules", json.dumps({"text": text}).encode())[4:]
-        status, answer = await ask(node.host, node.port, put)
-        assert status == 200, answer
-    for node in nodes:  # rules are read when they are first asked
-        await kind.load().run(node.host, node.port, in_flight=1, requests=2)
-    return await asyncio.gather(*(_cpu_us(node, kind) for node in nodes))
+def _of(tenant: str, request: bytes) -> bytes:
+    return request.replace(b"\r\n", b"\r\nX-Thaiyyal-Tenant: %b\r\n" % tenant.encode(), 1)
 
 
-async def _cpu_us(node: Node, kind: Kind) -> float:
+async def _cpu_us(node: Node, tenant: str, kind: Kind) -> float:
+    load = Load(_of(tenant, kind.request), statuses=(kind.status,), must_hold=kind.holds)
     pids = node.groups()["node"]
     before = sum(map(cpu_us, pids))
-    await kind.load().run(node.host, node.port, in_flight=kind.in_flight, requests=kind.requests)
+    await load.run(node.host, node.port, in_flight=kind.in_flight, requests=kind.requests)
     return (sum(map(cpu_us, pids)) - before) / kind.requests
 
 
@@ -149,7 +152,7 @@ def _took_us(work: Callable[[], object]) -> float:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--rounds", type=int, default=40)
+    parser.add_argument("--rounds", type=int, default=200)
     parser.add_argument("--only", choices=list(KINDS), action="append", help="may be repeated")
     parser.add_argument("--decisions", action="store_true", help="one decision alone")
     arguments = parser.parse_args()
