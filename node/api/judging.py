@@ -30,28 +30,27 @@ class Judging(Protocol):
         """The same, by the leader. Raises Unavailable."""
         ...
 
+    def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:
+        """At once, and for a third of the time. False: `verdict` has to be asked."""
+        ...
+
     async def verdict(self, caller: Caller, permission: Permission, thing: Thing) -> Verdict:
         """May be some seconds old on nodes without a replica."""
         ...
 
 
-async def judged(judging: Judging, caller: Caller, route: Route, parameters: Mapping[str, str]) -> Caller:
-    """The caller as it goes on. Raises Forbidden, and AgreementNeeded."""
-    permission = route.permission
-    caller = replace(caller, asks=permission.value, agreed=(DRY_RUN,) if route.is_dry_run else caller.agreed)
-    thing = thing_of(route, parameters)
-    if thing is not None:
-        verdict = await judging.verdict(caller, permission, thing)
-        if verdict.answer == "no" or (verdict.answer == "held" and permission is not Permission.LOOK):
-            refuse(caller, permission, thing, verdict)  # to look, and to agree, needs no agreement
-    return caller
+def asking(caller: Caller, route: Route) -> Caller:
+    """The caller as it goes on."""
+    if route.is_dry_run:
+        return replace(caller, asks=route.asks, agreed=(DRY_RUN,))
+    return replace(caller, asks=route.asks)
 
 
 async def check(judging: Judging, caller: Caller, permission: Permission, thing: Thing) -> None:
     """Raises Forbidden, and AgreementNeeded."""
     verdict = await judging.verdict(caller, permission, thing)
-    if verdict.answer != "yes":
-        refuse(caller, permission, thing, verdict)
+    if verdict.answer == "no" or (verdict.answer == "held" and permission is not Permission.LOOK):
+        refuse(caller, permission, thing, verdict)  # to look, and to agree, needs no agreement
 
 
 def thing_of(route: Route, parameters: Mapping[str, str]) -> Thing | None:

@@ -77,10 +77,13 @@ class Route:
     """The audit log has it when it is done: it changes no state that is replicated, or reads all of it."""
     method: str = field(init=False)
     path: str = field(init=False)
+    asks: str = field(init=False)
+    """The permission as `Caller` has it."""
     handler: Handler = field(init=False)
 
     def __post_init__(self) -> None:
         self.method, _, self.path = self.request.partition(" ")
+        self.asks = self.permission.value
 
     def __call__(self, handler: Handler) -> Route:
         """With its handler."""

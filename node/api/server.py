@@ -29,7 +29,7 @@ from node.api.call_reports import changes_nothing, report_of
 from node.api.connections import HttpServer, error_reply, reason_of
 from node.api.counters import RequestCounters
 from node.api.holding import Kept
-from node.api.judging import check, judged
+from node.api.judging import asking, check, thing_of
 from node.api.origins import Origins
 from node.api.parts import ApiParts
 from node.api.problems import ApiError, invalid_query
@@ -499,7 +499,10 @@ class ApiServer:
         if judging is not None and caller.method != RECOVERY:
             are_given = judging.are_given(caller)
             if are_given or (are_given is None and await judging.learn(caller.tenant)):
-                caller = await judged(judging, caller, route, parameters)
+                caller = asking(caller, route)
+                thing = None if route.thing == FOUND else thing_of(route, parameters)
+                if thing is not None and not judging.is_known_to_permit(caller, route.asks, thing):
+                    await check(judging, caller, route.permission, thing)
                 set_caller(caller)
                 return caller
         if not permits(caller, route.permission):

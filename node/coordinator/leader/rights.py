@@ -131,6 +131,18 @@ class Rights:
         given.sights[key] = found
         return found
 
+    def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:
+        """The short way of nearly all calls: is a yes remembered? Else `verdict` tells."""
+        rows, known = self._state().rights, self._known
+        if known.rows is not rows or known.changes != rows.changes:
+            return False
+        sight = known.sights.get(who_is(caller))
+        return (
+            sight is not None
+            and (permission, thing) in sight.permits
+            and sight.until > self._cluster_clock.now()
+        )
+
     def verdict(self, caller: Caller, permission: Permission, thing: Thing) -> Verdict:
         """May the caller do that in its tenant?"""
         return self.sight(caller).verdict(permission, thing)
@@ -229,7 +241,12 @@ class Rights:
 
     def check_workflow(self, workflow_id: str, *, also: Permission | None = None) -> None:
         """The same for a workflow, or an execution of it."""
-        self.check(workflow_of(workflow_id), also=also)
+        caller = current_caller()
+        if caller is None or not caller.asks:
+            return
+        thing = workflow_of(workflow_id)
+        if not self.is_known_to_permit(caller, also or caller.asks, thing):
+            self.check(thing, also=also)
 
     def check_started_by(self, caller: Caller, workflow_id: str, compiled: Compiled) -> None:
         """Whoever writes a workflow may start what its steps start, where no rule is asked any more. Raises as `check`

@@ -25,7 +25,18 @@ _OF_CLUSTER: Final = frozenset({"Cluster", "Queue"})
 class Sight:
     """Owner of its verdicts. Any thread may ask it."""
 
-    __slots__ = ("_above", "_caller", "_grown", "_judge", "_named", "_verdicts", "_wall", "grants", "until")
+    __slots__ = (
+        "_above",
+        "_caller",
+        "_grown",
+        "_judge",
+        "_named",
+        "_verdicts",
+        "_wall",
+        "grants",
+        "permits",
+        "until",
+    )
 
     def __init__(
         self,
@@ -45,6 +56,8 @@ class Sight:
         self._wall = wall
         self._grown = grown
         self._verdicts: dict[tuple[str, Thing], Verdict] = {}
+        self.permits: set[tuple[str, tuple[str, str]]] = set()
+        """Those of them that are a yes."""
         self._named: dict[str, dict[Thing, None]] = {}
         steady_s = self._judge.steady_s(caller, wall) if self._judge is not None else REMEMBER_S
         self.until: Final = min([now + min(steady_s, REMEMBER_S), *(grant.until for _, grant in grants)])
@@ -60,6 +73,8 @@ class Sight:
         found = self._verdicts.get((permission, thing))
         if found is None:
             found = self._verdicts[permission, thing] = self._decide(Permission(permission), thing)
+            if found.answer == "yes":
+                self.permits.add((permission, thing))
             self._grown(1)
         return found
 

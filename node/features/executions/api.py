@@ -28,6 +28,7 @@ from node.features.executions.starts import (
     StartBatcher,
     StartBody,
     check_start,
+    is_known_to_start,
     start_request,
     wait_s_max,
 )
@@ -79,7 +80,7 @@ async def start_one(call: Call) -> AnyReply:
     """
     fields = await call.read(StartBody)
     key = key_as_sent(call, fields.idempotency_key)
-    if call.caller.asks:
+    if call.caller.asks and not is_known_to_start(call, fields):
         await check_start(call, fields)
     request = start_request(fields, key, call.caller, place="")
     if fields.wait_s and not call.caller.carries:  # who has agreed to it does not wait for its end
@@ -115,7 +116,7 @@ async def start_batch(call: Call) -> AnyReply:
     for position, item in enumerate(fields.executions):
         key = item.idempotency_key or (f"{batch_key}/{position}" if batch_key else None)
         try:
-            if call.caller.asks:
+            if call.caller.asks and not is_known_to_start(call, item):
                 await check_start(call, item)
             requests.append(start_request(item, key, call.caller, place=f"executions[{position}]."))
             answers.append(None)

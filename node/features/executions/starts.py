@@ -101,6 +101,16 @@ def start_request(
     )
 
 
+def is_known_to_start(call: Call, fields: StartBody | BatchItem) -> bool:
+    """The short way of `check_start`: it has found before that this caller may start this registered workflow."""
+    judging, caller, id = call.server.node.judging, call.caller, fields.workflow_id
+    return (
+        judging is not None
+        and id is not None
+        and judging.is_known_to_permit(caller, caller.asks, ("Workflow", id))
+    )
+
+
 async def check_start(call: Call, fields: StartBody | BatchItem) -> None:
     """May the caller start this, where its tenant has rules or grants? Starts share batches, and are judged before.
     What is sent along is `inline`, and cannot pass for a registered workflow. Raises Forbidden, AgreementNeeded."""

@@ -61,6 +61,10 @@ class CallRights(Part):
         self._given[tenant] = given, self._loop.time() + REMEMBER_S
         return given
 
+    def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:
+        """See Judging."""
+        return self._rights is not None and self._rights.is_known_to_permit(caller, permission, thing)
+
     async def verdict(self, caller: Caller, permission: Permission, thing: Thing) -> Verdict:
         """See Judging."""
         if self._rights is not None:
