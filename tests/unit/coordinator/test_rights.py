@@ -100,6 +100,23 @@ def test_a_role_for_a_time_counts_until_its_end_and_no_longer(replica: Replica, 
     assert replica.answer(Permission.OPERATE) == "no"
 
 
+def test_a_yes_is_known_at_once_for_as_long_as_it_holds_and_to_nobody_else(replica: Replica) -> None:
+    def is_known(caller: Caller = ANN) -> bool:
+        return replica.rights.is_known_to_permit(caller, "executions:start", ("Workflow", "refund"))
+
+    replica.grant("g1", "operator", for_s=10.0)
+    assert not is_known()
+    assert replica.answer(Permission.START, REFUND) == "yes"
+    assert (is_known(), is_known(replace(ANN, address="10.9.9.9"))) == (True, False)
+    replica.clock.now += 10.0
+    assert not is_known()
+    assert (replica.answer(Permission.START, REFUND), is_known()) == ("no", False)
+    replica.grant("g2", "operator")
+    assert (replica.answer(Permission.START, REFUND), is_known()) == ("yes", True)
+    replica.put("forbid (principal, action, resource);")
+    assert not is_known()
+
+
 def test_a_role_that_is_taken_back_is_over_at_once(replica: Replica) -> None:
     replica.grant("g1", "operator")
     assert replica.answer(Permission.OPERATE) == "yes"

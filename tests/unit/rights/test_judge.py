@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from node.caller import Caller
 from node.rights.judge import CLUSTER, TENANT, Judge, Thing, Verdict
 from node.rights.permissions import ROLES, RULES, Permission, permits
-from node.rights.rules import THINGS, Agreement, read
+from node.rights.rules import THINGS, Agreement, RulesInvalid, read
 
 ANN = Caller("jwt:ann", "acme", "author", "jwt", "10.1.2.3", groups=("authors",), login_at=1000.0)
 REFUND = Thing("Workflow", "refund")
@@ -49,6 +49,14 @@ def test_a_permit_gives_what_the_role_does_not_and_a_forbid_beats_it() -> None:
     wall = '@id("wall") forbid (principal in Group::"authors", action, resource);'
     assert verdict(permit + wall) == Verdict("no", ("wall",))
     assert verdict(permit + wall, caller=replace(ANN, groups=())).answer == "yes"
+
+
+def test_a_rule_that_reads_a_missing_attribute_is_not_taken_and_refuses_if_it_is_there() -> None:
+    text = 'forbid (principal, action, resource) when { principal.department == "sales" };'
+    with pytest.raises(RulesInvalid, match="department"):
+        read(text)
+    found = Judge([text]).decide(ANN, ANN.role, Permission.READ, TENANT, 0.0)
+    assert (found.answer, "department" in found.problem) == ("no", True)
 
 
 def test_a_rule_that_fails_while_it_is_evaluated_refuses_whatever_the_others_say() -> None:
