@@ -78,14 +78,9 @@ class Judge:
         self._ages: Final = sorted({age for n in numbers for age in (n - 1, n) if age >= 0})
         """The last ages of a login before a rule may say something else."""
 
-    def named_for(self, caller: Caller, permission: Permission) -> list[Thing]:
-        """Those of `named` whose rules may be about this caller and permission; first what permits name."""
-        return [
-            thing
-            for policy, things in self._naming
-            if _may_be_about(policy, caller, permission)
-            for thing in things
-        ]
+    def named_for(self, caller: Caller, permission: Permission) -> list[tuple[Thing, ...]]:
+        """Those of `named` whose rules may be about this caller and permission, rule by rule; permits first."""
+        return [things for policy, things in self._naming if _may_be_about(policy, caller, permission)]
 
     def steady_s(self, caller: Caller, now: float) -> float:
         """For so long the age of this login turns no decision, as far as rules compare it with a number."""
@@ -143,14 +138,30 @@ class Judge:
 
 
 def _may_be_about(policy: Any, caller: Caller, permission: Permission) -> bool:
-    """False only where its scope names another action, another person, or a group that they are not in."""
-    action, who = policy["action"], policy["principal"].get("entity")
+    """False only where it begins by naming another action, another person, or a group that they are not in."""
+    action = policy["action"]
     actions = [action["entity"]] if "entity" in action else action.get("entities")
     if actions is not None and all(each["id"] != permission for each in actions):
         return False
-    if who is None or who["type"] == "Role":
-        return True
-    return bool(who["id"] in (caller.groups if who["type"] == "Group" else caller.subject))
+    return all(
+        who["id"] in (caller.groups if who["type"] == "Group" else caller.subject)
+        for who in _required(policy)
+        if who["type"] != "Role"
+    )
+
+
+def _required(policy: Any) -> Iterator[Any]:
+    """Who the principal has to be, or be in: by the scope, and by how the first `when` begins. Cedar looks no further
+    where that is not so, and so meets no error."""
+    if "entity" in policy["principal"]:
+        yield policy["principal"]["entity"]
+    first = policy["conditions"][0] if policy["conditions"] else {}
+    body = first["body"] if first.get("kind") == "when" else {}
+    while "&&" in body:
+        body = body["&&"]["left"]
+    match body.get("in") or body.get("=="):
+        case {"left": {"Var": "principal"}, "right": {"Value": {"__entity": who}}}:
+            yield who
 
 
 def _parts_of(value: Any) -> Iterator[Any]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import chain, zip_longest
 from typing import Final, NoReturn
 
 from msgspec.structs import replace
@@ -16,9 +17,10 @@ from node.rights.rules import THINGS
 
 REMEMBER_S: Final = 30.0
 """So long a decision counts at most, unless rules or grants change."""
-_TRIED_MAX: Final = 20
-"""Workflows, for whether a caller may do something to any: each takes up to a millisecond, and the first one that a
-permit names for them mostly does."""
+_TRIED_MAX: Final = 400
+"""Workflows, for whether a caller may do something to any: one of each rule, and some of its grants."""
+_TRIED_FOR_LOOKS_MAX: Final = 50
+"""The same where nothing is decided by it, and for each permission: a try takes up to a millisecond."""
 _OF_CLUSTER: Final = frozenset({"Cluster", "Queue"})
 
 
@@ -83,17 +85,21 @@ class Sight:
         return [ANY, *(thing for thing in self._named_for(permission) if thing.kind == "Workflow")]
 
     def is_possible(self, permission: Permission) -> bool:
-        """May it do that to something, if others agree or after a fresh login?"""
-        things = [TENANT, CLUSTER, *self.workflows(permission)[:_TRIED_MAX]]
-        found = (self.verdict(permission, thing) for thing in things if thing.kind in THINGS[permission])
-        return any(each.answer != "no" or each.max_age_s is not None for each in found)
+        """May it do that to something, if others agree or after a fresh login? Where that is long to tell: perhaps."""
+        things = [TENANT, CLUSTER, *self.workflows(permission)]
+        things = [thing for thing in things if thing.kind in THINGS[permission]]
+        found = (self.verdict(permission, thing) for thing in things[:_TRIED_FOR_LOOKS_MAX])
+        is_found = any(each.answer != "no" or each.max_age_s is not None for each in found)
+        return is_found or len(things) > _TRIED_FOR_LOOKS_MAX
 
     def _named_for(self, permission: Permission) -> dict[Thing, None]:
+        """The first of each rule and grant, then the second, and so on."""
         if permission not in self._named:
-            given = [Thing("Workflow", name) for _, grant in self.grants for name in grant.workflows]
             ruled = self._judge.named_for(self._caller, permission) if self._judge is not None else []
-            self._named[permission] = dict.fromkeys(given + ruled)
-            self._grown(len(given) + len(ruled))
+            given = [tuple(Thing("Workflow", name) for name in grant.workflows) for _, grant in self.grants]
+            named = dict.fromkeys(filter(None, chain.from_iterable(zip_longest(*ruled, *given))))
+            self._named[permission] = named
+            self._grown(len(named))
         return self._named[permission]
 
     def _decide(self, permission: Permission, thing: Thing) -> Verdict:

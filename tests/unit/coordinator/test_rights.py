@@ -19,7 +19,7 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.rights import ALL, Grant, RightsLimits, RuleText
 from node.coordinator.state.state import State
 from node.errors import AgreementNeeded, Forbidden, NotFound
-from node.rights.judge import CLUSTER, TENANT, Judge, Thing
+from node.rights.judge import CLUSTER, SOME, TENANT, Judge, Thing
 from node.rights.permissions import Permission
 from node.rights.rules import GRANTS_RULE, Agreement
 
@@ -188,6 +188,18 @@ def test_what_a_guest_may_do_is_told_by_few_decisions_however_many_rules_there_a
     assert len(asked) < 20
 
 
+@pytest.mark.parametrize("condition", ['principal in Group::"%s"', 'true && principal in Group::"%s"'])
+def test_who_is_permitted_something_by_one_of_many_rules_is_told_so(replica: Replica, condition: str) -> None:
+    rule = (
+        'permit (principal, action == Action::"executions:start", resource == Workflow::"w%d") when { %s };'
+    )
+    replica.put("".join(rule % (n, condition % ("support" if n == 90 else "other")) for n in range(100)))
+    replica.grant("g1", "viewer", *(f"v{number}" for number in range(30)))
+    assert Permission.START in replica.rights.permitted(ANN)
+    assert Permission.OPERATE not in replica.rights.permitted(ANN)
+    assert replica.answer(Permission.START, SOME) == "yes"
+
+
 _WHO = [
     "",
     '== User::"ann"',
@@ -202,6 +214,10 @@ _WHERE = [
     ")",
     '== Workflow::"a")',
     'in Workflow::"b")',
+    '== Workflow::"c") when { principal in Group::"support" && principal == User::"bob" }',
+    '== Workflow::"b") when { principal in Group::"x" || principal == User::"ann" }',
+    '== Workflow::"b") unless { principal in Group::"x" }',
+    '== Workflow::"a") when { principal in Group::"x" }',
     ') unless { resource in [Workflow::"a", Workflow::"c"] }',
 ]
 
