@@ -10,6 +10,7 @@ import asyncio
 import re
 import time
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -17,6 +18,8 @@ from thaiyyal.connection import Connection
 from thaiyyal.decisions import Decision, DecisionCalls, pauses_s, with_answer
 from thaiyyal.errors import ApiError, ClientError, Unreachable, Untrusted, WaitsForAgreement
 
+_SHORT_WILL_DO: Final = ("/v1/workflows", "/v1/dead-letters:")
+"""Of what these answer the short fields say what was done."""
 _sends_max: Final = 5
 """Of a call that is sent again and is held again, each time by other rules; then WaitsForAgreement is raised."""
 _LISTS: Final = re.compile(r"/v1/(queues|breakers)(?=/)")
@@ -71,6 +74,10 @@ class HeldCalls:
             try:
                 answer = await send()
             except WaitsForAgreement as again:  # by one more rule
+                if again.request != decision.id and (done := await self._look(decision.id)).was_done:
+                    with suppress(ClientError):  # it is a repetition of that one, whose answer was lost
+                        await self._decisions.withdraw(again.request)
+                    raise AnswerLost(done) from None
                 sends += 1
                 if sends >= _sends_max:
                     raise
@@ -146,9 +153,11 @@ class HeldCalls:
                 return None
             raise AnswerLost(decision)
         body = decision.answer["body"]
-        source = None if decision.answer.get("whole", True) else _source_of(method, path, body)
-        if source is None:
+        if decision.answer.get("whole", True) or path.startswith(_SHORT_WILL_DO):
             return body
+        source = _source_of(method, path, body)
+        if source is None:
+            raise AnswerLost(decision)
         try:
             return {**body, **await self._connection.call("GET", source)}
         except ApiError as refusal:

@@ -255,6 +255,9 @@ def _became(decision: Decision) -> str:
 def _check_done(decision: Decision) -> None:
     """Ends the command when the call was not done, and will not be."""
     if decision.has_ended and decision.status != "done":
+        if decision.was_done:
+            text = f"{decision.id} was done as urgent, and refused afterwards: nothing is undone by that"
+            raise exits.Stop(text, exits.NOT_OK)
         raise exits.Stop(f"{decision.id} was not done", exits.NOT_OK)
 
 

@@ -12,7 +12,8 @@ import pytest
 from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestServer
 
-from tests.decisions_rig import ONCE, Deciding, deciding, token
+from node.errors import Unavailable
+from tests.decisions_rig import ONCE, Deciding, ask, deciding, token
 from thaiyyal import NotDone, SyncClient, WaitsForAgreement, WhenHeld
 from thaiyyal.client import AnswerLost, ApiError, Client, RetrySettings
 from thaiyyal.decisions import Approval, signal_of
@@ -267,3 +268,33 @@ async def test_a_login_that_is_too_old_is_told_and_not_tried_again(node: Decidin
         with pytest.raises(ApiError, match="login_too_old") as refused:
             await art.start(workflow_id="payout")
     assert (refused.value.what_to_do, asked) == ("thaiyyal-node login --fresh", ["/v1/executions"])
+
+
+async def test_a_call_that_is_sent_again_and_loses_its_answer_waits_for_no_second_agreement(
+    node: Deciding, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    door = """@id("door") @agree("1 of finance")
+    forbid (principal in Group::"partners", action == Action::"workflows:write", resource);"""
+    async with node.client("root", "admins") as root:
+        await root.register_workflow(workflow("1"), workflow_id="free")
+        await root.schedules.put("hook", {"workflow": "free", "when": {"hook": True}})
+        await root.access.put_rules((await root.access.rules())["text"] + door)
+    let_through = node.decisions._let_through
+
+    async def loses(*given: Any) -> Any:
+        await let_through(*given)
+        raise Unavailable("the node went away")
+
+    def agree(held: WaitsForAgreement) -> None:
+        tasks.append(
+            asyncio.create_task(ask(node, "fay finance", "POST", f"/v1/decisions/{held.request}/agree"))
+        )
+
+    monkeypatch.setattr(node.decisions, "_let_through", loses)
+    tasks: list[asyncio.Task[Any]] = []
+    when = WhenHeld(wait=True, on_wait=agree)
+    async with Client(node.address, token=token("pat", "authors", "partners"), when_held=when) as pat:
+        with pytest.raises(AnswerLost):
+            await pat.schedules.new_address("hook")
+        assert [each.status for each in (await pat.decisions.list(all=True))[0]] == ["withdrawn", "done"]
+    await asyncio.gather(*tasks)

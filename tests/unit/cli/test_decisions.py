@@ -115,6 +115,13 @@ async def test_what_is_refused_or_taken_back_is_not_done(asked_by: As, file: str
     assert (status, err) == (0, f"{request}: withdrawn by jwt:art\n")
 
 
+async def test_what_was_urgent_and_is_refused_is_not_said_to_be_undone(asked_by: As, file: str) -> None:
+    await asked_by("art/authors", "workflows", "register", file, "--id", "wages", "--urgent", "INC-812")
+    await asked_by("fay/finance", "decisions", "refuse", "rq-1")
+    status, _, err = await asked_by("art/authors", "decisions", "wait", "rq-1")
+    assert (status, "was done as urgent, and refused afterwards" in err) == (1, True)
+
+
 async def test_what_is_urgent_is_done_where_the_rule_permits_it(asked_by: As, file: str) -> None:
     refused = await asked_by(
         "art/authors", "decisions", "urgent", await held(asked_by, file), "--why", "INC-812"
