@@ -63,6 +63,10 @@ class Grants(Struct, frozen=True):
 class WithoutRole(Forbidden):
     """The issuer knows them, and nothing that it says gives them a role here."""
 
+    what_to_do = (
+        "Whoever runs the nodes lets a group of yours in: `start --oidc-grant GROUP=guest`, or another role."
+    )
+
     def __init__(self, message: str, grants: Grants) -> None:
         super().__init__(message)
         self.grants = grants
