@@ -79,7 +79,7 @@ class Request(Struct, array_like=True, frozen=True):
     ended_at: float = 0.0
     urgent: str = ""  # why it is carried out before all have agreed; that is still due
     carrier: str = ""  # whose commands pass, as `Caller` has it
-    headers: tuple[tuple[str, str], ...] = ()
+    headers: tuple[tuple[str, str], ...] = ()  # where `body` does not have them
     agreed_at: float = 0.0  # since then it may be carried out
     row: tuple[str, str] | None = None  # (table, name) of what it changes, both "" without one: versions.py
     is_sent_again: bool = (

@@ -30,7 +30,6 @@ from node.features.decisions.views import (
 )
 from node.rights.judge import CLUSTER
 from node.rights.permissions import Permission
-from node.rights.rules import GRANTS_RULE
 from node.values.fields import Value
 
 if TYPE_CHECKING:
@@ -44,6 +43,7 @@ ROLES_ASKED_MAX: Final = 10
 """By one person at a time."""
 ROLE_BYTES_MAX: Final = 32 * 1024
 """Of such a request: its reason and a hundred workflows fit."""
+_ASKS_FOR_ROLE: Final = "grantRole"
 _LIST_MAX: Final = 200
 
 
@@ -78,7 +78,7 @@ class HoldCall(Change[RequestView], frozen=True, tag=154):
                 status=403,
             )
         now = leader.cluster_clock.now()
-        if GRANTS_RULE in self.rules:
+        if self.operation == _ASKS_FOR_ROLE:
             _check_room(leader, caller, len(self.body), now)
         request = Request(
             self.operation,
@@ -362,7 +362,7 @@ def _check_room(leader: Coordinator, caller: Caller, size: int, now: float) -> N
     own = sum(
         tenant == caller.tenant and request.caller.subject == caller.subject
         for (tenant, _), request in leader.state.requests.items()
-        if request.status == WAITING and request.until > now and request.asked[0].rule == GRANTS_RULE
+        if request.status == WAITING and request.until > now and request.operation == _ASKS_FOR_ROLE
     )
     if own >= ROLES_ASKED_MAX:
         text = f"{caller.subject} waits for {own} roles already; withdraw some (limit {ROLES_ASKED_MAX})"

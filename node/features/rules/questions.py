@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -91,6 +92,7 @@ class PutRules(Change[RuleText], frozen=True, tag=143):
         above = [texts[ALL].text] if self.tenant != ALL and ALL in texts else []
         _check_agreed(above, known.text, written, CLUSTER if self.tenant == ALL else TENANT)
         _check_keeps_a_way(leader, self.tenant, self.text)
+        _check_lasting(leader, known.text, written, CLUSTER if self.tenant == ALL else TENANT)
         by = leader.asker("")[0]
         command = commands.PutRules(self.tenant, self.text if written else "", revision, by)
         made: RuleText = await leader.propose(command, size=len(self.text))
@@ -121,6 +123,20 @@ def _check_agreed(above: list[str], before: str, written: tuple[Rule, ...], thin
         asked = " and ".join(dict.fromkeys(str(rule.agreement) for rule in gone.values()))
         text = f"this changes what {', '.join(gone)} says, and needs the agreement that it asks for: {asked}"
         raise AgreementNeeded(text, rules=list(gone), thing=str(thing))
+
+
+def _check_lasting(leader: Coordinator, before: str, written: tuple[Rule, ...], thing: Thing) -> None:
+    """A permit outlasts the role by which it is put: who has that for a time needs an admin, as for a longer one."""
+    caller = current_caller()
+    if caller is None or GRANTS_RULE in caller.agreed or leader.rights.highest_given(caller)[1] == math.inf:
+        return
+    kept = {rule.meaning for rule in rules_of(before)}
+    new = [rule.id for rule in written if rule.permits and rule.meaning not in kept]
+    if new:
+        text = (
+            f"{', '.join(new)} would permit something for longer than your role lasts: an admin has to agree"
+        )
+        raise AgreementNeeded(text, rules=[GRANTS_RULE], thing=str(thing))
 
 
 async def _check_could_agree(leader: Coordinator, tenant: str, text: str, written: tuple[Rule, ...]) -> None:

@@ -149,3 +149,14 @@ async def test_who_needs_an_agreement_to_change_access_looks_at_it_without(node:
         assert (await ask(node, "ada admins", "GET", f"/v1/access/{path}"))[0] == 200
     assert (await ask(node, "ada admins", "POST", "/v1/access/rules:plan", {"text": ""}))[0] == 200
     assert (await ask(node, "ada admins", "PUT", "/v1/access/rules", {"text": ""}))[0] == 202
+
+
+async def test_who_is_admin_for_an_hour_permits_nothing_for_good(node: Deciding) -> None:
+    assert (await ask(node, "ada admins", "POST", "/v1/access/grants", GIVEN))[0] == 201
+    rule = '%s (principal == User::"sue", action, resource);'
+    assert (await ask(node, "max finance", "PUT", "/v1/access/rules", {"text": rule % "forbid"}))[0] == 200
+    status, waits = await ask(node, "max finance", "PUT", "/v1/access/rules", {"text": rule % "permit"})
+    assert (status, waits["waits_for"]) == (202, ["1 of role:admin"])
+    assert (await ask(node, "ada admins", "POST", f"/v1/decisions/{waits['request']}/agree"))[1][
+        "status"
+    ] == "done"
