@@ -287,8 +287,9 @@ def grants(addresses: list[str], as_json: bool) -> None:
             (
                 each["id"],
                 each["who"],
-                each["role"],
-                ", ".join(each["workflows"]) or "everything",
+                "(urgent)" if each.get("rules") else each["role"],
+                ", ".join([f"rule {rule}" for rule in each.get("rules", ())] or each["workflows"])
+                or "everything",
                 moment_text(each["until"]),
                 age_text(each["used_at"]) if each.get("used_at") else "never",
                 age_text(each["made_at"]),

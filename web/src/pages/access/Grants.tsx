@@ -14,6 +14,10 @@ import { nameOf, useMay } from "../../session"
 import { type Grant, ROLE_OPTIONS } from "./rights"
 
 const NONE: Grant[] = []
+/** After an urgent call it gives no role, and lets calls go before the agreement that some rules ask for. */
+const whatFor = ({ rules, workflows }: Grant) =>
+  (rules?.length ? rules.map((rule) => `rule ${rule}`) : workflows).join(", ") || "everything"
+
 const idOf = ({ id }: Grant) => id
 
 export function Grants() {
@@ -55,9 +59,9 @@ export function Grants() {
             <span role="gridcell" className="strong" title={grant.who}>
               {grant.who}
             </span>
-            <span role="gridcell">{grant.role}</span>
-            <span role="gridcell" title={grant.workflows.join(", ")}>
-              {grant.workflows.join(", ") || "everything"}
+            <span role="gridcell">{grant.rules?.length ? "(urgent)" : grant.role}</span>
+            <span role="gridcell" title={whatFor(grant)}>
+              {whatFor(grant)}
             </span>
             <span role="gridcell" title={grant.reason}>
               {grant.reason}

@@ -39,6 +39,7 @@ export interface Grant {
   reason: string
   made_at: string
   made_by: string
+  rules?: string[]
   used_at?: string | null
 }
 
