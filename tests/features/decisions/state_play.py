@@ -171,18 +171,20 @@ class Play:
         name = self.one("art", "amy")
         caller = replace(self.caller(name), groups=("authors",), role="author")
         verdict = self.rights.verdict(caller, Permission.WRITE, PAYOUT)
-        if verdict.answer == "yes":
-            assert not self.doors or any(said.is_urgent and said.by == name for said in self.said.values())
+        urgent = [said for said in self.said.values() if said.is_urgent and said.by == name]
+        opened = {rule for said in urgent for rule, *_ in said.asked}
+        doors = tuple(door for door in self.doors if verdict.answer == "held" and door[0] in verdict.rules)
+        assert verdict.answer != "no"
+        assert all(door in doors or door[0] in opened for door in self.doors), "a rule has not held it"
+        if not doors:
             return
-        assert verdict.answer == "held"
-        assert set(verdict.rules) == {rule for rule, *_ in self.doors}
         self.count += 1
         question = q.HoldCall(
             "putSchedule", "PUT /", "", b"\xc4\x00", str(PAYOUT), verdict.rules, True, f"k{self.count}"
         )
         view = self.answer(replace(caller, asks="workflows:write"), question)
         assert view is not None
-        self.said[view.number] = Said(name, self.doors, view.until, self.version)
+        self.said[view.number] = Said(name, doors, view.until, self.version)
 
     def agree(self) -> None:
         """Somebody agrees to a call, or tries to."""

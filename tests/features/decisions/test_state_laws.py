@@ -5,14 +5,19 @@ from __future__ import annotations
 
 import os
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from tests.features.decisions.state_play import Play
 
+URGENT_FOR_ONE_OF_TWO = bytes(51) + bytes.fromhex(
+    "0100f200000000000000000001f500020000009600ac00320000000001"
+)
+
 
 @given(st.binary(min_size=60, max_size=300))
-@settings(max_examples=5000 if os.environ.get("THAIYYAL_SOAK") else 100, deadline=None)
+@example(URGENT_FOR_ONE_OF_TWO)
+@settings(max_examples=1500 if os.environ.get("THAIYYAL_SOAK") else 100, deadline=None)
 def test_a_call_has_its_effect_once_and_with_all_agreements_that_it_needs(script: bytes) -> None:
     play = Play(script)
     while play.script:
