@@ -83,7 +83,7 @@ class Route:
 
     def __post_init__(self) -> None:
         self.method, _, self.path = self.request.partition(" ")
-        self.asks = self.permission.value
+        self.asks = str(self.permission)
 
     def __call__(self, handler: Handler) -> Route:
         """With its handler."""
