@@ -303,6 +303,8 @@ def _one_execution_each(events: list[Event], logs: dict[str, Any]) -> list[str]:
         by = end["by"] or {"name": None, "time": text_of(0)}
         if (by["name"], int(moment_of(by["time"]))) != (name, moment_of(line["time"])):
             wrong.append(f"{due}: {id} says that it was started by {by}")
+        if end["status"] == "cancelled" and not paid[id] and _was_deleted(events, name, line, clocks.began):
+            continue
         if (end["status"], end["value"]) != ("completed", line["time"]):
             wrong.append(f"{due}: {id} is {end['status']} with {end['value']}")
         elif len(paid[id]) != 1:
@@ -312,3 +314,12 @@ def _one_execution_each(events: list[Event], logs: dict[str, Any]) -> list[str]:
             if early_s > EARLY_S:
                 wrong.append(f"{due}: {id} ran {early_s:.3f} s early")
     return wrong + [f"{id}, started by {end['by']}, is in no log" for id, end in ends.items()]
+
+
+def _was_deleted(events: list[Event], name: str, line: dict[str, Any], began: float) -> bool:
+    """Was its schedule being deleted when this run ended? One that is started in the same entry has not begun."""
+    ended = moment_of(line["ended_at"]) - began
+    deletes = [e["at"] for e in events if e.get("f") == "delete" and e["key"] == name]
+    return any(
+        first - 1.0 <= ended <= last + 1.0 for first, last in zip(deletes[::2], deletes[1::2], strict=False)
+    )
