@@ -18,6 +18,7 @@ from node.api.server import Call
 from node.coordinator.engine import Forwards
 from node.rights.permissions import Permission
 from node.telemetry.collector import registry_of
+from workflow.catalogue.functions import functions
 from workflow.schema import workflow_schema
 
 TAG: Final = "node"
@@ -74,8 +75,9 @@ async def status(call: Call) -> AnyReply:
 
 @Route("GET /v1/step-types", "listStepTypes", Permission.LOOK, {200: "StepTypes"})
 async def step_types(call: Call) -> AnyReply:
-    """Step types that this node runs."""
-    return Reply(as_json({"step_types": call.node.step_types()}))
+    """Step types that this node runs, and the functions of expressions."""
+    offered = [function._asdict() for function in functions()]
+    return Reply(as_json({"step_types": call.node.step_types(), "functions": offered}))
 
 
 @Route("GET /v1/openapi.json", "getOpenApi", Permission.LOOK, {200: ""})
@@ -153,7 +155,14 @@ SCHEMAS: Final[dict[str, Json]] = {
         optional=("commit", "python", "modules"),
     ),
     "StepTypes": object_of(
-        {"step_types": {"type": "array", "items": object_of({"name": TEXT, "effect": TEXT})}}
+        {
+            "step_types": {"type": "array", "items": object_of({"name": TEXT, "effect": TEXT})},
+            "functions": {
+                "type": "array",
+                "description": "Of level 2. In `arguments`, `?` follows one that may be left out.",
+                "items": object_of({"name": TEXT, "arguments": TEXT, "gives": TEXT}),
+            },
+        }
     ),
     "Health": object_of({"status": TEXT, "reason": TEXT}, optional=("reason",)),
 }

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
-from workflow.level2.functions import FUNCTIONS
+from workflow.catalogue.functions import functions as described_functions
 from workflow.level2.shapes import KINDS, DataField, Shape
 from workflow.level2.types import SHAPES
 from workflow.steps.base import StepType
@@ -27,16 +27,9 @@ def _cell(text: str) -> str:
 def functions() -> str:
     """Name, arguments, meaning of each function of level 2."""
     lines = ["| function | arguments | gives |", "| --- | --- | --- |"]
-    for name, row in FUNCTIONS.items():
-        most = "or more" if row.most is None else f"to {row.most}"
-        count = str(row.least) if row.least == row.most else f"{row.least} {most}"
-        if row.calls:
-            count += f"; argument {row.calls[0] + 1} is a function"
-        if row.zone is not None:
-            count += f"; argument {row.zone + 1} is a time zone"
-        lines.append(f"| `{name}` | {count} | {_cell(row.about)} |")
-    lines.append("| `now` | 0 | this moment, a date |")
-    lines.append("| `link` | 1 | address by which others send this signal ([links](features/links.md)) |")
+    for name, arguments, gives in described_functions():
+        more = " ([links](features/links.md))" if name == "link" else ""
+        lines.append(f"| `{name}` | {f'`{arguments}`' if arguments else 'none'} | {_cell(gives)}{more} |")
     return "\n".join(lines) + "\n"
 
 
