@@ -1,7 +1,7 @@
 import { expect, test } from "vitest"
 import type { Definition } from "../../api"
 import { definitionOf, drawingOf, freeId, idsOf } from "./drawing"
-import { withNames } from "./renaming"
+import { withNames } from "./canvas/renaming"
 
 /** As the original editor exports it. */
 const exported: Definition = {

@@ -2,11 +2,11 @@
 
 import { Plus, X } from "lucide-react"
 import { useId } from "react"
-import type { Json } from "../../api"
-import { words } from "../../format"
-import { isLongNumber, textOf } from "../../json"
-import { JsonField, LinesField, NumberInput } from "../../parts/Fields"
-import { TextArea } from "../../parts/TextArea"
+import type { Json } from "../../../api"
+import { words } from "../../../format"
+import { isLongNumber, textOf } from "../../../json"
+import { JsonField, LinesField, NumberInput } from "../../../parts/Fields"
+import { TextArea } from "../../../parts/TextArea"
 
 export interface Schema {
   type?: string | string[]

@@ -1,13 +1,13 @@
 /** Keep the drawing as a new version. */
 
 import { useState } from "react"
-import { at, type Definition, post, type Workflow } from "../../api"
-import { useQuery } from "../../live"
-import { Dialog } from "../../parts/basics"
-import { Form } from "../../parts/Form"
-import { listOf, useAll } from "../../parts/rows"
-import { TextArea } from "../../parts/TextArea"
-import { go, href } from "../../route"
+import { at, type Definition, post, type Workflow } from "../../../api"
+import { useQuery } from "../../../live"
+import { Dialog } from "../../../parts/basics"
+import { Form } from "../../../parts/Form"
+import { listOf, useAll } from "../../../parts/rows"
+import { TextArea } from "../../../parts/TextArea"
+import { go, href } from "../../../route"
 
 export function SaveDialog({
   workflow,

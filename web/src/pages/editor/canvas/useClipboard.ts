@@ -1,27 +1,27 @@
 /** Copy, cut and paste of steps: by keys, which work where browsers give pages no clipboard, too, and by buttons. */
 
 import { useEffect } from "react"
-import { several } from "../../format"
-import { attempt, copy, say } from "../../parts/basics"
-import { textOfBytes } from "../../parts/reading"
+import { several } from "../../../format"
+import { attempt, copy, say } from "../../../parts/basics"
+import { textOfBytes } from "../../../parts/reading"
 
 interface Clipboard {
   /** The chosen steps as text; undefined: none is chosen. */
   taken: () => { text: string; steps: number } | undefined
   remove: () => void
   paste: (text: string) => void
-  /** While a dialog is open, the keys are its own. */
-  isOff: boolean
 }
 
-const isField = (target: EventTarget | null) =>
-  target instanceof Element && !!target.closest("input:not([type=checkbox]), textarea")
+/** In a field, and while a dialog is open, the keys are its own. */
+export const isElsewhere = (target: EventTarget | null) =>
+  !!document.querySelector("dialog[open]") ||
+  (target instanceof Element && !!target.closest("input:not([type=checkbox]), textarea, [contenteditable]"))
 
-export function useClipboard({ taken, remove, paste, isOff }: Clipboard) {
+export function useClipboard({ taken, remove, paste }: Clipboard) {
   const told = (steps: number, isCut: boolean) => `${several(steps, "step")} ${isCut ? "cut" : "copied"}`
   useEffect(() => {
     const onCopy = (event: ClipboardEvent) => {
-      const found = isOff || isField(event.target) || getSelection()?.toString() ? undefined : taken()
+      const found = isElsewhere(event.target) || getSelection()?.toString() ? undefined : taken()
       if (!found) return
       event.preventDefault()
       event.clipboardData!.setData("text/plain", found.text)
@@ -29,7 +29,7 @@ export function useClipboard({ taken, remove, paste, isOff }: Clipboard) {
       say(told(found.steps, event.type === "cut"))
     }
     const onPaste = (event: ClipboardEvent) => {
-      if (isOff || isField(event.target)) return
+      if (isElsewhere(event.target)) return
       event.preventDefault()
       const [file] = event.clipboardData!.files
       if (!file) return paste(event.clipboardData!.getData("text/plain"))

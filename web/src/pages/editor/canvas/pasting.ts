@@ -1,8 +1,8 @@
 /** Steps as text, which other windows, editors and files take, and steps out of such a text. */
 
-import type { Definition } from "../../api"
-import { positionsOf } from "../../graph/layout"
-import { definitionOf, type Drawing, drawnEdge, drawnStep, freeId, idsOf } from "./drawing"
+import type { Definition } from "../../../api"
+import { positionsOf } from "../../../graph/layout"
+import { definitionOf, type Drawing, drawnEdge, drawnStep, freeId, idsOf } from "../drawing"
 import type { Names } from "./renaming"
 
 /** The chosen steps and the edges between them, as a workflow of their own. */

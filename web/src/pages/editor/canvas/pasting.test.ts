@@ -1,6 +1,6 @@
 import { expect, test } from "vitest"
-import type { Definition } from "../../api"
-import { definitionOf, drawingOf } from "./drawing"
+import type { Definition } from "../../../api"
+import { definitionOf, drawingOf } from "../drawing"
 import { looksLikeWorkflow, newNames, partOf, withPart } from "./pasting"
 
 const VIEW = { x: -100, y: -100, width: 1000, height: 1000 }

@@ -1,8 +1,8 @@
 /** Every type of step that this node runs: drag one onto the canvas, or choose it to put it behind the chosen step. */
 
 import { useState } from "react"
-import { words } from "../../format"
-import { iconOf } from "../../graph/StepNode"
+import { words } from "../../../format"
+import { iconOf } from "../../../graph/StepNode"
 
 export interface StepType {
   name: string

@@ -1,8 +1,8 @@
 /** Other ids for steps, also where expressions name them: the node reads those, as it runs them. */
 
-import { type Definition, type Place, post } from "../../api"
-import { type Drawing, drawnStep, edgesOf } from "./drawing"
-import { type Fault, faultOf } from "../../parts/useValidation"
+import { type Definition, type Place, post } from "../../../api"
+import { type Drawing, drawnStep, edgesOf } from "../drawing"
+import { type Fault, faultOf } from "../../../parts/useValidation"
 
 export type Names = Record<string, string>
 

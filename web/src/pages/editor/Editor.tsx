@@ -1,0 +1,172 @@
+/** The editor, put together: draw a workflow, run it, save it as a new version. */
+
+import { Play, Save } from "lucide-react"
+import { useCallback, useEffect, useMemo, useState } from "react"
+import type { Workflow } from "../../api"
+import { useQuery } from "../../live"
+import { say } from "../../parts/basics"
+import { Level } from "../../parts/Fields"
+import { StartDialog } from "../../parts/StartDialog"
+import { useValidation } from "../../parts/useValidation"
+import { href } from "../../route"
+import { useMay } from "../../session"
+import { EdgeForm } from "./canvas/EdgeForm"
+import { Stage } from "./canvas/Stage"
+import { StepsForm } from "./canvas/StepsForm"
+import { Tools } from "./canvas/Tools"
+import { type Steps, useSteps } from "./canvas/useSteps"
+import { DraftNote } from "./drafts/DraftNote"
+import { SaveDialog } from "./drafts/SaveDialog"
+import { type Beginning, useStory } from "./drafts/useStory"
+import { definitionOf } from "./drawing"
+import { type Editing, EditingContext, useEditing } from "./editing"
+import type { Schema } from "./fields/SchemaForm"
+import { StepForm } from "./StepForm"
+import { StepPalette, type StepType } from "./steps/StepPalette"
+import { VerdictLine } from "./VerdictLine"
+import { WorkflowForm } from "./WorkflowForm"
+
+interface EditorProps {
+  latest: Workflow | undefined
+  isLatest: boolean
+  beginning: Beginning | undefined
+}
+
+const NO_SCHEMAS = {}
+const NO_SOURCE = { progress: "" }
+const noLook = () => undefined
+
+export function Editor({ latest, isLatest, beginning }: EditorProps) {
+  const draft = useStory(latest, isLatest, beginning)
+  const { story, setDrawing, change, undo, redo } = draft
+  const { base: workflow, present: drawing, doubts } = story
+  const [dialog, setDialog] = useState<"run" | "save">()
+  const mayWrite = useMay("workflows:write")
+  const { data: known } = useQuery<{ step_types: StepType[] }>("/v1/step-types", { live: false })
+  const { data: schema } = useQuery<{ $defs: Record<string, Schema> }>("/v1/schema/workflow.json", {
+    live: false,
+  })
+  const definition = useMemo(() => definitionOf(drawing), [drawing])
+  const checked = useValidation(definition)
+  const verdict = useMemo(
+    () => checked && { ...checked, warnings: [...(doubts ?? []), ...checked.warnings] },
+    [checked, doubts],
+  )
+  const level = drawing.rest.language === 2 ? 2 : 1
+  const types = useMemo(
+    () => (known?.step_types ?? []).filter(({ levels }) => levels.includes(level)),
+    [known, level],
+  )
+
+  const choose = useCallback(
+    (id: string) =>
+      setDrawing((before) => ({
+        ...before,
+        steps: before.steps.map((step) => ({ ...step, selected: step.id === id })),
+        edges: before.edges.map((one) => ({ ...one, selected: false })),
+      })),
+    [setDrawing],
+  )
+  const schemas = schema?.$defs ?? NO_SCHEMAS
+  const editing: Editing = {
+    story,
+    drawing,
+    definition,
+    level,
+    types,
+    schemas,
+    verdict,
+    source: NO_SOURCE,
+    change,
+    setDrawing,
+    choose,
+    undo,
+    redo,
+  }
+  const steps = useSteps(editing)
+  const faults = verdict?.faults ?? []
+  const canRun = !faults.length && drawing.steps.length > 0
+
+  useEffect(() => {
+    const onKey = (event: KeyboardEvent) => {
+      if (!(event.ctrlKey || event.metaKey) || event.key.toLowerCase() !== "s") return
+      event.preventDefault() // in a field, too: the browser would save its page
+      if (document.querySelector("dialog[open]")) return
+      if (canRun && mayWrite) setDialog("save")
+      else if (faults.length) say(`Not saved: ${faults[0].step} ${faults[0].message}`, { bad: true })
+    }
+    addEventListener("keydown", onKey)
+    return () => removeEventListener("keydown", onKey)
+  })
+
+  return (
+    <EditingContext value={editing}>
+      <div className="page fixed execution editor">
+        <header className="top">
+          <div>
+            <a className="crumb" href={href(["workflows"])}>
+              Workflows
+            </a>
+            <h1>{workflow?.id ?? "New workflow"}</h1>
+            <span className="tag">language {level}</span>
+            <DraftNote onDiscard={draft.discard} />
+          </div>
+          <div className="actions">
+            <Tools steps={steps} />
+            {mayWrite ? (
+              <>
+                <button onClick={() => setDialog("run")} disabled={!canRun}>
+                  <Play size={14} aria-hidden="true" /> Run…
+                </button>
+                <button className="primary" onClick={() => setDialog("save")} disabled={!canRun}>
+                  <Save size={14} aria-hidden="true" /> Save…
+                </button>
+              </>
+            ) : (
+              <em>to be saved by an author</em>
+            )}
+          </div>
+        </header>
+        <div className="split">
+          <StepPalette types={types} onAdd={steps.add} />
+          <section className="stage" aria-label="Canvas">
+            <Stage steps={steps} look={noLook} />
+            <VerdictLine />
+          </section>
+          <Level value={level}>
+            <Chosen steps={steps} />
+          </Level>
+        </div>
+        {dialog === "run" && <StartDialog definition={definition} onClose={() => setDialog(undefined)} />}
+        {dialog === "save" && (
+          <SaveDialog
+            workflow={workflow}
+            definition={definition}
+            onSaved={draft.saved}
+            onClose={() => setDialog(undefined)}
+          />
+        )}
+      </div>
+    </EditingContext>
+  )
+}
+
+/** The panel of what is chosen: steps, an edge, or the workflow itself. */
+function Chosen({ steps: { rename, removeSteps } }: { steps: Steps }) {
+  const { drawing, choose } = useEditing()
+  const chosen = drawing.steps.filter(({ selected }) => selected)
+  if (chosen.length > 1)
+    return <StepsForm steps={chosen.map(({ id }) => id)} onChoose={choose} onRemove={removeSteps} />
+  const [step] = chosen
+  if (step)
+    return (
+      <StepForm
+        key={drawing.steps.indexOf(step)} // not its id: who gives it another one goes on in the next field
+        node={step.data.node}
+        onRename={(id) => rename(step.id, id)}
+        onRemove={removeSteps}
+      />
+    )
+  const edge = drawing.edges.find(({ selected }) => selected)
+  return edge ? <EdgeForm key={edge.id} edge={edge} /> : <WorkflowForm />
+}

@@ -1,0 +1,112 @@
+/** The panel of the chosen step. */
+
+import { useState } from "react"
+import type { Json, WorkflowNode } from "../../api"
+import { Fold, say } from "../../parts/basics"
+import { JsonField } from "../../parts/Fields"
+import { StepFindings } from "../../parts/Findings"
+import { withStep } from "./drawing"
+import { useEditing } from "./editing"
+import { SchemaForm } from "./fields/SchemaForm"
+import { Panel } from "./Panel"
+
+interface StepFormProps {
+  node: WorkflowNode
+  /** Gives false where it was refused. */
+  onRename: (id: string) => Promise<boolean>
+  onRemove: () => void
+}
+
+export function StepForm({ node, onRename, onRemove }: StepFormProps) {
+  const { drawing, level, types, schemas, verdict, change } = useEditing()
+  const isTaken = (id: string) => drawing.steps.some((step) => step.id === id)
+  const onChange = (next: WorkflowNode) => change(`step ${node.id}`, (before) => withStep(before, next))
+  const [id, setId] = useState(node.id)
+  const [known, setKnown] = useState(node.id)
+  if (node.id !== known) {
+    setKnown(node.id)
+    setId(node.id)
+  }
+  const schema = schemas[`level${level}.${node.type}`]
+  const data = node.data ?? {}
+  const wanted = id.trim()
+  const isFree = wanted === node.id || (!!wanted && !isTaken(wanted))
+  const rename = async () => {
+    if (wanted === node.id) return setId(wanted)
+    if (!isFree)
+      say(`${node.id} keeps its id: ${wanted ? `another step is called ${wanted}` : "it needs one"}.`)
+    if (!isFree || !(await onRename(wanted))) setId(node.id)
+  }
+  const faults = verdict?.faults.filter(({ step }) => step === node.id) ?? []
+  const told = {
+    faults: faults.filter(({ field }) => !schema?.properties?.[field]), // the others stand at their fields
+    warnings: verdict?.warnings ?? [],
+  }
+  return (
+    <Panel title={node.id} onRemove={onRemove}>
+      <StepFindings verdict={told} step={node.id} />
+      <div className="field">
+        <label htmlFor="step-id">Id</label>
+        <input
+          id="step-id"
+          value={id}
+          aria-invalid={!isFree}
+          onChange={(event) => setId(event.target.value)}
+          onKeyDown={(event) => event.key === "Enter" && event.currentTarget.blur()}
+          onBlur={() => void rename()}
+        />
+        <small className={isFree ? "" : "bad"}>
+          {isFree
+            ? "Expressions that name it follow: node.<id>"
+            : wanted
+              ? "Another step has this id."
+              : "A step needs an id."}
+        </small>
+      </div>
+      <div className="field">
+        <label htmlFor="step-type">Type</label>
+        <select
+          id="step-type"
+          value={node.type ?? ""}
+          onChange={({ target }) => onChange({ ...node, type: target.value })}
+        >
+          {!types.some(({ name }) => name === node.type) && (
+            <option value={node.type ?? ""}>{node.type || "not given"}</option>
+          )}
+          {types.map(({ name }) => (
+            <option key={name}>{name}</option>
+          ))}
+        </select>
+      </div>
+      {schema ? (
+        <SchemaForm
+          key={node.type}
+          schema={schema}
+          value={data}
+          problems={faults}
+          skip={["label"]}
+          onChange={(next) => onChange({ ...node, data: next })}
+        />
+      ) : (
+        <JsonField
+          label="Data"
+          value={node.data}
+          onChange={(next) => onChange({ ...node, data: next as Record<string, Json> | undefined })}
+          isDefinition
+          isStructure
+          hint="the fields of this type, in JSON"
+        />
+      )}
+      <Fold title="Retries, limits, queue" open={!!node.policy}>
+        <SchemaForm
+          schema={schemas.policy ?? {}}
+          value={node.policy ?? {}}
+          onChange={(policy) => {
+            const { policy: _, ...others } = node
+            onChange(Object.keys(policy).length ? { ...others, policy } : others)
+          }}
+        />
+      </Fold>
+    </Panel>
+  )
+}

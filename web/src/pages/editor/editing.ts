@@ -1,0 +1,41 @@
+/** What all parts of the editor know of the drawing, and how they change it. */
+
+import { createContext, use } from "react"
+import type { Definition } from "../../api"
+import type { Fault, Verdict } from "../../parts/useValidation"
+import type { Drawing } from "./drawing"
+import type { Schema } from "./fields/SchemaForm"
+import type { StepType } from "./steps/StepPalette"
+import type { Story } from "./story"
+
+/** Where the values beside the steps come from, after those that are pinned. */
+export interface Source {
+  execution?: string
+  /** In a loop: the number of the element. */
+  item?: number
+  /** Another one whenever the execution has got further: values are asked for again. */
+  progress: string
+}
+
+export interface Editing {
+  story: Story
+  drawing: Drawing
+  definition: Definition
+  level: 1 | 2
+  /** Those of this level. */
+  types: StepType[]
+  schemas: Record<string, Schema>
+  verdict: Verdict | undefined
+  source: Source
+  /** A step on the way back; changes under one `name` that follow each other are one. */
+  change: (name: string, next: (before: Drawing) => Drawing, doubts?: Fault[]) => void
+  /** What is no step on the way back: choosing, and the moments of a drag. */
+  setDrawing: (next: (before: Drawing) => Drawing) => void
+  choose: (step: string) => void
+  undo: () => void
+  redo: () => void
+}
+
+export const EditingContext = createContext<Editing | null>(null)
+
+export const useEditing = () => use(EditingContext)!
