@@ -6,6 +6,7 @@ Without a browser these tests are left out, with the reason; `.ci/run` installs 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -13,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.browser.scene import OPTIONS, fill
+from tests.browser.scene import OPTIONS, STEPS, fill
 from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Behaviour, ledger
 from tests.proxy_rig import NGINX, running_nginx
@@ -27,6 +28,7 @@ CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shuti
 ARGUMENTS = ["--no-sandbox", f"--host-resolver-rules=MAP {HOST} 127.0.0.1"]
 WAIT_MS = 30_000.0  # for what the cluster has to do first; a busy machine takes its time
 playwright.expect.set_options(timeout=WAIT_MS)
+_AUTHORS = itertools.count(1)
 
 
 @dataclass
@@ -64,7 +66,19 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
 
 
 @pytest.fixture(scope="session")
-def browser(scene: Scene) -> Iterator[playwright.Browser]:
+def studio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
+    """One node without a scene, for what is drawn in the editor."""
+    if CHROMIUM is None:
+        pytest.skip("no browser: install chromium")
+    options = ("--slots", "2", "--load", STEPS, "--allow-http", "--allow-localhost")
+    with running_cluster(tmp_path_factory.mktemp("studio"), voters=1, options=options) as cluster:
+        yield Scene(cluster)
+
+
+@pytest.fixture(scope="session")
+def browser() -> Iterator[playwright.Browser]:
+    if CHROMIUM is None:
+        pytest.skip("no browser: install chromium")
     with playwright.sync_playwright() as running:
         chromium = running.chromium.launch(executable_path=CHROMIUM, args=ARGUMENTS)
         yield chromium
@@ -108,6 +122,35 @@ def page(browser: playwright.Browser, scene: Scene) -> Iterator[playwright.Page]
     page.on("requestfailed", failed)
     page.on("response", answered)
     page.goto(login(scene.address))
+    yield page
+    context.close()
+    assert not found
+
+
+@pytest.fixture
+def author(studio: Scene) -> str:
+    """The token of somebody who has drawn nothing yet."""
+    with studio.cluster.client() as client:
+        return client.access.create_token(f"author-{next(_AUTHORS)}", role="admin").text
+
+
+@pytest.fixture
+def editor(browser: playwright.Browser, studio: Scene, author: str) -> Iterator[playwright.Page]:
+    """An empty canvas on the studio's node. At its end: no script has failed, and the page's policy has refused nothing."""
+    context = browser.new_context(base_url=studio.address, viewport={"width": 1400, "height": 900})
+    context.set_default_timeout(WAIT_MS)
+    found: list[str] = []
+    page = context.new_page()
+
+    def printed(message: playwright.ConsoleMessage) -> None:
+        if message.type == "error" and not message.text.startswith("Failed to load resource"):
+            found.append(message.text)
+
+    page.on("console", printed)
+    page.on("pageerror", lambda error: found.append(str(error)))
+    page.goto(f"/#/login?token={author}")
+    page.get_by_role("heading", name="Executions").wait_for()
+    page.goto("/#/editor")
     yield page
     context.close()
     assert not found
