@@ -1,1 +1,1 @@
-"""Registered workflows, and checks of payloads."""
+"""Registered workflows, versioned by content."""

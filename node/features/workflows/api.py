@@ -1,13 +1,12 @@
-"""/v1/workflows: registered definitions, versioned by content, and the check of a definition before it is used."""
+"""/v1/workflows: registered definitions, versioned by content."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import re
-from collections.abc import Callable
 from decimal import Decimal, InvalidOperation
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
@@ -33,20 +32,15 @@ from node.api.render import page_json, workflow_object
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
-from node.coordinator.checking import CheckReport
 from node.errors import NotFound, Problem
 from node.rights.permissions import Permission
-from workflow.places import Place
 from workflow.renaming import renamed
-from workflow.source import SourceInvalid, decode_text, read_source
 
 TAG: Final = "workflows"
 TAG_ABOUT: Final = "Registered definitions, versioned by content"
 
 
 _AS_WRITTEN: Final = msgspec_json.Encoder(decimal_format="number")
-# The registered one, and what was in use before it was.
-_YAML_TYPES: Final = frozenset(("application/yaml", "application/x-yaml", "text/yaml", "text/x-yaml"))
 
 
 class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -63,12 +57,6 @@ class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     workflow: WorkflowObject
     steps: Annotated[dict[str, Annotated[str, Meta(min_length=1, max_length=200)]], Meta(min_length=1)]
-
-
-class ValidateBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/workflows:validate`."""
-
-    workflow: WorkflowObject
 
 
 @Route(
@@ -203,48 +191,6 @@ async def rename_steps(call: Call) -> AnyReply:
     return Reply(await asyncio.to_thread(_renamed, bytes(fields.workflow), fields.steps))
 
 
-@Route(
-    "POST /v1/workflows:validate",
-    "validateWorkflow",
-    Permission.WORKFLOWS,
-    {200: "CheckReport"},
-    body=ValidateBody,
-    text_body="application/yaml",
-    problems=(400, 408, 413, 415, 429),
-)
-async def validate(call: Call) -> AnyReply:
-    """Every problem of a payload, with its place.
-
-    A body of YAML is the workflow itself: the answer has it as JSON too.
-    """
-    kind = call.request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
-    if kind in _YAML_TYPES:
-        answer = await asyncio.to_thread(_checked_text, await call.any_body(), call.node.check)
-        return Reply(as_json(answer))
-    fields = await call.read(ValidateBody)
-    report = await asyncio.to_thread(call.node.check, bytes(fields.workflow))
-    return Reply(as_json(report_object(report)))
-
-
-def _checked_text(body: bytes, check: Callable[[bytes], CheckReport]) -> dict[str, Any]:
-    """As `report_object`, with the lines and columns of the text, and with `workflow`: null when it is no YAML."""
-    try:
-        source = read_source(decode_text(body), "yaml")
-    except SourceInvalid as error:
-        unread = CheckReport(False, str(error), (Problem("", str(error)),), loads=False)
-        report = report_object(unread)
-        report["problems"][0] |= _place_object(error.place)
-        return {**report, "workflow": None}
-    report = report_object(check(source.json.encode()))
-    for found in (*report["problems"], *report["warnings"]):
-        found |= _place_object(source.place_of(found["path"]))
-    report["warnings"] += [
-        {"path": found.path, "message": found.message, **_place_object(found.place)}
-        for found in source.warnings
-    ]
-    return {**report, "workflow": msgspec.Raw(source.json.encode())}
-
-
 def _renamed(payload: bytes, names: dict[str, str]) -> bytes:
     """The answer of the rename route. Numbers are in it as they were written. Raises ApiError."""
     text = without_lone_surrogates(payload)
@@ -266,24 +212,6 @@ def _renamed(payload: bytes, names: dict[str, str]) -> bytes:
     workflow, left = renamed(tree, names)
     problems = [{"path": problem.path, "message": problem.message} for problem in left]
     return _AS_WRITTEN.encode({"workflow": workflow, "left": problems}) + b"\n"
-
-
-def _place_object(place: Place | None) -> dict[str, int | None]:
-    return {"line": place.line if place else None, "column": place.column if place else None}
-
-
-def report_object(report: CheckReport) -> dict[str, Any]:
-    """The answer of the validate route."""
-    return {
-        "valid": report.valid,
-        "error": report.error or None,
-        "problems": [
-            {"path": problem.path, "message": problem.message, "code": problem.code or "workflow_invalid"}
-            for problem in report.problems
-        ],
-        "warnings": [{"path": found.path, "message": found.message} for found in report.warnings],
-        "steps_total": report.steps_total,
-    }
 
 
 def _workflow_id(call: Call) -> str:
@@ -308,8 +236,6 @@ def _payload_id(payload: bytes) -> str:
 class _PayloadHead(Struct):
     workflow_id: str = ""
 
-
-_LINE: Final[Json] = {"type": ["integer", "null"]}
 
 SCHEMAS: Final[dict[str, Json]] = {
     "Workflow": object_of(
@@ -343,25 +269,5 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "description": "Expressions that may still have an old id, and why.",
             },
         }
-    ),
-    "CheckReport": object_of(
-        {
-            "valid": {"type": "boolean"},
-            "error": TEXT_OR_NULL,
-            "problems": {"type": "array", "items": ref("ProblemItem")},
-            "warnings": {
-                "type": "array",
-                "items": object_of(
-                    {"path": TEXT, "message": TEXT, "line": _LINE, "column": _LINE},
-                    optional=("line", "column"),
-                ),
-                "description": "What runs, and hardly does what was meant.",
-            },
-            "steps_total": COUNT,
-            "workflow": {
-                "description": "Of a text of YAML: the JSON that it means; null when it cannot be read."
-            },
-        },
-        optional=("workflow",),
     ),
 }

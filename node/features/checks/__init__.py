@@ -1,0 +1,1 @@
+"""Checks of a workflow before it is used: by itself, and as the cluster would start it."""
