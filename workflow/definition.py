@@ -44,13 +44,18 @@ class FlowEdge:
 
 @dataclass(frozen=True, slots=True)
 class InputSpec:
-    """One declared input."""
+    """One declared field: an input of a workflow, or a question of a form."""
 
     name: str
-    type: str | None = None  # string | number | boolean | array | object
+    type: str | None = None  # string | number | boolean | array | object | bytes | any
     required: bool = False
     has_default: bool = False
     default: Value = None
+    title: str = ""
+    description: str = ""
+    choices: tuple[Value, ...] = ()  # texts or numbers; of an array: what its elements may be
+    format: str | None = None  # of a text: lines | date | datetime
+    new_keys: tuple[str, ...] = ()  # those of `inputs.LEVEL2_KEYS` that its declaration has
 
 
 @dataclass(frozen=True)

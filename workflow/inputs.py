@@ -1,15 +1,23 @@
-"""Declared inputs of a workflow, and their values for one execution."""
+"""Declared fields, which are the inputs of a workflow and the questions of a form, and their values."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 from workflow.definition import Definition, InputSpec, LoadError, Problem
-from workflow.values import Bytes, Value, from_json, with_floats
+from workflow.moments import is_date_time
+from workflow.values import Bytes, Value, from_json, json_form, with_floats
 
 inputs_max: Final = 1000
-_SPEC_FIELDS = frozenset({"type", "required", "default", "description", "label"})
+choices_max: Final = 1000
+title_chars_max: Final = 200  # of a title, and of a choice
+FORMATS: Final = ("lines", "date", "datetime")
+_LEVEL1_KEYS: Final = frozenset({"type", "required", "default", "description", "label"})
+LEVEL2_KEYS: Final = ("title", "choices", "format")
+"""At level 1, `inputs` with any other key than those above is no declaration, and workflows that run rely on that."""
+_CHOICES_NAMED: Final = 10
 TYPES: Final[Mapping[str, tuple[type, ...]]] = {
     "string": (str,),
     "number": (float, int),
@@ -31,7 +39,7 @@ class InputsInvalid(LoadError):
 def looks_declared(data: Any) -> bool:
     """Whether a level-1 payload's `inputs` key is a declaration, and not something that the original ignored."""
     return isinstance(data, dict) and all(
-        isinstance(spec, dict) and _SPEC_FIELDS.issuperset(spec) for spec in data.values()
+        isinstance(spec, dict) and _LEVEL1_KEYS.issuperset(spec) for spec in data.values()
     )
 
 
@@ -42,32 +50,120 @@ def parse_inputs(data: Any) -> dict[str, InputSpec]:
     if len(data) > inputs_max:
         raise LoadError(f"too many inputs: {len(data)} (limit: {inputs_max})")
     problems: list[Problem] = []
-    specs = {name: _parse_spec(name, spec, problems) for name, spec in data.items()}
+    specs = {name: read_field(name, spec, f"inputs.{name}", problems) for name, spec in data.items()}
     if problems:
         raise LoadError(f"{problems[0].path}: {problems[0].message}", problems)
     return specs
 
 
-def _parse_spec(name: str, data: Any, problems: list[Problem]) -> InputSpec:
-    path = f"inputs.{name}"
+def read_field(
+    name: str, data: Any, path: str, problems: list[Problem], *, also: Collection[str] = ()
+) -> InputSpec:
+    """One declaration, which stands at `path`. What is wrong with it goes to `problems`, and not into the answer.
+
+    `also`: keys that the caller reads itself."""
     if not isinstance(data, dict):
         problems.append(Problem(path, "must be an object"))
         return InputSpec(name)
+
+    def wrong(key: str, message: str) -> None:
+        problems.append(Problem(f"{path}.{key}", message))
+
     for key in data:
-        if key not in _SPEC_FIELDS:
-            problems.append(Problem(f"{path}.{key}", "unknown field"))
+        if key not in _LEVEL1_KEYS and key not in LEVEL2_KEYS and key not in also:
+            wrong(key, "unknown field")
     kind = data.get("type")
     if kind is not None and (type(kind) is not str or kind not in TYPES):
-        problems.append(Problem(f"{path}.type", f"must be one of {', '.join(TYPES)}"))
+        hint = f'; write "type": "string", "format": "{kind}"' if kind in FORMATS else ""
+        wrong("type", f"must be one of {', '.join(TYPES)}{hint}")
         kind = None
     required = data.get("required", False)
     if type(required) is not bool:
-        problems.append(Problem(f"{path}.required", "must be true or false"))
+        wrong("required", "must be true or false")
         required = False
-    spec = InputSpec(name, kind, required, "default" in data, from_json(data.get("default")))
-    if spec.has_default and spec.default is not None and not _fits(spec, spec.default):
-        problems.append(Problem(f"{path}.default", f"must be of type {kind}"))
+    title = data.get("title")
+    if title is not None and (type(title) is not str or len(title) > title_chars_max):
+        wrong("title", f"must be a text of at most {title_chars_max} characters")
+        title = None
+    form = data.get("format")
+    if form is not None and form not in FORMATS:
+        wrong("format", f"must be one of {', '.join(FORMATS)}")
+        form = None
+    elif form is not None and kind not in (None, "string"):
+        wrong("format", f"is for the type string, not {kind}")
+        form = None
+    spec = InputSpec(
+        name,
+        "string" if form is not None else kind,
+        required,
+        "default" in data,
+        from_json(data.get("default")),
+        title=_text(title) or _text(data.get("label")),
+        description=_text(data.get("description")),
+        format=form,
+        new_keys=tuple(key for key in LEVEL2_KEYS if key in data),
+    )
+    if data.get("choices") is not None:
+        spec = replace(spec, choices=_choices(spec, from_json(data["choices"]), wrong))
+    if spec.default is not None and not _fits(spec, spec.default):
+        wrong("default", f"must be of type {spec.type}")
+    elif spec.default is not None and (refusal := refusal_of(spec, spec.default)):
+        wrong("default", refusal)
     return spec
+
+
+def _text(value: Any) -> str:
+    """`label` and `description` may be anything, and are shown when they are texts."""
+    return value if type(value) is str else ""
+
+
+def _choices(spec: InputSpec, given: Value, wrong: Callable[[str, str], None]) -> tuple[Value, ...]:
+    if spec.type in ("boolean", "object", "bytes"):
+        wrong("choices", f"are for texts, numbers and arrays of them, not for the type {spec.type}")
+        return ()
+    if type(given) is not list or not 0 < len(given) <= choices_max:
+        wrong("choices", f"must be an array of 1 to {choices_max} texts or numbers")
+        return ()
+    taken: dict[Value, None] = {}
+    for place, choice in enumerate(given):
+        if type(choice) not in (str, float, int):
+            refusal = "must be a text or a number"
+        elif type(choice) is str and len(choice) > title_chars_max:
+            refusal = f"must have at most {title_chars_max} characters"
+        elif choice in taken:
+            refusal = "is there twice"
+        else:
+            refusal = "" if spec.type == "array" else refusal_of(spec, choice)
+        if refusal:
+            wrong(f"choices[{place}]", refusal)
+        else:
+            taken[choice] = None
+    return tuple(taken)
+
+
+def refusal_of(spec: InputSpec, value: Value) -> str:
+    """Why a value does not fit its declaration, to stand behind the field's name: "must be …". Empty when it fits.
+
+    The value is never in the text: it may be confidential."""
+    if not _fits(spec, value):
+        return f"must be of type {spec.type}, not {_kind_of(value)}"
+    if spec.format == "date" and not _is_date(value):
+        return "must be a date such as 2026-01-31"
+    if spec.format == "datetime" and not is_date_time(value):
+        return "must be a date and time with its offset, such as 2026-01-31T12:00:00+01:00"
+    if not spec.choices:
+        return ""
+    allowed = frozenset(spec.choices)
+    chosen = value if spec.type == "array" else [value]
+    if all(type(each) in (str, float, int) and each in allowed for each in chosen):
+        return ""
+    named = ", ".join(map(json_form, spec.choices[:_CHOICES_NAMED]))
+    more = ", …" if len(spec.choices) > _CHOICES_NAMED else ""
+    return f"{'must hold only' if spec.type == 'array' else 'must be one of'} {named}{more}"
+
+
+def _is_date(text: str) -> bool:
+    return len(text) == len("2026-01-31") and is_date_time(f"{text}T00:00:00Z")
 
 
 def _fits(spec: InputSpec, value: Value) -> bool:
@@ -91,19 +187,25 @@ def numbers_of_level(level: int, inputs: dict[str, Value]) -> dict[str, Value]:
         raise InputsInvalid([Problem("inputs", text)]) from None
 
 
-def bind_inputs(definition: Definition, given: Mapping[str, Value] | None) -> dict[str, Value]:
+def bind_inputs(
+    definition: Definition, given: Mapping[str, Value] | None, unread: Collection[str] = ()
+) -> dict[str, Value]:
     """The inputs of one execution: those given, and defaults for the rest.
 
-    Inputs that are not declared are allowed: every entry becomes a context constant. Raises InputsInvalid with
-    every problem.
+    Inputs that are not declared are allowed: every entry becomes a context constant. Of those in `unread` only
+    the type is known, and checked. Raises InputsInvalid with every problem.
     """
     bound = numbers_of_level(definition.level, dict(given) if given else {})
     problems: list[Problem] = []
     for spec in definition.inputs.values():
         if spec.name in bound:
-            if not _fits(spec, bound[spec.name]):
-                text = f"input {spec.name!r} must be of type {spec.type}, not {_kind_of(bound[spec.name])}"
-                problems.append(Problem(f"inputs.{spec.name}", text))
+            value = bound[spec.name]
+            if _fits(spec, value) and (not spec.new_keys or spec.name in unread):
+                continue
+            if value is None and spec.has_default and spec.default is None:
+                continue  # its own default, which a worker is given as a value
+            if refusal := refusal_of(spec, value):
+                problems.append(Problem(f"inputs.{spec.name}", f"input {spec.name!r} {refusal}"))
         elif spec.has_default:
             bound[spec.name] = spec.default
         elif spec.required:

@@ -342,15 +342,30 @@ def _inputs() -> Json:
     return {
         "type": "object",
         "maxProperties": inputs.inputs_max,
-        "additionalProperties": {
-            "type": "object",
-            "properties": {
-                "type": {"enum": [*inputs.TYPES, None]},
-                "required": {"type": "boolean"},
-                "default": {},
-                "description": {},
-                "label": {},
+        "additionalProperties": field_schema(),
+    }
+
+
+def field_schema() -> Json:
+    """Of one declared field."""
+    short: Json = {"maxLength": inputs.title_chars_max}
+    return {
+        "type": "object",
+        "properties": {
+            "type": {"enum": [*inputs.TYPES, None]},
+            "required": {"type": "boolean"},
+            "default": {},
+            "title": {"type": ["string", "null"], **short},
+            "description": {},
+            "label": {},
+            "choices": {
+                "type": ["array", "null"],
+                "items": {"type": ["string", "number"], **short},
+                "minItems": 1,
+                "maxItems": inputs.choices_max,
+                "uniqueItems": True,
             },
-            "additionalProperties": False,
+            "format": {"enum": [*inputs.FORMATS, None]},
         },
+        "additionalProperties": False,
     }

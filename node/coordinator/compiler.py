@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 
-from node.coordinator.definitions import Compile, Compiled
+from node.coordinator.definitions import Compile, Compiled, Need
 from node.coordinator.state.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
+from node.values.binding import Bind
 from workflow import codec, payload
 from workflow.definition import Definition, LoadError
 from workflow.inputs import bind_inputs
+from workflow.messages import ControlPlan
 from workflow.plan import compile_plan
 from workflow.steps.base import Settings, StepType
 from workflow.values import Value
@@ -38,16 +40,32 @@ def language_compiler(
             msgspec.msgpack.encode(control),
             definition.workflow_id,
             bind,
+            needs_of(definition, control),
         )
 
     return compile_payload
 
 
-def _binder(definition: Definition) -> Callable[[bytes | None], bytes | None]:
-    def bind(given: bytes | None) -> bytes | None:
+def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
+    """What keeps a cluster with members of earlier releases from taking it."""
+    places = {step.id: f"nodes[{step.index}]" for step in definition.steps}
+    needs = [
+        Need(5, f"{places[control.step_ids[step]]}.data", "an approval has `needed` or `not_starter`")
+        for step in control.deciders
+    ]
+    needs += [
+        Need(6, f"inputs.{spec.name}.{key}", f"an input has `{key}`")
+        for spec in definition.inputs.values()
+        for key in spec.new_keys
+    ]
+    return tuple(needs)
+
+
+def _binder(definition: Definition) -> Bind:
+    def bind(given: bytes | None, unread: Collection[bytes] = ()) -> bytes | None:
         values: dict[str, Value] | None = codec.decode(given) if given is not None else None
         try:
-            bound = bind_inputs(definition, values)
+            bound = bind_inputs(definition, values, [codec.decode(name) for name in unread] if unread else ())
         except LoadError as error:
             raise _refusal(error) from error
         return codec.encode(bound) if bound else None

@@ -13,7 +13,17 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
+from node.values.binding import Bind
 from workflow.messages import ControlPlan
+
+
+@dataclass(frozen=True, slots=True)
+class Need:
+    """Something at `path` of a definition that members below this feature level do not load, or would get wrong."""
+
+    level: int
+    path: str
+    what: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,9 +35,8 @@ class Compiled:
     control: ControlPlan
     control_bytes: bytes
     workflow_id: str
-    bind: Callable[[bytes | None], bytes | None] | None = (
-        None  # encoded inputs -> checked, with defaults; None: as given
-    )
+    bind: Bind | None = None  # None: inputs count as they are given
+    needs: tuple[Need, ...] = ()
 
 
 Compile = Callable[[bytes], Compiled]

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Collection
+from typing import Protocol
 
 from node.values.references import fields_of, object_of
 from node.values.sealed import blanked, is_opaque
 
-Bind = Callable[[bytes | None], bytes | None]
+
+class Bind(Protocol):
+    """Encoded inputs, checked and with their defaults. `unread`: encoded names of those that are only specimens."""
+
+    def __call__(self, given: bytes | None, unread: Collection[bytes] = (), /) -> bytes | None: ...
 
 
 def bind_beside_references(bind: Bind, given: bytes | None) -> bytes | None:
@@ -21,7 +26,7 @@ def bind_beside_references(bind: Bind, given: bytes | None) -> bytes | None:
     if fields is None:
         return bind(given)
     kept = {key: value for key, value in fields if is_opaque(value)}
-    bound = bind(object_of([(key, blanked(value)) for key, value in fields]))
+    bound = bind(object_of([(key, blanked(value)) for key, value in fields]), kept)
     if bound is None:
         return object_of(fields)
     return object_of([(key, kept.get(key, value)) for key, value in fields_of(bound) or ()])

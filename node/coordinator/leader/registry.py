@@ -24,7 +24,7 @@ async def register_workflow(
     """Equal content gives the same version again."""
     coordinator.rights.check_workflow(workflow_id)
     compiled = await coordinator._definitions.compiled(payload)
-    check_deciders(coordinator, compiled)
+    check_needs(coordinator, compiled)
     caller = current_caller()
     if caller is not None and caller.asks:
         coordinator.rights.check_started_by(caller, workflow_id, compiled)
@@ -43,15 +43,13 @@ async def register_workflow(
     )
 
 
-def check_deciders(coordinator: Coordinator, compiled: Compiled) -> None:
-    """Raises Conflict, Unavailable for approvals that a member of an earlier release would let one person decide."""
-    if not compiled.control.deciders:
-        return
-    try:
-        coordinator.check_level(5)
-    except (Conflict, Unavailable) as error:
-        text = f"an approval has `needed` or `not_starter`; {error.message}"
-        raise type(error)(text) from None
+def check_needs(coordinator: Coordinator, compiled: Compiled) -> None:
+    """Raises Conflict, Unavailable for what a member of an earlier release would not load, or would get wrong."""
+    for need in compiled.needs:
+        try:
+            coordinator.check_level(need.level)
+        except (Conflict, Unavailable) as error:
+            raise type(error)(f"{need.what}; {error.message}") from None
 
 
 def get_workflow(coordinator: Coordinator, workflow_id: str, version: int | None = None) -> WorkflowView:

@@ -14,7 +14,7 @@ from node.coordinator.definitions import Compiled
 from node.coordinator.engine import INLINE, ExecutionView, StartRequest
 from node.coordinator.idempotency import plain_key
 from node.coordinator.leader.calls import Call, refusal_error
-from node.coordinator.leader.registry import check_deciders
+from node.coordinator.leader.registry import check_needs
 from node.coordinator.run import commands as c
 from node.coordinator.run.request_keys import place_of
 from node.coordinator.state.effects import Accepted, Refused
@@ -156,7 +156,7 @@ async def _submit_start(
         version = found.version
     else:
         raise RequestInvalid("a start needs a workflow or a workflow_id", status=400)
-    check_deciders(coordinator, compiled)
+    check_needs(coordinator, compiled)
     inputs = request.inputs
     keys: list[str] | None = None
     if compiled.bind is not None:

@@ -150,8 +150,9 @@ def test_declared_inputs_are_checked_by_type_and_kept_by_name() -> None:
     )
     seen: list[Any] = []
 
-    def bind(data: bytes | None) -> bytes | None:
+    def bind(data: bytes | None, unread: Any = ()) -> bytes | None:
         assert data is not None
+        assert [codec.decode(name) for name in unread] == ["text", "list"]
         seen.append(codec.decode(data))
         return codec.encode(codec.decode(data) | {"more": "default"})
 
@@ -161,7 +162,7 @@ def test_declared_inputs_are_checked_by_type_and_kept_by_name() -> None:
     assert find(bound) == [text, items]
     assert codec.decode(with_names(bound))["more"] == "default"
     assert bind_beside_references(lambda data: data, None) is None
-    assert bind_beside_references(lambda _: None, given) == given
+    assert bind_beside_references(lambda *_: None, given) == given
 
 
 # ---- the pool ------------------------------------------------------------------------------------------------------

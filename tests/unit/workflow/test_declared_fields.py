@@ -1,0 +1,97 @@
+"""Titles, choices and formats of declared fields."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from node.coordinator.compiler import language_compiler
+from node.errors import RequestInvalid
+from node.values.binding import bind_beside_references
+from node.values.references import Reference, object_of
+from workflow import codec
+from workflow.definition import Problem
+from workflow.execute import run_local
+from workflow.inputs import read_field, refusal_of
+from workflow.payload import load
+from workflow.values import from_json
+
+SIZES = {"type": "string", "choices": ["S", "M"]}
+DATE, MOMENT = {"format": "date"}, {"type": "string", "format": "datetime"}
+
+
+def declaring(field: dict[str, Any], language: int = 2) -> dict[str, Any]:
+    step = {"id": "a", "type": "number", "data": {"value": 1}}
+    return {"language": language, "inputs": {"x": field}, "nodes": [step]}
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "refusal"),
+    [
+        (SIZES, "M", ""),
+        (SIZES, "m", 'must be one of "S", "M"'),
+        (SIZES, 1, "must be of type string, not number"),
+        ({"choices": [1, 2.5]}, 1, ""),
+        ({"choices": [1, 2.5]}, True, "must be one of 1, 2.5"),
+        ({"choices": [1]}, {}, "must be one of 1"),
+        ({"type": "array", "choices": ["a", "b"]}, ["b", "a"], ""),
+        ({"type": "array", "choices": ["a", "b"]}, ["a", ["b"]], 'must hold only "a", "b"'),
+        (DATE, "2028-02-29", ""),
+        (DATE, "2026-02-29", "must be a date such as 2026-01-31"),
+        (DATE, "20260131", "must be a date such as 2026-01-31"),
+        (DATE, 5, "must be of type string, not number"),
+        (MOMENT, "2026-01-31T12:00:00+05:30", ""),
+        (
+            MOMENT,
+            "2026-01-31T12:00:00",
+            "must be a date and time with its offset, such as 2026-01-31T12:00:00+01:00",
+        ),
+        ({"format": "lines"}, "a\nb", ""),
+    ],
+)
+def test_a_value_is_judged_by_its_declaration(field: Any, value: Any, refusal: str) -> None:
+    problems: list[Problem] = []
+    assert refusal_of(read_field("x", field, "x", problems), from_json(value)) == refusal
+    assert not problems
+
+
+@pytest.mark.parametrize(
+    ("field", "paths"),
+    [
+        ({"title": 5, "format": [], "colour": 1}, ["colour", "title", "format"]),
+        ({"type": "number", "format": "date"}, ["format"]),
+        ({"type": "boolean", "choices": [True]}, ["choices"]),
+        ({"choices": []}, ["choices"]),
+        ({"choices": list(range(1001))}, ["choices"]),
+        ({"type": "string", "choices": ["a", 1, "a", {}]}, ["choices[1]", "choices[2]", "choices[3]"]),
+        (SIZES | {"default": "L"}, ["default"]),
+        (DATE | {"default": "today"}, ["default"]),
+    ],
+)
+def test_every_fault_of_a_declaration_is_named(field: Any, paths: list[str]) -> None:
+    problems: list[Problem] = []
+    read_field("x", field, "form.x", problems)
+    assert [problem.path for problem in problems] == [f"form.x.{path}" for path in paths]
+
+
+def test_a_run_takes_only_one_of_the_choices() -> None:
+    definition = load(declaring(SIZES))
+    assert run_local(definition, {"x": "S"}).error is None
+    error = run_local(definition, {"x": "XL"}).error
+    assert error is not None
+    assert error.message == 'input \'x\' must be one of "S", "M"'
+
+
+def test_at_level_1_inputs_with_these_keys_stay_what_the_original_ignored() -> None:
+    assert not load(declaring(SIZES | {"required": True}, language=1)).inputs
+
+
+def test_a_value_that_the_leader_cannot_read_is_left_to_the_worker() -> None:
+    bind = language_compiler()(json.dumps(declaring(SIZES)).encode()).bind
+    assert bind is not None
+    given = object_of([(codec.encode("x"), Reference(b"a" * 32, 70_000, 0xDB).encoded())])
+    assert bind_beside_references(bind, given) == given
+    with pytest.raises(RequestInvalid, match="must be one of"):
+        bind_beside_references(bind, codec.encode({"x": ""}))
