@@ -58,6 +58,12 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         for spec in definition.inputs.values()
         for key in spec.new_keys
     ]
+    needs += [
+        Need(6, f"nodes[{step.index}].data", "`link` is told whom it is sent to")
+        for step in definition.steps
+        for expression in getattr(step.data, "expressions", ())
+        if any(call.name == "link" and len(call.texts) > 1 for call in expression.calls)
+    ]
     return tuple(needs)
 
 

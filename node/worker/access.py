@@ -7,7 +7,7 @@ which edges are live, how many items a loop has, how long and for what a step wa
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from node.values.error_texts import LOOKED_FOR, normal_text
 from node.values.policy_keys import KEYS_NEEDED, keys_or_shared
 from node.values.references import fields_of, object_of
 from node.values.sealing import Sealer
+from node.values.signal_links import SignalLinks
 from node.worker.redaction import Redactor
 from workflow import codec
 from workflow.messages import SegmentResult, Spawn, StepError, StepPolicy, Task, Wait
@@ -30,18 +31,18 @@ _KEYS_NEEDED: Final = codec.encode({KEYS_NEEDED: []})[:-1]
 class Access:
     """Of one task. Methods may be called by several threads."""
 
-    __slots__ = ("_keys_needed", "_redactor", "_sealer", "link", "secrets", "tenant")
+    __slots__ = ("_keys_needed", "_redactor", "_sealer", "links", "secrets", "tenant")
 
     def __init__(
         self,
         sealer: Sealer | None,
         secrets: Mapping[str, str] | None,
         tenant: str = DEFAULT_TENANT,
-        link: Callable[[str], str] | None = None,
+        links: SignalLinks | None = None,
     ) -> None:
-        """`link`: signal -> the address by which others send it to the execution."""
+        """`links`: makes the addresses by which others send something to the execution."""
         self.tenant = tenant
-        self.link = link
+        self.links = links
         self._sealer = sealer
         self._redactor = Redactor(secrets) if secrets else None
         self.secrets = secrets or {}

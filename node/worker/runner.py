@@ -198,7 +198,7 @@ class Runner:
         if sealed_for is None and secrets is None and links is None and tenant == DEFAULT_TENANT:
             return NO_ACCESS
         sealer = None if sealed_for is None else self._sealers[sealed_for]
-        return Access(sealer, secrets, tenant, None if links is None else links.address)
+        return Access(sealer, secrets, tenant, links)
 
     def _unstarted(self) -> list[RunningAttempt]:
         """Take back all CPU tasks that the main thread has not begun; it may begin some meanwhile."""

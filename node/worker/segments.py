@@ -8,12 +8,15 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from node.values.in_runner import RunnerPayloads
+from node.values.signal_links import Bound, SignalLinks
 from node.worker.access import NO_ACCESS, Access
 from node.worker.messages import SegmentKind, SegmentResult, Task
 from workflow.definition import LoadError
 from workflow.execute import run_segment, run_segment_now
 from workflow.level2.http import client_secrets
+from workflow.level2.links import LinkedQuestions
 from workflow.level2.templates import Data
+from workflow.linking import MakesLinks
 from workflow.payload import load
 from workflow.plan import Plan, compile_plan
 from workflow.steps.base import Services, Step
@@ -33,6 +36,7 @@ class LoadedPlan:
 
     plan: Plan
     kinds: list[SegmentKind]
+    questions: LinkedQuestions | None = None  # where steps make links
 
 
 class Segments:
@@ -72,7 +76,8 @@ class Segments:
                     any(getattr(plan.steps[index].step.data, "has_links", False) for index in segment.steps),
                 )
             )
-        return LoadedPlan(plan, kinds)
+        has_links = any(kind.has_links for kind in kinds)
+        return LoadedPlan(plan, kinds, LinkedQuestions(plan) if has_links else None)
 
     def _secrets_of(self, steps: Iterable[Step]) -> list[str]:
         """What the templates of these steps and of their named clients read."""
@@ -85,21 +90,22 @@ class Segments:
 
     def run_now(self, loaded: LoadedPlan, task: Task, access: Access = NO_ACCESS) -> SegmentResult:
         """Run a segment that awaits nothing."""
-        services = self._services_for(access)
+        services = self._services_for(access, loaded, task)
         return self._left(
             run_segment_now(loaded.plan, self._given(task, access), services), loaded, task, access
         )
 
     async def run(self, loaded: LoadedPlan, task: Task, access: Access = NO_ACCESS) -> SegmentResult:
         """Run a segment that may await."""
-        services = self._services_for(access)
+        services = self._services_for(access, loaded, task)
         result = await run_segment(loaded.plan, self._given(task, access), services)
         return self._left(result, loaded, task, access)
 
-    def _services_for(self, access: Access) -> Services:
-        if not access.secrets and access.link is None:
+    def _services_for(self, access: Access, loaded: LoadedPlan, task: Task) -> Services:
+        if not access.secrets and access.links is None:
             return self._services
-        return replace(self._services, secrets=access.secrets, link=access.link)
+        link = None if access.links is None else _link_of(access.links, loaded, task)
+        return replace(self._services, secrets=access.secrets, link=link)
 
     def _given(self, task: Task, access: Access) -> Task:
         """The task with the values that its steps see."""
@@ -112,3 +118,16 @@ class Segments:
         if access is not NO_ACCESS:
             result = access.closed(result, loaded.plan.segments[task.segment].policy)
         return result if self._payloads is None else self._payloads.cut(result, access.tenant)
+
+
+def _link_of(links: SignalLinks, loaded: LoadedPlan, task: Task) -> MakesLinks:
+    """`link(…)` for the steps of one task: a question in a loop is the one of their own item."""
+
+    def link(name: str, to: str = "", /) -> str:
+        questions = loaded.questions
+        if questions is None or (question := questions.by_name.get(name)) is None:
+            return links.address(name, Bound(to))
+        depth = questions.depth(question, loaded.plan.segments[task.segment].steps[0])
+        return links.address(question.id, Bound(to, task.path[:depth]))
+
+    return link

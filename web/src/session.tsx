@@ -47,7 +47,10 @@ const Current = createContext<Session | null>(null)
 export const useSession = () => useContext(Current)!
 
 /** `token:2975d1 (laptop)` is the laptop, `local:ann` is ann. */
-export const nameOf = (subject: string) => /\((.+)\)$/.exec(subject)?.[1] ?? subject.replace(/^\w+:/, "")
+export function nameOf(subject: string): string {
+  if (subject.startsWith("link (")) return subject // it went to this address; who used it is not known
+  return /\((.+)\)$/.exec(subject)?.[1] ?? subject.replace(/^\w+:/, "")
+}
 
 export const useMay = (permission: Permission) => useSession().who.permissions.includes(permission)
 

@@ -80,5 +80,5 @@ def functions() -> list[Described]:
     return [
         *(Described(name, _ARGUMENTS[name], _GIVES.get(name, row.about)) for name, row in FUNCTIONS.items()),
         Described("now", "", "this moment, a date"),
-        Described("link", "signal", "address by which others send this signal"),
+        Described("link", "name, to?", "address by which others answer this approval or send this signal"),
     ]

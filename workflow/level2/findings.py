@@ -13,9 +13,10 @@ from typing import Any, Final
 from workflow.definition import Problem
 from workflow.level2 import dates
 from workflow.level2.addresses import doubts
-from workflow.level2.decisions import are_too_few, deciders_of, signal_name
+from workflow.level2.decisions import are_too_few, deciders_of
 from workflow.level2.functions import Call
 from workflow.level2.grammar import compile_expression
+from workflow.level2.links import WAITING_TYPES, LinkedQuestions, has_link, signal_of
 from workflow.level2.plan import ERROR_PORT, ITEM
 from workflow.level2.scope import ExpressionError
 from workflow.level2.shapes import Shape, has_template
@@ -286,30 +287,54 @@ def _without_zone(path: str, text: str) -> Iterable[Problem]:
 
 
 def links(plan: Plan) -> Iterable[Problem]:
-    """Addresses for signals that no step waits for, or takes from whoever has no login."""
-    for_logins = {
-        signal_name(step.id, step.type, step.step.data or {})
-        for step in plan.steps
-        if step.type == "approval" and deciders_of(step.step.raw or {}) != Deciders()
-    }
-    names = {
-        signal_name(step.id, step.type, step.step.data or {})
-        for step in plan.steps
-        if step.type in ("wait_signal", "approval")
-    }
-    if any(type(name) is not str or "{{" in name for name in names):
-        return  # computed ones may be any
-    for step in sorted(plan.steps, key=lambda step: step.step.index):
+    """Addresses for signals that no step waits for, and for approvals that they cannot answer."""
+    making = [step for step in plan.steps if getattr(step.step.data, "has_links", False)]
+    if not making:
+        return
+    waiting = [step for step in plan.steps if step.type in WAITING_TYPES]
+    questions = LinkedQuestions(plan)
+    for step in sorted(making, key=lambda step: step.step.index):
         calls = {call for each in getattr(step.step.data, "expressions", ()) for call in each.calls}
-        meant = {text for call in calls if call.name == "link" for text in call.texts if text is not None}
-        for text in sorted(meant - names):
-            near = get_close_matches(text, names, n=1)
-            hint = f"; did you mean {near[0]!r}?" if near else ""
-            shown = f"link({text[:200]!r}): no step of this workflow waits for this signal{hint}"
-            yield Problem(f"nodes[{step.step.index}].data", shown)
-        for text in sorted(meant & for_logins):
-            shown = f"link({text[:200]!r}) decides nothing: this approval asks who decides, and that takes a login"
-            yield Problem(f"nodes[{step.step.index}].data", shown)
+        for name in sorted({call.texts[0] for call in calls if call.name == "link" and call.texts[0]}):
+            if doubt := _of_link(name, step, waiting, questions):
+                yield Problem(f"nodes[{step.step.index}].data", f"link({name[:200]!r}){doubt}")
+
+
+def _of_link(name: str, step: StepPlan, waiting: Sequence[StepPlan], questions: LinkedQuestions) -> str:
+    """What is wrong with it, as it stands behind the call; "" if nothing is."""
+    if (question := questions.by_name.get(name)) is not None:
+        try:
+            questions.depth(question, step.index)
+        except ExpressionError as error:
+            return f": {error.reason}"
+        return ""
+    takers = [each for each in waiting if signal_of(each) == name]
+    signals = [str(signal_of(each)) for each in waiting]
+    is_computed = any("{{" in signal for signal in signals)  # then it may be any
+    for each in takers or [each for each in waiting if each.id == name]:
+        data = each.step.raw or {}
+        if each.type != "approval":
+            continue
+        if deciders_of(data) != Deciders():
+            return " decides nothing: this approval asks who decides, and that takes a login"
+        if takers and not any(data.get(field) for field in _NOT_PLAIN):
+            continue
+        if has_link(each):
+            return f" decides nothing: several steps wait for this signal; write link({each.id!r})"
+        return (
+            f' decides nothing until the approval {each.id!r} says "link": true; then whoever has the link '
+            "can read its question and answer it"
+        )
+    if takers or is_computed:
+        return ""
+    near = get_close_matches(name, [*signals, *questions.by_name], n=1)
+    return ": no step of this workflow waits for this signal" + (
+        f"; did you mean {near[0]!r}?" if near else ""
+    )
+
+
+_NOT_PLAIN: Final = ("approvers", "title", "text", "show", "form", "choices")
+"""An approval without these is decided by the link of its signal, which shows nothing."""
 
 
 def addresses(plan: Plan) -> Iterable[Problem]:

@@ -56,6 +56,10 @@ class Row(NamedTuple):
     zone: int | None = None
 
 
+link_to_chars_max = 254
+"""Of the address that a link is sent to: the longest one that a mail can have."""
+
+
 class Call(NamedTuple):
     """What stands in an expression: a function, and of each argument its text if it is nothing but one."""
 
@@ -99,8 +103,8 @@ def bind(name: str, arguments: Sequence[Closure | Function], position: int) -> C
         _check_count(name, 0, 0, len(arguments))
         return lambda scope: scope.now()
     if name == "link":
-        _check_count(name, 1, 1, len(arguments))
-        return _link(arguments[0], position)
+        _check_count(name, 1, 2, len(arguments))
+        return _link(arguments, position)
     row = FUNCTIONS.get(name)
     if row is None:
         raise ExpressionError(f"unknown function {name!r}{_near(name)}")
@@ -128,20 +132,27 @@ def _near(name: str) -> str:
     return f"; did you mean {near[0]!r}?" if near else ""
 
 
-def _link(argument: Closure | Function, position: int) -> Closure:
-    if isinstance(argument, Function):
-        raise ExpressionError("link takes no function (x => …) as argument 1")
+def _link(arguments: Sequence[Closure | Function], position: int) -> Closure:
+    closures: list[Closure] = []
+    for at, argument in enumerate(arguments):
+        if isinstance(argument, Function):
+            raise ExpressionError(f"link takes no function (x => …) as argument {at + 1}")
+        closures.append(argument)
+
+    def text(value: Value, what: str, chars_max: int) -> str:
+        if type(value) is not str or not 0 < len(value) <= chars_max:
+            shown = f"{len(value)} characters" if type(value) is str else kind_name(value)
+            said = f"link takes {what}, a text of 1 to {chars_max} characters, got {shown}"
+            raise ExpressionError(said, position)
+        return value
 
     def run(scope: Scope) -> Value:
-        signal = argument(scope)
-        if type(signal) is not str or not 0 < len(signal) <= signal_chars_max:
-            shown = f"{len(signal)} characters" if type(signal) is str else kind_name(signal)
-            text = (
-                f"link takes the name of a signal, a text of 1 to {signal_chars_max} characters, got {shown}"
-            )
-            raise ExpressionError(text, position)
+        name = text(closures[0](scope), "the id of an approval or the name of a signal", signal_chars_max)
+        to = [text(each(scope), "the address that it is sent to", link_to_chars_max) for each in closures[1:]]
+        if to and not to[0].isprintable():
+            raise ExpressionError("link takes the address that it is sent to in one line", position)
         try:
-            return scope.link(signal)
+            return scope.link(name, *to)
         except ExpressionError as error:
             raise ExpressionError(f"link: {error.reason}", position) from None
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from datetime import datetime
 
+from workflow.linking import MakesLinks
 from workflow.values import Bytes, Value
 
 CALLS_MAX = 1_000_000
@@ -57,7 +58,7 @@ def _no_clock() -> datetime:
     raise ExpressionError("now() is not available here")
 
 
-def _no_link(name: str) -> str:
+def _no_link(name: str, to: str = "", /) -> str:
     raise ExpressionError("nodes make these addresses, for steps of an execution; none is to be had here")
 
 
@@ -80,14 +81,14 @@ class Scope:
         nodes: Mapping[str, Value] | None = None,
         now: Callable[[], datetime] = _no_clock,
         secrets: Mapping[str, str] | None = None,
-        link: Callable[[str], str] | None = None,
+        link: MakesLinks | None = None,
     ) -> None:
         self.names = names
         self.current = current
         self.nodes = nodes if nodes is not None else {}
         self.now = now
         self.secrets = secrets
-        self.link = link or _no_link
+        self.link: MakesLinks = link or _no_link
         self.calls_left = CALLS_MAX
         self.work_left: int | None = None
 

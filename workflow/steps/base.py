@@ -21,6 +21,7 @@ from typing import Any, Protocol
 from workflow import codec
 from workflow.durations import parse_duration
 from workflow.errors import EngineCrash, EvalError, LimitExceeded, StepFailed
+from workflow.linking import MakesLinks
 from workflow.messages import StepPolicy
 from workflow.values import Value
 
@@ -281,9 +282,7 @@ class Services:
     secrets: Mapping[str, str] | None = field(
         default=None, repr=False
     )  # of the steps that run; None: not to be had
-    link: Callable[[str], str] | None = field(
-        default=None, repr=False
-    )  # signal -> the address by which others send it to the execution
+    link: MakesLinks | None = field(default=None, repr=False)
 
     def rng(self, execution_id: str, step_id: str) -> random.Random:
         """Randomness of one step of one execution: the same on every attempt."""

@@ -26,7 +26,7 @@ from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, Thaiyyal
 from node.features.links import pages
 from node.features.links.questions import FindLinked, Linked
 from node.rights.permissions import Permission
-from node.values.signal_links import PATH, is_right
+from node.values.signal_links import PATH, vouched_for
 from workflow import codec
 from workflow.level2.decisions import FORM
 from workflow.values import Value
@@ -84,12 +84,12 @@ async def _linked(call: Call) -> Linked:
     id, signal, token = (call.parameters[name] for name in ("id", "signal", "token"))
     vault = call.node.vault
     key = vault.link_key()
-    if key is None or not is_right(key, id, signal, token):
+    if key is None or vouched_for(key, id, signal, token) is None:
         who = f"wrong addresses from {call.caller.address}"
         call.server.rates.take(who, FAILED_LOGINS_PER_S_MAX, limit="failed_logins_per_s_max")
         await vault.catch_up(CLUSTER)  # the key may be younger than what is known here
         key = vault.link_key()
-        if key is None or not is_right(key, id, signal, token):
+        if key is None or vouched_for(key, id, signal, token) is None:
             raise NotFound("nothing is at this address")
     with acting_as(None):
         return await call.ask(FindLinked(id, signal))

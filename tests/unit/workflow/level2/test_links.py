@@ -16,8 +16,8 @@ from workflow.plan import compile_plan
 from workflow.steps.base import HttpRequest, HttpResponse, Services, Settings
 
 
-def address(signal: str) -> str:
-    return f"https://flows.example.org/v1/links/0/{signal}/t"
+def address(signal: str, to: str = "") -> str:
+    return f"https://flows.example.org/v1/links/0/{signal}/t{to}"
 
 
 @pytest.mark.parametrize("text", ['link("paid")', '"paid".link()', 'link("pa" + "id")'])
@@ -28,8 +28,11 @@ def test_it_gives_the_address_of_a_signal(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("link()", "link takes 1 argument, got 0"),
-        ('link("a", "b")', "link takes 1 argument, got 2"),
+        ("link()", "link takes 1 to 2 arguments, got 0"),
+        ('link("a", "b", "c")', "link takes 1 to 2 arguments, got 3"),
+        ('link("a", null)', "the address that it is sent to, a text of 1 to 254 characters, got null"),
+        (f"link('a', {'x' * 255!r})", "got 255 characters"),
+        ('link("a", "ann\\nbob")', "in one line"),
         ("link(x => x)", "link takes no function"),
         ("link(5)", "a text of 1 to 200 characters, got number"),
         ("link(null)", "got null"),
@@ -41,6 +44,11 @@ def test_it_gives_the_address_of_a_signal(text: str) -> None:
 def test_what_is_no_name_is_refused(text: str, message: str) -> None:
     with pytest.raises(ExpressionError, match=message):
         compile_expression(text).evaluate(Scope({}, link=address))
+
+
+def test_it_is_told_whom_it_is_sent_to() -> None:
+    made = compile_expression('link("boss", "ann@example.org")').evaluate(Scope({}, link=address))
+    assert made == address("boss", "ann@example.org")
 
 
 def test_the_longest_name_is_taken() -> None:

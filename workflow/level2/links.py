@@ -1,0 +1,54 @@
+"""What the name in `link(…)` means in a workflow: the question of one approval, or a signal. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+from workflow.level2.decisions import signal_name
+from workflow.level2.scope import ExpressionError
+from workflow.plan import Plan, StepPlan
+
+WAITING_TYPES: Final = ("wait_signal", "approval")
+
+
+def signal_of(step: StepPlan) -> object:
+    """What a step that waits calls its signal, as it is written: a text, unless the step is wrong."""
+    return signal_name(step.id, step.type, step.step.data or {})
+
+
+def has_link(step: StepPlan) -> bool:
+    """Is it an approval that whoever has its link may read and answer?"""
+    return step.type == "approval" and (step.step.raw or {}).get("link") is True
+
+
+class LinkedQuestions:
+    """The approvals of a plan that say `"link": true`. One is meant by its id, unless a signal is called so, and by its
+    signal, unless another step waits for that too."""
+
+    def __init__(self, plan: Plan) -> None:
+        waiting = [step for step in plan.steps if step.type in WAITING_TYPES]
+        signals = Counter(str(signal_of(step)) for step in waiting)
+        linked = [step for step in waiting if has_link(step)]
+        self.by_name = {step.id: step for step in linked if step.id not in signals}
+        self.by_name |= {name: step for step in linked if signals[name := str(signal_of(step))] == 1}
+        self._body_of = {step: segment.scope for segment in plan.segments for step in segment.steps}
+        self._around = {segment.body: segment.scope for segment in plan.segments if segment.body is not None}
+
+    def depth(self, question: StepPlan, step: int) -> int:
+        """How many loops stand around a question: so much of its own loop path names it for the step of this index.
+
+        Raises ExpressionError if the step is outside of one of them."""
+        asked = self._loops(question.index)
+        if self._loops(step)[: len(asked)] != asked:
+            raise ExpressionError(
+                f"{question.id!r} asks once for each item of a loop: make its link in that loop, for the item"
+            )
+        return len(asked)
+
+    def _loops(self, step: int) -> list[int]:
+        bodies, body = [], self._body_of[step]
+        while body:
+            bodies.append(body)
+            body = self._around[body]
+        return bodies[::-1]
