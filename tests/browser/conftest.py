@@ -136,7 +136,7 @@ def author(studio: Scene) -> str:
 
 @pytest.fixture
 def editor(browser: playwright.Browser, studio: Scene, author: str) -> Iterator[playwright.Page]:
-    """An empty canvas on the studio's node. At its end: no script has failed, and the page's policy has refused nothing."""
+    """An empty canvas on the studio's node. At its end: no script has failed, or was refused."""
     context = browser.new_context(base_url=studio.address, viewport={"width": 1400, "height": 900})
     context.set_default_timeout(WAIT_MS)
     found: list[str] = []
