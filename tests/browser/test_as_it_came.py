@@ -32,9 +32,10 @@ def test_an_id_that_was_typed_is_run_shown_copied_and_forked_with_all_its_digits
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.goto("/#/editor")
     open_file(page, "id-typed.json", json.dumps(TYPED).encode())
-    page.get_by_role("button", name="Run…").click()
-    page.get_by_label("Inputs").fill(f'{{"id": {ID}, "round": 1{"0" * 21}}}')
-    page.get_by_role("button", name="Start", exact=True).click()
+    page.get_by_role("button", name="Run", exact=True).click()
+    page.get_by_role("dialog").get_by_label("Inputs").fill(f'{{"id": {ID}, "round": 1{"0" * 21}}}')
+    page.get_by_role("dialog").get_by_role("button", name="Run", exact=True).click()
+    page.get_by_label("Last run").get_by_role("link").click()
     expect(page.locator("header.top .status")).to_have_text("completed")
     first = page.url
     page.get_by_role("tab", name="Input and result").click()

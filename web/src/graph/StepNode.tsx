@@ -40,6 +40,10 @@ export interface StepData extends Record<string, unknown> {
   problem?: string
   warning?: string
   isEditable?: boolean
+  value?: string // the last one, in short
+  error?: string
+  isPinned?: boolean
+  isStale?: boolean // it has been changed since it ran
 }
 
 export type StepNodeType = Node<StepData, "step">

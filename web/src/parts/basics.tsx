@@ -310,11 +310,11 @@ let messages = 0
 export const say = (text: string, how: Omit<Message, "id" | "text"> = {}) =>
   show({ id: ++messages, text, ...how })
 
-/** Do something, and say what came of it. True when it was done. */
+/** Do something, and say what came of it; an empty `done` is not said. True when it was done. */
 export async function attempt(done: string, work: () => Promise<unknown>): Promise<boolean> {
   try {
     await work()
-    say(done)
+    if (done) say(done)
     return true
   } catch (error) {
     if (error instanceof Waiting) {

@@ -1,14 +1,13 @@
 /** The editor, put together: draw a workflow, run it, save it as a new version. */
 
-import { Play, Save } from "lucide-react"
+import { Save } from "lucide-react"
 import { useCallback, useEffect, useMemo, useState } from "react"
 import type { Workflow } from "../../api"
 import { useQuery } from "../../live"
 import { say } from "../../parts/basics"
 import { Level } from "../../parts/Fields"
-import { StartDialog } from "../../parts/StartDialog"
 import { useValidation } from "../../parts/useValidation"
-import { href } from "../../route"
+import { href, useRoute } from "../../route"
 import { useMay } from "../../session"
 import { EdgeForm } from "./canvas/EdgeForm"
 import { Stage } from "./canvas/Stage"
@@ -21,10 +20,15 @@ import { type Beginning, useStory } from "./drafts/useStory"
 import { definitionOf } from "./drawing"
 import { type Editing, EditingContext, useEditing } from "./editing"
 import type { Schema } from "./fields/SchemaForm"
+import { Asked } from "./running/Asked"
+import { RunButtons } from "./running/RunButtons"
+import { RunLine } from "./running/RunLine"
+import { RunningContext, useRunning } from "./running/useRunning"
 import { StepForm } from "./StepForm"
 import { StepPalette, type StepType } from "./steps/StepPalette"
 import { VerdictLine } from "./VerdictLine"
 import { WorkflowForm } from "./WorkflowForm"
+import "./running/running.css"
 
 interface EditorProps {
   latest: Workflow | undefined
@@ -33,14 +37,12 @@ interface EditorProps {
 }
 
 const NO_SCHEMAS = {}
-const NO_SOURCE = { progress: "" }
-const noLook = () => undefined
 
 export function Editor({ latest, isLatest, beginning }: EditorProps) {
   const draft = useStory(latest, isLatest, beginning)
   const { story, setDrawing, change, undo, redo } = draft
   const { base: workflow, present: drawing, doubts } = story
-  const [dialog, setDialog] = useState<"run" | "save">()
+  const [dialog, setDialog] = useState<"save">()
   const mayWrite = useMay("workflows:write")
   const { data: known } = useQuery<{ step_types: StepType[] }>("/v1/step-types", { live: false })
   const { data: schema } = useQuery<{ $defs: Record<string, Schema> }>("/v1/schema/workflow.json", {
@@ -68,6 +70,9 @@ export function Editor({ latest, isLatest, beginning }: EditorProps) {
     [setDrawing],
   )
   const schemas = schema?.$defs ?? NO_SCHEMAS
+  const { query } = useRoute()
+  const opened = query.get("execution") ?? undefined
+  const running = useRunning(`${draft.key} ${opened ?? ""}`, definition, opened)
   const editing: Editing = {
     story,
     drawing,
@@ -76,7 +81,7 @@ export function Editor({ latest, isLatest, beginning }: EditorProps) {
     types,
     schemas,
     verdict,
-    source: NO_SOURCE,
+    source: running.source,
     change,
     setDrawing,
     choose,
@@ -101,52 +106,55 @@ export function Editor({ latest, isLatest, beginning }: EditorProps) {
 
   return (
     <EditingContext value={editing}>
-      <div className="page fixed execution editor">
-        <header className="top">
-          <div>
-            <a className="crumb" href={href(["workflows"])}>
-              Workflows
-            </a>
-            <h1>{workflow?.id ?? "New workflow"}</h1>
-            <span className="tag">language {level}</span>
-            <DraftNote onDiscard={draft.discard} />
+      <RunningContext value={running}>
+        <div className="page fixed execution editor">
+          <header className="top">
+            <div>
+              <a className="crumb" href={href(["workflows"])}>
+                Workflows
+              </a>
+              <h1>{workflow?.id ?? "New workflow"}</h1>
+              <span className="tag">language {level}</span>
+              <DraftNote onDiscard={draft.discard} />
+            </div>
+            <div className="actions">
+              <Tools steps={steps} />
+              {mayWrite ? (
+                <>
+                  <RunButtons atOnce={query.has("example")} />
+                  <button className="primary" onClick={() => setDialog("save")} disabled={!canRun}>
+                    <Save size={14} aria-hidden="true" /> Save…
+                  </button>
+                </>
+              ) : (
+                <em>to be saved by an author</em>
+              )}
+            </div>
+          </header>
+          <div className="split">
+            <StepPalette types={types} onAdd={steps.add} />
+            <section className="stage" aria-label="Canvas">
+              <Stage steps={steps} look={running.look} />
+              <RunLine />
+              <VerdictLine />
+            </section>
+            <Level value={level}>
+              <Chosen steps={steps} />
+            </Level>
           </div>
-          <div className="actions">
-            <Tools steps={steps} />
-            {mayWrite ? (
-              <>
-                <button onClick={() => setDialog("run")} disabled={!canRun}>
-                  <Play size={14} aria-hidden="true" /> Run…
-                </button>
-                <button className="primary" onClick={() => setDialog("save")} disabled={!canRun}>
-                  <Save size={14} aria-hidden="true" /> Save…
-                </button>
-              </>
-            ) : (
-              <em>to be saved by an author</em>
-            )}
-          </div>
-        </header>
-        <div className="split">
-          <StepPalette types={types} onAdd={steps.add} />
-          <section className="stage" aria-label="Canvas">
-            <Stage steps={steps} look={noLook} />
-            <VerdictLine />
-          </section>
           <Level value={level}>
-            <Chosen steps={steps} />
+            <Asked />
           </Level>
+          {dialog === "save" && (
+            <SaveDialog
+              workflow={workflow}
+              definition={definition}
+              onSaved={draft.saved}
+              onClose={() => setDialog(undefined)}
+            />
+          )}
         </div>
-        {dialog === "run" && <StartDialog definition={definition} onClose={() => setDialog(undefined)} />}
-        {dialog === "save" && (
-          <SaveDialog
-            workflow={workflow}
-            definition={definition}
-            onSaved={draft.saved}
-            onClose={() => setDialog(undefined)}
-          />
-        )}
-      </div>
+      </RunningContext>
     </EditingContext>
   )
 }

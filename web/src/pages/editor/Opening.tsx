@@ -8,6 +8,7 @@ import { ProblemNote } from "../../parts/basics"
 import { useRoute } from "../../route"
 import type { Beginning } from "./drafts/useStory"
 import { Editor } from "./Editor"
+import { asDrawn } from "./running/useRuns"
 import { exampleNamed } from "./steps/examples"
 import "./page.css"
 
@@ -30,12 +31,8 @@ export default function Opening({ id }: { id?: string }) {
   if (id ? !registered.data : execution && !ran.data)
     return <ProblemNote problem={registered.error ?? ran.error} />
   return (
-    <ReactFlowProvider key={`${version} ${beginning?.name}`}>
+    <ReactFlowProvider key={`${version} ${execution} ${beginning?.name}`}>
       <Editor latest={registered.data} isLatest={!version} beginning={beginning} />
     </ReactFlowProvider>
   )
 }
-
-/** A trial runs a part of a drawing, and has all of it beside. */
-const asDrawn = (definition: Definition) =>
-  (definition._trial as { workflow?: Definition } | undefined)?.workflow ?? definition

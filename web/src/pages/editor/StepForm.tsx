@@ -9,6 +9,7 @@ import { withStep } from "./drawing"
 import { useEditing } from "./editing"
 import { SchemaForm } from "./fields/SchemaForm"
 import { Panel } from "./Panel"
+import { StepResult } from "./running/StepResult"
 
 interface StepFormProps {
   node: WorkflowNode
@@ -107,6 +108,7 @@ export function StepForm({ node, onRename, onRemove }: StepFormProps) {
           }}
         />
       </Fold>
+      <StepResult step={node.id} />
     </Panel>
   )
 }

@@ -10,7 +10,8 @@ import type { Story } from "./story"
 
 /** Where the values beside the steps come from, after those that are pinned. */
 export interface Source {
-  execution?: string
+  /** The newest first: the trials since the last run, and that. */
+  execution?: string[]
   /** In a loop: the number of the element. */
   item?: number
   /** Another one whenever the execution has got further: values are asked for again. */

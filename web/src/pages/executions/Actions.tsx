@@ -1,6 +1,6 @@
 /** What can be done with an execution as a whole. */
 
-import { GitFork, Pause, Play, RotateCcw, Square } from "lucide-react"
+import { GitFork, Pause, Pencil, Play, RotateCcw, Square } from "lucide-react"
 import { useState } from "react"
 import { at, type Definition, ENDED, type Execution, type Json, post } from "../../api"
 import { sentAhead } from "../../files"
@@ -9,7 +9,7 @@ import { attempt, Dialog } from "../../parts/basics"
 import { JsonField, Level } from "../../parts/Fields"
 import { Form, useKey } from "../../parts/Form"
 import { TextArea } from "../../parts/TextArea"
-import { go } from "../../route"
+import { go, href } from "../../route"
 import { useMay } from "../../session"
 import { SignalDialog } from "./SignalDialog"
 
@@ -26,9 +26,22 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
   const isLive = !ENDED.has(execution.status)
   const run = (verb: string, done: string) =>
     void attempt(done, () => post(at("executions", execution.id, verb))).then(onDone)
-  if (!useMay("executions:operate")) return null
+  const { id, workflow_id, workflow_version: version } = execution
+  const edit = useMay("workflows:write") && (
+    <a
+      className="button"
+      href={href(version ? ["editor", workflow_id] : ["editor"], {
+        version: version?.toString(),
+        execution: id,
+      })}
+    >
+      <Pencil size={13} aria-hidden="true" /> Edit
+    </a>
+  )
+  if (!useMay("executions:operate")) return <div className="actions">{edit}</div>
   return (
     <div className="actions">
+      {edit}
       {execution.status === "failed" && (
         <button className="primary" onClick={() => run("retry", "It runs again from where it failed")}>
           <RotateCcw size={14} aria-hidden="true" /> Retry

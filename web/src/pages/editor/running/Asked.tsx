@@ -1,0 +1,284 @@
+/** What is asked before something is started: inputs, whether a write is sent, values that are missing. */
+
+import { useEffect, useState } from "react"
+import { ENDED, type Json, type Place, type Summary } from "../../../api"
+import { fullMoment, moment, shortId } from "../../../format"
+import { sendable } from "../../../json"
+import { useQuery } from "../../../live"
+import { coded, Dialog, ProblemNote, StatusMark } from "../../../parts/basics"
+import { InputField, inputsOf, JsonField } from "../../../parts/Fields"
+import { Form } from "../../../parts/Form"
+import { useEditing } from "../editing"
+import { pinned, type Values, whyNotPinned, withPinned, withResult } from "./samples"
+import { useRun, type Wish } from "./useRunning"
+
+export function Asked() {
+  const { asking, setAsking, start } = useRun()
+  // After a pin the wish is started anew, once the drawing has it.
+  const [again, setAgain] = useState<Wish>()
+  useEffect(() => {
+    if (!again) return
+    setAgain(undefined)
+    void start(again)
+  })
+  const close = () => setAsking((present) => (present === asking ? undefined : present))
+  switch (asking?.about) {
+    case "inputs":
+      return <InputsDialog wish={asking.wish} onClose={close} />
+    case "writes":
+      return <WritesDialog {...asking} onClose={close} />
+    case "values":
+      return <ValuesDialog {...asking} onClose={close} />
+    case "source":
+      return <SourceDialog onClose={close} />
+    case "pin":
+      return <PinDialog step={asking.step} onPinned={() => setAgain(asking.then)} onClose={close} />
+  }
+}
+
+interface WishProps {
+  wish: Wish
+  onClose: () => void
+}
+
+function InputsDialog({ wish, onClose }: WishProps) {
+  const { definition, level, change } = useEditing()
+  const { inputs, foreign, begin, setAsking } = useRun()
+  const declared = inputsOf(definition)
+  const [values, setValues] = useState<Record<string, Json | undefined> | undefined>(
+    declared.length || Object.keys(inputs).length ? inputs : undefined,
+  )
+  const wasPinned = Object.keys(pinned(definition, "inputs")).length > 0
+  const [isPinned, setPinned] = useState(wasPinned)
+  const given = Object.fromEntries(
+    Object.entries(values ?? {}).filter(([, value]) => value !== undefined),
+  ) as Values
+  const refusal = isPinned ? whyNotPinned(given) : ""
+  const work = async () => {
+    if (refusal) return ""
+    if (isPinned || wasPinned)
+      change("inputs", (before) => ({
+        ...before,
+        rest: withPinned(before.rest, "inputs", isPinned ? given : {}),
+      }))
+    await begin({ ...wish, inputs: given })
+    return ""
+  }
+  return (
+    <Dialog title="Inputs of this run" onClose={onClose}>
+      <Form work={work} onDone={onClose}>
+        {foreign && wish.kind === "run" && (
+          <p className="note wait">
+            These are the inputs of execution {shortId(foreign.execution.id)}, which was started elsewhere.
+            What steps write is sent for real, once more.
+          </p>
+        )}
+        {declared.map(([name, declaration]) => (
+          <InputField
+            key={name}
+            name={name}
+            declaration={declaration}
+            value={values?.[name]}
+            onChange={(value) => setValues((before) => ({ ...before, [name]: value }))}
+          />
+        ))}
+        {!declared.length && (
+          <JsonField
+            label="Inputs"
+            value={values as Json}
+            onChange={(value) => setValues(value as Values)}
+            placeholder="{}"
+            isStructure
+            hint={`an object; steps see its fields as ${level === 2 ? "inputs" : "context"}.<name>`}
+          />
+        )}
+        <div className="field">
+          <label>
+            <input type="checkbox" checked={isPinned} onChange={({ target }) => setPinned(target.checked)} />{" "}
+            Pin them
+          </label>
+          <small className={refusal ? "bad" : ""}>
+            {refusal || "Pinned values are saved with the drawing. Others are taken from the last run."}
+          </small>
+        </div>
+        <footer>
+          <button type="button" className="quiet" onClick={() => setAsking({ about: "source" })}>
+            Values of another run…
+          </button>
+          <button className="primary">{wish.kind === "run" ? "Run" : "Go on"}</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function WritesDialog({ wish, steps, onClose }: WishProps & { steps: Place[] }) {
+  const { started, setAsking, whole } = useRun()
+  const send = async () => {
+    await started(
+      wish,
+      steps.map(({ path }) => path),
+    )
+    onClose()
+    return ""
+  }
+  return (
+    <Dialog title={wish.kind === "correct" ? "Send it again?" : "Send it for real?"} onClose={onClose}>
+      <Form work={send} onDone={onClose}>
+        <p>This may change something outside, which cannot be taken back here. Nothing has been sent yet.</p>
+        {wish.kind === "correct" && whole && !ENDED.has(whole.execution.status) && (
+          <p className="note wait">
+            The run before has not ended, and may send the same. Cancel it first if it should not.
+          </p>
+        )}
+        <ul className="asked">
+          {steps.map(({ path, message }) => (
+            <li key={path}>
+              <span>
+                <b>{path}</b> {coded(message)}
+              </span>
+              <button
+                type="button"
+                aria-label={`Give ${path} its answer instead`}
+                onClick={() =>
+                  setAsking({ about: "pin", step: path, then: isOf(wish, path) ? undefined : wish })
+                }
+              >
+                Give its answer instead…
+              </button>
+            </li>
+          ))}
+        </ul>
+        <footer>
+          <button type="button" onClick={onClose}>
+            Send nothing
+          </button>
+          <button className="danger">Send it</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+/** A step that is tried itself runs, pinned or not: once it has its answer, nothing is left to try. */
+const isOf = (wish: Wish, step: string) =>
+  (wish.kind === "try" || wish.kind === "up to") && wish.step === step
+
+function ValuesDialog({ wish, steps, onClose }: WishProps & { steps: Place[] }) {
+  const { definition } = useEditing()
+  const { begin, setAsking } = useRun()
+  const isStep = (id: string) => definition.nodes?.some((node) => node.id === id)
+  const runBefore = async () => {
+    if (wish.kind !== "run") await begin({ ...wish, kind: "up to" })
+    return ""
+  }
+  return (
+    <Dialog title="It needs values that are not there yet" onClose={onClose}>
+      <Form work={runBefore} onDone={onClose}>
+        <ul className="asked">
+          {steps.map(({ path, message }) => (
+            <li key={path}>
+              <span>
+                <b>{path}</b> {coded(message)}
+              </span>
+              <button
+                type="button"
+                aria-label={`Type the value of ${path}`}
+                onClick={() =>
+                  setAsking(
+                    isStep(path) ? { about: "pin", step: path, then: wish } : { about: "inputs", wish },
+                  )
+                }
+              >
+                Type it…
+              </button>
+            </li>
+          ))}
+        </ul>
+        <footer>
+          <button type="button" className="quiet" onClick={() => setAsking({ about: "source" })}>
+            Values of another run…
+          </button>
+          <button className="primary">Run up to here</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function PinDialog({ step, onPinned, onClose }: { step: string; onPinned: () => void; onClose: () => void }) {
+  const { definition, change } = useEditing()
+  const { outcomes } = useRun()
+  const [value, setValue] = useState(() => {
+    const [results, last] = [pinned(definition, "results"), outcomes.get(step)?.value]
+    return Object.hasOwn(results, step) ? results[step] : last === undefined ? undefined : sendable(last)
+  })
+  const refusal = whyNotPinned(value)
+  const pin = async () => {
+    if (refusal || value === undefined) return ""
+    change("", (before) => ({ ...before, rest: withResult(before.rest, step, value) }))
+    onPinned()
+    return `${step} is pinned`
+  }
+  return (
+    <Dialog title={`The result of ${step}`} onClose={onClose}>
+      <Form work={pin} onDone={onClose}>
+        <JsonField
+          label="Result"
+          value={value}
+          onChange={setValue}
+          rows={8}
+          required
+          problem={refusal}
+          hint="In the editor the step gives this instead of running. It is saved with the drawing; executions that are started elsewhere pass it over."
+        />
+        <footer>
+          <button className="primary">Pin it</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+const OFFERED = 20
+
+function SourceDialog({ onClose }: { onClose: () => void }) {
+  const { story, definition } = useEditing()
+  const { take, source } = useRun()
+  const [text, setText] = useState(story.base?.id ?? definition.workflow_id ?? "")
+  const query = new URLSearchParams({ limit: `${OFFERED * 5}`, ...(text.trim() && { text: text.trim() }) })
+  const { data, error } = useQuery<{ executions: Summary[] }>(`/v1/executions?${query}`, { live: false })
+  const found = data?.executions.filter(({ tags }) => (tags.trial ?? "*") === "*").slice(0, OFFERED)
+  const hasPins = Object.keys(definition._samples ?? {}).length > 0
+  return (
+    <Dialog title="Values of another run" onClose={onClose}>
+      <div className="field">
+        <label htmlFor="run-search">Find an execution</label>
+        <input id="run-search" type="search" value={text} onChange={({ target }) => setText(target.value)} />
+        <small>
+          By a part of its id, workflow, tags or error.{hasPins && " Pinned values go before its own."}
+        </small>
+      </div>
+      <ProblemNote problem={error} />
+      <ul className="offered" aria-label="Executions">
+        {found?.map(({ id, workflow_id, status, created_at }) => (
+          <li key={id}>
+            <button
+              className="quiet"
+              aria-current={source.execution?.includes(id)}
+              onClick={() => {
+                take(id)
+                onClose()
+              }}
+            >
+              <span className="mono">{shortId(id)}</span> <b>{workflow_id || "unnamed"}</b>
+              <StatusMark status={status} />
+              <time title={fullMoment(created_at)}>{moment(created_at)}</time>
+            </button>
+          </li>
+        ))}
+      </ul>
+      {found?.length === 0 && <p className="hint">None of the latest executions has that.</p>}
+    </Dialog>
+  )
+}

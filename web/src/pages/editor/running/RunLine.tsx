@@ -1,0 +1,63 @@
+/** Below the canvas: how the last run stands, why it waits or has failed, and its result. */
+
+import { Square } from "lucide-react"
+import { duration, brief, ms, several } from "../../../format"
+import { ExecutionId, Fold, StatusMark } from "../../../parts/basics"
+import { JsonView } from "../../../parts/JsonView"
+import { href } from "../../../route"
+import { If } from "../../../session"
+import { Why } from "../../executions/Why"
+import { useEditing } from "../editing"
+import { triedStep } from "./outcomes"
+import { useRun } from "./useRunning"
+
+export function RunLine() {
+  const { choose } = useEditing()
+  const { runs, isLive, stop, setAsking } = useRun()
+  const [run] = runs
+  if (!run) return null
+  const { execution, tried } = run
+  const { id, status, created_at, finished_at, final_output, tags } = execution
+  const step = triedStep(run)
+  const given = step ? 0 : (tried?.given.length ?? 0)
+  return (
+    <section className="run-line" aria-label="Last run">
+      <p className="line" role="status">
+        <b>{step ? `Trial of ${step}` : tags.corrects ? "Corrected run" : "Run"}</b>
+        <StatusMark status={status} />
+        {finished_at && <span className="hint">{duration(ms(finished_at) - ms(created_at))}</span>}
+        {given > 0 && (
+          <span className="hint" title={tried!.given.join(", ")}>
+            {several(given, "step")} did not run: {given === 1 ? "its result was" : "their results were"}{" "}
+            {tags.corrects ? "kept" : "pinned"}
+          </span>
+        )}
+        <ExecutionId id={id} href={href(["executions", id])} />
+        <span className="end">
+          {isLive && (
+            <If may="executions:operate">
+              <button onClick={() => void stop()}>
+                <Square size={12} aria-hidden="true" /> Cancel
+              </button>
+            </If>
+          )}
+          <button className="quiet" onClick={() => setAsking({ about: "source" })}>
+            Values of another run…
+          </button>
+        </span>
+      </p>
+      <Why execution={execution} onChoose={choose} />
+      {status === "completed" && !step && (
+        <Fold
+          title={
+            <>
+              Result <code>{brief(final_output, 200)}</code>
+            </>
+          }
+        >
+          <JsonView value={final_output} name="result of the run" />
+        </Fold>
+      )}
+    </section>
+  )
+}

@@ -1,0 +1,98 @@
+import { expect, test } from "vitest"
+import type { Definition, Execution, Json, StepStatus } from "../../../api"
+import { isInLoop, outcomesOf, type Run, staleIn } from "./outcomes"
+import { pinned, whyNotPinned, withResult } from "./samples"
+
+const step = (id: string, data: Record<string, Json> = {}, type = "set") => ({ id, type, data })
+const CHAIN: Definition = {
+  nodes: [step("a", { x: 1, y: 2 }), step("b"), step("c")],
+  edges: [
+    { source: "a", target: "b" },
+    { source: "b", target: "c" },
+  ],
+}
+const LOOP: Definition = {
+  nodes: [step("each", {}, "for_each"), step("a"), step("b"), step("sum")],
+  edges: [
+    { source: "each", sourceHandle: "item", target: "a" },
+    { source: "a", target: "b" },
+    { source: "each", sourceHandle: "done", target: "sum" },
+  ],
+}
+
+function run(
+  id: string,
+  drawn: Definition,
+  steps: [string, StepStatus][],
+  results: Record<string, Json>,
+): Run {
+  const all = steps.map(([id, status]) => ({ id, status, attempt: 1, path: [] }))
+  return {
+    execution: { id, tags: {}, steps: all, node_results: results } as unknown as Execution,
+    drawn,
+    inputs: {},
+  }
+}
+
+const done = (...ids: string[]) => ids.map((id): [string, StepStatus] => [id, "completed"])
+const WHOLE = run("1", CHAIN, done("a", "b", "c"), { a: 1, b: 2, c: 3 })
+
+function trial(of: string, given: string[], results: Record<string, Json>): Run {
+  const found = run("2", CHAIN, done(...given, of), {})
+  found.execution.tags.trial = of
+  return { ...found, tried: { results, given } }
+}
+
+test("a trial replaces the value of its step, and what follows it is out of date", () => {
+  const outcomes = outcomesOf([trial("b", ["a"], { b: 20 }), WHOLE], 0)
+  expect([...outcomes].map(([id, { value }]) => [id, value])).toEqual([
+    ["a", 1],
+    ["b", 20],
+    ["c", 3],
+  ])
+  expect([...staleIn(CHAIN, outcomes)]).toEqual(["c"])
+})
+
+test("a changed step is out of date with all behind it, a moved or relabelled one is not", () => {
+  const outcomes = outcomesOf([WHOLE], 0)
+  const withFirst = (first: object) => ({
+    ...CHAIN,
+    nodes: [{ ...CHAIN.nodes![0], ...first }, ...CHAIN.nodes!.slice(1)],
+  })
+  expect(
+    staleIn(withFirst({ position: { x: 9, y: 9 }, data: { y: 2, x: 1, label: "A" } }), outcomes).size,
+  ).toBe(0)
+  expect([...staleIn(withFirst({ data: { x: 5, y: 2 } }), outcomes)]).toEqual(["a", "b", "c"])
+  expect([...staleIn({ ...CHAIN, edges: [CHAIN.edges![0]] }, outcomes)]).toEqual(["c"])
+})
+
+test("in a loop a failed round is what is shown, and the body's last step has the value of the chosen item", () => {
+  const steps = [...done("each", "a"), ["a", "failed"], ["a", "running"], ...done("b", "b")] as [
+    string,
+    StepStatus,
+  ][]
+  const outcomes = outcomesOf([run("1", LOOP, steps, { each: { results: [10, 11] } })], 1)
+  expect(outcomes.get("a")).toMatchObject({ status: "failed", rounds: [2, 3], value: undefined })
+  expect(outcomes.get("b")!.value).toBe(11)
+  expect(LOOP.nodes!.map(({ id }) => isInLoop(LOOP, id))).toEqual([false, true, true, false])
+})
+
+test("a step that is called like a part of every object has no value by that", () => {
+  const drawn = { nodes: [step("constructor")] }
+  expect(outcomesOf([run("1", drawn, [["constructor", "failed"]], {})], 0).get("constructor")!.value).toBe(
+    undefined,
+  )
+})
+
+test("a pin that is taken away leaves the drawing as it was, and what else stands beside it", () => {
+  expect(withResult(withResult(CHAIN, "a", null), "a", undefined)).toEqual(CHAIN)
+  const kept = withResult({ _samples: { expect: 1 } }, "a", null)
+  expect(kept._samples).toEqual({ expect: 1, results: { a: null } })
+  expect(pinned({ _samples: "by another tool" }, "results")).toEqual({})
+})
+
+test("what is too big for a draft, or lies in the store, is not pinned", () => {
+  expect(whyNotPinned("x".repeat(1000))).toBe("")
+  expect(whyNotPinned("x".repeat(300_000))).toMatch(/293.0 KiB.*256.0 KiB/)
+  expect(whyNotPinned({ file: { $payload: "abc" } })).toMatch(/store/)
+})

@@ -1,0 +1,178 @@
+/** What the last run, and the trials after it, say of each step; and which of that still fits the drawing. Pure. */
+
+import type { Definition, Execution, Json, Step, StepError, StepStatus, WorkflowNode } from "../../../api"
+import { isLongNumber } from "../../../json"
+
+/** What `GET /v1/trials/{id}` adds to the execution of a trial. */
+export interface Tried {
+  results: Record<string, Json>
+  /** Steps that did not run: they were given their result. */
+  given: string[]
+}
+
+export interface Run {
+  execution: Execution
+  /** The drawing as it was then. */
+  drawn: Definition
+  inputs: Record<string, Json>
+  tried?: Tried
+}
+
+export interface Outcome {
+  status: StepStatus
+  value?: Json
+  error?: StepError
+  took?: number
+  attempt: number
+  waitsFor: string
+  /** In a loop: rounds that have ended, and all. */
+  rounds?: [done: number, all: number]
+  isGiven: boolean
+  run: Run
+}
+
+const LOUDEST: StepStatus[] = [
+  "failed",
+  "outcome_unknown",
+  "running",
+  "waiting",
+  "queued",
+  "cancelled",
+  "completed",
+  "skipped",
+  "pending",
+]
+const OVER: ReadonlySet<StepStatus> = new Set(["completed", "failed", "skipped"])
+
+function grouped<T>(all: T[], keyOf: (one: T) => string): Map<string, T[]> {
+  const groups = new Map<string, T[]>()
+  for (const one of all) groups.get(keyOf(one))?.push(one) ?? groups.set(keyOf(one), [one])
+  return groups
+}
+
+const tookOf = ({ started_at, finished_at, usage }: Step) =>
+  started_at && finished_at
+    ? Date.parse(finished_at) - Date.parse(started_at) || (usage?.wall_s ?? 0) * 1000
+    : 0
+
+/** Of one step, or of all its rounds. */
+function outcomeOf(run: Run, id: string, rounds: Step[]): Outcome {
+  const loudest = rounds.reduce((one, other) =>
+    LOUDEST.indexOf(other.status) < LOUDEST.indexOf(one.status) ? other : one,
+  )
+  const { tried, execution } = run
+  const results = tried && Object.hasOwn(tried.results, id) ? tried.results : execution.node_results
+  const isGiven = !!tried?.given.includes(id)
+  return {
+    status: loudest.status,
+    value: Object.hasOwn(results, id) ? results[id] : undefined,
+    error: loudest.status === "completed" ? undefined : (loudest.error ?? undefined),
+    took: isGiven ? undefined : rounds.reduce((sum, round) => sum + tookOf(round), 0),
+    attempt: rounds.reduce((most, { attempt }) => Math.max(most, attempt), 0),
+    waitsFor: loudest.status === "waiting" ? (loudest.waits_for ?? "") : "",
+    rounds:
+      rounds.length > 1 ? [rounds.filter(({ status }) => OVER.has(status)).length, rounds.length] : undefined,
+    isGiven,
+    run,
+  }
+}
+
+/** The step that a trial is of; none for a run of the whole drawing. */
+export const triedStep = ({ execution: { tags } }: Run) => (tags.trial === "*" ? undefined : tags.trial)
+
+/** `runs`: the newest first. A trial of one step says nothing of those that it has only given their results. */
+export function outcomesOf(runs: Run[], item: number): Map<string, Outcome> {
+  const found = new Map<string, Outcome>()
+  for (const run of runs.toReversed()) {
+    const drawn = new Set(run.drawn.nodes?.map(({ id }) => id))
+    for (const [id, rounds] of grouped(run.execution.steps ?? [], ({ id }) => id)) {
+      const outcome = outcomeOf(run, id, rounds)
+      if (drawn.has(id) && !(outcome.isGiven && triedStep(run))) found.set(id, outcome)
+    }
+    for (const [id, value] of lastOfBodies(run, item)) {
+      const outcome = found.get(id)
+      if (outcome?.run === run && outcome.value === undefined) outcome.value = value
+    }
+  }
+  return found
+}
+
+/** Results of rounds are not kept, but for those that a loop collects: of the step in which its body ends. */
+function* lastOfBodies({ drawn, execution }: Run, item: number): Generator<[string, Json]> {
+  const leaving = grouped(drawn.edges ?? [], ({ source }) => source)
+  for (const { id, type } of drawn.nodes ?? []) {
+    const results = type === "for_each" && (execution.node_results[id] as { results?: Json[] })?.results
+    if (!Array.isArray(results) || item >= results.length) continue
+    const body = new Set(
+      leaving.get(id)?.flatMap((edge) => (edge.sourceHandle === "item" ? edge.target : [])),
+    )
+    for (const step of body) for (const { target } of leaving.get(step) ?? []) body.add(target)
+    const ends = [...body].filter((step) => !leaving.has(step))
+    if (ends.length === 1) yield [ends[0], results[item]]
+  }
+}
+
+/** The same text for the same value, in whatever order its fields were written. */
+const canonical = (value: unknown) =>
+  JSON.stringify(value, (_key, part: Json) =>
+    typeof part === "object" && part !== null && !Array.isArray(part) && !isLongNumber(part)
+      ? Object.fromEntries(Object.entries(part).sort(([one], [other]) => (one < other ? -1 : 1)))
+      : part,
+  )
+
+const settings = new WeakMap<object, string>()
+
+/** What decides a step's result. Remembered by its data, which stay the same object while they are unchanged. */
+function settingsOf({ type, data }: WorkflowNode): string {
+  if (!data) return `${type} {}`
+  if (!settings.has(data)) settings.set(data, canonical({ ...data, label: undefined }))
+  return `${type} ${settings.get(data)}`
+}
+
+const marks = new WeakMap<Definition, Map<string, string>>()
+
+/** Of each step: its settings, and what leads to it. */
+function marksOf(definition: Definition): Map<string, string> {
+  let found = marks.get(definition)
+  if (!found) {
+    const arriving = grouped(definition.edges ?? [], ({ target }) => target)
+    const sources = (id: string) =>
+      arriving
+        .get(id)
+        ?.map(({ source, sourceHandle, condition }) => [source, sourceHandle ?? condition ?? ""])
+    found = new Map(definition.nodes?.map((node) => [node.id, `${settingsOf(node)} ${sources(node.id)}`]))
+    marks.set(definition, found)
+  }
+  return found
+}
+
+/** Steps that have been changed since they ran, and those behind them that have not run since. */
+export function staleIn(definition: Definition, outcomes: Map<string, Outcome>): Set<string> {
+  if (!outcomes.size) return new Set()
+  const present = marksOf(definition)
+  const stale = new Set(
+    [...outcomes].flatMap(([id, { run }]) => (marksOf(run.drawn).get(id) === present.get(id) ? [] : id)),
+  )
+  const edges = definition.edges ?? []
+  const ranAt = (id: string) => outcomes.get(id)?.run.execution.id ?? "" // ids are sorted by time
+  for (const { source, target } of edges)
+    if (outcomes.has(target) && ranAt(source) > ranAt(target)) stale.add(target)
+  const leaving = grouped(edges, ({ source }) => source)
+  for (const id of stale)
+    for (const { target } of leaving.get(id) ?? []) if (outcomes.has(target)) stale.add(target)
+  return stale
+}
+
+/** Whether a step stands in the body of a `for_each`. */
+export function isInLoop({ nodes, edges }: Definition, step: string): boolean {
+  const loops = new Set(nodes?.flatMap(({ id, type }) => (type === "for_each" ? id : [])))
+  if (!loops.size) return false
+  const arriving = grouped(edges ?? [], ({ target }) => target)
+  const before = new Set([step])
+  for (const id of before)
+    for (const { source, sourceHandle } of arriving.get(id) ?? []) {
+      if (sourceHandle === "item" && loops.has(source)) return true
+      before.add(source)
+    }
+  return false
+}

@@ -1,0 +1,41 @@
+/** Pinned values: they are saved with the drawing, under a key that the engine passes over. */
+
+import type { Definition, Json } from "../../../api"
+import { partsIn } from "../../../files"
+import { bytes } from "../../../format"
+import { isStored } from "../../../json"
+
+export type Values = Record<string, Json>
+type Kind = "inputs" | "results"
+
+/** A draft may have 1 MiB, and holds the drawing and its way back too. */
+export const PINNED_MAX = 256 * 1024
+
+const NONE: Values = {}
+const objectOr = (value: unknown): Values =>
+  typeof value === "object" && value !== null && !Array.isArray(value) ? (value as Values) : NONE
+
+export const pinned = (definition: Definition, kind: Kind) => objectOr(objectOr(definition._samples)[kind])
+
+/** With these in the place of those that it had; what is empty leaves no key behind. */
+export function withPinned(definition: Definition, kind: Kind, values: Values): Definition {
+  const { _samples, ...others } = definition
+  const { [kind]: _, ...samples } = objectOr(_samples)
+  if (Object.keys(values).length) samples[kind] = values
+  return Object.keys(samples).length ? { ...others, _samples: samples } : others
+}
+
+/** Undefined takes the pin away. */
+export function withResult(definition: Definition, step: string, value: Json | undefined): Definition {
+  const { [step]: _, ...others } = pinned(definition, "results")
+  return withPinned(definition, "results", value === undefined ? others : { ...others, [step]: value })
+}
+
+/** Why a value cannot be saved with a drawing; empty if it can. */
+export function whyNotPinned(value: Json | undefined): string {
+  if (value === undefined) return ""
+  const size = new Blob([JSON.stringify(value)]).size
+  if (size <= PINNED_MAX && !partsIn(value, isStored, 1).length) return ""
+  const told = size > PINNED_MAX ? `It has ${bytes(size)}` : "It lies in the store of big values"
+  return `${told}, and a pinned value may have ${bytes(PINNED_MAX)}: pin a part of it.`
+}

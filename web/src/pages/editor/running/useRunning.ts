@@ -1,0 +1,177 @@
+/** Run, try and correct without leaving the editor: what is started, what is asked before, and what came of it. */
+
+import { createContext, use, useCallback, useMemo, useRef, useState } from "react"
+import { at, type Definition, ENDED, type Execution, type Place, post, Problem } from "../../../api"
+import { sentAhead } from "../../../files"
+import { brief } from "../../../format"
+import type { StepData } from "../../../graph/StepNode"
+import { sendable } from "../../../json"
+import { attempt } from "../../../parts/basics"
+import { inputsOf } from "../../../parts/Fields"
+import { useKey } from "../../../parts/Form"
+import type { Source } from "../editing"
+import { outcomesOf, staleIn, triedStep } from "./outcomes"
+import { pinned, type Values } from "./samples"
+import { useRuns } from "./useRuns"
+
+/** What somebody wants started. `step` is tried alone, or with all that leads to it, or corrected. */
+export type Wish =
+  { kind: "run"; inputs?: Values } | { kind: "try" | "up to" | "correct"; step: string; inputs?: Values }
+
+/** What has to be said before it is. */
+export type Asking =
+  | { about: "inputs"; wish: Wish }
+  | { about: "writes" | "values"; wish: Wish; steps: Place[] }
+  | { about: "source" }
+  | { about: "pin"; step: string; then?: Wish }
+
+export type Running = ReturnType<typeof useRunning>
+export const RunningContext = createContext<Running | null>(null)
+export const useRun = () => use(RunningContext)!
+
+/** Whether steps read inputs that nothing declares: of a web hook, for one. */
+const readsInputs = ({ language, nodes }: Definition) =>
+  language === 2 && /\binputs\s*[.[?}]/.test(JSON.stringify(nodes?.map(({ data }) => data)))
+
+export function useRunning(draft: string, definition: Definition, first: string | undefined) {
+  const { ids, runs, take, addTrial } = useRuns(draft, first)
+  const [item, setItem] = useState(0)
+  const [asking, setAsking] = useState<Asking>()
+  const [isStarting, setStarting] = useState(false)
+  const isUnderWay = useRef(false) // a second click may come before the first one is drawn
+  const starts = useRef(0)
+  const keyOf = useKey()
+
+  const outcomes = useMemo(() => outcomesOf(runs, item), [runs, item])
+  const staleIds = JSON.stringify([...staleIn(definition, outcomes)])
+  const stale = useMemo(() => new Set<string>(JSON.parse(staleIds)), [staleIds])
+  const results = pinned(definition, "results")
+  const whole = runs.find((run) => !triedStep(run))
+  const progress = runs.map(({ execution }) => `${execution.status} ${execution.steps_done}`).join()
+  const source = useMemo(
+    (): Source => ({ execution: ids.length ? ids : undefined, item, progress }),
+    [ids, item, progress],
+  )
+
+  /** Those that are pinned, and for the others those of the last run. */
+  const inputs: Values = { ...(sendable(runs[0]?.inputs ?? {}) as Values), ...pinned(definition, "inputs") }
+  /** Of a run that was started elsewhere: they may be a real order, which nobody runs again without a look. */
+  const foreign = whole && !whole.tried && whole.execution.tags.from !== "editor" ? whole : undefined
+  const declared = inputsOf(definition)
+  const lacksInputs = declared.length
+    ? declared.some(
+        ([name, { required, default: preset }]) => required && preset === undefined && !(name in inputs),
+      )
+    : !runs.length && !Object.keys(inputs).length && readsInputs(definition)
+
+  /** Throws what the node refuses. `send`: steps that may write. */
+  const started = async (wish: Wish, send: string[] = []): Promise<void> => {
+    const isWhole = wish.kind === "run" || wish.kind === "correct"
+    const given = wish.inputs ?? (wish.kind === "run" ? inputs : undefined)
+    const common = { workflow: definition, ...(given && { inputs: await sentAhead(given) }) }
+    const [path, body] =
+      wish.kind === "run" && !Object.keys(results).length
+        ? ["/v1/executions", { ...common, tags: { from: "editor" } }]
+        : [
+            "/v1/trials",
+            {
+              ...common,
+              send,
+              ...(isWhole ? { to_end: true } : { up_to: wish.kind === "up to", item }),
+              ...(wish.kind !== "run" && { step: wish.step, execution: source.execution }),
+            },
+          ]
+    const { id } = await post<Execution>(path, { ...body, idempotency_key: keyOf([body, starts.current]) })
+    starts.current++
+    if (isWhole) take(id)
+    else addTrial(id, wish.step, wish.kind === "up to")
+  }
+
+  /** A run sends what it has; a correction asks for what the run before has sent or may still send, a trial for all. */
+  const isAsked = (wish: Wish, step: string) =>
+    wish.kind === "correct" && whole && ENDED.has(whole.execution.status)
+      ? !["pending", "skipped", undefined].includes(outcomes.get(step)?.status)
+      : wish.kind !== "run"
+
+  /** Starts it, or asks what has to be said before. Throws what else the node refuses. */
+  const begin = async (wish: Wish) => {
+    const isUnclear = wish.kind === "run" ? lacksInputs || foreign : wish.kind !== "try" && lacksInputs
+    if (isUnclear && !wish.inputs) return setAsking({ about: "inputs", wish })
+    try {
+      await started(wish)
+      setAsking(undefined)
+    } catch (error) {
+      if (!(error instanceof Problem)) throw error
+      const { code, places: steps } = error
+      if (code === "values_missing") setAsking({ about: "values", wish, steps })
+      else if (code === "inputs_invalid" && !wish.inputs) setAsking({ about: "inputs", wish })
+      else if (code !== "would_write") throw error
+      else if (steps.some(({ path }) => isAsked(wish, path))) setAsking({ about: "writes", wish, steps })
+      else {
+        await started(
+          wish,
+          steps.map(({ path }) => path),
+        )
+        setAsking(undefined)
+      }
+    }
+  }
+  const start = async (wish: Wish) => {
+    if (isUnderWay.current) return
+    isUnderWay.current = true
+    setStarting(true)
+    await attempt("", () => begin(wish))
+    isUnderWay.current = false
+    setStarting(false)
+  }
+  const live = runs.filter(({ execution }) => !ENDED.has(execution.status))
+  const stop = () =>
+    attempt("Cancelling", () =>
+      Promise.all(
+        live.map(({ execution }) =>
+          post(at("executions", execution.id, "cancel"), { reason: "from the editor" }),
+        ),
+      ),
+    )
+
+  const looks = useMemo(() => {
+    const found = new Map<string, Partial<StepData>>()
+    for (const [id, { status, took, attempt, rounds, waitsFor, value, error }] of outcomes)
+      found.set(id, {
+        status,
+        took,
+        attempt,
+        note: waitsFor,
+        runs: rounds?.join("/"),
+        value: value === undefined ? undefined : brief(value),
+        error: error?.message,
+        isStale: stale.has(id),
+      })
+    for (const [id, value] of Object.entries(results))
+      found.set(id, { ...found.get(id), value: brief(value), isPinned: true })
+    return found
+  }, [outcomes, stale, results])
+  const look = useCallback((step: string) => looks.get(step), [looks])
+
+  return {
+    runs,
+    whole,
+    outcomes,
+    stale,
+    source,
+    look,
+    item,
+    setItem,
+    take,
+    inputs,
+    foreign,
+    isStarting,
+    isLive: live.length > 0,
+    start,
+    begin,
+    started,
+    stop,
+    asking,
+    setAsking,
+  }
+}

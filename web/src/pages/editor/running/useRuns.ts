@@ -1,0 +1,123 @@
+/** The executions whose values stand beside the steps, each followed until it has ended. */
+
+import { useCallback, useEffect, useMemo, useRef, useState } from "react"
+import { at, type Definition, ENDED, type Execution, get, type Json, type Problem } from "../../../api"
+import { onChange } from "../../../live"
+import { type Run, type Tried, triedStep } from "./outcomes"
+
+/** As many as the node looks through for a value. */
+const RUNS_MAX = 10
+const LOOK_S = 0.4
+const AGAIN_MS = 2000
+const REMEMBERED = "thaiyyal.runs"
+const DRAFTS_MAX = 100
+
+/** A trial runs a part of a drawing, and has all of it beside. */
+export const asDrawn = (definition: Definition) =>
+  (definition._trial as { workflow?: Definition } | undefined)?.workflow ?? definition
+
+/** By draft, the last one last. Ids only: who may not read an execution learns nothing by them. */
+function remembered(): [string, string[]][] {
+  try {
+    return JSON.parse(localStorage.getItem(REMEMBERED) ?? "[]")
+  } catch {
+    return []
+  }
+}
+
+function remember(draft: string, ids: string[]) {
+  const others = remembered().filter(([key]) => key !== draft)
+  try {
+    localStorage.setItem(REMEMBERED, JSON.stringify([...others.slice(-DRAFTS_MAX), [draft, ids]]))
+  } catch {
+    // then a reload begins without values
+  }
+}
+
+function nextChange(signal: AbortSignal) {
+  return new Promise<void>((resolve) => {
+    const done = () => {
+      leave()
+      signal.removeEventListener("abort", done)
+      resolve()
+    }
+    const leave = onChange(done)
+    signal.addEventListener("abort", done)
+  })
+}
+
+/** Tells of it whenever it may have got further; of undefined, if it is not there for this login. */
+async function follow(id: string, signal: AbortSignal, tell: (run: Run | undefined) => void) {
+  let begun: { workflow: Definition; inputs: Record<string, Json> | null } | undefined
+  for (let wait_s = 0; !signal.aborted;) {
+    try {
+      begun ??= await get<NonNullable<typeof begun>>(at("executions", id, "definition"), signal)
+      const execution = await get<Execution>(`${at("executions", id)}?steps=1&wait_s=${wait_s}`, signal)
+      const tried = begun.workflow._trial ? await get<Tried>(at("trials", id), signal) : undefined
+      const { _given, ...inputs } = begun.inputs ?? {}
+      tell({
+        execution,
+        drawn: asDrawn(begun.workflow),
+        inputs: tried ? inputs : (begun.inputs ?? {}),
+        tried,
+      })
+      if (ENDED.has(execution.status)) return
+      const rests = execution.status === "waiting" || execution.status === "paused"
+      if (rests) await nextChange(signal)
+      wait_s = rests ? 0 : LOOK_S
+    } catch (error) {
+      if (signal.aborted) return
+      if (!(error as Problem).isPassing) return tell(undefined)
+      await new Promise((resolve) => setTimeout(resolve, AGAIN_MS))
+    }
+  }
+}
+
+/** `first`: the execution that the editor was opened with. */
+export function useRuns(draft: string, first: string | undefined) {
+  const [ids, setIds] = useState(() => new Map(remembered()).get(draft) ?? (first ? [first] : []))
+  const [known, setKnown] = useState<Record<string, Run>>({})
+  const following = useRef(new Map<string, AbortController>())
+  useEffect(() => {
+    if (ids.length) remember(draft, ids)
+  }, [draft, ids])
+  useEffect(() => {
+    for (const [id, stop] of following.current)
+      if (!ids.includes(id)) {
+        stop.abort()
+        following.current.delete(id)
+        setKnown(({ [id]: _, ...others }) => others)
+      }
+    for (const id of ids.filter((one) => !following.current.has(one))) {
+      const stop = new AbortController()
+      following.current.set(id, stop)
+      void follow(id, stop.signal, (run) =>
+        run
+          ? setKnown((before) => ({ ...before, [id]: run }))
+          : setIds((before) => before.filter((one) => one !== id)),
+      )
+    }
+  }, [ids])
+  useEffect(() => {
+    const all = following.current
+    return () => {
+      for (const stop of all.values()) stop.abort()
+      all.clear()
+    }
+  }, [])
+
+  const runs = useMemo(() => ids.flatMap((id) => known[id] ?? []), [ids, known])
+  /** All values come from this one. */
+  const take = useCallback((id: string) => setIds([id]), [])
+  /** Its values go before the others. The run of the whole drawing stays, an earlier trial of this step need not. */
+  const addTrial = (id: string, step: string, isUpTo: boolean) =>
+    setIds((before) => {
+      const isOutdated = (one: string) =>
+        known[one] &&
+        triedStep(known[one]) === step &&
+        (isUpTo || Object.keys(known[one].tried!.results).length < 2)
+      const all = [id, ...before.filter((one) => one !== id && !isOutdated(one))]
+      return all.length > RUNS_MAX ? all.toSpliced(-2, 1) : all
+    })
+  return { ids, runs, take, addTrial }
+}
