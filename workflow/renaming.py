@@ -1,5 +1,5 @@
-"""Other ids for steps, wherever a workflow names them: at its nodes and edges, and in expressions as their own parsers
-read them. Texts, keys and longer names that only look so stay as they are.
+"""Other names for steps and inputs, wherever a workflow has them: at its nodes and edges, and in expressions as their
+own parsers read them. Texts, keys and longer names that only look so stay as they are.
 
 The workflow may be unfinished: nothing here asks whether it is valid.
 """
@@ -16,7 +16,7 @@ from workflow.errors import LimitExceeded
 from workflow.expressions.compiler import Compiler
 from workflow.expressions.references import named_steps
 from workflow.infer import infer_type
-from workflow.level2.grammar import references_in
+from workflow.level2.grammar import fields_read_in, references_in
 from workflow.level2.scope import ExpressionError
 from workflow.level2.templates import expressions_in
 from workflow.level2.types import SHAPES
@@ -47,7 +47,24 @@ def renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> Renamed:
     return Renamed(changed, renaming.left)
 
 
+def with_inputs_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> Renamed:
+    """The workflow with new names of inputs, all changed at once, also where they are declared and pinned."""
+    nodes = workflow.get("nodes")
+    renaming = _InputRenaming(names, 2 if workflow.get("language") == 2 else 1, _set_by_steps(nodes))
+    changed = renaming.with_keys("policy", renaming.declared(workflow))
+    if "_samples" in changed:
+        changed["_samples"] = renaming.declared(changed["_samples"])
+    if isinstance(nodes, list):
+        changed["nodes"] = [
+            renaming.with_keys(f"nodes[{at}].policy", renaming.with_data(f"nodes[{at}]", node))
+            for at, node in enumerate(nodes)
+        ]
+    return Renamed(changed, renaming.left)
+
+
 class _Renaming:
+    roots: tuple[str, ...] = ("node",)
+
     def __init__(self, names: Mapping[str, str], level: int) -> None:
         self.names = names
         self.level = level
@@ -63,7 +80,9 @@ class _Renaming:
         }
 
     def node(self, path: str, node: Any) -> Any:
-        node = self.named(node, "id")
+        return self.with_data(path, self.named(node, "id"))
+
+    def with_data(self, path: str, node: Any) -> Any:
         if not isinstance(node, dict) or not isinstance(node.get("data"), dict):
             return node
         data, field = node["data"], self._field1 if self.level == 1 else self._field2
@@ -110,7 +129,7 @@ class _Renaming:
         return value
 
     def _text(self, path: str, text: str, change: Callable[[str], str]) -> str:
-        if "node" not in text:
+        if not any(root in text for root in self.roots):
             return text
         try:
             return change(text)
@@ -154,6 +173,86 @@ class _Renaming:
             shown = " and ".join(map(repr, sorted(wanted)))
             raise _CannotName(f"expressions of language level 1 cannot name {shown} there")
         return changed
+
+
+class _InputRenaming(_Renaming):
+    """Inputs are in `context` and `variables`, too, where steps may put other values under the same names."""
+
+    roots = ("inputs", "context", "variables")
+
+    def __init__(self, names: Mapping[str, str], level: int, set_by_steps: set[str]) -> None:
+        super().__init__(names, level)
+        self._shared = {old for old, new in names.items() if {old, new} & set_by_steps}
+        self._doubts: list[str] = []
+
+    def declared(self, holder: Any) -> Any:
+        """An object with the new names in its `inputs`."""
+        if not isinstance(holder, Mapping) or not isinstance(holder.get("inputs"), dict):
+            return dict(holder) if isinstance(holder, Mapping) else holder
+        return {
+            **holder,
+            "inputs": {self.names.get(key, key): each for key, each in holder["inputs"].items()},
+        }
+
+    def with_keys(self, path: str, holder: Any) -> Any:
+        """A step or a workflow, whose `policy` has expressions as the keys of its limits."""
+        if self.level == 1 or not isinstance(holder, dict) or not isinstance(holder.get("policy"), dict):
+            return holder
+        policy = dict(holder["policy"])
+        for name, part in holder["policy"].items():
+            if isinstance(part, dict) and type(part.get("key")) is str:
+                policy[name] = part | {
+                    "key": self._text(f"{path}.{name}.key", part["key"], self._expression2)
+                }
+        return holder | {"policy": policy}
+
+    def _text(self, path: str, text: str, change: Callable[[str], str]) -> str:
+        self._doubts = []
+        changed = super()._text(path, text, change)
+        self.left += [Problem(path, doubt) for doubt in dict.fromkeys(self._doubts)]
+        return changed
+
+    def _follows(self, root: str, name: str) -> bool:
+        if root != "inputs" and name in self._shared:
+            self._doubts.append(f"still reads {root}.{name}: a step sets that name, or the new one, too")
+            return False
+        return name in self.names
+
+    def _expression2(self, text: str) -> str:
+        parts, end = [], 0
+        for root, field in fields_read_in(text, self.roots):
+            if field is None and root == "inputs":
+                old, new = next(iter(self.names.items()))
+                self._doubts.append(f"reads `inputs` as a whole, in which {old} is called {new} from here on")
+            elif field is not None and self._follows(root, field.step_id):
+                written = _written(self.names[field.step_id], text[field.start : field.end])
+                is_optional = written[0] == "[" and text[field.start - 1] == "?"  # there is no `?.[`
+                parts += [text[end : field.start - is_optional], written]
+                end = field.end
+        return "".join([*parts, text[end:]])
+
+    def _expression1(self, text: str) -> str:
+        def changed(found: re.Match[str]) -> str:
+            if found[1] or not self._follows("context", found[2]):
+                return found[0]
+            if not re.fullmatch(r"[A-Za-z_]\w*", new := self.names[found[2]], re.ASCII):
+                raise _CannotName(f"expressions of language level 1 cannot name {new!r} there")
+            return f"context.{new}"
+
+        return re.sub(r"""("[^"]*"|'[^']*')|(?<![\w.])context\.(\w+)""", changed, text)
+
+
+def _set_by_steps(nodes: Any) -> set[str]:
+    """The names under which steps put values into `variables` and `context`."""
+    names: list[Any] = []
+    for node in nodes if isinstance(nodes, list) else ():
+        data = node.get("data") if isinstance(node, dict) else None
+        if isinstance(data, dict):
+            values = data.get("context_values")
+            names += [data.get("var_name"), data.get("context_name")]
+            if isinstance(values, list):
+                names += [each.get("name") for each in values if isinstance(each, dict)]
+    return {name for name in names if type(name) is str}
 
 
 def _written(step_id: str, before: str) -> str:

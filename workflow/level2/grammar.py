@@ -28,7 +28,7 @@ Nothing is compiled to Python code. Bounds: TEXT_MAX characters, DEPTH_MAX level
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from difflib import get_close_matches
 from functools import lru_cache
 from types import MappingProxyType
@@ -144,6 +144,24 @@ def references_in(text: str) -> list[Reference]:
     return _parsed(text)[0].references
 
 
+def fields_read_in(text: str, roots: Collection[str]) -> list[tuple[str, Reference | None]]:
+    """The places where an expression reads one of these names, with the field that it takes, as a step is in a
+    Reference; None where it takes all, or computes which. Raises ExpressionError, as `compile_expression`."""
+    parser = _parsed(text)[0]
+    found: list[tuple[str, Reference | None]] = []
+    for at in parser.free_at:
+        root, begin, name, after = (*parser.tokens[at : at + 4], *parser.tokens[-1:] * 2)[:4]
+        if root.value not in roots:
+            continue
+        end, field = name.position + len(name.value), None
+        if begin.value in (".", "?.") and after.value != "(":
+            field = Reference(name.value, begin.position + len(begin.value) - 1, end)
+        elif begin.value == "[" and name.kind == "text" and after.value == "]":
+            field = Reference(_unquote(name, text), name.position, end)
+        found.append((root.value, field))
+    return found
+
+
 def _parsed(text: str) -> tuple[_Parser, Closure]:
     if len(text) > TEXT_MAX:
         raise ExpressionError(f"the expression has {len(text)} characters, over the limit of {TEXT_MAX}")
@@ -199,6 +217,7 @@ class _Parser:
         self.references: list[Reference] = []
         self.secrets: set[str] = set()
         self.free_names: set[str] = set()
+        self.free_at: list[int] = []  # their tokens
         self.bound: list[str] = []  # parameters of the functions around the current place
         self.begins_with_sign = False
         self.calls: set[Call] = set()
@@ -453,6 +472,7 @@ class _Parser:
                 return self.call(token, None)
             if token.value not in self.bound:
                 self.free_names.add(token.value)
+                self.free_at.append(self.at - 1)
             return _name(token.value, token.position, self.text)
         if token.value == "(":
             run = self.choice()

@@ -34,7 +34,7 @@ from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.errors import NotFound, Problem
 from node.rights.permissions import Permission
-from workflow.renaming import renamed
+from workflow.renaming import renamed, with_inputs_renamed
 
 TAG: Final = "workflows"
 TAG_ABOUT: Final = "Registered definitions, versioned by content"
@@ -53,10 +53,11 @@ class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/workflows:rename-steps`: new ids of steps by their old ones."""
+    """`POST /v1/workflows:rename-steps`: new ids of steps, and new names of inputs, by their old ones."""
 
     workflow: WorkflowObject
-    steps: Annotated[dict[str, Annotated[str, Meta(min_length=1, max_length=200)]], Meta(min_length=1)]
+    steps: dict[str, Annotated[str, Meta(min_length=1, max_length=200)]] = {}
+    inputs: dict[str, Annotated[str, Meta(min_length=1, max_length=200)]] = {}
 
 
 @Route(
@@ -186,12 +187,14 @@ async def delete(call: Call) -> AnyReply:
     problems=(400, 408, 413, 415, 429),
 )
 async def rename_steps(call: Call) -> AnyReply:
-    """Other ids for steps of a payload, also in its expressions; nothing is stored."""
+    """Other ids for steps of a payload, or names for its inputs, also in its expressions; nothing is stored."""
     fields = await call.read(RenameBody)
-    return Reply(await asyncio.to_thread(_renamed, bytes(fields.workflow), fields.steps))
+    if not fields.steps and not fields.inputs:
+        raise invalid_value("steps", "give new names by their old ones, here or in `inputs`")
+    return Reply(await asyncio.to_thread(_renamed, bytes(fields.workflow), fields.steps, fields.inputs))
 
 
-def _renamed(payload: bytes, names: dict[str, str]) -> bytes:
+def _renamed(payload: bytes, names: dict[str, str], inputs: dict[str, str]) -> bytes:
     """The answer of the rename route. Numbers are in it as they were written. Raises ApiError."""
     text = without_lone_surrogates(payload)
     try:
@@ -209,7 +212,15 @@ def _renamed(payload: bytes, names: dict[str, str]) -> bytes:
         if new in taken:
             raise invalid_value("steps", f"{old!r} cannot be called {new!r}: another step has this id")
         taken.add(new)
-    workflow, left = renamed(tree, names)
+    taken = set(tree["inputs"] if isinstance(tree.get("inputs"), dict) else ()) - inputs.keys()
+    for old, new in inputs.items():
+        if new in taken:
+            raise invalid_value("inputs", f"{old!r} cannot be called {new!r}: another input has this name")
+        taken.add(new)
+    workflow, left = renamed(tree, names) if names else (tree, [])
+    if inputs:
+        workflow, more = with_inputs_renamed(workflow, inputs)
+        left += more
     problems = [{"path": problem.path, "message": problem.message} for problem in left]
     return _AS_WRITTEN.encode({"workflow": workflow, "left": problems}) + b"\n"
 
