@@ -87,6 +87,7 @@ def workflow_schema() -> Json:
         "else": _level1(),
         "$defs": {
             "policy": _policy(),
+            "workflow_policy": _limits(),
             "inputs": _inputs(),
             "template": {
                 "type": "string",

@@ -118,7 +118,13 @@ export interface InputDeclaration {
   required?: boolean
   default?: Json
   description?: string
+  title?: string
+  /** An old name of `title`, and the only one at level 1. */
   label?: string
+  choices?: Json[] | null
+  format?: string | null
+  /** Of a form's question: the ports for which it has to be answered. */
+  required_when?: string | string[]
 }
 
 export interface Definition {
@@ -149,6 +155,8 @@ export interface Place {
   path: string
   message: string
   line?: number | null // in a text of YAML
+  position?: number | null // in the text at `path`: code points, from 0
+  advice?: string
   code?: string
 }
 

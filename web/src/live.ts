@@ -42,7 +42,7 @@ function refresh() {
   }
 }
 
-document.addEventListener("visibilitychange", () => {
+globalThis.document?.addEventListener("visibilitychange", () => {
   refresh()
   if (document.visibilityState === "visible") askAgain()
 })

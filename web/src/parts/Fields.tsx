@@ -3,9 +3,13 @@
 import { createContext, useContext, useEffect, useId, useRef, useState } from "react"
 import type { Definition, InputDeclaration, Json } from "../api"
 import { brief } from "../format"
-import { changedNumber, fromJson, isLongNumber, textOf } from "../json"
+import { changedNumber, fromJson, isLongNumber, isStored, textOf } from "../json"
+import { OneOf, SomeOf } from "./ChoiceFields"
+import "./fields.css"
 import { FileField } from "./FileField"
+import { MomentField } from "./MomentField"
 import { Shortened } from "./shortened"
+import { TextField } from "./SimpleFields"
 import { TextArea } from "./TextArea"
 
 /** Text as a value; undefined while it is no JSON. */
@@ -60,6 +64,7 @@ interface JsonFieldProps {
   onChange: (value: Json | undefined) => void
   hint?: string
   problem?: string
+  refused?: string
   rows?: number
   required?: boolean
   placeholder?: string
@@ -224,6 +229,8 @@ interface InputFieldProps {
   declaration: InputDeclaration
   value: Json | undefined
   onChange: (value: Json | undefined) => void
+  /** What the node has refused. It keeps no form from being sent again. */
+  problem?: string
   isDefinition?: boolean
   /** Whether a template may stand in the place of a value of any type. */
   hasTemplates?: boolean
@@ -231,11 +238,20 @@ interface InputFieldProps {
 
 const isTemplate = (value: Json | undefined) => typeof value === "string" && value.includes("{{")
 
-/** A declared input of a workflow: a field that fits its type. Left empty, the default holds. */
+/** Files may be written by anybody: what is no text is not shown. */
+const onlyText = (value: unknown) => (typeof value === "string" ? value : "")
+
+export const titleOf = ({ title, label }: InputDeclaration) => onlyText(title) || onlyText(label)
+
+/** A declared field, of a workflow's inputs or of a form: one that fits its type. Left empty, the default holds. */
 export function InputField(props: InputFieldProps) {
-  const { name, declaration, value, onChange, isDefinition, hasTemplates } = props
+  const { name, declaration, value, onChange, problem, isDefinition, hasTemplates } = props
   const id = useId()
-  const { type, required, default: preset, description } = declaration
+  const { format, required, default: preset } = declaration
+  const type = format ? "string" : declaration.type
+  const choices =
+    Array.isArray(declaration.choices) && declaration.choices.length ? declaration.choices : null
+  const description = onlyText(declaration.description)
   const hint = [
     description,
     preset !== undefined &&
@@ -244,23 +260,44 @@ export function InputField(props: InputFieldProps) {
     .filter(Boolean)
     .join("; ")
   const about = {
-    label: `${declaration.label || name}${required ? " *" : ""}`,
+    label: `${titleOf(declaration) || name}${required ? " *" : ""}`,
     required: required && preset === undefined,
-    placeholder: textOf(preset),
+    hint,
   }
+  const field = { ...about, value, onChange, problem }
+  const text = {
+    ...about,
+    problem,
+    value: textOf(value),
+    onText: (next: string) => onChange(next || undefined),
+  }
+  const placeholder = textOf(preset)
+  const isDated = format === "date" || format === "datetime"
+  if (hasTemplates && type === "string" && (choices || isDated)) {
+    const example = format === "date" ? "2026-01-31" : isDated ? "2026-01-31T12:00:00+01:00" : ""
+    return <TextField {...text} options={choices?.map(textOf)} placeholder={placeholder || example} />
+  }
+  if ((choices || type === "boolean") && !isTemplate(value)) {
+    const Choice = type === "array" ? SomeOf : OneOf
+    return <Choice {...field} choices={choices ?? [true, false]} preset={preset} hint={description} />
+  }
+  if (format === "date") return <TextField {...text} type="date" max="9999-12-31" />
+  if (format === "datetime") return <MomentField {...field} />
   if (type === "string")
     return (
       <TextArea
         {...about}
-        text={typeof value === "string" ? value : ""}
-        onText={(text) => onChange(text || undefined)}
+        placeholder={placeholder}
+        text={onlyText(value)}
+        onText={text.onText}
         onStored={isDefinition ? undefined : onChange}
-        hint={hint}
+        storedAs={isStored(value) ? brief(value) : undefined}
+        refused={problem}
+        rows={format === "lines" ? 4 : 1}
         hasFiles
       />
     )
-  if (type === "bytes" && !isTemplate(value))
-    return <FileField {...about} value={value} onChange={onChange} hint={hint} isDefinition={isDefinition} />
+  if (type === "bytes" && !isTemplate(value)) return <FileField {...field} isDefinition={isDefinition} />
   if (type === "number")
     return (
       <div className="field">
@@ -270,36 +307,20 @@ export function InputField(props: InputFieldProps) {
           value={value}
           onChange={onChange}
           hint={hint}
+          problem={problem}
           required={about.required}
-          placeholder={about.placeholder}
+          placeholder={placeholder}
           isDefinition={hasTemplates}
         />
       </div>
     )
-  if (type === "boolean" && !isTemplate(value))
-    return (
-      <div className="field">
-        <label htmlFor={id}>{about.label}</label>
-        <select
-          id={id}
-          required={about.required}
-          value={value === undefined ? "" : String(value)}
-          onChange={({ target }) => onChange(target.value ? target.value === "true" : undefined)}
-        >
-          <option value="">{preset === undefined ? "not given" : `default (${preset})`}</option>
-          <option value="true">true</option>
-          <option value="false">false</option>
-        </select>
-        <small>{hint}</small>
-      </div>
-    )
   return (
     <JsonField
-      label={about.label}
-      required={about.required}
+      {...about}
       value={value}
       onChange={onChange}
       hint={hint || "a value in JSON"}
+      refused={problem}
       rows={2}
       isDefinition={isDefinition}
       isStructure={type === "array" || type === "object"}

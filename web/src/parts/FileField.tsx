@@ -13,28 +13,30 @@ interface FileFieldProps {
   value: Json | undefined
   onChange: (value: Json | undefined) => void
   hint?: string
+  problem?: string
   required?: boolean
   isDefinition?: boolean
 }
 
-export function FileField({ label, value, onChange, hint, required, isDefinition }: FileFieldProps) {
+export function FileField({ label, value, onChange, hint, problem, required, isDefinition }: FileFieldProps) {
   const id = useId()
   const input = useRef<HTMLInputElement>(null)
-  const [title, setTitle] = useState(() => {
-    if (!isFile(value)) return ""
-    const { name, size } = heldOf(value)
-    return `${name}, ${bytes(size)}`
-  })
+  const [taken, setTaken] = useState<{ value: Json; title: string }>() // what lies in the store has no name here
+  const held = isFile(value) ? heldOf(value) : undefined
+  const title = held ? `${held.name}, ${bytes(held.size)}` : taken?.value === value ? taken?.title : ""
   const [busy, setBusy] = useState("")
   const [refusal, setRefusal] = useState("")
   useEffect(() => input.current?.setCustomValidity(busy), [busy])
 
+  const latest = useRef(onChange) // others are typed in while a file is on its way
+  latest.current = onChange
   const take = async (file: File) => {
     setRefusal("")
     setBusy(`${file.name} is on its way to the node…`)
     try {
-      onChange(await valueOf(file, isDefinition))
-      setTitle(`${file.name}, ${bytes(file.size)}`)
+      const next = await valueOf(file, isDefinition)
+      setTaken({ value: next, title: `${file.name}, ${bytes(file.size)}` })
+      latest.current(next)
     } catch (error) {
       setRefusal(`${file.name} was not taken: ${(error as Error).message}`)
       if (input.current) input.current.value = ""
@@ -52,7 +54,7 @@ export function FileField({ label, value, onChange, hint, required, isDefinition
           id={id}
           type="file"
           required={required}
-          aria-invalid={!!refusal}
+          aria-invalid={!!(refusal || problem)}
           aria-describedby={`${id}-hint`}
           onChange={({ target }) => target.files?.[0] && void take(target.files[0])}
         />
@@ -71,10 +73,13 @@ export function FileField({ label, value, onChange, hint, required, isDefinition
       )}
       <small
         id={`${id}-hint`}
-        className={refusal ? "bad" : busy ? "wait" : ""}
+        className={busy ? "wait" : refusal || problem ? "bad" : ""}
         role={refusal || busy ? "status" : undefined}
       >
-        {busy || refusal || hint || (value === undefined && "or drop one here")}
+        {busy ||
+          refusal ||
+          problem ||
+          [hint, value === undefined && "or drop one here"].filter(Boolean).join("; ")}
       </small>
     </div>
   )

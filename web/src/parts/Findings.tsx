@@ -1,26 +1,42 @@
 /** What the node says about a definition, each with the step that it is about. */
 
-import type { Verdict } from "./useValidation"
+import { coded } from "./basics"
+import type { Fault, Verdict } from "./useValidation"
 
 const SHOWN = 20
 
+type Lists = Partial<Pick<Verdict, "faults" | "obstacles" | "warnings">>
+
+/** What weighs most comes first. */
+const allOf = ({ faults = [], obstacles = [], warnings = [] }: Lists = {}) => [
+  ...[...faults, ...obstacles].map((one) => ({ ...one, look: "bad" })),
+  ...warnings.map((one) => ({ ...one, look: "wait" })),
+]
+
+/** With the name of its field, where the message does not say it. */
+function told({ step, path, message }: Fault) {
+  const place = step ? path.replace(/^data\.?/, "") : path
+  const isSaid = message.includes(place.split(/[.[]/).at(-1)!)
+  return coded(isSaid ? message : `${place}: ${message}`)
+}
+
 interface FindingsProps {
-  verdict: Verdict
+  verdict: Lists
   onChoose: (step: string) => void
 }
 
-export function Findings({ verdict: { faults, warnings }, onChoose }: FindingsProps) {
-  const all = [...faults, ...warnings]
+export function Findings({ verdict, onChoose }: FindingsProps) {
+  const all = allOf(verdict)
   return (
     <ul>
-      {all.slice(0, SHOWN).map(({ step, message }, place) => (
-        <li key={place} className={place < faults.length ? "bad" : "wait"}>
-          {step && (
-            <button className="link strong" onClick={() => onChoose(step)}>
-              {step}
+      {all.slice(0, SHOWN).map((one, place) => (
+        <li key={place} className={one.look}>
+          {one.step && (
+            <button className="link strong" onClick={() => onChoose(one.step)}>
+              {one.step}
             </button>
           )}{" "}
-          {message}
+          {told(one)}
         </li>
       ))}
       {all.length > SHOWN && <li>{all.length - SHOWN} more</li>}
@@ -29,22 +45,20 @@ export function Findings({ verdict: { faults, warnings }, onChoose }: FindingsPr
 }
 
 /** What is said of one step, beside its settings. */
-export function StepFindings({ verdict, step }: { verdict: Verdict | undefined; step: string }) {
-  const of = (kind: "faults" | "warnings") => verdict?.[kind].filter((one) => one.step === step) ?? []
-  return [
-    ...of("faults").map(({ message }) => ({ message, look: "note bad" })),
-    ...of("warnings").map(({ message }) => ({ message, look: "note wait" })),
-  ].map(({ message, look }) => (
-    <p key={message} className={look}>
-      {message}
-    </p>
-  ))
+export function StepFindings({ verdict, step }: { verdict: Lists | undefined; step: string }) {
+  return allOf(verdict)
+    .filter((one) => one.step === step)
+    .map((one, place) => (
+      <p key={place} className={`note ${one.look}`}>
+        {told(one)}
+      </p>
+    ))
 }
 
 /** How each step is marked on the canvas. */
-export function marksOf(verdict: Verdict | undefined): Map<string, { problem?: string; warning?: string }> {
+export function marksOf(verdict: Lists | undefined): Map<string, { problem?: string; warning?: string }> {
   const marks = new Map<string, { problem?: string; warning?: string }>()
-  for (const { step, message } of verdict?.warnings ?? []) marks.set(step, { warning: message })
-  for (const { step, message } of verdict?.faults ?? []) marks.set(step, { problem: message })
+  for (const { step, message, look } of allOf(verdict).reverse())
+    marks.set(step, look === "bad" ? { problem: message } : { warning: message })
   return marks
 }

@@ -1,14 +1,75 @@
 /** Start a workflow: a form made of the inputs that it declares. */
 
 import { useState } from "react"
-import { type Definition, type Execution, type Json, post } from "../api"
+import { type Definition, type Execution, type Json, type Place, post, type Problem } from "../api"
 import { sentAhead } from "../files"
 import { Dialog, Fold } from "./basics"
-import { InputField, inputsOf, JsonField, Level } from "./Fields"
+import { InputField, inputsOf, isUnfinished, JsonField, Level } from "./Fields"
 import { Form, useKey } from "./Form"
 import { go } from "../route"
 
-type Values = Record<string, Json | undefined>
+export type Values = Record<string, Json>
+
+interface InputFieldsProps {
+  definition: Definition
+  /** What is not declared stays as it is. */
+  values: Values
+  onChange: (values: Values) => void
+  /** Those of a refused start: `inputs.NAME` stands at its field, until that is changed. */
+  problems?: Place[]
+  /** The values go into a definition, which has to hold its files itself. */
+  isDefinition?: boolean
+}
+
+/** The inputs of a workflow: a field for each that it declares, else one for all of them. */
+export function InputFields({ definition, values, onChange, problems, isDefinition }: InputFieldsProps) {
+  const declared = inputsOf(definition)
+  const [mended, setMended] = useState<Place[]>([])
+  const [all, setAll] = useState<{ of: Values; shown: Json | undefined }>() // as it was typed, until it is an object
+  const putAll = (shown: Json | undefined) => {
+    const isObject = typeof shown === "object" && shown && !Array.isArray(shown) && !isUnfinished(shown)
+    const of = isObject ? (shown as Values) : {}
+    setAll({ of, shown })
+    onChange(of)
+  }
+  const isTyped = all && (all.of === values || !Object.keys({ ...all.of, ...values }).length)
+  return (
+    <Level value={definition.language === 2 ? 2 : 1}>
+      {declared.map(([name, declaration]) => {
+        const problem = problems?.find((one) => one.path === `inputs.${name}` && !mended.includes(one))
+        return (
+          <InputField
+            key={name}
+            name={name}
+            declaration={declaration}
+            value={Object.hasOwn(values, name) ? values[name] : undefined}
+            problem={problem?.message}
+            isDefinition={isDefinition}
+            onChange={(value) => {
+              const { [name]: _, ...others } = values
+              if (problem) setMended([...mended, problem])
+              onChange(value === undefined ? others : { ...values, [name]: value })
+            }}
+          />
+        )
+      })}
+      {!declared.length && (
+        <JsonField
+          label="Inputs"
+          value={isTyped ? all.shown : Object.keys(values).length ? values : undefined}
+          onChange={putAll}
+          problem={isTyped && all.shown !== undefined && all.shown !== all.of ? NO_OBJECT : undefined}
+          placeholder="{}"
+          isStructure
+          isDefinition={isDefinition}
+          hint={`an object; steps see its fields as ${definition.language === 2 ? "inputs" : "context"}.<name>`}
+        />
+      )}
+    </Level>
+  )
+}
+
+const NO_OBJECT = 'Inputs are an object with a name for each: {"amount": 5}'
 
 interface StartDialogProps {
   definition: Definition
@@ -30,48 +91,31 @@ function tagsOf(text: string): Record<string, string> {
 }
 
 export function StartDialog({ definition, workflow, onClose }: StartDialogProps) {
-  const declared = inputsOf(definition)
   const [values, setValues] = useState<Values>({})
-  const [others, setOthers] = useState<Json>()
+  const [refused, setRefused] = useState<Place[]>()
   const [tags, setTags] = useState("")
   const [priority, setPriority] = useState(5)
   const keyOf = useKey()
   const start = async () => {
-    const given = Object.entries(values).filter((entry): entry is [string, Json] => entry[1] !== undefined)
     const body = {
       ...(workflow ? { workflow_id: workflow.id, version: workflow.version } : { workflow: definition }),
-      inputs: await sentAhead(declared.length ? Object.fromEntries(given) : (others ?? {})),
+      inputs: await sentAhead(values),
       priority,
       tags: tagsOf(tags),
     }
-    const made = await post<Execution>("/v1/executions", { ...body, idempotency_key: keyOf(body) })
+    const made = await post<Execution>("/v1/executions", { ...body, idempotency_key: keyOf(body) }).catch(
+      (problem: Problem) => {
+        setRefused(problem.places)
+        throw problem
+      },
+    )
     go(["executions", made.id])
     return "Started"
   }
   return (
     <Dialog title={`Start ${workflow?.id ?? definition.name ?? "this workflow"}`} onClose={onClose}>
       <Form work={start} onDone={onClose}>
-        <Level value={definition.language === 2 ? 2 : 1}>
-          {declared.map(([name, declaration]) => (
-            <InputField
-              key={name}
-              name={name}
-              declaration={declaration}
-              value={values[name]}
-              onChange={(value) => setValues((before) => ({ ...before, [name]: value }))}
-            />
-          ))}
-          {!declared.length && (
-            <JsonField
-              label="Inputs"
-              value={others}
-              onChange={setOthers}
-              placeholder="{}"
-              isStructure
-              hint={`an object; steps see its fields as ${definition.language === 2 ? "inputs" : "context"}.<name>`}
-            />
-          )}
-        </Level>
+        <InputFields definition={definition} values={values} onChange={setValues} problems={refused} />
         <Fold title="Tags and priority">
           <div className="field">
             <label htmlFor="tags">Tags</label>

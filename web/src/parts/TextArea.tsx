@@ -19,6 +19,8 @@ interface TextAreaProps {
   hint?: ReactNode
   /** What is wrong with it. A form is not sent while there is something. */
   problem?: string
+  /** What the node had against it. It may be sent again. */
+  refused?: string
   /** What its writer should know all the same. */
   warning?: ReactNode
   type?: "text/plain" | "application/json"
@@ -30,6 +32,8 @@ interface TextAreaProps {
   hasFiles?: boolean
   /** Where big values may lie in the store: gets what stands for one, and undefined when it is taken away. */
   onStored?: (value: Json | undefined) => void
+  /** What to call the value that lies there from the beginning. */
+  storedAs?: string
   /** Whether that may be a file as it is, too: one that is no text. */
   takesBytes?: boolean
   rows?: number
@@ -45,17 +49,19 @@ export function TextArea(props: TextAreaProps) {
   const id = useId()
   const area = useRef<HTMLTextAreaElement>(null)
   const chooser = useRef<HTMLInputElement>(null)
-  const [stored, setStored] = useState("")
+  const [stored, setStored] = useState(props.storedAs ?? "")
   const [note, setNote] = useState("")
   const [refusal, setRefusal] = useState("")
   const [busy, setBusy] = useState("")
-  const wrong = busy || refusal || problem
+  const wrong = busy || refusal || problem || props.refused
   useEffect(() => area.current?.setCustomValidity(busy || problem || ""), [busy, problem, stored])
 
   const put = (next: string) => {
     setStored("")
     onText(next)
   }
+  const latest = useRef(onStored) // others are typed in while a file is on its way
+  latest.current = onStored
   const take = async (file: File) => {
     setRefusal("")
     setNote("")
@@ -70,7 +76,8 @@ export function TextArea(props: TextAreaProps) {
         )
       else {
         setBusy(`${file.name} is on its way to the node…`)
-        onStored(found ? { ...(await upload(new Blob([found.text], { type }))) } : await valueOf(file))
+        const value = found ? { ...(await upload(new Blob([found.text], { type }))) } : await valueOf(file)
+        latest.current?.(value)
         setStored(`${file.name}, ${bytes(file.size)}`)
       }
       setNote(found?.note ?? "")

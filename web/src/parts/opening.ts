@@ -18,7 +18,7 @@ interface Opened {
 export async function workflowIn(file: File): Promise<Opened> {
   const { text, note } = textOfBytes(new Uint8Array(await file.arrayBuffer()))
   const { definition, doubts } = await workflowOf(text, file.name)
-  return { definition, doubts: note ? [{ step: "", field: "", message: note }, ...doubts] : doubts }
+  return { definition, doubts: note ? [{ step: "", field: "", path: "", message: note }, ...doubts] : doubts }
 }
 
 /** The workflow that a text is, to be drawn. `name`: where it comes from. */
@@ -77,7 +77,7 @@ export function checked(found: unknown): Opened {
       nodes: (nodes ?? []).map((node) => tidy(node, ["id", "type", "data"])),
       edges: (edges ?? []).map((edge) => tidy(edge, ["source", "target", "sourceHandle", "condition"])),
     },
-    doubts: nodes ? [] : [{ step: "", field: "", message: NO_STEPS }],
+    doubts: nodes ? [] : [{ step: "", field: "", path: "", message: NO_STEPS }],
   }
 }
 
@@ -94,7 +94,7 @@ export function withOwnIds(definition: Definition): Opened {
       for (let number = 2; known.has(id); number++) id = `${base}_${number}`
       known.add(id)
       const why = node.id ? `another step is called ${node.id}, and edges lead to that one` : "it had no id"
-      doubts.push({ step: id, field: "", message: `is a new id: ${why}` })
+      doubts.push({ step: id, field: "", path: "", message: `is a new id: ${why}` })
     }
     seen.add(id)
     return id === node.id ? node : { ...node, id }

@@ -1,26 +1,26 @@
 /** Below the canvas: whether it runs, and what is wrong. */
 
 import { Findings } from "../../parts/Findings"
+import type { Verdict } from "../../parts/useValidation"
 import { useEditing } from "./editing"
+
+function headOf(verdict: Verdict | undefined): [look: string, text: string] {
+  if (!verdict?.isCurrent) return ["is-pending", "Checking…"]
+  if (verdict.faults.length) return ["is-failed", "To be mended:"]
+  if (verdict.obstacles.length) return ["is-waiting", "It can be saved, but would not run here at present:"]
+  return ["is-completed", verdict.warnings.length ? "It runs, but look at this:" : "It runs"]
+}
 
 export function VerdictLine() {
   const { verdict, choose } = useEditing()
-  const faults = verdict?.faults ?? []
+  const [look, text] = headOf(verdict)
   return (
-    <div className="verdict" role="status">
-      {!verdict ? (
-        "Checking…"
-      ) : (
-        <>
-          {!faults.length && (
-            <span className="status is-completed">
-              <i aria-hidden="true" />
-              {verdict.warnings.length ? "It runs, but look at this:" : "It runs"}
-            </span>
-          )}
-          <Findings verdict={verdict} onChoose={choose} />
-        </>
-      )}
+    <div className="verdict" role="status" aria-busy={!verdict?.isCurrent} tabIndex={0}>
+      <span className={`status ${look}`}>
+        <i aria-hidden="true" />
+        {text}
+      </span>
+      {verdict && <Findings verdict={verdict} onChoose={choose} />}
     </div>
   )
 }

@@ -1,136 +1,87 @@
-/** The panel of the workflow itself: its title, language and inputs. */
+/** The panel of the workflow itself: its title, inputs, limits and language. */
 
-import { Plus, X } from "lucide-react"
-import { useState } from "react"
-import type { Definition, InputDeclaration } from "../../api"
+import type { Definition, Json } from "../../api"
 import { textOf } from "../../json"
-import { InputField, inputsOf } from "../../parts/Fields"
+import { Fold } from "../../parts/basics"
+import { inputsOf } from "../../parts/Fields"
+import { StepFindings } from "../../parts/Findings"
+import { SelectField } from "../../parts/SimpleFields"
 import { TextArea } from "../../parts/TextArea"
 import { useEditing } from "./editing"
+import { SchemaForm } from "./fields/SchemaForm"
+import { Declarations, type Move } from "./inputs/Declarations"
+import { type Declared, withSampleOf } from "./inputs/declaring"
+import { useRenaming } from "./inputs/useRenaming"
 import { Panel } from "./Panel"
 
-function freeName(inputs: Record<string, InputDeclaration>): string {
-  let number = 1
-  while (`input_${number}` in inputs) number++
-  return `input_${number}`
-}
-
-const INPUT_TYPES = ["any", "string", "number", "boolean", "array", "object", "bytes"]
+const LEVEL1_KEYS = ["type", "required", "default", "description", "label"]
 
 export function WorkflowForm() {
-  const { drawing, verdict, change } = useEditing()
+  const { drawing, level, schemas, verdict, change } = useEditing()
   const { rest } = drawing
-  const faults = verdict?.faults.filter(({ step }) => !step) ?? []
-  const onChange = (rest: Definition) => change("workflow", (before) => ({ ...before, rest }))
-  const inputs = inputsOf(rest)
-  const put = (next: [string, InputDeclaration][]) =>
-    onChange({ ...rest, inputs: next.length ? Object.fromEntries(next) : undefined })
+  const follow = useRenaming()
+  const put = (name: string, next: (before: Definition) => Definition) =>
+    change(name, (before) => ({ ...before, rest: next(before.rest) }))
+  const set = (key: string, value: unknown) =>
+    put(`workflow ${key}`, (before) => ({ ...before, [key]: value }))
+  const declare = (inputs: Declared | undefined, move?: Move) => {
+    if (!move) return set("inputs", inputs)
+    const under = `input ${move.name}`
+    put(under, (before) => withSampleOf({ ...before, inputs }, move.name, move.next))
+    if (move.next) void follow(under, move.name, move.next)
+  }
+  const own = [...(verdict?.faults ?? []), ...(verdict?.obstacles ?? [])].filter(({ step }) => !step)
+  const ofInputs = own.filter(({ path }) => path.startsWith("inputs."))
+  const unknown = inputsOf(rest)
+    .flatMap(([, declaration]) => Object.keys(declaration))
+    .find((key) => !LEVEL1_KEYS.includes(key))
   return (
     <Panel title="Workflow">
-      {faults.map(({ message }) => (
-        <p key={message} className="note bad">
-          {message}
-        </p>
-      ))}
+      <StepFindings verdict={{ faults: own.filter((one) => !ofInputs.includes(one)) }} step="" />
       <TextArea
         label="Title"
         isLine
         text={textOf(rest.name)}
-        onText={(text) => onChange({ ...rest, name: text || undefined })}
+        onText={(text) => set("name", text || undefined)}
       />
-      <div className="field">
-        <label htmlFor="language">Language</label>
-        <select
-          id="language"
-          value={rest.language ?? 1}
-          onChange={({ target }) => onChange({ ...rest, language: target.value === "2" ? 2 : undefined })}
-        >
-          <option value={1}>1: as the original engine runs it</option>
-          <option value={2}>2: parallel, signals, loops, strict</option>
-        </select>
-      </div>
       <h3>Inputs</h3>
-      {inputs.map(([name, declaration], place) => {
-        const set = (changes: Partial<InputDeclaration>) =>
-          put(inputs.with(place, [name, { ...declaration, ...changes }]))
-        return (
-          <div key={place} className="item">
-            <button
-              className="icon quiet"
-              aria-label={`Remove input ${name}`}
-              onClick={() => put(inputs.toSpliced(place, 1))}
-            >
-              <X size={13} />
-            </button>
-            <div className="line">
-              <NameInput
-                key={name}
-                name={name}
-                isFree={(next) => !!next && !(next in (rest.inputs ?? {}))}
-                onRename={(next) => put(inputs.with(place, [next, declaration]))}
-              />
-              <select
-                aria-label={`Type of ${name}`}
-                value={declaration.type ?? "any"}
-                onChange={({ target }) => set({ type: target.value })}
-              >
-                {INPUT_TYPES.filter(
-                  (type) => type !== "bytes" || rest.language === 2 || declaration.type === type, // level 1 has none
-                ).map((type) => (
-                  <option key={type}>{type}</option>
-                ))}
-              </select>
-            </div>
-            <TextArea
-              label="description"
-              isLine
-              text={textOf(declaration.description)}
-              onText={(text) => set({ description: text || undefined })}
-            />
-            <InputField
-              key={declaration.type}
-              name="default"
-              declaration={{ type: declaration.type }}
-              value={declaration.default}
-              onChange={(value) => set({ default: value })}
-              isDefinition
-            />
-            <label>
-              <input
-                type="checkbox"
-                checked={!!declaration.required}
-                onChange={({ target }) => set({ required: target.checked })}
-              />{" "}
-              required
-            </label>
-          </div>
-        )
-      })}
-      <button onClick={() => put([...inputs, [freeName(rest.inputs ?? {}), { type: "string" }]])}>
-        <Plus size={13} aria-hidden="true" /> Add an input
-      </button>
+      {!rest.inputs && (
+        <p className="field">
+          <small>
+            What is asked for at each start. Steps read it as{" "}
+            <code>{level === 2 ? "inputs" : "context"}.name</code>
+          </small>
+        </p>
+      )}
+      {level === 1 && unknown && (
+        <p className="note wait">
+          Language 1 passes over all inputs, as one of them has <code>{unknown}</code>: defaults do not hold,
+          and nothing is checked. Take language 2.
+        </p>
+      )}
+      <Declarations
+        value={rest.inputs}
+        onChange={declare}
+        problems={ofInputs.map(({ path, message }) => ({ path: path.slice("inputs.".length), message }))}
+      />
+      <SelectField
+        label="Language"
+        value={String(level)}
+        onText={(text) => set("language", text === "2" ? 2 : undefined)}
+        options={[
+          ["1", "1: as the original engine runs it"],
+          ["2", "2: parallel, signals, loops, strict"],
+        ]}
+      />
+      {level === 2 && (
+        <Fold title="How many run at once, and how often" open={!!rest.policy}>
+          <SchemaForm
+            schema={schemas.workflow_policy ?? {}}
+            value={(rest.policy ?? {}) as Record<string, Json>}
+            onChange={(policy) => set("policy", Object.keys(policy).length ? policy : undefined)}
+          />
+        </Fold>
+      )}
     </Panel>
-  )
-}
-
-interface NameProps {
-  name: string
-  isFree: (name: string) => boolean
-  onRename: (name: string) => void
-}
-
-/** Taken when it is left: on the way to a new name there may be one that another input has. */
-function NameInput({ name, isFree, onRename }: NameProps) {
-  const [text, setText] = useState(name)
-  const isFine = text === name || isFree(text)
-  return (
-    <input
-      aria-label="Name of the input"
-      value={text}
-      aria-invalid={!isFine}
-      title={isFine ? undefined : "Another input has this name."}
-      onChange={({ target }) => setText(target.value)}
-      onBlur={() => (text !== name && isFine ? onRename(text) : setText(name))}
-    />
   )
 }

@@ -26,6 +26,7 @@ import {
   rebased,
 } from "./draft"
 import { SelectField, type SelectFieldProps, TextField } from "../../parts/SimpleFields"
+import { ownZone } from "../../parts/zones"
 import { NextTimes } from "./NextTimes"
 import type { Definition, Schedule, When } from "./shapes"
 import { usePreview } from "./usePreview"
@@ -46,8 +47,6 @@ export function ScheduleForm({ name }: { name: string | undefined }) {
     )
   return <Content latest={data} isGone={error?.status === 404} />
 }
-
-const ownZone = () => Intl.DateTimeFormat().resolvedOptions().timeZone || "UTC"
 
 /** `isGone`: somebody has deleted it since it was read. */
 function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boolean }) {

@@ -6,6 +6,7 @@ import { JsonField, LinesField } from "../../parts/Fields"
 import { localTime } from "./days"
 import type { Draft, Kind } from "./draft"
 import { SelectField, TextField } from "../../parts/SimpleFields"
+import { zones } from "../../parts/zones"
 import type { When } from "./shapes"
 
 const KINDS: [Kind, string][] = [
@@ -23,8 +24,6 @@ const EXAMPLES = {
   week: "0 6 * * MON",
   month: "0 6 1 * *",
 }
-
-const zones = () => ["UTC", ...Intl.supportedValuesOf("timeZone").filter((zone) => zone !== "UTC")]
 
 interface WhenFieldsProps {
   draft: Draft
