@@ -2,15 +2,24 @@
 
 It is for editors and generators: field names, kinds, defaults, choices. The loaders decide: they also read keys of
 level 1 in any case, infer types, compile expressions and look at the graph, which no schema can.
+
+Keywords for forms, on the fields of a step's data:
+- `x-takes`: `expression`, `template` (a value, in which `{{ }}` may stand) or `plain`.
+- `x-choices`: the values that work, of a field that loads with others too.
+- `x-rare`: few need it. `x-file`: it takes a file. `x-input`: an edge fills it, where there is one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import deepcopy
 from functools import cache
 from typing import Any, Final
 
 from workflow import inputs, policy
+from workflow.catalogue.entry import Note
+from workflow.catalogue.policies import POLICY, WORKFLOW_POLICY
+from workflow.catalogue.steps import ENTRIES, note_of
 from workflow.level2.load import ID_LENGTH_MAX
 from workflow.level2.shapes import COLUMN_TYPES, DataField, Shape
 from workflow.level2.types import SHAPES
@@ -25,18 +34,40 @@ SCHEMA_ID: Final = "https://thaiyyal.dev/schema/workflow.json"
 Json = dict[str, Any]
 
 _TEXT: Final[Json] = {"type": "string"}
+_NULL: Final[Json] = {"type": "null"}
 _NUMBER: Final[Json] = {"type": "number"}
 _CASE: Final[Json] = {
     "type": "object",
     "properties": {
-        "when": {"type": ["string", "null"]},
-        "output_path": {"type": ["string", "null"]},
-        "is_default": {"type": ["boolean", "null"]},
+        "when": {
+            "type": ["string", "null"],
+            "description": "What must be true for this case.",
+            "examples": ["input > 100"],
+            "x-takes": "expression",
+        },
+        "output_path": {
+            "type": ["string", "null"],
+            "description": "The name of its port.",
+            "x-takes": "plain",
+        },
+        "is_default": {
+            "type": ["boolean", "null"],
+            "description": "With true it is taken when no other is, and needs no condition.",
+            "x-takes": "plain",
+        },
     },
 }
 _CONTEXT_VALUE: Final[Json] = {
     "type": "object",
-    "properties": {"name": _TEXT, "value": {}, "type": {"type": ["string", "null"]}},
+    "properties": {
+        "name": {**_TEXT, "description": "What stands behind `context.`.", "x-takes": "plain"},
+        "value": {"description": "The value of that name."},
+        "type": {
+            "type": ["string", "null"],
+            "description": "What the value is converted to.",
+            "x-choices": ["string", "number", "boolean", "time_string", "epoch_second", "epoch_ms", "null"],
+        },
+    },
 }
 
 _KINDS: Final[Mapping[str, Json]] = {
@@ -73,6 +104,9 @@ _LEVEL1_KINDS: Final[Mapping[str, Json]] = {
     "context_values": {"type": "array", "items": {"anyOf": [_CONTEXT_VALUE, {"type": "null"}]}},
 }
 
+_TEMPLATE: Final[Json] = {"$ref": "#/$defs/template"}
+_FOR_FORMS: Final = ("description", "default", "x-choices", "x-file", "x-input")
+
 
 @cache
 def workflow_schema() -> Json:
@@ -95,9 +129,56 @@ def workflow_schema() -> Json:
                 "description": "{{ expression }}: its value, or its text among other text",
             },
             **{f"level1.{name}": _level1_data(kind) for name, kind in LEVEL1.items()},
-            **{f"level2.{name}": _level2_data(shape) for name, shape in SHAPES.items()},
+            **{f"level2.{name}": _level2_data(name, shape) for name, shape in SHAPES.items()},
         },
     }
+
+
+def with_own_types(schema: Json, own: Mapping[str, Mapping[str, Any]]) -> Json:
+    """A copy that knows these step types in Python, as `GET /v1/step-types` tells of them.
+
+    Their fields are offered and not demanded: no annotation keeps a workflow from running.
+    """
+    if not own:
+        return schema
+    defined = dict(schema["$defs"])
+    for name, kind in own.items():
+        data = {**kind["schema"], "description": kind["does"]}
+        plain = {field: {**each, "x-takes": "plain"} for field, each in data["properties"].items()}
+        defined[f"level1.{name}"] = {**data, "properties": plain}
+        defined[f"level2.{name}"] = _with_templates(data)
+    task = defined["level2.task"] = deepcopy(defined["level2.task"])
+    task["properties"]["step"]["x-choices"] = list(own)
+    levels = {"then": _level2(), "else": _level1()}
+    for level, part in zip(("level2", "level1"), levels.values(), strict=True):
+        part["properties"]["nodes"]["items"]["allOf"] += [
+            _by_type(level, name, otherwise={"type": ["object", "null"]}) for name in own
+        ]
+    return {**schema, **levels, "$defs": defined}
+
+
+def _with_templates(record: Json) -> Json:
+    """The schema of an object, with a template allowed for each of its fields."""
+    fields = {}
+    for name, field in record["properties"].items():
+        own = {key: value for key, value in field.items() if key not in _FOR_FORMS}
+        fields[name] = {
+            **({"anyOf": [_with_templates(own) if "properties" in own else own, _TEMPLATE]} if own else {}),
+            **{key: field[key] for key in _FOR_FORMS if key in field},
+            "x-takes": "template",
+        }
+    return {**record, "properties": fields}
+
+
+def _noted(schema: Json, note: Note, takes: str, *, has_choices: bool = False) -> Json:
+    more = {
+        "default": note.default,
+        "examples": None if note.example is None else [note.example],
+        "x-choices": None if has_choices else list(note.choices) or None,
+        "x-rare": note.rare or None,
+    }
+    told = {key: value for key, value in more.items() if value is not None}
+    return {**schema, "description": note.text, "x-takes": takes, **told}
 
 
 def _nullable(schema: Json) -> Json:
@@ -120,7 +201,7 @@ def _level1() -> Json:
             "data": {"type": ["object", "null"], "properties": {"label": {"type": ["string", "null"]}}},
             "policy": {"anyOf": [{"$ref": "#/$defs/policy"}, {"type": "null"}]},
         },
-        "allOf": [_by_type("level1", name, optional=True) for name in LEVEL1],
+        "allOf": [_by_type("level1", name, otherwise=_NULL) for name in LEVEL1],
     }
     edge: Json = {
         "type": ["object", "null"],
@@ -139,24 +220,26 @@ def _level1() -> Json:
     }
 
 
-def _by_type(level: str, name: str, *, optional: bool) -> Json:
+def _by_type(level: str, name: str, *, otherwise: Json | None) -> Json:
     data: Json = {"$ref": f"#/$defs/{level}.{name}"}
-    then: Json = {"properties": {"data": {"anyOf": [data, {"type": "null"}]} if optional else data}}
+    then: Json = {"properties": {"data": {"anyOf": [data, otherwise]} if otherwise else data}}
     return {"if": {"properties": {"type": {"const": name}}, "required": ["type"]}, "then": then}
 
 
 def _level1_data(step_type: StepType) -> Json:
     schema: Json = {
         "type": "object",
-        "properties": {field.name: _level1_field(field) for field in step_type.fields},
+        "description": ENTRIES[step_type.name].at(1).does,
+        "properties": {field.name: _level1_field(step_type.name, field) for field in step_type.fields},
     }
     required = [field.name for field in step_type.fields if field.required]
     return {**schema, "required": required} if required else schema
 
 
-def _level1_field(field: Field) -> Json:
+def _level1_field(name: str, field: Field) -> Json:
     schema = _LEVEL1_KINDS[field.kind]
-    return schema if field.required else _nullable(schema)
+    takes = "expression" if field.name in ("expression", "condition") else "plain"
+    return _noted(schema if field.required else _nullable(schema), note_of(name, field.name, 1), takes)
 
 
 # --- level 2 --------------------------------------------------------------------------------------------------
@@ -178,7 +261,8 @@ def _level2() -> Json:
         },
         "required": ["id"],
         "allOf": [
-            _by_type("level2", name, optional=not _has_required(shape)) for name, shape in SHAPES.items()
+            _by_type("level2", name, otherwise=None if _has_required(shape) else _NULL)
+            for name, shape in SHAPES.items()
         ],
     }
     edge: Json = {
@@ -210,12 +294,12 @@ def _has_required(shape: Shape) -> bool:
     return bool(shape.one_of) or any(field.required for field in shape.fields)
 
 
-def _level2_data(shape: Shape) -> Json:
+def _level2_data(name: str, shape: Shape) -> Json:
     schema: Json = {
         "type": "object",
-        "description": shape.about,
+        "description": ENTRIES[name].does,
         "properties": {
-            **{field.name: _level2_field(field) for field in shape.fields},
+            **{field.name: _level2_field(field, note_of(name, field.name, 2)) for field in shape.fields},
             "label": {"description": "For people; never used."},
         },
         "patternProperties": {"^_": {"description": "An editor's own."}},
@@ -225,11 +309,11 @@ def _level2_data(shape: Shape) -> Json:
     if required:
         schema["required"] = required
     if shape.one_of:
-        schema["anyOf"] = [{"required": [name]} for name in shape.one_of]
+        schema["anyOf"] = [{"required": [one]} for one in shape.one_of]
     return schema
 
 
-def _level2_field(field: DataField) -> Json:
+def _level2_field(field: DataField, note: Note) -> Json:
     schema = dict(_KINDS[field.kind])
     if field.choices:
         schema["enum"] = [*field.choices] if field.required else [*field.choices, None]
@@ -240,8 +324,10 @@ def _level2_field(field: DataField) -> Json:
     if not field.required:
         schema = _nullable(schema)
     if not field.fixed and field.kind not in ("expression", "cases", "context_values", "any"):
-        schema = {"anyOf": [schema, {"$ref": "#/$defs/template"}]}
-    return {**schema, "description": field.about} if field.about else schema
+        schema = {"anyOf": [schema, _TEMPLATE]}
+    is_plain = field.fixed or field.kind == "cases"
+    takes = "expression" if field.kind == "expression" else "plain" if is_plain else "template"
+    return _noted(schema, note, takes, has_choices=bool(field.choices))
 
 
 # --- both -----------------------------------------------------------------------------------------------------
@@ -268,20 +354,17 @@ def _policy() -> Json:
                 "default": defaults.multiplier,
             },
             "jitter": {"type": ["number", "null"], "minimum": 0, "maximum": 1, "default": defaults.jitter},
-            "non_retryable": {"type": "array", "items": _TEXT, "description": "Error codes."},
+            "non_retryable": {"type": "array", "items": _TEXT},
         },
         "additionalProperties": False,
     }
-    return {
+    schema = {
         "type": "object",
         "properties": {
             "retry": retry,
-            "timeout_s": {**seconds, "description": "Of one attempt, from its start."},
-            "schedule_to_start_s": {**seconds, "description": "How long an attempt may wait for a worker."},
-            "heartbeat_s": {
-                **seconds,
-                "description": "A running attempt that is silent for so long is lost.",
-            },
+            "timeout_s": seconds,
+            "schedule_to_start_s": seconds,
+            "heartbeat_s": seconds,
             "queue": {"type": ["string", "null"], "minLength": 1, "maxLength": 200},
             "labels": {
                 "type": ["object", "null"],
@@ -295,17 +378,29 @@ def _policy() -> Json:
         },
         "additionalProperties": False,
     }
+    return _described(schema, POLICY)
+
+
+def _described(record: Json, notes: Mapping[str, Note], above: str = "") -> Json:
+    """The schema of an object with the notes of its fields, which go by their dotted paths."""
+    fields = {}
+    for name, field in record["properties"].items():
+        note = notes[above + name]
+        inner = _described(field, notes, f"{above}{name}.") if "properties" in field else field
+        fields[name] = _noted(inner, note, "expression" if name == "key" else "plain")
+    return {**record, "properties": fields}
 
 
 def _limits() -> Json:
     """Of a whole workflow."""
     flow = _flow()
-    return {
+    schema = {
         "type": ["object", "null"],
         "description": "How many executions run at once, and how often one begins.",
         "properties": {name: flow[name] for name in WorkflowPolicy._fields},
         "additionalProperties": False,
     }
+    return _described(schema, WORKFLOW_POLICY)
 
 
 def _flow() -> Json:
@@ -314,7 +409,6 @@ def _flow() -> Json:
         "type": ["string", "null"],
         "minLength": 1,
         "maxLength": policy.key_chars_max,
-        "description": "An expression of inputs, tenant and execution.id. Level 2.",
     }
 
     def part(required: list[str], **properties: Json) -> Json:
@@ -330,9 +424,8 @@ def _flow() -> Json:
     on_full = {"enum": ["queue", "cancel_oldest", "reject"], "default": "queue"}
     per_second = {"type": "number", "minimum": 1e-6, "maximum": policy.per_second_max}
     burst = {"type": ["integer", "null"], "minimum": 1, "maximum": policy.burst_max, "default": 1}
-    hedge = "A second worker may run it when it takes longer than 95 of 100 did. Not for writes. Level 2."
     return {
-        "hedge": {"type": "boolean", "default": False, "description": hedge},
+        "hedge": {"type": "boolean", "default": False},
         "fairness": part([], weight=weight),
         "concurrency": part(["max"], max=most, on_full=on_full),
         "rate": part(["per_second"], per_second=per_second, burst=burst),

@@ -18,9 +18,10 @@ from node.process.parts import Parts
 from node.telemetry.figures import LoopLag, disk_figures
 from node.worker.pool import PoolStats
 from raft.machine import Status
-from workflow.level2.types import LEVEL2
+from thaiyyal.step_types import registered
+from workflow.catalogue.own import described_own
+from workflow.catalogue.steps import described_types
 from workflow.steps.base import StepType
-from workflow.steps.registry import LEVEL1
 
 
 class NodeFacts:
@@ -88,14 +89,8 @@ class NodeFacts:
 
 def step_types(user_types: Mapping[str, StepType]) -> list[dict[str, Any]]:
     """Every type of step that this node knows, by name."""
-    found: dict[str, dict[str, Any]] = {}
-    for level, table in ((1, LEVEL1), (2, LEVEL2)):
-        for kind in table.values():
-            entry = found.setdefault(kind.name, {"name": kind.name, "effect": kind.effect, "levels": []})
-            entry["levels"].append(level)
-    for kind in user_types.values():
-        found[kind.name] = {"name": kind.name, "effect": kind.effect, "levels": [1, 2], "user": True}
-    return [found[name] for name in sorted(found)]
+    own = [described_own(declared) for name, declared in registered().items() if name in user_types]
+    return sorted([*described_types(), *own], key=lambda entry: entry["name"])
 
 
 def raft_facts(status: Status) -> dict[str, Any]:

@@ -28,7 +28,7 @@ import logging
 import os
 import sys
 from collections.abc import Mapping
-from functools import partial
+from functools import cache, partial
 from typing import Final, NamedTuple
 
 from gossip import Address
@@ -178,7 +178,7 @@ class Peer:
             trusted=node.place.trusted,
             settings=settings.api,
             check=partial(check_payload, user_types=user_types),
-            step_types=partial(step_types, user_types),
+            step_types=cache(partial(step_types, user_types)),
             facts=facts.status,
             figures=facts.figures,
             ready=self.not_ready_reason,

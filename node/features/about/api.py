@@ -19,13 +19,12 @@ from node.coordinator.engine import Forwards
 from node.rights.permissions import Permission
 from node.telemetry.collector import registry_of
 from workflow.catalogue.functions import functions
-from workflow.schema import workflow_schema
+from workflow.schema import with_own_types, workflow_schema
 
 TAG: Final = "node"
 TAG_ABOUT: Final = "The node about itself"
 
 _SCRAPED: Final = ("application/openmetrics-text", "text/plain", "text/*", "*/*")
-_SCHEMA: Final = as_json(workflow_schema())
 
 
 @Route("GET /healthz", "getHealthz", Permission.OPEN, {200: "Health"})
@@ -94,8 +93,9 @@ async def openapi(call: Call) -> AnyReply:
     content="application/schema+json",
 )
 async def get_workflow_schema(call: Call) -> AnyReply:
-    """JSON Schema of payloads of both levels of the language."""
-    return Reply(_SCHEMA, content_type="application/schema+json")
+    """JSON Schema of payloads of both levels of the language, with this node's step types in Python."""
+    own = {kind["name"]: kind for kind in call.node.step_types() if "schema" in kind}
+    return Reply(as_json(with_own_types(workflow_schema(), own)), content_type="application/schema+json")
 
 
 @Route(
@@ -137,6 +137,30 @@ def _format_of(accept: str) -> tuple[Callable[[Collector], bytes], str]:
     return choose_encoder("")
 
 
+_TOLD: Final[dict[str, Json]] = {
+    "group": TEXT,
+    "rank": {"type": "integer", "description": "The order to offer them in."},
+    "words": {"type": "array", "items": TEXT, "description": "What people look for it by."},
+    "does": {**TEXT, "description": "What it is for."},
+    "outside": {**TEXT, "description": "What it may do outside of its execution."},
+    "ports": {
+        "type": ["array", "null"],
+        "items": TEXT,
+        "description": "Beside the unnamed one and `error`; null when its data names them.",
+    },
+    "begins": {"type": "object", "description": "The `data` of a new step."},
+    "example": {"type": "object", "description": "The `data` of an example."},
+    "outcome": {
+        "type": "object",
+        "description": "With the inputs `given`, and `when` this happens, the example `gives` that; "
+        "`has_more`: among other fields.",
+    },
+    "level1": {"type": "object", "description": "Those of these fields that are different at level 1."},
+    "returns": {**TEXT, "description": "Of a step in Python: what its docstring says of the result."},
+    "schema": {"type": "object", "description": "Of a step in Python: the JSON Schema of its `data`."},
+}
+_STEP_TYPE: Final = object_of({"name": TEXT, "effect": TEXT, **_TOLD}, optional=tuple(_TOLD))
+
 SCHEMAS: Final[dict[str, Json]] = {
     "Status": object_of(
         {
@@ -156,7 +180,7 @@ SCHEMAS: Final[dict[str, Json]] = {
     ),
     "StepTypes": object_of(
         {
-            "step_types": {"type": "array", "items": object_of({"name": TEXT, "effect": TEXT})},
+            "step_types": {"type": "array", "items": _STEP_TYPE},
             "functions": {
                 "type": "array",
                 "description": "Of level 2. In `arguments`, `?` follows one that may be left out.",

@@ -5,12 +5,14 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
 from workflow.catalogue.functions import functions as described_functions
+from workflow.catalogue.steps import ENTRIES, GROUPS, note_of
 from workflow.level2.shapes import KINDS, DataField, Shape
 from workflow.level2.types import SHAPES
 from workflow.steps.base import StepType
@@ -18,6 +20,7 @@ from workflow.steps.registry import LEVEL1
 
 DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "language.md"
 _REGION: Final = re.compile(r"(<!-- table: (\w+) -->\n).*?(<!-- end of table -->)", re.DOTALL)
+_KINDS_IN_SHORT: Final = {"duration": "a duration", "expression": "an expression"}
 
 
 def _cell(text: str) -> str:
@@ -34,39 +37,49 @@ def functions() -> str:
 
 
 def fields() -> str:
-    """The fields of every type of level 2."""
-    lines = ["| type | does | fields (**bold**: required) | ports |", "| --- | --- | --- | --- |"]
-    for name, shape in SHAPES.items():
-        about = shape.about or f"as at level 1 ({LEVEL1[name].data_name})"
-        listed = "<br>".join(_field(field, shape) for field in shape.fields) or "none"
-        ports = "by its cases" if shape.ports is None else ", ".join(f"`{port}`" for port in shape.ports)
-        lines.append(f"| `{name}` | {_cell(about)} | {_cell(listed)} | {ports or '–'} |")
-    return "\n".join(lines) + "\n"
+    """What every type of level 2 is for, and its fields, group by group."""
+    parts = []
+    for group, entries in GROUPS.items():
+        lines = [
+            f"### {group}",
+            "| type | does | fields (**bold**: required) | ports |",
+            "| --- | --- | --- | --- |",
+        ]
+        for name in filter(SHAPES.__contains__, entries):
+            shape = SHAPES[name]
+            listed = "<br>".join(_field(name, field, shape) for field in shape.fields) or "none"
+            ports = "by its cases" if shape.ports is None else ", ".join(f"`{port}`" for port in shape.ports)
+            lines.append(f"| `{name}` | {_cell(entries[name].does)} | {_cell(listed)} | {ports or '–'} |")
+        parts.append("\n".join(lines) + "\n")
+    return "\n".join(parts)
 
 
-def _field(field: DataField, shape: Shape) -> str:
+def _field(type_name: str, field: DataField, shape: Shape) -> str:
     name = f"**`{field.name}`**" if field.required else f"`{field.name}`"
-    parts = [KINDS[field.kind][0] if field.kind != "duration" else "a duration"]
-    if field.choices:
-        parts = [" \\| ".join(field.choices).replace("\\|", "or")]
+    note = note_of(type_name, field.name, 2)
+    kind = _KINDS_IN_SHORT.get(field.kind, KINDS[field.kind][0])
+    parts = [" or ".join(field.choices or note.choices) or kind]
     if field.least is not None and field.kind != "duration":
         parts.append(f"from {field.least:g}")
-    if field.about:
-        parts.append(field.about)
+    if note.default is not None:
+        parts.append(
+            f"default `{note.default if isinstance(note.default, str) else json.dumps(note.default)}`"
+        )
     if field.name in shape.one_of:
         parts.append("one of these is needed")
     if field.fixed:
         parts.append("no template")
     if field.null:
         parts.append(f"null: {field.null}")
-    return f"{name}: {'; '.join(parts)}"
+    return f"{name} ({'; '.join(parts)}): {note.text}"
 
 
 def level1() -> str:
-    """The fields of every type of level 1."""
-    lines = ["| type | fields (**bold**: required) | effect |", "| --- | --- | --- |"]
+    """What every type of level 1 does, and its fields."""
+    lines = ["| type | does | fields (**bold**: required) | effect |", "| --- | --- | --- | --- |"]
     for name, step_type in LEVEL1.items():
-        lines.append(f"| `{name}` | {_level1_fields(step_type)} | {step_type.effect} |")
+        does = _cell(ENTRIES[name].at(1).does)
+        lines.append(f"| `{name}` | {does} | {_level1_fields(step_type)} | {step_type.effect} |")
     return "\n".join(lines) + "\n"
 
 

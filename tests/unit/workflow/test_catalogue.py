@@ -2,10 +2,25 @@
 
 from __future__ import annotations
 
+import json
 import re
+from typing import Any
 
+import jsonschema
+import pytest
+
+from node.caller import Caller, acting_as
+from node.coordinator.engine import ExecutionView
+from tests.level2_rig import level2, results
+from workflow import codec
 from workflow.catalogue.functions import functions
+from workflow.catalogue.steps import ENTRIES, GROUPS, described_types
 from workflow.level2.functions import FUNCTIONS
+from workflow.level2.types import SHAPES
+from workflow.schema import workflow_schema
+from workflow.steps.base import HttpRequest, HttpResponse, Step, StepType
+from workflow.steps.registry import LEVEL1
+from workflow.values import from_json
 
 
 def test_the_arguments_of_each_function_are_named_as_it_takes_them() -> None:
@@ -16,3 +31,117 @@ def test_the_arguments_of_each_function_are_named_as_it_takes_them() -> None:
         assert (least, None if "…" in names else len(names)) == (row.least, row.most), name
         assert tuple(at for at, one in enumerate(names) if "=>" in one) == row.calls, name
         assert (names.index("zone?") if "zone?" in names else None) == row.zone, name
+
+
+TYPES = {kind["name"]: kind for kind in described_types()}
+AT_LEVELS = [(name, level) for name, kind in TYPES.items() for level in kind["levels"]]
+DOUBLES = {"id": "body", "type": "expression", "data": {"expression": "input * 2"}}
+SIGNALS = {
+    "approval": ("approval:it", {"approved": True, "comment": "Fine"}),
+    "wait_signal": ("paid", {"amount": 120}),
+}
+
+
+def told(name: str, level: int) -> dict[str, Any]:
+    return TYPES[name] | (TYPES[name].get("level1", {}) if level == 1 else {})
+
+
+def add_tax(step: Step, inputs: Any, *_: Any) -> float:
+    return float(inputs[0] + inputs[0] * (step.data or {})["percent"] / 100)
+
+
+async def shop(request: HttpRequest) -> HttpResponse:
+    assert request.url == "https://shop.example/orders/7"
+    return HttpResponse(200, {"content-type": "application/json"}, b'{"id": 7, "total": 120}')
+
+
+def around(name: str, level: int, data: Any) -> dict[str, Any]:
+    """A workflow with the step `it`, and what its example says of its surroundings."""
+    nodes, edges = [{"id": "it", "type": name, "data": data}], []
+
+    def add(node: dict[str, Any], source: str, target: str, port: str | None = None) -> None:
+        nodes.append(node)
+        edges.append({"source": source, "target": target, "sourceHandle": port})
+
+    for at, value in enumerate(told(name, level)["outcome"]["given"]):
+        text = {"id": f"text{at}", "type": "text_input", "data": {"text": json.dumps(value)}}
+        add(text, f"text{at}", f"given{at}")
+        add({"id": f"given{at}", "type": "parse", "data": {"input_type": "JSON"}}, f"given{at}", "it")
+    if level == 2 and SHAPES[name].loop:
+        add(DOUBLES, "it", "body", SHAPES[name].loop)
+    if (name, level) == ("try_catch", 2):
+        add({"id": "print", "type": "fail", "data": {"message": "out of paper"}}, "print", "it")
+    if name == "fail":
+        add({"id": "caught", "type": "renderer"}, "it", "caught", "error")
+    return {"language": level, "nodes": nodes, "edges": edges}
+
+
+async def ended(name: str, level: int, data: Any) -> ExecutionView:
+    own = {"add_tax": StepType("add_tax", (), "pure", add_tax, needs_data=False)}
+    if name == "delay":
+        data = {**data, "duration": "1ms"}
+    async with level2(http=shop, step_types=own) as node:
+        invoice = {"id": "text", "type": "text_input", "data": {"text": "invoice {{ inputs.order }}"}}
+        await node.register("invoice", {"language": 2, "nodes": [invoice]})
+        view = await node.start(around(name, level, data))
+        if name in SIGNALS:
+            signal, payload = SIGNALS[name]
+            with acting_as(Caller("local:ann", "default", "operator", "local")):
+                await node.engine.signal(view.id, data.get("name", signal), codec.encode(from_json(payload)))
+        return await node.end(view.id)
+
+
+def part_of(whole: Any, like: Any) -> Any:
+    if isinstance(like, dict) and isinstance(whole, dict):
+        return {key: part_of(whole[key], inner) for key, inner in like.items() if key in whole}
+    return whole
+
+
+def test_every_type_of_both_levels_is_in_the_catalogue_once() -> None:
+    assert sorted(name for group in GROUPS.values() for name in group) == sorted({*LEVEL1, *SHAPES})
+
+
+@pytest.mark.parametrize(("name", "level"), AT_LEVELS)
+async def test_an_example_gives_what_it_says(name: str, level: int) -> None:
+    kind = told(name, level)
+    view = await ended(name, level, kind["example"])
+    if name == "paginator":
+        assert view.error is not None
+        assert view.error.code in kind["outcome"]["when"]
+        return
+    assert view.error is None
+    got, gives = results(view)["caught" if name == "fail" else "it"], kind["outcome"]["gives"]
+    assert (part_of(got, gives) if kind["outcome"]["has_more"] else got) == gives
+
+
+async def test_a_new_step_runs_as_it_begins_unless_it_has_to_be_told_whom_to_ask() -> None:
+    for name, level in AT_LEVELS:
+        kind = told(name, level)
+        if kind["begins"] != kind["example"] and name not in ("http", "task", "sub_workflow"):
+            data = kind["begins"]
+            if (name, level) == ("for_each", 2):
+                data = {"items": [1], **data}
+            assert (await ended(name, level, data)).error is None, (name, level)
+
+
+def test_no_note_is_of_a_field_that_is_not_there() -> None:
+    for name, entry in ENTRIES.items():
+        fields = {field.name for table in (LEVEL1, SHAPES) if name in table for field in table[name].fields}
+        assert {*entry.fields, *entry.at(1).fields} <= fields, name
+
+
+def test_every_field_of_a_step_says_what_it_is_and_what_it_takes() -> None:
+    for name, level in AT_LEVELS:
+        for field, schema in workflow_schema()["$defs"][f"level{level}.{name}"]["properties"].items():
+            assert schema["description"].endswith("."), (name, field)
+            assert field == "label" or schema["x-takes"] in ("expression", "template", "plain")
+
+
+async def test_every_choice_that_is_offered_is_known_to_its_step_and_others_still_load() -> None:
+    for name, level in AT_LEVELS:
+        for field, schema in workflow_schema()["$defs"][f"level{level}.{name}"]["properties"].items():
+            for choice in schema.get("x-choices", ()):
+                error = (await ended(name, level, {**told(name, level)["example"], field: choice})).error
+                assert not re.search("unknown|unsupported", error.message if error else ""), (name, choice)
+    odd = {"language": 2, "nodes": [{"id": "a", "type": "parse", "data": {"input_type": "csv"}}]}
+    jsonschema.validate(odd, workflow_schema())

@@ -1,0 +1,77 @@
+"""What the catalogue says of one type of step."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, NamedTuple
+
+NOTHING_OUTSIDE: Final = "Nothing: it only computes."
+
+
+class Note(NamedTuple):
+    """Of a field. `default`: what counts without it. `choices`: all values that work, of a field that loads with any
+    text. `rare`: a form folds it away.
+    """
+
+    text: str
+    default: Any = None
+    example: Any = None
+    choices: tuple[str, ...] = ()
+    rare: bool = False
+
+
+class Example(NamedTuple):
+    """A step with `data`, to which edges bring the values of `given`, has the result `gives`, or one with more fields
+    among which those of `has` are. `when` says what else has to happen for that.
+    """
+
+    data: Mapping[str, Any]
+    given: tuple[Any, ...] = ()
+    gives: Any = None
+    has: Mapping[str, Any] | None = None
+    when: str = ""
+
+
+@dataclass(frozen=True)
+class Entry:
+    """`words`: what people look for it by, between commas, the likeliest first. `begins`: the data of a new step,
+    where that of the example fits few inputs. `level1`: what is different there.
+    """
+
+    does: str
+    words: str
+    example: Example
+    fields: Mapping[str, Note] = field(default_factory=dict)
+    begins: Mapping[str, Any] | None = None
+    outside: str = NOTHING_OUTSIDE
+    level1: Otherwise | None = None
+
+    def at(self, level: int) -> Entry:
+        """As it is at this level of the language."""
+        other = self.level1
+        if level != 1 or other is None:
+            return self
+        return replace(
+            self,
+            does=other.does or self.does,
+            example=other.example or self.example,
+            fields={**self.fields, **other.fields},
+            begins=self.begins if other.begins is None and other.example is None else other.begins,
+            outside=other.outside or self.outside,
+            level1=None,
+        )
+
+
+@dataclass(frozen=True)
+class Otherwise:
+    """The parts of an entry that level 1 has its own of."""
+
+    does: str = ""
+    example: Example | None = None
+    fields: Mapping[str, Note] = field(default_factory=dict)
+    begins: Mapping[str, Any] | None = None
+    outside: str = ""
+
+
+UNUSED: Final = Note("Has no effect. It is there for files of the Thaiyyal editor.", rare=True)

@@ -1,0 +1,240 @@
+"""Steps that have to do with what is outside of their execution: services, people, time, other executions."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from workflow.catalogue.entry import NOTHING_OUTSIDE, UNUSED, Entry, Example, Note, Otherwise
+
+_ONLY_WAITS: Final = "Nothing: it only waits, and holds no worker meanwhile."
+_HOLDS_OTHERS: Final = "It makes other executions with the same key wait."
+_LIMIT_KEY: Final = Note("Steps with the same key share the limit. Without it: steps with the same id.")
+_TIMEOUT: Final = Note(
+    "After so long it goes on by the port `timeout`. Without it: it waits for ever.", example="3d"
+)
+_NEVER_READ: Final = Note("Has no effect: the step cannot run.", rare=True)
+
+SERVICES: Final[Mapping[str, Entry]] = {
+    "http": Entry(
+        "Sends a request to a service, and gives its answer.",
+        "api, request, rest, url, fetch, call, get, post, download, upload, send, webhook, email, mail, slack, "
+        "sms, notify, graphql, curl",
+        Example(
+            {"url": "https://shop.example/orders/{{ input }}"},
+            (7,),
+            {"id": 7, "total": 120},
+            when="The service answers with this JSON.",
+        ),
+        {
+            "url": Note("The address to ask.", example="https://shop.example/orders"),
+            "method": Note(
+                "GET reads; POST, PUT, PATCH and DELETE change something. With a form it is POST.", "GET"
+            ),
+            "headers": Note("Names and values. Write a key as `{{ secrets.NAME }}`."),
+            "query": Note("Names and values that are added to the address, behind `?`."),
+            "body": Note("What is sent: a text, a file, or any other value as JSON."),
+            "form": Note("Names and values that are sent as a web form, in place of a body.", rare=True),
+            "multipart": Note("Fields and files that are sent as an upload, in place of a body.", rare=True),
+            "timeout": Note("How long the answer may take.", "30s", rare=True),
+            "expected_statuses": Note(
+                'The statuses that are no failure: numbers, or classes such as "4xx".', "2xx", rare=True
+            ),
+            "response": Note(
+                "`body` gives what was answered; `full` also status and headers.", "body", rare=True
+            ),
+            "client": Note(
+                "A client that the node's operator has named, with its address and headers.", rare=True
+            ),
+        },
+        begins={"url": "https://"},
+        outside="It asks the service. Any method but GET, HEAD and OPTIONS may change something there. "
+        "The node needs `--allow-http`.",
+        level1=Otherwise(
+            "Reads an address with GET, and gives the answer.",
+            Example(
+                {"url": "https://shop.example/orders/7"},
+                gives={"id": 7, "total": 120},
+                when="The service answers with this JSON.",
+            ),
+            {"http_client_uid": Note("A client that the node's operator has named.", rare=True)},
+            {"url": "https://"},
+            "It reads from the service. The node needs `--allow-http`.",
+        ),
+    ),
+    "task": Entry(
+        "Runs a Python function that the node has loaded with `--load`.",
+        "python, code, script, function, custom, package, program",
+        Example(
+            {"step": "add_tax", "args": {"percent": 7}},
+            (100,),
+            107,
+            when="The node has loaded `def add_tax(price, percent)`.",
+        ),
+        {
+            "step": Note("The name of the Python step."),
+            "args": Note("The function's parameters by name. Its first one gets the input."),
+        },
+        begins={},
+        outside="Whatever the function does. It counts as a write unless it says otherwise.",
+    ),
+    "sub_workflow": Entry(
+        "Runs a saved workflow, waits for its end, and gives its result.",
+        "child, call, execute workflow, reuse, nested, subflow, start",
+        Example(
+            {"workflow_id": "invoice", "inputs": {"order": "{{ input }}"}},
+            (7,),
+            has={"status": "completed", "value": "invoice 7"},
+            when='The workflow `invoice` ends with "invoice 7".',
+        ),
+        {
+            "workflow_id": Note("The name under which the workflow is saved."),
+            "version": Note("Which of its versions. Without it: the newest.", rare=True),
+            "inputs": Note("Its inputs by name. Without them: this step's input, if that is an object."),
+            "on_cancel": Note(
+                "When this execution is cancelled, `cancel` ends the other too, and `abandon` lets it go on.",
+                "cancel",
+                rare=True,
+            ),
+        },
+        begins={},
+        outside="It starts an execution, which does whatever that workflow does.",
+    ),
+    "log": Entry(
+        "Writes a line to the log of the execution, and passes its input on.",
+        "print, debug, console, message, trace",
+        Example({"message": "Order {{ input }} is paid"}, (7,), 7),
+        {
+            "message": Note("The line to write."),
+            "level": Note("How much it matters.", "info"),
+            "fields": Note("Names and values that are kept with the line.", rare=True),
+        },
+        begins={"message": "{{ toJson(input) }}"},
+        outside="It writes to the log.",
+    ),
+}
+
+WAITING: Final[Mapping[str, Entry]] = {
+    "approval": Entry(
+        "Asks people, and goes on by what they decide.",
+        "ask, approve, human, person, form, question, decision, review, confirm, manual, sign off, wait, remind",
+        Example(
+            {"timeout": "3d"},
+            (120,),
+            has={"approved": True, "by": "local:ann", "comment": "Fine", "value": 120, "path": "approved"},
+            when="Ann approves.",
+        ),
+        {
+            "name": Note(
+                "The signal that carries the answer. Without it: `approval:` and the step's id.", rare=True
+            ),
+            "timeout": _TIMEOUT,
+            "approvers": Note(
+                "Who may decide: logins, or groups as `group:NAME`. Without it: all who may approve."
+            ),
+            "needed": Note("How many people have to agree.", 1, rare=True),
+            "not_starter": Note(
+                "With true, whoever started the execution does not decide.", False, rare=True
+            ),
+        },
+        begins={},
+        outside="It shows its question to those who may decide.",
+    ),
+    "delay": Entry(
+        "Waits for some time, or until a date, and then goes on. A restart does not end the wait.",
+        "wait, sleep, pause, timer, later, until, remind, reminder, days",
+        Example({"duration": "1s"}, (7,), has={"value": 7, "delayed": True}),
+        {
+            "duration": Note("How long to wait: `30s`, `1h30m`, `3d`, `2w`.", example="1h30m"),
+            "until": Note("When to go on, in place of a duration. Without a zone it is UTC."),
+            "zone": Note("The time zone of `until`.", example="Asia/Bangkok", rare=True),
+        },
+        outside=_ONLY_WAITS,
+        level1=Otherwise(
+            "Waits for some time, and then goes on.",
+            fields={"duration": Note("How long to wait: `500ms`, `30s`, `1h30m`.", example="5s")},
+        ),
+    ),
+    "wait_signal": Entry(
+        "Waits until a program or a person sends this execution a signal, and gives what that carried.",
+        "wait, event, callback, webhook, resume, listen, receive, message, link",
+        Example(
+            {"name": "paid", "timeout": "3d"},
+            has={"payload": {"amount": 120}, "timed_out": False, "path": "received"},
+            when='The signal `paid` comes with `{"amount": 120}`.',
+        ),
+        {
+            "name": Note("The name of the signal, which its sender has to know.", example="paid"),
+            "timeout": _TIMEOUT,
+        },
+        begins={"name": "go"},
+        outside=_ONLY_WAITS,
+    ),
+    "rate_limiter": Entry(
+        "Lets only so many pass in a span of time, counted over all executions; the others wait.",
+        "rate limit, quota, per minute, too many requests, slow down",
+        Example({"max_requests": 60, "per_duration": "1m"}, (7,), has={"value": 7}),
+        {
+            "max_requests": Note("How many may pass in the span."),
+            "per_duration": Note("The span of time.", example="1m"),
+            "key": _LIMIT_KEY,
+            "strategy": Note(
+                "How it counts. There is one way.", "fixed_window", choices=("fixed_window",), rare=True
+            ),
+        },
+        outside=_HOLDS_OTHERS,
+        level1=Otherwise("Only passes its input on: at level 1 it limits nothing.", outside=NOTHING_OUTSIDE),
+    ),
+    "throttle": Entry(
+        "Lets one pass at a time, at an even pace over all executions; the others wait.",
+        "pace, per second, slow down, rate limit, spread",
+        Example({"requests_per_second": 2}, (7,), has={"value": 7}),
+        {
+            "requests_per_second": Note("How many pass in a second; 0.5 is one in two seconds."),
+            "key": _LIMIT_KEY,
+        },
+        outside=_HOLDS_OTHERS,
+        level1=Otherwise(
+            "Only passes its input on: at level 1 it slows nothing down.", outside=NOTHING_OUTSIDE
+        ),
+    ),
+}
+
+CACHE: Final = Entry(
+    "Keeps a value under a key for some time, or fetches it, for all executions.",
+    "remember, store, key value, memoize, lookup, ttl",
+    Example(
+        {"cache_op": "set", "cache_key": "rate", "ttl": "10m"}, (36.5,), has={"key": "rate", "value": 36.5}
+    ),
+    {
+        "cache_op": Note(
+            "`set` keeps the input, `get` fetches, `delete` forgets.", choices=("get", "set", "delete")
+        ),
+        "cache_key": Note("The name of the value.", example="rate"),
+        "ttl": Note("How long `set` keeps it.", "5m"),
+    },
+    begins={"cache_op": "get", "cache_key": "key"},
+    outside="Other executions see what it sets and deletes.",
+    level1=Otherwise(
+        "Keeps a value under a key, or fetches it: at level 1 only within one execution, and it deletes nothing.",
+        fields={
+            "cache_op": Note("`set` keeps the input, `get` fetches.", choices=("get", "set", "delete")),
+            **dict.fromkeys(("max_size", "eviction", "storage"), UNUSED),
+        },
+        outside=NOTHING_OUTSIDE,
+    ),
+)
+
+PAGINATOR: Final = Entry(
+    "Always fails: files may name it, and no engine runs it. At level 2 `while_loop` goes through pages.",
+    "pages",
+    Example({"pagination_strategy": "offset_limit"}, when="It fails with `unknown_step_type`."),
+    dict.fromkeys(
+        (
+            *("pagination_strategy", "offset_param", "limit_param", "page_size", "max_pages", "page_param"),
+            *("per_page_param", "cursor_param", "next_cursor_path", "link_header", "total_count_path"),
+            "results_path",
+        ),
+        _NEVER_READ,
+    ),
+)

@@ -1,0 +1,59 @@
+"""The fields of policies, by their dotted paths."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from workflow.catalogue.entry import Note
+
+_KEY: Final = Note(
+    "Those with the same key count together. An expression of `inputs`, `tenant` and `execution.id`.",
+    example="inputs.customer",
+)
+_ON_FULL: Final = Note("What one more does: wait, cancel the oldest execution, or fail.")
+_RATE: Final = {
+    "rate.key": _KEY,
+    "rate.per_second": Note("How many may begin in a second."),
+    "rate.burst": Note("How many may begin at once after a quiet time."),
+}
+
+POLICY: Final[Mapping[str, Note]] = {
+    "retry": Note("Tries the step again when it fails."),
+    "retry.max_attempts": Note("How often it is tried in all."),
+    "retry.initial_interval_s": Note("Seconds to wait before the second attempt."),
+    "retry.max_interval_s": Note("No wait is longer than so many seconds.", rare=True),
+    "retry.multiplier": Note("Each wait is so many times the one before.", rare=True),
+    "retry.jitter": Note("How much of a wait is left to chance, from 0 to 1.", rare=True),
+    "retry.non_retryable": Note("Codes of errors that are not worth another attempt.", rare=True),
+    "timeout_s": Note("Seconds that one attempt may take."),
+    "schedule_to_start_s": Note("Seconds that an attempt may wait for a worker.", rare=True),
+    "heartbeat_s": Note("A running attempt that is silent for so many seconds counts as lost.", rare=True),
+    "queue": Note("Only nodes that take this queue run the step.", rare=True),
+    "labels": Note("Only nodes that have all of these labels run the step.", rare=True),
+    "priority": Note("Of steps that wait for a worker, 9 goes first and 0 last.", rare=True),
+    "effect": Note(
+        "After a crash `pure` and `read` steps run again; a `write` only if it has retries.", rare=True
+    ),
+    "on_exhausted": Note(
+        "When no attempt is left: fail, pause the execution, or wait as a dead letter until somebody decides."
+    ),
+    "hedge": Note(
+        "A second worker may run it when it is unusually slow. Not for writes. Level 2.", rare=True
+    ),
+    "fairness": Note("Shares the workers among customers, or whatever the key gives. Level 2.", rare=True),
+    "fairness.key": _KEY,
+    "fairness.weight": Note("The size of the share, against 1 of the others."),
+    "concurrency": Note("Bounds how many run at once in the cluster. Level 2.", rare=True),
+    "concurrency.key": _KEY,
+    "concurrency.max": Note("How many may run at once."),
+    "concurrency.on_full": _ON_FULL,
+    "rate": Note("Bounds how often attempts begin. Level 2.", rare=True),
+    **_RATE,
+}
+
+WORKFLOW_POLICY: Final[Mapping[str, Note]] = {
+    **POLICY,
+    "concurrency": Note("Bounds how many executions are under way at once."),
+    "rate": Note("Bounds how often an execution begins."),
+}
