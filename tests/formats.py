@@ -31,6 +31,7 @@ from node.cluster.payloads import wire as payload_wire
 from node.cluster.questions import COMMAND, by_method
 from node.coordinator import engine as views
 from node.coordinator import operations
+from node.coordinator.leader import asking
 from node.coordinator.run import commands
 from node.coordinator.state import (
     access,
@@ -189,6 +190,7 @@ FAMILIES: Final[dict[str, Family]] = {
         (), (payload_wire.PinCall, payload_wire.Pinned, payload_wire.StoredCall, payload_wire.Looked)
     ),
     "vault": Family((), (vault_keeper.RowsAnswer, vault_keeper.PutCall, vault_keeper.DeleteCall)),
+    "questions": Family((), (ASKED["engine.question"], asking.QuestionView)),
     "decisions": Family((), (approvals.ApprovalView, requests.RequestView)),
     "schedules": Family(
         (), (schedules.Claim, due_times.DueView, due_times.ScheduleView, due_times.CalendarView)

@@ -409,6 +409,7 @@ class _SegmentRun:
             suspend.until,
             suspend.name,
             None if suspend.data is None else codec.encode(suspend.data),
+            suspend.ask,
         )
         return SegmentResult({}, (), self.task.state, {}, None, wait)
 

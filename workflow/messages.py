@@ -63,6 +63,17 @@ class StepError(Struct, frozen=True, array_like=True):
     place: str = ""
 
 
+class Ask(Struct, frozen=True, array_like=True):
+    """What an approval shows to people, as it was when it began to wait, and whom it tells when. Values are encoded."""
+
+    title: bytes | None
+    values: list[bytes]  # its text, then what it shows
+    names: tuple[str, ...]  # of what it shows
+    remind_s: float = 0.0  # 0: never
+    escalate_s: float = 0.0
+    deputies: tuple[str, ...] = ()  # who may answer too after `escalate_s`; (): nobody
+
+
 class Wait(Struct, frozen=True, array_like=True):
     """A step that cannot go on before something outside happens."""
 
@@ -72,6 +83,7 @@ class Wait(Struct, frozen=True, array_like=True):
     until: float | None = None  # unix seconds
     name: str | None = None
     data: bytes | None = None
+    ask: Ask | None = None  # of an approval; in the log from feature level 6 on
 
 
 class Spawn(Struct, frozen=True, array_like=True):
@@ -197,7 +209,7 @@ class SegmentPlan(Struct, frozen=True, array_like=True):
     edges_out: tuple[int, ...]
     needs: tuple[int, ...]  # indices of steps outside this segment whose outputs are sent along
     shared_state: bool  # level 1: the blob of the previous segment is passed on
-    body: int | None = None  # index of the body that this segment's Spawn runs
+    body: int | None = None  # index of the body that this segment's Spawn runs, or its approval's reminders
     scope: int = 0  # 0 = root, else the body it belongs to
     policy: StepPolicy | None = None
     error_edges: tuple[int, ...] = ()  # go live when the last step has finally failed, which is then handled

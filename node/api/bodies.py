@@ -27,6 +27,7 @@ ShortText = Annotated[str, Meta(min_length=1, max_length=200)]
 # The last group, because `$` is true before a line break at the end too; ids go into headers and paths.
 WorkflowId = Annotated[str, Meta(min_length=1, max_length=200, pattern=r"^[A-Za-z0-9._~:-]+$(?!\n)")]
 By = Annotated[str, Meta(max_length=200)]
+LoopPath = Annotated[list[Annotated[int, Meta(ge=0, le=2**53)]], Meta(max_length=100)]
 Because = Annotated[str, Meta(max_length=1000)]
 AnyValue = Annotated[Raw, Meta(description="Any JSON value.")]
 WorkflowObject = Annotated[

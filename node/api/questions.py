@@ -1,4 +1,4 @@
-"""What several features ask the leader: executions by what they are, registered workflows, signals."""
+"""What several features ask the leader: executions by what they are, registered workflows, signals, questions."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from node.caller import current_caller
 from node.cluster.questions import Change, OnceKey, Question
 from node.coordinator.engine import ExecutionView, Page, WorkflowView
+from node.coordinator.leader.asking import QuestionView, question_view
 from node.errors import Conflict, NotFound, OutcomeUnknown
 from node.rights.permissions import Permission
 from node.values.fields import BigValue, Plain
@@ -107,6 +108,19 @@ class DeleteWorkflow(Change[None], frozen=True, tag=4):
                 raise
 
 
+class GetQuestion(Question[QuestionView], frozen=True):
+    """What an approval asks, or has asked. Raises NotFound, also while it has not begun to wait."""
+
+    method = "engine.question"
+    asked_by = "any node"
+    execution_id: str
+    step: str
+    path: tuple[int, ...] = ()
+
+    async def answer(self, leader: Coordinator) -> QuestionView:
+        return await question_view(leader, self.execution_id, self.step, self.path)
+
+
 class Signal(Change[ExecutionView], frozen=True, tag=2):
     """Hand a value to the step that waits for `name`, now or later. See Signalling.send."""
 
@@ -115,10 +129,13 @@ class Signal(Change[ExecutionView], frozen=True, tag=2):
     name: str
     payload: BigValue
     key: OnceKey = ""
+    step: str = ""  # with `path`: for this one alone, which has to wait for it now
+    path: tuple[int, ...] = ()
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
+        at = (self.step, self.path) if self.step else None
         try:
-            return await leader.signal(self.execution_id, self.name, self.payload, key=self.key)
+            return await leader.signal(self.execution_id, self.name, self.payload, key=self.key, at=at)
         except Conflict as error:
             if not in_doubt or leader.cluster_level() >= 2:  # then its history has the key
                 raise

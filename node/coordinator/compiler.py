@@ -13,6 +13,7 @@ from node.values.binding import Bind
 from workflow import codec, payload
 from workflow.definition import Definition, LoadError
 from workflow.inputs import bind_inputs
+from workflow.level2 import questions
 from workflow.messages import ControlPlan
 from workflow.plan import compile_plan
 from workflow.steps.base import Settings, StepType
@@ -63,6 +64,19 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         for step in definition.steps
         for expression in getattr(step.data, "expressions", ())
         if any(call.name == "link" and len(call.texts) > 1 for call in expression.calls)
+    ]
+    approvals = [step for step in definition.steps if step.type == "approval" and definition.level > 1]
+    needs += [
+        Need(6, f"{places[step.id]}.data.{key}", f"an approval has `{key}`")
+        for step in approvals
+        for key in questions.KEYS
+        if key in (step.raw or {})
+    ]
+    reminded = {edge.source for edge in definition.edges if edge.handle == questions.REMIND}
+    needs += [
+        Need(6, places[step.id], "steps stand behind the `remind` port of an approval")
+        for step in approvals
+        if step.id in reminded
     ]
     return tuple(needs)
 

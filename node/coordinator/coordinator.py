@@ -34,7 +34,7 @@ from node.coordinator.leader.operations import Operating
 from node.coordinator.leader.proposals import Log, node_error
 from node.coordinator.leader.rights import Rights
 from node.coordinator.leader.scheduler import key_of
-from node.coordinator.leader.signals import Signalling
+from node.coordinator.leader.signals import At, Signalling
 from node.coordinator.leader.views import status_of
 from node.coordinator.leader.why import explain, explain_ended
 from node.coordinator.operations import Operation, Why
@@ -522,7 +522,9 @@ class Coordinator:
         x = self._live(execution_id)
         if x is None:
             return explain_ended((await self._ended(execution_id))[0])
-        view = replace(self._leader.view(), approvers=self.signalling.approvers)
+        view = replace(
+            self._leader.view(), approvers=self.signalling.approvers, awaited_by=self.signalling.awaited_by
+        )
         return explain(self.replica.state, x, view, status_of(x, self._is_running))
 
     async def operate(self, execution_id: str, operation: Operation, *, key: str = "") -> ExecutionView:
@@ -533,14 +535,14 @@ class Coordinator:
         return await self._operating.carry_out(execution_id, operation, key)
 
     async def signal(
-        self, execution_id: str, name: str, payload: bytes, *, key: str | None = None
+        self, execution_id: str, name: str, payload: bytes, *, key: str | None = None, at: At | None = None
     ) -> ExecutionView:
         """See Signalling.send."""
         self._live(execution_id)
         refusal = self._leader.admission.signal(self.replica.state)
         if refusal is not None and self._leader.is_leading:
             raise refusal
-        return await self.signalling.send(execution_id, name, payload, key)
+        return await self.signalling.send(execution_id, name, payload, key, at)
 
     # ---- figures ----------------------------------------------------------------------------------------------
 

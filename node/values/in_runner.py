@@ -78,11 +78,15 @@ class RunnerPayloads:
         return data
 
     def cut(self, result: SegmentResult, tenant: str) -> SegmentResult:
-        """With references in the place of big outputs, whose bytes are in the outbox, of a loop's big items, and of the
-        big inputs that a step gives to another execution: payloads of this tenant. Raises OSError."""
+        """With references in the place of big outputs, whose bytes are in the outbox, of a loop's big items, of what
+        a question shows, and of the big inputs that a step gives to another execution: payloads of this tenant. Raises
+        OSError."""
         wait = result.wait
         if wait is not None and wait.kind == "child" and wait.data and len(wait.data) > VALUE_INLINE_MAX:
             result = replace(result, wait=replace(wait, data=self._cut_inputs(wait.data, tenant)))
+        if wait is not None and wait.ask is not None:
+            ask = replace(wait.ask, values=self._cut_biggest(wait.ask.values, tenant))
+            result = replace(result, wait=replace(wait, ask=ask))
         spawn = result.spawn
         if spawn is not None and any(len(item) > VALUE_INLINE_MAX for item in spawn.items):
             items = [self._cut_fields(item, tenant) for item in spawn.items]
@@ -97,6 +101,15 @@ class RunnerPayloads:
                 for step, output in outputs.items()
             },
         )
+
+    def _cut_biggest(self, values: list[bytes], tenant: str) -> list[bytes]:
+        """The biggest become references until the rest fits."""
+        values = list(values)
+        for place in sorted(range(len(values)), key=lambda place: -len(values[place])):
+            if sum(map(len, values)) <= VALUE_INLINE_MAX:
+                break
+            values[place] = self._put(values[place], tenant)
+        return values
 
     def _cut_inputs(self, request: bytes, tenant: str) -> bytes:
         """What a `sub_workflow` step asks for, with references in the place of its big inputs."""

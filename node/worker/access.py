@@ -185,6 +185,14 @@ def _sealed_wait(wait: Wait, sealer: Sealer, keys_needed: Sequence[str]) -> Wait
         return replace(wait, name=sealer.mark("cache", wait.name or ""), data=data)
     if wait.kind == "rate":
         return replace(wait, name=sealer.mark("rate", wait.name or ""))
+    if wait.ask is not None:
+        ask = replace(
+            wait.ask,
+            title=None if wait.ask.title is None else sealer.seal(wait.ask.title),
+            values=[sealer.seal(value) for value in wait.ask.values],
+            deputies=tuple(map(sealer.seal_text, wait.ask.deputies)),
+        )
+        wait = replace(wait, ask=ask)
     if wait.kind == "signal" and wait.data is not None:  # who may decide
         approvers = codec.decode(wait.data)
         return replace(wait, data=codec.encode([sealer.seal_text(name) for name in approvers]))

@@ -1,4 +1,5 @@
 """The step types that level 2 adds, and those whose level-1 form is a marker only: waits, guards, set, fail, log.
+Approvals have a file of their own.
 
 A wait step answers first what it waits for (`wait`), and makes its result when that is over (`run`, with
 `state.resumed`). Guards are compiled into the policy of the step that feeds them; what stands here is what they make of
@@ -12,20 +13,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from workflow.level2 import dates
-from workflow.level2.decisions import (
-    CLAIMED,
-    DECISIONS,
-    approver_chars_max,
-    approvers_max,
-    are_too_few,
-    deciders_of,
-    problem_of,
-    signal_name,
-)
 from workflow.level2.evaluate import array_of, condition_holds, scope_of
 from workflow.level2.operators import plain, scalar_text
 from workflow.level2.scope import ExpressionError
-from workflow.level2.shapes import duration_s, has_template
+from workflow.level2.shapes import duration_s
 from workflow.steps.base import RunState, Services, Step, StepFailed, Suspend
 from workflow.values import Value, json_form
 
@@ -124,10 +115,11 @@ def run_delay(step: Step, inputs: Sequence[Value], state: RunState, services: Se
 def wait_signal(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend:
     """For a signal by name, at most `timeout`."""
     data = _data(step)
-    return Suspend("signal", duration_s=_timeout_s(step, data), name=_shown(data["name"]))
+    return Suspend("signal", duration_s=timeout_s_of(step, data), name=_shown(data["name"]))
 
 
-def _timeout_s(step: Step, data: Mapping[str, Any]) -> float | None:
+def timeout_s_of(step: Step, data: Mapping[str, Any]) -> float | None:
+    """So long it waits for a signal at most; None: for ever."""
     if data.get("timeout") is None:
         return None
     seconds = duration_s(data["timeout"])
@@ -147,59 +139,6 @@ def run_wait_signal(step: Step, inputs: Sequence[Value], state: RunState, servic
         "timed_out": timed_out,
         "path": "timeout" if timed_out else "received",
     }
-
-
-def wait_approval(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend:
-    """For the signal of a decision, at most `timeout`. Approvers that are computed go along with the wait: who sends
-    the decision is known to the coordinator alone."""
-    data = _data(step)
-    name = _shown(signal_name(step.id, step.type, data))
-    approvers = data.get("approvers") if has_template((step.raw or {}).get("approvers")) else None
-    if approvers is not None:
-        _check_approvers(approvers)
-    needed = deciders_of(data).needed
-    if are_too_few(data.get("approvers"), needed):
-        text = f"approval.needed is {needed}, and its approvers are fewer"
-        raise StepFailed(text, code="invalid_data", retryable=False)
-    return Suspend("signal", duration_s=_timeout_s(step, data), name=name, data=approvers)
-
-
-def _check_approvers(approvers: Sequence[str]) -> None:
-    """Nobody could ever decide, or there is a mistake in what they are computed of."""
-    problem = None
-    if not approvers or not all(name.strip() for name in approvers):
-        problem = "are computed, and one of them is empty" if approvers else "are computed, and there is none"
-    elif len(approvers) > approvers_max:
-        problem = f"are {len(approvers)}, over {approvers_max}: name a group"
-    elif any(len(name) > approver_chars_max for name in approvers):
-        problem = f"have a name of more than {approver_chars_max} characters"
-    if problem is not None:
-        raise StepFailed(f"approval.approvers {problem}", code="invalid_data", retryable=False)
-
-
-def run_approval(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
-    """Who decided what; ports `approved`, `rejected`, `timeout`. `by` is of the coordinator, which knows the sender.
-
-    What decides nothing is refused before it gets here; a release that did not refuse it may have kept it: the step
-    waits on. Where several decide, those who had agreed are told at the end of the time, too.
-    """
-    received = state.resumed
-    has_decision = received is not None and "payload" in received
-    decision = received["payload"] if has_decision else received or {}
-    if has_decision and problem_of(decision, is_checked=True) is not None:
-        return wait_approval(step, inputs, state, services)
-    approved = decision.get("approved") is True
-    result = {
-        "approved": approved,
-        "by": decision.get("by"),
-        "comment": decision.get("comment"),
-        "value": _in0(inputs),
-        "timed_out": not has_decision,
-        "path": ("approved" if approved else "rejected") if has_decision else "timeout",
-    }
-    if deciders_of(_data(step)).needed > 1:
-        result[DECISIONS] = decision.get(DECISIONS, [])
-    return {**result, CLAIMED: decision[CLAIMED]} if CLAIMED in decision else result
 
 
 # --- guards -----------------------------------------------------------------------------------------------

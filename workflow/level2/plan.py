@@ -3,7 +3,8 @@
 - A **guard** (retry, timeout, try_catch) watches the step that feeds it: its settings become that step's policy.
 - An **error edge** goes live when its source has finally failed: those of the `error` port, and those into a guard that
   catches.
-- The **body** of a loop is what its item port leads to: a scope of its own, run once per item.
+- The **body** of a loop is what its item port leads to: a scope of its own, run once per item. What
+  stands behind the `remind` port of an approval is a body too, run once per reminder.
 - Expressions that name `node.<id>` add order edges; from inside a body to the outside, at the loop step.
 - Steps that touch state of the whole execution (variables, counter …) must be ordered by paths where they touch the
   same; otherwise they are put one after the other, since the state travels as one.
@@ -24,6 +25,7 @@ from workflow.graph import is_satisfied
 from workflow.level2.control import caught_error
 from workflow.level2.grammar import Compiled
 from workflow.level2.http import READ_METHODS, method_of
+from workflow.level2.questions import REMIND, ports_of
 from workflow.level2.shapes import Shape, duration_s
 from workflow.level2.templates import Data
 from workflow.level2.types import SHAPES, with_templates
@@ -104,6 +106,7 @@ class _Compiler:
         self.definition = definition
         self.problems: list[Problem] = []
         self.steps: dict[str, Step] = {step.id: step for step in definition.steps}
+        self.reminded = {edge.source for edge in definition.edges if edge.handle == REMIND}
         self.flows = [self._plain_handle(edge) for edge in definition.edges]
         self.state_steps: set[str] = set()
         self.scope_of: dict[str, str] = {}  # step -> id of the innermost loop around it, "" for none
@@ -138,12 +141,14 @@ class _Compiler:
     def _plain_handle(self, edge: FlowEdge) -> FlowEdge:
         """`done` of a loop is the unnamed port."""
         source = self.steps[edge.source]
-        if edge.handle == "done" and self._shape_loop(source):
+        if edge.handle == "done" and source.type != "approval" and self._shape_loop(source):
             return FlowEdge(edge.source, edge.target, None)
         return edge
 
-    @staticmethod
-    def _shape_loop(step: Step) -> str | None:
+    def _shape_loop(self, step: Step) -> str | None:
+        """The port behind which its body stands."""
+        if step.type == "approval":
+            return REMIND if step.id in self.reminded else None
         shape = SHAPES.get(step.type)
         return shape.loop if shape is not None else None
 
@@ -174,6 +179,8 @@ class _Compiler:
                 for case in cases
                 if case.get("output_path") or case.get("is_default")
             )
+        if step.type == "approval":
+            return ports_of(step.data or {})
         if step.type == "try_catch":
             path = (step.data or {}).get("error_output_path")
             return (path,) if path else ()
@@ -204,11 +211,16 @@ class _Compiler:
             self.scope_of[step_id] = scope
             if len(scopes) > 1:
                 fed = ", ".join(repr(edge.source) for edge in scopes.values() if edge is not None)
-                self.problem(
-                    self.at(step_id),
+                text = (
                     f"{step_id!r} is fed from inside the loop {scope!r} and from outside it ({fed}), and an edge must "
-                    "not cross the border of a loop's body; what follows a loop hangs on its done port",
+                    "not cross the border of a loop's body; what follows a loop hangs on its done port"
                 )
+                if self._is_reminder(scope):
+                    text = (
+                        f"{step_id!r} stands behind the remind port of {scope!r}, and is fed from elsewhere too "
+                        f"({fed}); a reminder runs by itself, and reads earlier results as node.…"
+                    )
+                self.problem(self.at(step_id), text)
                 return
             port = self._shape_loop(self.steps[step_id])
             if port is not None:
@@ -218,6 +230,9 @@ class _Compiler:
                     return
                 if not any(edge.handle == port for edge in targets.get(step_id, ())):
                     self.problem(self.at(step_id), f"no step stands behind the {port!r} port of {step_id!r}")
+
+    def _is_reminder(self, scope: str) -> bool:
+        return self.steps[scope].type == "approval"
 
     def _scope_behind(self, edge: FlowEdge) -> str:
         """The scope that an edge leads to, from that of its source."""
@@ -230,6 +245,10 @@ class _Compiler:
             entries = [edge.target for edge in targets.get(step_id, ()) if edge.handle == port]
             if port is not None and step_id in _reach(entries, targets):
                 text = f"the body of {step_id!r} leads back to it; a loop goes on by itself"
+                if self._is_reminder(step_id):
+                    text = (
+                        f"the remind port of {step_id!r} leads back to it; the question stays open by itself"
+                    )
                 self.problem(self.at(step_id), text)
                 return
         shown = ", ".join(map(repr, stuck[:SHOWN_MAX]))
@@ -381,13 +400,14 @@ class _Compiler:
         around = self._loops_around(step.id)
         scope = self.scope_of[name]
         if scope not in around:
-            self.problem(
-                path,
-                f"node.{name}: it stands inside the loop {scope!r}, whose results are seen at its done port",
-            )
+            where = f"inside the loop {scope!r}, whose results are seen at its done port"
+            if self._is_reminder(scope):
+                where = f"behind the remind port of {scope!r}, and may run often or never"
+            self.problem(path, f"node.{name}: it stands {where}")
             return
         if name in around:
-            self.problem(path, f"node.{name}: the loop around this step has no result yet")
+            what = "the question of this reminder" if self._is_reminder(name) else "the loop around this step"
+            self.problem(path, f"node.{name}: {what} has no result yet")
             return
         self.reads.setdefault(step.id, set()).add(name)
         place = around.index(scope)
@@ -451,6 +471,8 @@ class _Compiler:
             if self.scope_of[step_id] and any(touches.values()):
                 name = next(name for name, writes in touches.items() if writes)
                 text = f"{name} would be changed by all rounds of a loop at once; use their results"
+                if self._is_reminder(self.scope_of[step_id]):
+                    text = f"{name} would be changed by a reminder, which runs beside everything else"
                 self.problem(self.at(step_id), text)
         if not touching or not writers or self.problems:
             return []

@@ -7,7 +7,7 @@ A `Shape` is what validation, the JSON Schema, the reference in docs/language.md
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from difflib import get_close_matches
@@ -23,7 +23,7 @@ class DataField:
     """One field. `kind`: see KINDS. An expression is never a template; any other text may hold templates, unless the
     field is `fixed`: then the plan depends on it. `least` and `most` bound a number (for a duration: its seconds).
     `null`: what it means when a template gives null; without a meaning that is an error. A null that is written out is
-    a field left out.
+    a field left out. `as_text`: whatever a template gives is taken, and written as a text.
     """
 
     name: str
@@ -35,6 +35,7 @@ class DataField:
     most: float | None = None
     fixed: bool = False
     null: str = ""
+    as_text: bool = False
 
     def __post_init__(self) -> None:
         if self.kind not in KINDS:
@@ -48,7 +49,7 @@ class Shape:
     `ports`: named outputs beside the unnamed one and `error`, which every step has; None: they depend on the data
     (`switch`). `guard`: the step watches the one that feeds it and is compiled into its policy. `loop`: the port behind
     which its body stands. `one_of`: at least one of these fields is there. `either`: at most one of these. `open`:
-    fields of any name are allowed.
+    fields of any name are allowed. `check`: (place, what is wrong) beyond the kinds of fields.
     """
 
     fields: tuple[DataField, ...] = ()
@@ -59,6 +60,7 @@ class Shape:
     one_of: tuple[str, ...] = ()
     either: tuple[str, ...] = ()
     open: bool = False
+    check: Callable[[Mapping[str, Any]], Iterable[tuple[str, str]]] | None = None
 
 
 COLUMN_TYPES: Final = (
@@ -188,7 +190,7 @@ def problems_of(type_name: str, shape: Shape, data: Mapping[str, Any]) -> list[t
         found.append((shape.one_of[0], f"missing: one of {_listed(shape.one_of)}"))
     for name in [name for name in shape.either if data.get(name) is not None][1:]:
         found.append((name, f"one of {_listed(shape.either)} is enough: they exclude each other"))
-    return found
+    return found if shape.check is None else [*found, *shape.check(data)]
 
 
 def _listed(names: Mapping[str, Any] | tuple[str, ...]) -> str:
@@ -271,7 +273,7 @@ def filled_problem(shape: Shape, data: Mapping[str, Any], *, has_begun: bool = F
             if field.required or not (has_meaning or has_begun):
                 return f"{field.name} is null; write {{{{ … ?? … }}}} with what is to count instead"
             continue
-        misfit = _misfit(field, value)
+        misfit = None if field.as_text else _misfit(field, value)
         if misfit is not None:
             return f"{field.name} {misfit}"
     return None

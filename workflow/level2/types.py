@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final
 
-from workflow.level2 import control, evaluate, http
+from workflow.level2 import approval, control, evaluate, http, questions
 from workflow.level2.decisions import needed_max
 from workflow.level2.evaluate import array_of, scope_of
 from workflow.level2.formats.formatting import OUTPUT_TYPES, run_format
@@ -245,9 +245,43 @@ SHAPES: Final[Mapping[str, Shape]] = MappingProxyType(
                     about="true: whoever started the execution does not decide",
                     fixed=True,
                 ),
+                F(
+                    "title",
+                    "text",
+                    about="The question in one line, as lists show it.",
+                    null="none",
+                    as_text=True,
+                ),
+                F("text", "text", about="What it is about, for whoever decides.", null="none", as_text=True),
+                F(
+                    "show",
+                    "object",
+                    about="Values and files to look at, each under its name.",
+                    null="nothing",
+                ),
+                F("form", "object", about="Fields to fill in; the answers are in the result.", fixed=True),
+                F(
+                    "choices",
+                    "texts",
+                    about="What may be chosen in the place of yes or no; each is a port.",
+                    fixed=True,
+                ),
+                F("link", "boolean", about="Whoever has its link may answer, without a login.", fixed=True),
+                F(
+                    "remind",
+                    "duration",
+                    about="How often the steps behind the remind port run while it is open.",
+                    least=questions.REMIND_S_MIN,
+                ),
+                F(
+                    "escalate",
+                    "object",
+                    about='Who may answer too after some time: {"after": "48h", "to": ["ann"]}.',
+                ),
             ),
             "waits for a decision",
-            ("approved", "rejected", "timeout"),
+            ("approved", "rejected", "timeout", questions.REMIND),
+            check=questions.faults_of,
         ),
         "sub_workflow": Shape(
             (
@@ -442,7 +476,7 @@ _OWN: Final = (
     StepType("try_catch", (), "pure", control.run_try_catch),
     StepType("delay", (), "wait", control.run_delay, wait=control.wait_delay),
     StepType("wait_signal", (), "wait", control.run_wait_signal, wait=control.wait_signal),
-    StepType("approval", (), "wait", control.run_approval, wait=control.wait_approval),
+    StepType("approval", (), "wait", approval.run_approval, wait=approval.wait_approval),
     StepType("sub_workflow", (), "wait", control.run_sub_workflow, wait=control.wait_sub_workflow),
     StepType("http", (), "read", http.run_http),
     StepType("cache", (), "wait", control.run_cache, wait=control.wait_cache),

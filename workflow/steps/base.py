@@ -22,7 +22,7 @@ from workflow import codec
 from workflow.durations import parse_duration
 from workflow.errors import EngineCrash, EvalError, LimitExceeded, StepFailed
 from workflow.linking import MakesLinks
-from workflow.messages import StepPolicy
+from workflow.messages import Ask, StepPolicy
 from workflow.values import Value
 
 __all__ = [
@@ -106,6 +106,7 @@ class Suspend:
     until: float | None = None
     name: str | None = None
     data: Value = None
+    ask: Ask | None = None  # of an approval
 
 
 RunFunction = Callable[["Step", Sequence[Value], "RunState", "Services"], Value]

@@ -40,11 +40,14 @@ from node.values.sealed import SEAL_MARK, TEXT_MARK_BYTES, for_store, from_store
 from node.values.sealing import Sealer
 from workflow import codec
 from workflow.level2.decisions import FIELDS
+from workflow.level2.questions import CHOICE, OF_RESULT, form_fields_max, name_chars_max
 
 RESULTS_INLINE_MAX: Final = 8 * 1024 * 1024
 """Bytes of values that are put back into one answer; the bigger ones stay names."""
 _NIL: Final = b"\xc0"
 _DECISION: Final = frozenset(map(codec.encode, FIELDS))
+_WAYS: Final = frozenset(map(codec.encode, ("approved", CHOICE)))
+_ANSWER_FIELDS_MAX: Final = form_fields_max + len(FIELDS | OF_RESULT)
 _KEYED_MAX: Final = 10_000  # workflows whose key expressions are remembered
 
 
@@ -269,7 +272,7 @@ class PayloadEngine(ClusterEngine):
         if may_name and not _is_plain(value):
             value = await self._named(value, tenant)
         fields = fields_of(value) if len(value) > VALUE_INLINE_MAX else None
-        if fields is not None and _DECISION.issuperset(name for name, _ in fields):
+        if fields is not None and _is_decision([name for name, _ in fields]):
             return await self._cut_fields(value if sealer is None else sealer.seal_fields(fields), tenant)
         if sealer is not None:
             value = sealer.seal(value)
@@ -389,6 +392,13 @@ def _with_slot(request: StartRequest, sealer: Sealer | None) -> StartRequest:
 
 def _of_fork(question: Change[A], fork: Fork) -> Change[A]:
     return msgspec.structs.replace(question, operation=fork)
+
+
+def _is_decision(names: Sequence[bytes]) -> bool:
+    """By the encoded names of its fields: could it be one, with the answers to a form or without?"""
+    if _WAYS.isdisjoint(names):
+        return _DECISION.issuperset(names)
+    return len(names) <= _ANSWER_FIELDS_MAX and all(len(name) <= 4 * name_chars_max + 5 for name in names)
 
 
 def _is_plain(value: bytes | None) -> bool:

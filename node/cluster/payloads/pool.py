@@ -230,6 +230,8 @@ class PayloadPool:
                 values = [*result.outputs.values()]
                 if result.wait is not None and result.wait.kind == "child" and result.wait.data:
                     values.append(result.wait.data)
+                if result.wait is not None and result.wait.ask is not None:
+                    values += result.wait.ask.values
                 if result.spawn is not None:
                     values += [item for item in result.spawn.items if MARK in item]
                 references = dict.fromkeys(found for value in values for found in find(value))

@@ -13,11 +13,11 @@ import contextlib
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
-import msgspec
 from msgspec.structs import replace
 
 from node.caller import Caller, current_caller, who_asks
 from node.coordinator.engine import ExecutionView, SignalView
+from node.coordinator.leader.answers import as_result, check_answer
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.counting import IN_CLEAR, Objection, is_spare, objection
@@ -25,6 +25,7 @@ from node.coordinator.run.decisions import (
     APPROVAL,
     Awaited,
     Place,
+    asked_in,
     awaited_in,
     awaited_now,
     holds,
@@ -41,11 +42,10 @@ from node.coordinator.run.rounds import told_progress
 from node.coordinator.state.journal import Kind, operation_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of
-from node.errors import Conflict, NotFound, Problem, RequestInvalid, ThaiyyalError
-from node.values.references import ReferenceInvalid, fields_of, object_of, reference_of
+from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
+from node.values.references import fields_of, object_of, reference_of
 from node.values.sealed import blanked
 from workflow import codec
-from workflow.level2.decisions import FORM, problem_of
 from workflow.messages import Deciders
 
 if TYPE_CHECKING:
@@ -55,7 +55,8 @@ TRIES_MAX: Final = 20
 """Of a signal whose steps go on while it is on its way into the log."""
 known_max: Final = 10_000
 """Definitions of which it is remembered what their steps wait for: some hundred bytes each."""
-_texts: Final = msgspec.msgpack.Decoder(list[str]).decode
+At = tuple[str, tuple[int, ...]]
+"""The id of a step, and its loop path."""
 
 
 class Sealer(Protocol):
@@ -104,9 +105,11 @@ class Signalling:
 
     # ---- signals ----------------------------------------------------------------------------------------------
 
-    async def send(self, id: str, name: str, payload: bytes, key: str | None) -> ExecutionView:
+    async def send(
+        self, id: str, name: str, payload: bytes, key: str | None, at: At | None = None
+    ) -> ExecutionView:
         """Hand an encoded value to the step that waits for `name`; durable when it returns, kept until a step waits. A
-        repetition under the same key changes nothing.
+        repetition under the same key changes nothing. `at`: it is for this step and loop path alone, and not kept.
 
         Raises NotFound; Conflict when the execution has ended or is ending; Overloaded; RequestInvalid when no step
         will wait for it, and when it is to decide an approval and does not, or may not."""
@@ -119,7 +122,7 @@ class Signalling:
             try:
                 if x is None:
                     return await self._late(id, key)
-                judged = await self._judged(x, name, payload)
+                judged = await self._judged(x, name, payload, at)
             except (NotFound, Conflict, RequestInvalid):
                 if is_current:
                     raise
@@ -148,7 +151,7 @@ class Signalling:
             return replace(view_of(x, plan, nobody_runs), signal=SignalView(True, []))
         raise Conflict(f"execution {id} is {x.status}, and takes no more signals")
 
-    async def _judged(self, x: Execution, name: str, payload: bytes) -> _Judged:
+    async def _judged(self, x: Execution, name: str, payload: bytes, at: At | None) -> _Judged:
         """Raises RequestInvalid with what would be taken."""
         state = self._c.replica.state
         program = state.definitions[x.plan].program
@@ -161,23 +164,31 @@ class Signalling:
                 raise Conflict(f"who may decide steps of execution {x.id} cannot be read from its definition")
             return _Judged(payload, None, None)
         now = list(waiting_for(x, name))
+        known = {each.segment: each for each in awaited}
+        if at is not None:
+            meant = {each.segment for each in awaited if each.step == at[0]}
+            now = [(scope, one) for scope, one in now if one.segment in meant and scope.path == at[1]]
+            if not now:
+                step = at[0] + "".join(f"[{index}]" for index in at[1])
+                text = f"step {step} of execution {x.id} does not wait for signal {name} now"
+                raise RequestInvalid(text, code="not_waiting", status=409)
         named = {each.segment: each for each in awaited if each.may_be(name)}
         later = [each for each in named.values() if may_come(x, program, each.segment)]
         if not now and not later:
             raise _nobody_waits(x, program, awaited, name, is_known=bool(named))
         segments = [each.segment for each in later] if has_level else None
-        known = {each.segment: each for each in awaited}
         asked = [known.get(attempt.segment) for _, attempt in now]
-        if not any(each is not None and each.type == APPROVAL for each in (*asked, *later)):
+        if at is None and not any(each is not None and each.type == APPROVAL for each in (*asked, *later)):
             return _Judged(payload, None, segments)
         if now:
-            return await self._judged_now(x, name, payload, list(zip(now, asked, strict=True)), has_level)
-        decision = await self._decision(x, name, payload, in_part=any(each.deciders for each in later))
+            places = list(zip(now, asked, strict=True))
+            return await self._judged_now(x, name, payload, places, is_placed=at is not None)
+        decision = await self._decision(x, name, payload, [each for each in later if each.type == APPROVAL])
         for each in later:
             if each.type == APPROVAL:
                 _check_early(each, name)
             if each.deciders is not None:
-                self._check_counts(x, name, each.deciders, each.approvers or (), ())
+                self._check_counts(x, name, each.deciders, each.approvers or (), None)
         if is_spare(x, program, name, [each.segment for each in later], who_asks()[0]):
             raise Conflict(f"{who_asks()[0]} has decided {name} already, and it waits for no second time")
         return _Judged(decision, None, segments)
@@ -188,44 +199,55 @@ class Signalling:
         name: str,
         payload: bytes,
         places: list[tuple[tuple[Scope, Attempt], Awaited | None]],
-        has_level: bool,
+        *,
+        is_placed: bool,
     ) -> _Judged:
         """For the first of these steps that takes it from whoever sends it."""
+        has_level = self._c.replica.state.level >= 2
         others: list[str] = []
         refusal: ThaiyyalError | None = None
-        decisions: dict[bool, bytes] = {}  # in a loop thousands may wait for it
+        decisions: dict[int, bytes] = {}  # in a loop thousands may wait for it
         for (scope, attempt), each in places:
             to = place_of(scope, attempt) if has_level else None
             if each is None or each.type != APPROVAL:
                 return _Judged(payload, to, None)
-            in_part = each.deciders is not None
-            if in_part not in decisions:
-                decisions[in_part] = await self._decision(x, name, payload, in_part=in_part)
-            decision = decisions[in_part]
-            approvers = await self._readable(x, self.approvers(x, attempt))
-            if may_decide(approvers, current_caller()):
-                if each.deciders is None:
-                    return _Judged(decision, to, None)
-                try:
-                    decided = [one.by for one in attempt.decided or ()]
-                    self._check_counts(x, name, each.deciders, approvers, decided)
-                    return _Judged(decision, to, None)
-                except (Conflict, RequestInvalid) as error:
-                    refusal = error  # another step may wait for the same signal
-            others += approvers
+            if each.segment not in decisions:
+                decisions[each.segment] = await self._decision(x, name, payload, [each])
+            try:
+                await self.check_answerer(x, each, attempt, is_placed=is_placed)
+                return _Judged(decisions[each.segment], to, None)
+            except _NotAsked as error:
+                others += error.approvers
+            except (Conflict, RequestInvalid) as error:
+                refusal = error  # another step may wait for the same signal
             if not has_level:
                 break  # the first one gets the signal, whoever else waits
         raise refusal or _not_yours(name, others)
 
+    async def check_answerer(self, x: Execution, each: Awaited, attempt: Attempt, *, is_placed: bool) -> None:
+        """Raises RequestInvalid if whoever asks may not decide this approval, which waits; Conflict if they have.
+        `is_placed`: they mean this one question, and no other with its signal."""
+        name = attempt.name or ""
+        if _comes_by_link(each, name) and is_placed:
+            return
+        approvers = asked_in(each, attempt.approvers, attempt.asked)
+        named = asked_in(each, attempt.approvers, attempt.asked, named=True)
+        approvers = await self.readable(x, approvers)
+        if not may_decide(approvers, current_caller()):
+            raise _NotAsked(name, approvers)
+        if each.deciders is not None:
+            self._check_counts(x, name, each.deciders, await self.readable(x, named), attempt)
+
     def approvers(self, x: Execution, attempt: Attempt) -> list[str]:
         """Who may decide a step that waits, sealed for some tenants. Nobody in particular: whoever may send signals."""
-        if attempt.approvers is not None:
-            return _texts(attempt.approvers)
-        awaited = self.awaited(x.plan) or ()
-        named = next((each.approvers for each in awaited if each.segment == attempt.segment), None)
-        return list(named or ())  # computed ones are not known of what has waited since feature level 1
+        return asked_in(self.awaited_by(x, attempt), attempt.approvers, attempt.asked)
 
-    async def _readable(self, x: Execution, approvers: list[str]) -> list[str]:
+    def awaited_by(self, x: Execution, attempt: Attempt) -> Awaited | None:
+        """What the definition says of a step that waits."""
+        return next((each for each in self.awaited(x.plan) or () if each.segment == attempt.segment), None)
+
+    async def readable(self, x: Execution, approvers: list[str]) -> list[str]:
+        """Opened."""
         return approvers if self.sealing is None else await self.sealing.texts(approvers, x.tenant)
 
     # ---- values in the place of results -----------------------------------------------------------------------
@@ -247,18 +269,18 @@ class Signalling:
         caller = current_caller()
         if not _is_admin(caller):
             approvers = asked.approvers
-            if approvers is None:  # computed when it began to wait, and kept while it does
-                scope = None if x.status else scope_at(x, program, asked.segment, path)
-                attempt = scope.attempts.get(asked.segment) if scope is not None else None
-                if attempt is not None and attempt.approvers is not None:
-                    approvers = tuple(await self._readable(x, _texts(attempt.approvers)))
+            scope = None if x.status else scope_at(x, program, asked.segment, path)
+            attempt = scope.attempts.get(asked.segment) if scope is not None else None
+            if attempt is not None and (approvers is not None or attempt.approvers is not None):
+                # computed ones are kept while it waits; deputies may have come in
+                approvers = tuple(await self.readable(x, self.approvers(x, attempt)))
             if approvers is None or not may_decide(approvers, caller):
                 raise _not_yours(f"approval {asked.step}", [*(approvers or ()), "admins"])
         plain = await self._opened(x, value)
         if reference_of(plain) is not None:
             text = f"the result of approval {asked.step} is sent as it is, not by the name of a payload"
             raise RequestInvalid(text)
-        return await self._sealed(x, signed(plain, who_asks()[0]))
+        return await self._sealed(x, signed(as_result(asked, plain), who_asks()[0]))
 
     async def _check_around(
         self, x: Execution, program: Program, segment: int, path: tuple[int, ...]
@@ -285,7 +307,7 @@ class Signalling:
         for attempt in [attempt for scope in scopes_of(child) for attempt in scope.attempts.values()]:
             step = program.segments[attempt.segment].steps[0]
             if attempt.stage == Stage.SIGNAL and program.plan.step_types[step] == APPROVAL:
-                approvers = await self._readable(child, self.approvers(child, attempt))
+                approvers = await self.readable(child, self.approvers(child, attempt))
                 deciders = program.plan.deciders.get(step)
                 self._check_passed_over(child, program.plan.step_ids[step], deciders, approvers)
             elif attempt.stage == Stage.CHILD:
@@ -313,10 +335,10 @@ class Signalling:
                 "(`thaiyyal-node decisions`); or cancel the execution"
             )
             raise RequestInvalid(text, code="not_an_approver", status=403)
-        self._check_counts(x, f"approval {step}", deciders, approvers or (), ())
+        self._check_counts(x, f"approval {step}", deciders, approvers or (), None)
 
     def _check_counts(
-        self, x: Execution, name: str, deciders: Deciders, approvers: Sequence[str], decided: Sequence[str]
+        self, x: Execution, name: str, deciders: Deciders, approvers: Sequence[str], attempt: Attempt | None
     ) -> None:
         """Raises RequestInvalid if whoever asks may not be one of those who decide, Conflict if they have already."""
         caller = current_caller()
@@ -328,7 +350,7 @@ class Signalling:
             )
             text = f"{name} takes the login of whoever decides, and a link has none: {why}"
             raise RequestInvalid(text, code="not_an_approver", status=403)
-        problem = objection(x, deciders, caller.subject, decided) or self.token_objection(caller, approvers)
+        problem = objection(x, deciders, caller.subject, attempt) or self.token_objection(caller, approvers)
         if problem is not None and problem.is_second:
             raise Conflict(f"{name}: {problem.text}")
         if problem is not None:
@@ -423,22 +445,26 @@ class Signalling:
             [(field, value if field in IN_CLEAR else sealer.seal(value)) for field, value in fields]
         )
 
-    async def _decision(self, x: Execution, name: str, payload: bytes, *, in_part: bool) -> bytes:
-        """The payload as an approval gets it: with the login that it is of. `in_part`: its replicas count it, and have
-        to read whose it is. Raises RequestInvalid for what decides nothing."""
+    async def _decision(self, x: Execution, name: str, payload: bytes, steps: Sequence[Awaited]) -> bytes:
+        """The payload as these approvals get it: with the login that it is of, which is not sealed where replicas count
+        it. Raises RequestInvalid for what decides nothing."""
         plain = await self._opened(x, payload)
-        try:
-            problem = problem_of(codec.decode(blanked(plain)))
-            if problem is not None and reference_of(plain) is not None:
-                problem = "it is the name of a payload, or too big for a decision"
-            decision = signed(plain, who_asks()[0])
-        except (codec.CodecError, ReferenceInvalid) as error:
-            problem, decision = f"it cannot be read ({error})", plain
-        if problem is not None:
-            text = f"signal {name} decides an approval, and its payload does not: {problem}. Send {FORM}"
-            places = [Problem("payload", problem)]
-            raise RequestInvalid(f"{text}; nothing was changed", code="decision_invalid", problems=places)
+        for each in steps:
+            _comes_by_link(each, name)  # a stranger learns nothing of a form that is not for them
+            check_answer(each, name, plain)
+        decision, in_part = signed(plain, who_asks()[0]), any(each.deciders for each in steps)
         return await (self._sealed_in_part(x, decision) if in_part else self._sealed(x, decision))
+
+
+def _comes_by_link(each: Awaited, name: str) -> bool:
+    """Is it by a link to a question that takes one? Raises RequestInvalid where that has not said so."""
+    caller = current_caller()
+    if caller is None or caller.method != "link" or each.asks is None:
+        return False
+    if not each.asks.link:
+        text = f'{name} takes the login of whoever decides: step {each.step} does not say "link": true'
+        raise RequestInvalid(text, code="not_an_approver", status=403)
+    return True
 
 
 def _has_taken(x: Execution, key: str) -> bool:
@@ -460,6 +486,14 @@ def _check_early(each: Awaited, name: str) -> None:
 
 def _is_admin(caller: Caller | None) -> bool:
     return caller is not None and caller.role == "admin"
+
+
+class _NotAsked(RequestInvalid):
+    """Whoever asks is none of these approvers."""
+
+    def __init__(self, name: str, approvers: Sequence[str]) -> None:
+        super().__init__(_not_yours(name, approvers).message, code="not_an_approver", status=403)
+        self.approvers = approvers
 
 
 def _not_yours(name: str, approvers: Sequence[str]) -> RequestInvalid:

@@ -15,8 +15,8 @@ from typing import Final
 from node.coordinator.leader.lanes import Labels
 from node.coordinator.leader.scheduler import Scheduler, Standing
 from node.coordinator.operations import QueueView, Reason, Status, Why
-from node.coordinator.run.counting import deciders_of
-from node.coordinator.run.decisions import APPROVAL, listed
+from node.coordinator.run.counting import deciders_of, missing_of
+from node.coordinator.run.decisions import APPROVAL, Awaited, listed
 from node.coordinator.run.starters import starters_of
 from node.coordinator.state.breakers import CLOSED, HALF_OPEN
 from node.coordinator.state.deadletters import letter_id
@@ -37,6 +37,7 @@ from node.coordinator.state.state import (
     scopes_of,
 )
 from workflow.durations import format_duration
+from workflow.level2.questions import example_of
 from workflow.messages import StepError
 
 REASONS_MAX: Final = 200
@@ -58,6 +59,8 @@ class LeaderView:
     )  # what a command speaks of that is not applied yet
     approvers: Callable[[Execution, Attempt], list[str]] = lambda x, attempt: []
     """Who may decide a step that waits; nobody in particular: whoever may send signals."""
+    awaited_by: Callable[[Execution, Attempt], Awaited | None] = lambda x, attempt: None
+    """What the definition says of it."""
 
 
 def explain(state: State, x: Execution, view: LeaderView, status: Status) -> Why:
@@ -261,12 +264,13 @@ def _of_signal(
     payload, who = "JSON", ""
     if program.plan.step_types[program.segments[attempt.segment].steps[0]] == APPROVAL:
         approvers = detail["approvers"] = view.approvers(x, attempt)
-        payload = """'{"approved": true}'"""
+        each = view.awaited_by(x, attempt)
+        payload = shlex.quote(example_of(each.asks) if each and each.asks else '{"approved": true}')
         who = f"; it is decided by {listed(approvers)}" if approvers else ""
         deciders = deciders_of(program, attempt)
         if deciders is not None:
             agreed = [each.by for each in attempt.decided or ()]
-            missing = deciders.needed - len(agreed)
+            missing = missing_of(deciders, attempt)
             detail |= {"needed": deciders.needed, "agreed": agreed, "missing": missing}
             who += (
                 f"; {listed(agreed)} agreed, and {missing} more must" if agreed else f"; {missing} must agree"

@@ -82,6 +82,9 @@ def outstanding(state: State) -> tuple[list[Ready], list[TimerSet]]:
                 elif attempt.due:
                     key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
                     timers.append(TimerSet(key, attempt.due, attempt.wall))
+                if attempt.asked is not None and attempt.asked.due:
+                    key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
+                    timers.append(TimerSet(key, attempt.asked.due))
     ready.sort(key=lambda item: item.attempt.since)
     return ready, timers
 

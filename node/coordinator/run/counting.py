@@ -2,18 +2,18 @@
 
 The leader has judged each decision (leader/signals.py): that it is one, of a login, and of an approver. What is left is
 the same for everybody who holds the state, and part of `apply`: whose it is, whether they agree, and whether that is
-enough. So `by` and `approved` of such a decision are never sealed; what became of them is seen by the steps that
-follow.
+enough. So `by`, `approved` and `choice` of such a decision are never sealed; what became of them is seen by the steps
+that follow. With choices, so many have to make the same one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.run.askers import askers_max
-from node.coordinator.run.decisions import may_come, names_of_login
+from node.coordinator.run.decisions import has_handed_on, may_come, names_of_login
 from node.coordinator.run.values import NIL
 from node.coordinator.state.api_tokens import OUTSIDE
 from node.coordinator.state.journal import operation_entry
@@ -21,16 +21,16 @@ from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Decided, Execution, Scope, scopes_of
 from node.values.references import ReferenceInvalid, array_of, fields_of, object_of
 from workflow import codec
-from workflow.level2.decisions import CLAIMED, DECISIONS
+from workflow.level2.decisions import DECISIONS
+from workflow.level2.questions import CHOICE
 from workflow.messages import Deciders
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
-_APPROVED, _BY, _COMMENT, _CLAIMED, _AT, _DECISIONS = map(
-    codec.encode, ("approved", "by", "comment", CLAIMED, "at", DECISIONS)
-)
-IN_CLEAR: Final = frozenset({_APPROVED, _BY})
+_APPROVED, _BY, _COMMENT, _AT, _DECISIONS = map(codec.encode, ("approved", "by", "comment", "at", DECISIONS))
+_CHOICE: Final = codec.encode(CHOICE)
+IN_CLEAR: Final = frozenset({_APPROVED, _BY, _CHOICE})
 """Encoded names of what is not sealed."""
 
 
@@ -46,14 +46,18 @@ def deciders_of(program: Program, attempt: Attempt) -> Deciders | None:
     return program.plan.deciders.get(program.segments[attempt.segment].steps[0])
 
 
-def objection(x: Execution, deciders: Deciders, by: str, decided: Iterable[str]) -> Objection | None:
-    """`decided`: the logins that have."""
+def objection(x: Execution, deciders: Deciders, by: str, attempt: Attempt | None) -> Objection | None:
+    """`attempt`: that which waits, if one does."""
     names = names_of_login(by)
     if deciders.not_starter:
         problem = _of_starter(x, by, names)
         if problem is not None:
             return Objection(problem)
-    for login in decided:
+    if attempt is None:
+        return None
+    if deciders.needed > 1 and has_handed_on(attempt.asked, by):
+        return Objection(f"{by} has handed it on, and where several decide nobody has two votes")
+    for login in [each.by for each in attempt.decided or ()]:
         if not names.isdisjoint(names_of_login(login)):
             return Objection(f"{by} has decided already{f', as {login}' if login != by else ''}", True)
     return None
@@ -95,18 +99,21 @@ class _Said(NamedTuple):
     """A decision as the leader has written it."""
 
     by: str
-    approved: bool
+    approved: bool  # a choice is no refusal
     fields: dict[bytes, bytes]
+    choice: str = ""
 
 
 def _said(payload: bytes) -> _Said | None:
     """None: it is none."""
     try:
         fields = dict(fields_of(payload) or ())
-        by, approved = codec.decode(fields[_BY]), codec.decode(fields[_APPROVED])
+        by, choice = codec.decode(fields[_BY]), codec.decode(fields[_CHOICE]) if _CHOICE in fields else ""
+        approved = True if choice else codec.decode(fields[_APPROVED])
     except (ReferenceInvalid, codec.CodecError, KeyError):
         return None
-    return _Said(by, approved, fields) if type(by) is str and type(approved) is bool else None
+    is_one = type(by) is str and type(approved) is bool and type(choice) is str
+    return _Said(by, approved, fields, choice) if is_one else None
 
 
 def does_not_count(x: Execution, program: Program, attempt: Attempt, payload: bytes) -> bool:
@@ -120,12 +127,20 @@ def needs_more(program: Program, attempt: Attempt, payload: bytes) -> bool:
     deciders, said = deciders_of(program, attempt), _said(payload)
     if deciders is None or said is None or not said.approved:
         return False
-    return len(attempt.decided or ()) + 1 < deciders.needed
+    return _alike(attempt, said.choice) + 1 < deciders.needed
+
+
+def missing_of(deciders: Deciders, attempt: Attempt) -> int:
+    """So many more have to answer at least."""
+    return deciders.needed - max([_alike(attempt, each.choice) for each in attempt.decided or ()], default=0)
+
+
+def _alike(attempt: Attempt, choice: str) -> int:
+    return sum(each.choice == choice for each in attempt.decided or ())
 
 
 def _fits(x: Execution, deciders: Deciders, attempt: Attempt, said: _Said | None) -> bool:
-    logins = [each.by for each in attempt.decided or ()]
-    return said is not None and objection(x, deciders, said.by, logins) is None
+    return said is not None and objection(x, deciders, said.by, attempt) is None
 
 
 def count_decision(
@@ -137,19 +152,21 @@ def count_decision(
         return payload
     assert said is not None, "whoever hands it over has looked"
     at = datetime.fromtimestamp(t.now, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    way = _CHOICE if said.choice else _APPROVED
     told = [
         (_BY, said.fields[_BY]),
-        (_APPROVED, said.fields[_APPROVED]),
+        (way, said.fields[way]),
         (_COMMENT, said.fields.get(_COMMENT, NIL)),
         (_AT, codec.encode(at)),
     ]
-    if _CLAIMED in said.fields:
-        told.append((_CLAIMED, said.fields[_CLAIMED]))
-    decision = Decided(said.by, object_of(told))
+    first = {name for name, _ in told}
+    told += [(name, value) for name, value in said.fields.items() if name not in first]
+    decision = Decided(said.by, object_of(told), said.choice)
     decided = [*(attempt.decided or ()), decision]
-    missing = deciders.needed - len(decided) if said.approved else 0
+    missing = deciders.needed - _alike(attempt, said.choice) - 1 if said.approved else 0
     step = program.plan.step_ids[program.segments[attempt.segment].steps[0]]
-    about = {"step": step, "by": said.by, "approved": said.approved, "missing": missing}
+    answer = {CHOICE: said.choice} if said.choice else {"approved": said.approved}
+    about = {"step": step, "by": said.by, **answer, "missing": missing}
     t.note(x, program, scope, operation_entry(t.now, "decision_counted", path=scope.path, **about))
     if missing:
         attempt.decided = decided

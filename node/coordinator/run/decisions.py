@@ -12,11 +12,13 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from node.caller import Known
+from node.coordinator.state.asked import HANDED_ON, Asked
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import PHASE_MASK, Attempt, Execution, Phase, Scope, Stage, scopes_of
 from node.values.references import fields_of, object_of
 from workflow import codec
 from workflow.level2.decisions import CLAIMED, signal_name
+from workflow.level2.questions import Asks, asks_of
 from workflow.level2.shapes import has_template
 from workflow.messages import Deciders
 
@@ -26,6 +28,7 @@ LOGINS: Final = frozenset({"local", "token", "jwt", "cert", "group"})
 """What an entry of `approvers` may begin with, to mean one kind of login."""
 names_shown_max: Final = 20
 _NIL: Final = codec.encode(None)
+_texts: Final = msgspec.msgpack.Decoder(list[str]).decode
 _BY: Final = codec.encode("by")
 _CLAIMED: Final = codec.encode(CLAIMED)
 
@@ -41,6 +44,7 @@ class Awaited(NamedTuple):
     ends: str
     approvers: tuple[str, ...] | None  # None: they are computed; (): whoever may send signals
     deciders: Deciders | None = None  # of an approval that asks for more than one decision (counting.py)
+    asks: Asks | None = None  # of an approval that has more to it than yes or no
 
     def may_be(self, name: str) -> bool:
         """Could it wait for a signal of this name?"""
@@ -90,9 +94,11 @@ def _awaited(segment: int, step: str, type: str, data: Mapping[str, Any]) -> Awa
     approvers: tuple[str, ...] | None = ()
     if type == APPROVAL and data.get("approvers"):
         approvers = None if has_template(data["approvers"]) else tuple(map(str, data["approvers"]))
+    asks = asks_of(data) if type == APPROVAL else None
     if not has_template(name):
-        return Awaited(segment, step, type, name, "", "", approvers)
-    return Awaited(segment, step, type, None, name.partition("{{")[0], name.rpartition("}}")[2], approvers)
+        return Awaited(segment, step, type, name, "", "", approvers, asks=asks)
+    begins, ends = name.partition("{{")[0], name.rpartition("}}")[2]
+    return Awaited(segment, step, type, None, begins, ends, approvers, asks=asks)
 
 
 # ---- who may decide --------------------------------------------------------------------------------------------
@@ -128,6 +134,28 @@ def may_decide(approvers: Iterable[str], caller: Known | None) -> bool:
     """Without approvers whoever may send a signal may."""
     approvers = list(approvers)
     return not approvers or not names_of(caller).isdisjoint(approvers)
+
+
+def asked_in(
+    each: Awaited | None, kept: bytes | None, asked: Asked | None, *, named: bool = False
+) -> list[str]:
+    """Who may decide a step by now; sealed for some tenants. Nobody in particular: whoever may send signals.
+
+    `kept`: `Attempt.approvers`; computed ones are not known of what has waited since feature level 1. `named`: only
+    those whom the workflow names."""
+    approvers = _texts(kept) if kept is not None else list((each.approvers if each else None) or ())
+    if approvers and asked is not None:
+        approvers += [*asked.deputies, *(() if named else asked.handed_to)]
+    return approvers
+
+
+def has_handed_on(asked: Asked | None, login: str) -> bool:
+    """Has this person handed a question on, and not got it back?"""
+    names, has = names_of_login(login), False
+    for talk in asked.talk if asked is not None else ():
+        if talk.kind == HANDED_ON:
+            has = talk.to not in names and (has or not names.isdisjoint(names_of_login(talk.by)))
+    return has
 
 
 def signed(value: bytes, by: str) -> bytes:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from node.coordinator.run.gate import LATE_TIMER
 from node.coordinator.run.starters import starters_of
 from node.coordinator.run.values import NIL
+from node.coordinator.state.asked import ENDED
 from node.coordinator.state.effects import Finished, TimerKey, TimerSet
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.program import Program
@@ -69,6 +70,8 @@ def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once
         else:
             if attempt.failures or attempt.is_unsure:
                 t.note_doubt(x, program, scope, attempt, None)
+            if attempt.stage == Stage.SIGNAL:
+                t.close_question(x, program, scope, attempt, ENDED)
             t.unpark(x, scope, attempt, fired=False)
         t.keep_outcome(x, scope, attempt)
         t.drop_edit(x, attempt)

@@ -322,6 +322,9 @@ def body_ended(
         if x.scopes is not None:
             del x.scopes[(each.body, each.path)]
     parent = parent_scope(x, program, scope)
+    if scope.body in program.reminders:
+        t.reminder_ended(x, program, parent)
+        return
     segment = program.loop_of[scope.body]
     attempt = parent.attempts.get(segment) if parent is not None else None
     if parent is None or attempt is None or attempt.loop is None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.coordinator.state import deadletters as dl
+from node.coordinator.state.asked import DECIDED, ENDED
 from node.coordinator.state.effects import Ready, TimerKey, TimerSet
 from node.coordinator.state.journal import operation_entry
 from node.coordinator.state.program import Program
@@ -118,6 +119,7 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
     """Terminal now. Whatever runs is to be stopped, and what it reports finds nothing. The journal gets one entry,
     however much was open."""
     children: list[str] = []
+    x.ending = "terminated"
     for scope in scopes_of(x):
         for segment, attempt in scope.attempts.items():
             stage = attempt.stage
@@ -129,6 +131,8 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
             elif attempt.due:
                 key = TimerKey(x.id, segment, scope.path, attempt.number)
                 t.fx.timers_cleared.append(TimerSet(key, attempt.due, attempt.wall))
+            if stage == Stage.SIGNAL:
+                t.close_question(x, program, scope, attempt, ENDED)
             if stage == Stage.BREAKER and attempt.name is not None:
                 t.state.breakers.unpark(attempt.name, (x.number, segment, scope.path, x.id))
             if stage == Stage.CHILD and attempt.name is not None:
@@ -159,6 +163,8 @@ def give(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
     else:
         if attempt.stage == Stage.QUEUED:
             count_down(t.state.queued, program.queues[segment])
+        if attempt.stage == Stage.SIGNAL:
+            t.close_question(x, program, scope, attempt, DECIDED, value)
         t.unpark(x, scope, attempt, fired=False)
     t.drop_resume(x, attempt)
     t.drop_edit(x, attempt)

@@ -11,6 +11,7 @@ from node.coordinator.state.program import Program
 from node.coordinator.state.state import LIVE, Attempt, Execution, Phase, Scope
 from node.coordinator.state.usage import decode_usage, encode_usage, together
 from node.values.references import MARK
+from workflow.level2.questions import REMIND_S_MIN
 from workflow.messages import SegmentResult, StepError, Usage
 
 if TYPE_CHECKING:
@@ -65,7 +66,8 @@ def _keep(t: Transition, x: Execution, scope: Scope, result: SegmentResult) -> N
         outputs[step] = output
         if MARK in output:
             t.refer(x, output)
-    if result.state is not None:
+    if result.state is not None and not (scope.body and t.state.definitions[x.plan].program.reminders):
+        # a body only reads it, and that of a reminder may report when others have changed it
         size += len(result.state) - len(x.shared or b"")
         x.shared = result.state
     t.hold(x, size)
@@ -79,6 +81,8 @@ def _unknown_payload(t: Transition, tenant: str, result: SegmentResult) -> str:
         why = payloads.unknown(tenant, *result.spawn.items, result.spawn.carry)
     if not why and result.wait is not None and result.wait.kind == "child":
         why = payloads.unknown(tenant, result.wait.data)
+    if not why and result.wait is not None and result.wait.ask is not None:
+        why = payloads.unknown(tenant, result.wait.ask.title, *result.wait.ask.values)
     return why
 
 
@@ -175,12 +179,17 @@ def _problem(program: Program, attempt: Attempt, result: SegmentResult) -> str |
     if result.wait is not None:
         if result.wait.step not in steps:
             return "the runner reported a wait of a step that is not in its segment"
-        for seconds in (result.wait.duration_s, result.wait.until):
+        ask = result.wait.ask
+        if ask is not None and (len(ask.values) != len(ask.names) + 1 or 0 < ask.remind_s < REMIND_S_MIN):
+            return "the runner reported a question that no approval asks"
+        later = () if ask is None else (ask.remind_s, ask.escalate_s)
+        for seconds in (result.wait.duration_s, result.wait.until, *later):
             if seconds is not None and not -WAIT_MAX_S <= seconds <= WAIT_MAX_S:  # not a number included
                 return f"the runner reported a wait of {seconds} s (limit {WAIT_MAX_S:.0f})"
     if result.spawn is not None:
         if result.spawn.step not in steps:
             return "the runner reported a loop of a step that is not in its segment"
-        if program.segments[attempt.segment].body is None:
+        body = program.segments[attempt.segment].body
+        if body is None or body in program.reminders:
             return "the runner reported a loop of a step that has no body"
     return None

@@ -11,6 +11,7 @@ from typing import Final
 from node.caller import Known
 from node.coordinator.run import (
     askers,
+    asking,
     children,
     counting,
     doubts,
@@ -236,6 +237,12 @@ class Transition(Moment):
     resume = waits.resume
     take_signal = waits.take_signal
     signal = waits.signal
+
+    # asking.py
+    open_question = asking.open_question
+    close_question = asking.close_question
+    remind = asking.remind
+    reminder_ended = asking.reminder_ended
 
     # counting.py
     count_decision = counting.count_decision

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 from node.coordinator.run.counting import decided_value
 from node.coordinator.run.decisions import APPROVAL, waiting_for
 from node.coordinator.run.values import NIL, RECEIVED, WAIT_MAX_S
+from node.coordinator.state.asked import DECIDED, TIMED_OUT
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.keyed import KeyedFull
 from node.coordinator.state.program import Program
@@ -40,6 +41,8 @@ def wait(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
         name = wait.name or ""
         payload = t.count_kept(x, program, scope, attempt, name)
         if payload is not None:
+            t.open_question(x, program, scope, attempt, wait, is_answered=True)
+            t.close_question(x, program, scope, attempt, DECIDED, payload)
             t.resume(x, program, scope, attempt, RECEIVED + payload)
             return
         attempt.name = name
@@ -48,6 +51,7 @@ def wait(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
             attempt.approvers = wait.data
             t.hold(x, len(wait.data))
         t.park_at_most(x, scope, attempt, Stage.SIGNAL)
+        t.open_question(x, program, scope, attempt, wait)
     elif wait.kind == "until":
         attempt.due = max(wait.until or 0.0, 1e-9)
         attempt.wall = True
@@ -133,6 +137,8 @@ def fire(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
         _time_out(t, x, program, scope, attempt)
         return
     value = decided_value(attempt)
+    if stage == Stage.SIGNAL:
+        t.close_question(x, program, scope, attempt, TIMED_OUT)
     t.unpark(x, scope, attempt, fired=True)
     if stage == Stage.RATE:
         if x.paused is not None:
@@ -159,6 +165,8 @@ def _time_out(t: Transition, x: Execution, program: Program, scope: Scope, attem
         t.end_loop(x, program, scope, attempt, attempt.loop, error, at_once=True)
         return
     child_id = attempt.name if attempt.stage == Stage.CHILD else None
+    if attempt.stage == Stage.SIGNAL:
+        t.close_question(x, program, scope, attempt, TIMED_OUT)
     t.unpark(x, scope, attempt, fired=True)
     t.fail_attempt(x, program, scope, attempt, error, None)
     if child_id is not None:
@@ -199,6 +207,7 @@ def signal(
         scope, attempt = taker
         value = t.count_decision(x, program, scope, attempt, payload)
         if value is not None:
+            t.close_question(x, program, scope, attempt, DECIDED, value)
             t.unpark(x, scope, attempt, fired=False)
             t.resume(x, program, scope, attempt, RECEIVED + value)
         return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import chain
 
+from node.coordinator.state.asked import WAITING
 from node.coordinator.state.breakers import Parked
 from node.coordinator.state.program import Program
 from node.coordinator.state.slots import Slots
@@ -18,6 +19,8 @@ from node.coordinator.state.state import (
     executions_without_next_step,
     held_bytes,
     index_all_slots,
+    is_doomed,
+    parent_scope,
     scopes_of,
 )
 
@@ -117,6 +120,9 @@ def _check_execution(
 ) -> None:
     assert execution.status == "", "a terminal execution is not live"
     assert held_bytes(execution) == execution.held, f"holds {held_bytes(execution)}, kept {execution.held}"
+    for asked in execution.closed or ():
+        assert asked.status != WAITING
+        assert asked.size == sum(map(len, asked.values()))
     active = loops = 0
     parked = int(execution.gate != Gate.OPEN)
     assert (execution.gate == Gate.RATE) == (execution.gate_due > 0)
@@ -134,7 +140,21 @@ def _check_execution(
                 open_segments.add(segment)
             if phase in (Phase.OPEN, Phase.UNRESOLVED):
                 unresolved += 1
+        unresolved += sum(  # a scope is not done while one of its reminders runs
+            body in program.reminders
+            and program.scope_of[program.loop_of[body]] == scope.body
+            and path[:-1] == scope.path
+            for body, path in (execution.scopes or () if program.reminders else ())
+        )
         assert unresolved == scope.unresolved
+        if (
+            scope.body in program.reminders
+            and not execution.ending
+            and not is_doomed(execution, program, scope)
+        ):
+            parent = parent_scope(execution, program, scope)
+            asks = parent.attempts.get(program.loop_of[scope.body]) if parent is not None else None
+            assert asks is not None and asks.asked is not None, "only open questions remind"  # noqa: PT018
         assert open_segments == set(scope.attempts)
         for segment, attempt in scope.attempts.items():
             assert attempt.segment == segment
@@ -158,6 +178,7 @@ def _check_execution(
                 assert attempt.name is not None
             else:
                 assert not attempt.decided
+                assert attempt.asked is None
             if attempt.loop is not None:
                 loop = attempt.loop
                 children = sum(

@@ -93,6 +93,7 @@ class Program:
         "queue_names",
         "queues",
         "rates",
+        "reminders",
         "retries",
         "roots",
         "scope_of",
@@ -137,6 +138,12 @@ class Program:
         self.destinations: tuple[tuple[str, str] | None, ...] | None = None
         """Where segments ask something outside (breakers.py); found when it is first asked for."""
         self._check(plan)
+        self.reminders: Final = frozenset(
+            body
+            for body, at in self.loop_of.items()
+            if plan.step_types[plan.segments[at].steps[0]] == "approval"
+        )
+        """Bodies that run beside an open question, and are of no loop (run/asking.py)."""
         self.last_steps: Final = tuple(plan.step_ids[segment.steps[-1]] for segment in plan.segments)
         self.last_types: Final = tuple(plan.step_types[segment.steps[-1]] for segment in plan.segments)
         self.series: list[Any] = [None] * len(plan.segments)

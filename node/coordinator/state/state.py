@@ -18,6 +18,7 @@ import msgspec
 from msgspec import Struct
 
 from node.coordinator.state.access import Access
+from node.coordinator.state.asked import Asked
 from node.coordinator.state.audit_chain import AuditChain
 from node.coordinator.state.breakers import Breakers
 from node.coordinator.state.deadletters import DeadLetters, Failure
@@ -123,6 +124,7 @@ class Decided(Struct, array_like=True, frozen=True):
 
     by: str  # their login
     value: bytes  # encoded: see run/counting.py
+    choice: str = ""  # of an approval that has choices
 
 
 class Attempt(Struct, array_like=True):
@@ -156,6 +158,7 @@ class Attempt(Struct, array_like=True):
     digest: bytes = b""  # of the loop whose outcome `resume` is, where that counts for another try
     is_unsure: bool = False  # its earlier tries may have taken effect under the same idempotency key
     decided: list[Decided] | None = None  # while it waits: who has agreed so far, in their order
+    asked: Asked | None = None  # while an approval waits that has more to it than yes or no
 
     def take_used(self) -> bytes | None:
         """For an entry of the journal that tells of its end."""
@@ -253,6 +256,7 @@ class Execution(_Run, array_like=True, kw_only=True):
         None  # logins, see run/askers.py; None: it began below feature level 5
     )
     by_admin: bool = False  # one of them may make API tokens, and so be several logins
+    closed: list[Asked] | None = None  # its last questions that are not open any more, oldest first
 
 
 Scope = Execution | Body
@@ -561,6 +565,8 @@ def values_of(execution: Execution) -> Iterator[bytes]:
             yield value
     for queue in (execution.signals or {}).values():
         yield from queue
+    for asked in execution.closed or ():
+        yield from asked.values()
     yield from _values_kept(execution)
 
 
@@ -587,11 +593,13 @@ def held_bytes(execution: Execution) -> int:
     """Bytes of values that an execution holds, counted anew."""
     held = len(execution.context or b"") + len(execution.shared or b"")
     held += sum(len(payload) for queue in (execution.signals or {}).values() for payload in queue)
+    held += sum([asked.size for asked in execution.closed or ()])
     for scope in scopes_of(execution):
         held += sum(map(len, scope.outputs.values())) + sum(map(len, _values_kept(scope)))
         for attempt in scope.attempts.values():
             held += len(attempt.resume or b"") + len(attempt.edited or b"") + len(attempt.approvers or b"")
             held += sum([len(each.value) for each in attempt.decided or ()])
+            held += attempt.asked.size if attempt.asked is not None else 0
             if attempt.loop is not None:
                 held += sum(map(len, attempt.loop.items)) + sum(map(len, attempt.loop.results))
                 held += len(attempt.loop.carry or b"")

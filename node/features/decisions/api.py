@@ -64,7 +64,8 @@ class UrgentBody(Struct, frozen=True, forbid_unknown_fields=True):
 async def list_decisions(call: Call) -> AnyReply:
     """What waits for the caller's agreement, and what the caller has asked for: the newest 200.
 
-    Who manages access sees all of the tenant. `approvals`: steps of executions that the caller may decide.
+    Who manages access sees all of the tenant. `approvals`: steps of executions that the caller may decide, or
+    was asked back about.
     """
     found = await call.ask(ListRequests(call.query().flag("all")))
     approvals = await call.ask(ListApprovals())
@@ -211,10 +212,15 @@ _APPROVAL: Final = object_of(
         "workflow_id": TEXT,
         "step": TEXT,
         "signal": {"type": "string", "description": "What decides it, by `signalExecution`."},
+        "path": {"type": "array", "items": COUNT, "description": "In loops: for which items it asks."},
+        "title": TEXT_OR_NULL,
         "at": TIME,
+        "since": TIME,
         "until": TIME_OR_NULL,
         "agreed": {"type": "array", "items": TEXT},
         "missing": {**COUNT, "description": "So many more have to agree."},
+        "may_answer": {"type": "boolean"},
+        "may_reply": {"type": "boolean", "description": "The caller has started it, and was asked back."},
     }
 )
 SCHEMAS: Final[dict[str, Json]] = {

@@ -9,11 +9,15 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.caller import Caller
-from node.coordinator.leader.rights import workflow_of
-from node.coordinator.run.counting import deciders_of, objection
-from node.coordinator.run.decisions import APPROVAL, may_decide
-from node.coordinator.state.state import Attempt, Execution, Stage, scopes_of
+from node.coordinator.leader.asking import may_ever, may_reply
+from node.coordinator.run.asking import asked_of
+from node.coordinator.run.counting import missing_of
+from node.coordinator.run.decisions import APPROVAL, has_handed_on
+from node.coordinator.run.values import NIL
+from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scopes_of
+from node.errors import Conflict, RequestInvalid
 from node.rights.permissions import Permission
+from node.values.fields import Value
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -23,8 +27,8 @@ _LOOK_SLICE: Final = 1000
 
 
 class ApprovalView(Struct, frozen=True, array_like=True):
-    """A signal that an approval waits for; in a loop there may be several, and the first one gets it. `until` 0: it has
-    no time limit. `agreed`: who has, where several have to; `missing`: so many more."""
+    """A question that an approval asks; in a loop one for each `path`. `until` 0: it has no time limit. `agreed`: who
+    has, where several have to; `missing`: so many more. `may_reply`: whoever asks was asked back."""
 
     execution_id: str
     workflow_id: str
@@ -34,47 +38,66 @@ class ApprovalView(Struct, frozen=True, array_like=True):
     until: float
     agreed: tuple[str, ...] = ()
     missing: int = 1
+    path: tuple[int, ...] = ()
+    title: Value = NIL
+    may_answer: bool = True
+    may_reply: bool = False
 
 
 async def approvals_for(leader: Coordinator, caller: Caller, limit: int) -> list[ApprovalView]:
     """Those of the newest executions first. Whoever may not send signals to an execution decides nothing there."""
-    sight = leader.rights.sight(caller)
-
-    def may_signal(workflow_id: str) -> bool:
-        verdict = sight.verdict(Permission.OPERATE, workflow_of(workflow_id))
-        return verdict.answer != "no" or verdict.max_age_s is not None
-
     found: list[ApprovalView] = []
     executions = list(leader.state.executions.values())
     for end in range(len(executions), 0, -_LOOK_SLICE):
         for x in reversed(executions[max(end - _LOOK_SLICE, 0) : end]):
-            if x.tenant != caller.tenant or not x.parked or not may_signal(x.workflow_id):
+            if x.tenant != caller.tenant or not x.parked:
                 continue
-            found += await _open_to(leader, caller, x)
-            if len(found) >= limit:
-                return found[:limit]
+            for count, (scope, attempt) in enumerate(list(_waiting(leader, x)), 1):
+                view = await _open_to(leader, caller, x, scope, attempt)
+                found += [view] if view is not None else []
+                if len(found) >= limit:
+                    return found
+                if count % _LOOK_SLICE == 0:
+                    await asyncio.sleep(0)
         await asyncio.sleep(0)
     return found
 
 
-async def _open_to(leader: Coordinator, caller: Caller, x: Execution) -> list[ApprovalView]:
-    """One for each signal that this caller may decide something by."""
-    found: dict[str, ApprovalView] = {}
-    for step, attempt in list(_waiting(leader, x)):
-        name = attempt.name or ""
-        agreed = tuple(each.by for each in attempt.decided or ())
-        deciders = deciders_of(leader.state.definitions[x.plan].program, attempt)
-        if name in found or (deciders is not None and objection(x, deciders, caller.subject, agreed)):
-            continue
-        if await _is_for(leader, caller, x, attempt, is_counted=deciders is not None):
-            missing = deciders.needed - len(agreed) if deciders is not None else 1
-            since, until = attempt.since, attempt.due
-            found[name] = ApprovalView(x.id, x.workflow_id, step, name, since, until, agreed, missing)
-    return list(found.values())
+async def _open_to(
+    leader: Coordinator, caller: Caller, x: Execution, scope: Scope, attempt: Attempt
+) -> ApprovalView | None:
+    """If it waits for this caller's answer or reply. What they have handed on does not."""
+    each = leader.signalling.awaited_by(x, attempt)
+    if each is None or x.status or attempt.stage != Stage.SIGNAL:
+        return None
+    asked = asked_of(scope, attempt)
+    answers = may_ever(leader, caller, Permission.OPERATE, x) and not has_handed_on(asked, caller.subject)
+    try:
+        if answers:
+            await leader.signalling.check_answerer(x, each, attempt, is_placed=False)
+    except (Conflict, RequestInvalid):
+        answers = False
+    replies = may_reply(leader, caller, x, asked)
+    if not answers and not replies:
+        return None
+    return ApprovalView(
+        x.id,
+        x.workflow_id,
+        each.step,
+        asked.signal,
+        asked.since,
+        asked.until,
+        tuple(one.by for one in attempt.decided or ()),
+        missing_of(each.deciders, attempt) if each.deciders is not None else 1,
+        scope.path,
+        (asked.ask.title if asked.ask is not None else None) or NIL,
+        answers,
+        replies,
+    )
 
 
-def _waiting(leader: Coordinator, x: Execution) -> Iterator[tuple[str, Attempt]]:
-    """(step, attempt) of approvals that wait now."""
+def _waiting(leader: Coordinator, x: Execution) -> Iterator[tuple[Scope, Attempt]]:
+    """Approvals that wait now."""
     if x.status or x.ending:
         return
     program = leader.state.definitions[x.plan].program
@@ -84,15 +107,4 @@ def _waiting(leader: Coordinator, x: Execution) -> Iterator[tuple[str, Attempt]]
         for attempt in scope.attempts.values():
             step = program.segments[attempt.segment].steps[0]
             if attempt.stage == Stage.SIGNAL and program.plan.step_types[step] == APPROVAL:
-                yield program.plan.step_ids[step], attempt
-
-
-async def _is_for(
-    leader: Coordinator, caller: Caller, x: Execution, attempt: Attempt, *, is_counted: bool
-) -> bool:
-    approvers, sealing = leader.signalling.approvers(x, attempt), leader.signalling.sealing
-    if sealing is not None:
-        approvers = await sealing.texts(approvers, x.tenant)
-    if is_counted and leader.signalling.token_objection(caller, approvers) is not None:
-        return False
-    return may_decide(approvers, caller)
+                yield scope, attempt

@@ -103,10 +103,15 @@ def approval_object(view: ApprovalView) -> dict[str, Any]:
         "workflow_id": view.workflow_id,
         "step": view.step,
         "signal": view.signal,
+        "path": view.path,
+        "title": codec.decode(view.title),
         "at": time_text(view.at),
+        "since": time_text(view.at),
         "until": time_text(view.until) if view.until else None,
         "agreed": view.agreed,
         "missing": view.missing,
+        "may_answer": view.may_answer,
+        "may_reply": view.may_reply,
     }
 
 

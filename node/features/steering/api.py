@@ -11,6 +11,7 @@ from node.api.bodies import (
     Because,
     By,
     InputsObject,
+    LoopPath,
     OperationBody,
     ShortText,
     encoded,
@@ -49,17 +50,20 @@ class CancelBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions/{id}/signals/{name}`. Under a `key` the signal counts once, however often it is sent."""
+    """`POST /v1/executions/{id}/signals/{name}`. Under a `key` the signal counts once, however often it is sent.
+    With `step`, and in a loop `path`, it is for that one alone, which has to wait for it."""
 
     payload: Annotated[Raw, Meta(description="Any JSON value; null without one.")] | UnsetType = UNSET
     key: ShortText | None = None
+    step: ShortText | None = None
+    path: LoopPath = []
 
 
 class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
     """`POST /v1/executions/{id}/steps/{step}/skip`. `value` is taken as the step's result; `path`: its loop path."""
 
     value: AnyValue | UnsetType = UNSET
-    path: Annotated[list[Annotated[int, Meta(ge=0)]], Meta(max_length=100)] = []
+    path: LoopPath = []
     reason: Because = ""
     by: By = ""
     key: ShortText | None = None
@@ -197,7 +201,8 @@ async def fork(call: Call) -> AnyReply:
 @_operation("POST /v1/executions/{id}/signals/{name}", "signalExecution", SignalBody)
 async def signal(call: Call) -> AnyReply:
     """Hand a value to the step that waits for this signal, now or later; 202 when that is durable. An approval takes
-    `{"approved": true}` or `{"approved": false}`, with a `comment` if you like, of those who may decide.
+    `{"approved": true}` or `{"approved": false}`, with a `comment` if you like, of those who may decide; one
+    with choices takes `{"choice": …}`, and the answers to a form stand beside that.
 
     409 when the execution has ended, 429 when it has too many unread signals.
     """
@@ -207,9 +212,11 @@ async def signal(call: Call) -> AnyReply:
         raise ApiError("invalid_value", text, problems=[Problem(path="name", message=text)])
     fields = await call.read(SignalBody)
     payload = _NIL if fields.payload is UNSET else encoded_value(bytes(fields.payload), "payload")
-    view = await call.ask(
-        Signal(await execution_id_of(call), name, payload, key=idempotency_key_of(call, fields.key) or "")
-    )
+    if fields.path and not fields.step:
+        text = "`path` is that of a step: say which, with `step`"
+        raise ApiError("invalid_value", text, problems=[Problem(path="step", message=text)])
+    key, step, path = idempotency_key_of(call, fields.key) or "", fields.step or "", tuple(fields.path)
+    view = await call.ask(Signal(await execution_id_of(call), name, payload, key, step, path))
     return execution_reply(view)
 
 

@@ -37,6 +37,7 @@ from node.coordinator.run.commands.members import (
 )
 from node.coordinator.run.commands.operations import Fork, Pause, Resume, Revive, SkipStep, Terminate
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
+from node.coordinator.run.commands.questions import Say
 from node.coordinator.run.commands.requests import (
     AgreeTo,
     AskMore,
@@ -131,6 +132,7 @@ __all__ = [
     "Revive",
     "RevokeApiToken",
     "RevokeToken",
+    "Say",
     "SetNamedClient",
     "SetQuota",
     "SetTrust",

@@ -170,7 +170,7 @@ class Held(_OfAttempt, frozen=True, tag=33):
 
 
 class TimerFired(_OfAttempt, frozen=True, tag=5):
-    """The `due` of an attempt has come; segment -1: the execution's own deadline."""
+    """The `due` of an attempt, or of its question, has come; segment -1: the execution's own deadline."""
 
     def apply(self, t: Transition) -> Answer:
         if self.segment == LATE_TIMER:
@@ -199,6 +199,8 @@ class TimerFired(_OfAttempt, frozen=True, tag=5):
         waiting = attempt.stage not in (Stage.QUEUED, Stage.ACTIVE)
         if waiting and attempt.due and (attempt.wall or attempt.due <= t.now):
             t.fire(*found)
+        elif attempt.asked is not None:
+            t.remind(*found)
         return None
 
 

@@ -1,0 +1,131 @@
+"""The question of an approval as JSON: for those who are logged in, and for the page of a link."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, TIME, TIME_OR_NULL, Json, object_of
+from node.api.render import plain, time_text
+from node.coordinator.leader.asking import QuestionView
+from node.coordinator.state import asked
+from node.values.names import with_names
+from workflow import codec
+from workflow.level2.decisions import DECISIONS
+from workflow.level2.questions import OF_RESULT, answers_in, asks_of
+from workflow.values import Value
+
+
+def question_object(view: QuestionView) -> dict[str, Any]:
+    """As QUESTION says."""
+    form = msgspec.json.decode(view.form)
+    return {
+        "execution": view.execution_id,
+        "workflow_id": view.workflow_id,
+        "step": view.step,
+        "path": list(view.path),
+        "signal": view.signal,
+        "status": view.status,
+        "title": _shown(view.title),
+        "text": _shown(view.text),
+        "show": [
+            {"name": name, "value": _shown(one)} for name, one in zip(view.names, view.values, strict=True)
+        ],
+        "form": [{"name": name, **declared} for name, declared in form.items()],
+        "choices": list(view.choices) or None,
+        "link": view.link,
+        "since": time_text(view.since),
+        "until": time_text(view.until) if view.until else None,
+        "closed_at": time_text(view.closed_at) if view.closed_at else None,
+        "approvers": view.approvers,
+        "needed": view.needed,
+        "decisions": _decisions(view, form),
+        "may_answer": not view.why_not,
+        "why_not": view.why_not or None,
+        "may_reply": view.may_reply,
+        "talk": [
+            {
+                "kind": talk.kind,
+                "by": talk.by or None,
+                "to": ", ".join(talk.to) or None,
+                "text": _shown(talk.text),
+                "at": time_text(talk.at),
+            }
+            for talk in view.talk
+        ],
+    }
+
+
+def _value(encoded: bytes) -> Value:
+    return codec.decode(with_names(encoded))
+
+
+def _shown(encoded: bytes) -> Any:
+    return plain(_value(encoded))
+
+
+def _decisions(view: QuestionView, form: dict[str, Any]) -> list[dict[str, Any]]:
+    outcome, asks = _value(view.outcome), asks_of({"form": form})
+    if type(outcome) is not dict or asks is None:
+        return []
+    has_all = view.needed > 1 and DECISIONS in outcome
+    return [
+        {
+            "by": plain(one.get("by")),
+            "at": one["at"] if has_all else time_text(view.closed_at),
+            "answer": plain({k: v for k, v in one.items() if k not in OF_RESULT} | answers_in(asks, one)),
+        }
+        for one in (outcome[DECISIONS] if has_all else [outcome])
+    ]
+
+
+def _array(items: Json, description: str) -> Json:
+    return {"type": "array", "items": items, "description": description}
+
+
+_KINDS: Final = [asked.ASKED_BACK, asked.REPLIED, asked.HANDED_ON, asked.ESCALATED, asked.REMINDED]
+QUESTION: Final = object_of(
+    {
+        "execution": TEXT,
+        "workflow_id": TEXT,
+        "step": TEXT,
+        "path": _array(COUNT, "In loops: for which items it asks."),
+        "signal": {
+            "type": "string",
+            "description": "What answers it, by `signalExecution` with `step` and `path`.",
+        },
+        "status": {"enum": [asked.WAITING, asked.DECIDED, asked.TIMED_OUT, asked.ENDED]},
+        "title": TEXT_OR_NULL,
+        "text": {"description": "A text or null; one of many megabytes is the name of a payload."},
+        "show": _array(object_of({"name": TEXT, "value": {}}), "Big values are names of payloads."),
+        "form": _array(object_of({"name": TEXT}), "Declared fields, in their order."),
+        "choices": {"type": ["array", "null"], "items": TEXT, "description": "Null: approved or not."},
+        "link": {"type": "boolean", "description": "Whoever has its link may answer."},
+        "since": TIME,
+        "until": TIME_OR_NULL,
+        "closed_at": TIME_OR_NULL,
+        "approvers": _array(
+            TEXT, "With deputies, and whom it was handed on to. None: whoever may send signals."
+        ),
+        "needed": COUNT,
+        "decisions": _array(
+            object_of({"by": TEXT_OR_NULL, "at": TIME, "answer": {"type": "object"}}), "Oldest first."
+        ),
+        "may_answer": {"type": "boolean"},
+        "why_not": TEXT_OR_NULL,
+        "may_reply": {"type": "boolean", "description": "The caller has started it, and was asked back."},
+        "talk": _array(
+            object_of(
+                {
+                    "kind": {"enum": _KINDS},
+                    "by": TEXT_OR_NULL,
+                    "to": TEXT_OR_NULL,
+                    "text": TEXT_OR_NULL,
+                    "at": TIME,
+                }
+            ),
+            "Oldest first.",
+        ),
+    }
+)

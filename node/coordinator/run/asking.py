@@ -1,0 +1,225 @@
+"""An approval while people are asked: its question is kept, they are reminded, deputies come in, it is talked about.
+Part of `apply`, from feature level 6 on (docs/adr/0034-a-question-is-an-approval.md).
+
+Each of these runs the steps behind the `remind` port: a *reminder*, a body like that of a loop, under the path of the
+question and a number. The attempt goes on waiting for its signal meanwhile. Nobody looks at what a reminder gives, or
+whether it fails. It is stopped when its question closes, and until it has reported it counts among what its scope has
+not resolved: so the step goes on at once, and no scope ends around something that runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Final
+
+from node.coordinator.run.counting import decided_value
+from node.coordinator.run.decisions import APPROVAL
+from node.coordinator.run.rounds import is_summed
+from node.coordinator.run.values import NIL
+from node.coordinator.state.asked import ENDED, ESCALATED, REMINDED, Asked, Talk
+from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.state.journal import operation_entry
+from node.coordinator.state.program import Program
+from node.coordinator.state.state import Attempt, Body, Execution, Scope
+from node.values.references import ReferenceInvalid, array_of, items_of, object_of
+from workflow import codec
+from workflow.messages import StepError, Wait
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+reminders_max: Final = 100
+"""Of one question; then it waits on in silence. Another number, here and below, is another rule of `apply`."""
+talk_max: Final = 50
+"""Times that one question is handed on, asked back or replied to."""
+closed_max: Final = 200
+closed_bytes_max: Final = 1024 * 1024
+"""Questions that an execution keeps when they are over, and bytes of their values: the oldest are forgotten."""
+_TOO_LATE_S: Final = 0.1
+"""Nobody is told of a question so shortly before its time is over."""
+_CLOSED: Final = StepError("cancelled", "the question is not open any more", None, retryable=False)
+
+
+def asked_of(scope: Scope, attempt: Attempt) -> Asked:
+    """The question of an approval that waits. That of a plain one is kept only when there is something to keep."""
+    return attempt.asked or Asked(
+        attempt.segment, scope.path, attempt.name or "", attempt.since, attempt.due, None, []
+    )
+
+
+def _is_approval(t: Transition, program: Program, attempt: Attempt) -> bool:
+    step = program.segments[attempt.segment].steps[0]
+    return t.state.level >= 6 and program.plan.step_types[step] == APPROVAL
+
+
+def open_question(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    wait: Wait,
+    *,
+    is_answered: bool = False,
+) -> None:
+    """A step has begun to wait for a signal. `is_answered`: it would have, but that had come before."""
+    ask = wait.ask
+    if (ask is None and not is_answered) or not _is_approval(t, program, attempt):
+        return
+    asked = attempt.asked = Asked(attempt.segment, scope.path, wait.name or "", t.now, attempt.due, ask, [])
+    for value in asked.values():
+        _keep(t, x, asked, value)
+    if ask is not None and not is_answered:
+        asked.remind_at = _in_time(asked, t.now + ask.remind_s) if ask.remind_s > 0 else 0.0
+        asked.escalate_at = _in_time(asked, t.now + max(ask.escalate_s, 1e-3)) if ask.deputies else 0.0
+        t.fx.timers += _timer(x, attempt, asked)
+
+
+def _keep(t: Transition, x: Execution, asked: Asked, value: bytes | None) -> None:
+    if value is not None:
+        asked.size += len(value)
+        t.hold(x, len(value))
+        t.refer(x, value)
+
+
+def _in_time(asked: Asked, at: float) -> float:
+    return at if not asked.until or at < asked.until - _TOO_LATE_S else 0.0
+
+
+def _timer(x: Execution, attempt: Attempt, asked: Asked) -> list[TimerSet]:
+    """Under the key of the attempt's own: whichever rings, `TimerFired` looks at both."""
+    key = TimerKey(x.id, attempt.segment, asked.path, attempt.number)
+    return [TimerSet(key, asked.due)] if asked.due else []
+
+
+def close_question(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    status: str,
+    outcome: bytes | None = None,
+) -> None:
+    """Call before a step's wait for a signal is over. `outcome`: what has decided it."""
+    if not _is_approval(t, program, attempt):
+        return
+    if attempt.asked is None and status == ENDED and len(x.closed or ()) >= closed_max:
+        return  # a long loop is stopped: nothing is to be told of each of its items
+    asked, attempt.asked = asked_of(scope, attempt), None
+    t.fx.timers_cleared += _timer(x, attempt, asked)
+    asked.status, asked.closed_at = status, t.now
+    asked.remind_at = asked.escalate_at = 0.0
+    asked.approvers = attempt.approvers
+    asked.outcome = decided_value(attempt) if outcome is None and attempt.decided else outcome
+    _keep(t, x, asked, asked.approvers)
+    _keep(t, x, asked, asked.outcome)
+    closed = x.closed = x.closed or []
+    closed.append(asked)
+    size = sum([each.size for each in closed])
+    while len(closed) > closed_max or (size > closed_bytes_max and len(closed) > 1):
+        forgotten = closed.pop(0)
+        size -= forgotten.size
+        t.hold(x, -forgotten.size)
+    if x.ending or t.is_doomed(x, program, scope):
+        return  # whoever ends the scope ends what is in it
+    body = program.segments[attempt.segment].body
+    for number in range(attempt.items_before) if body is not None and x.scopes else ():
+        reminder = (x.scopes or {}).get((body or 0, (*scope.path, number)))
+        if reminder is not None and reminder.failed is None:
+            t.fail_scope(x, program, reminder, _CLOSED)
+
+
+def remind(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """A timer of an open question has rung."""
+    asked = attempt.asked
+    if asked is None or asked.ask is None or not 0 < asked.due <= t.now:
+        return
+    if 0 < asked.escalate_at <= t.now:
+        asked.escalate_at = 0.0
+        tell(t, x, program, scope, attempt, Talk(ESCALATED, t.now), asked.ask.deputies)
+    if 0 < asked.remind_at <= t.now:
+        if x.paused is None:  # else they would pile up, and all go out at once
+            to = [*asked.deputies, *asked.handed_to]
+            tell(t, x, program, scope, attempt, Talk(REMINDED, t.now), to)
+        following = asked.remind_at + asked.ask.remind_s
+        if following < t.now + asked.ask.remind_s / 2:  # nobody has led for a while: one makes up for all
+            following = t.now + asked.ask.remind_s
+        asked.remind_at = _in_time(asked, following) if _count(asked, REMINDED) < reminders_max else 0.0
+    t.fx.timers += _timer(x, attempt, asked)
+
+
+def _count(asked: Asked, kind: str) -> int:
+    return sum(talk.kind == kind for talk in asked.talk)
+
+
+def tell(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    talk: Talk,
+    to: Sequence[str],
+) -> None:
+    """Keep what has happened to an open question, and run a reminder of it. `to`: who is to hear of it; of REMINDED
+    the approvers do, too."""
+    asked = attempt.asked = asked_of(scope, attempt)
+    asked.talk.append(talk)
+    _keep(t, x, asked, talk.text)
+    segment = program.segments[attempt.segment]
+    step, count = program.plan.step_ids[segment.steps[0]], _count(asked, talk.kind)
+    has_room = len(x.journal) < t.state.limits.journal_max // 2  # reminders do not fail their execution
+    if has_room:
+        about = {"step": step, "by": talk.by, "to": talk.to, "count": count}
+        t.note(x, program, scope, operation_entry(t.now, f"question_{talk.kind}", path=scope.path, **about))
+    if segment.body is None:
+        return
+    names = [*(_names(attempt.approvers) if talk.kind == REMINDED else ()), *map(codec.encode, to)]
+    notice = {
+        "kind": codec.encode(talk.kind),
+        "count": codec.encode(float(count)),
+        "step": codec.encode(step),
+        "title": (asked.ask.title if asked.ask is not None else None) or NIL,
+        "to": array_of(list(dict.fromkeys(names))),
+        "by": codec.encode(talk.by or None),
+        "text": talk.text or NIL,
+        "until": codec.encode(_moment(asked.until)),
+    }
+    number, size = attempt.items_before, program.scope_size[segment.body]
+    attempt.items_before += 1
+    item = _object(
+        {"item": _object(notice), "index": codec.encode(float(number)), "outer": scope.item or NIL}
+    )
+    reminder = Body(segment.body, (*scope.path, number), bytearray(size), size, {}, {}, {}, item, chosen=[])
+    reminder.is_summed = is_summed(scope) or not has_room
+    x.scopes = x.scopes or {}
+    x.scopes[reminder.body, reminder.path] = reminder
+    scope.unresolved += 1
+    for root in program.roots[segment.body]:
+        t.open_segment(x, program, reminder, root)
+
+
+def _names(approvers: bytes | None) -> list[bytes]:
+    try:
+        return items_of(approvers or NIL) or []
+    except ReferenceInvalid:  # they are as a runner has sent them
+        return []
+
+
+def _object(fields: dict[str, bytes]) -> bytes:
+    return object_of([(codec.encode(name), value) for name, value in fields.items()])
+
+
+def _moment(at: float) -> str | None:
+    return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H:%M:%SZ") if at > 0 else None
+
+
+def reminder_ended(t: Transition, x: Execution, program: Program, around: Scope | None) -> None:
+    """Nothing of a reminder runs any more. `around`: the scope of its question, which may have waited for that."""
+    if around is None:
+        return
+    around.unresolved -= 1
+    if around.unresolved == 0 and not x.ending and not t.is_doomed(x, program, around):
+        t.scope_done(x, program, around)

@@ -1,0 +1,1 @@
+"""What an approval asks people: read it, hand it on, ask back, reply."""

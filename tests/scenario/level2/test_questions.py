@@ -1,0 +1,301 @@
+"""Approvals that show something, ask with a form or with choices, and can be read before and after they are decided."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from node.api.asking import question_object
+from node.api.questions import GetQuestion, Signal
+from node.caller import Caller, acting_as
+from node.coordinator.operations import Fork, Skip, Terminate
+from node.coordinator.run.asking import closed_max
+from node.coordinator.state.invariants import check_invariants
+from node.errors import Conflict, NotFound, RequestInvalid
+from node.features.decisions.approvals import approvals_for
+from node.features.decisions.render import approval_object
+from tests.level2_rig import Level2, level2, output, results
+from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, send, until, waits
+from tests.scenario.level2.test_running import edges, node
+from tests.scenario.level2.test_several_deciders import LINK, NAME, NO, asks, waiting
+from workflow import codec
+from workflow.values import from_json
+
+FINANCE = Caller("jwt:fay", "default", "operator", "jwt", groups=("finance",))
+FORM = {
+    "comment": {"type": "string", "required_when": "rejected"},
+    "limit": {"type": "number", "default": 100},
+}
+CHOICES = ["refund", "voucher", "done"]
+
+
+async def question(
+    it: Level2, id: str, who: Caller | None = ANN, step: str = "boss", path: tuple[int, ...] = ()
+) -> dict[str, Any]:
+    check_invariants(it.engine.state)
+    with acting_as(who):
+        return question_object(await GetQuestion(id, step, path).answer(it.engine))
+
+
+async def listed(it: Level2, who: Caller) -> list[dict[str, Any]]:
+    with acting_as(who):
+        return [approval_object(view) for view in await approvals_for(it.engine, who, 200)]
+
+
+async def answer(it: Level2, id: str, said: Any, who: Caller, path: tuple[int, ...] = ()) -> None:
+    with acting_as(who):
+        signal = Signal(id, NAME, codec.encode(from_json(said)), f"{who.subject} {path}", "boss", path)
+        await signal.answer(it.engine, False)
+
+
+async def wrong(it: Level2, id: str, said: Any, who: Caller = ANN) -> dict[str, str]:
+    with pytest.raises(RequestInvalid) as error:
+        await send(it, id, NAME, said, who)
+    assert error.value.detail_code == "decision_invalid"
+    return {problem.path: problem.message for problem in error.value.problems}
+
+
+def chooses(**more: Any) -> dict[str, Any]:
+    ways = [*CHOICES, "timeout"]
+    steps = [node(f"on_{way}", "expression", expression=f"[{way!r}, input]") for way in ways]
+    return {
+        "nodes": [node("boss", "approval", choices=CHOICES, **more), *steps],
+        "edges": edges(*[f"boss.{way}>on_{way}" for way in ways]),
+    }
+
+
+def in_a_loop(items: int, **approval: Any) -> dict[str, Any]:
+    return {
+        "nodes": [
+            node("each", "for_each", items=list(range(items)), max_concurrency=items),
+            node("boss", "approval", title="Item {{ item }}", **approval),
+        ],
+        "edges": edges("each.item>boss"),
+    }
+
+
+async def test_a_question_shows_what_it_is_about_and_its_answers_are_the_result() -> None:
+    boss = node(
+        "boss",
+        "approval",
+        title="Refund {{ inputs.amount }} to {{ inputs.customer }}?",
+        text="{{ node.reason }}",
+        show={"Order": "{{ node.order }}", "Also": 1},
+        form=FORM,
+        approvers=["group:finance"],
+        remind="24h",
+        timeout="72h",
+    )
+    steps = [node("reason", "set", values={"why": "broken"}), node("order", "set", values={"id": 7}), boss]
+    async with level2() as it:
+        id = (await it.start({"nodes": steps, "edges": []}, {"amount": 450, "customer": "Cy"})).id
+        await until(lambda: waits(it, id) == [NAME])
+        seen = await question(it, id, FINANCE)
+        assert (seen["title"], seen["text"]) == ("Refund 450 to Cy?", '{"why":"broken"}')
+        assert seen["show"] == [{"name": "Order", "value": {"id": 7}}, {"name": "Also", "value": 1}]
+        assert seen["form"] == [{"name": name, **field} for name, field in FORM.items()]
+        assert (seen["status"], seen["may_answer"], seen["approvers"]) == ("waiting", True, ["group:finance"])
+        assert "that is for group:finance" in (await question(it, id, ANN))["why_not"]
+        assert [(one["title"], one["until"]) for one in await listed(it, FINANCE)] == [
+            (seen["title"], seen["until"])
+        ]
+        assert await listed(it, ANN) == []
+
+        await send(it, id, NAME, YES, FINANCE)
+        result = output(await it.end(id))
+        assert (result["limit"], result["comment"], result["by"]) == (100, None, FINANCE.subject)
+        after = await question(it, id, FINANCE)
+        assert (after["status"], after["may_answer"], after["title"]) == ("decided", False, seen["title"])
+        assert [(one["by"], one["answer"]) for one in after["decisions"]] == [
+            (FINANCE.subject, {"approved": True, "comment": None, "limit": 100})
+        ]
+
+
+@pytest.mark.parametrize("is_early", [False, True])
+async def test_a_wrong_answer_is_refused_with_the_name_of_its_field_and_the_step_waits(
+    is_early: bool,
+) -> None:
+    async with level2() as it:
+        id = await waiting(it, asks(first=is_early, form=FORM), "go" if is_early else NAME)
+        assert await wrong(it, id, NO) == {"comment": "is required for rejected"}
+        assert await wrong(it, id, {**NO, "comment": " "}) == {"comment": "is required for rejected"}
+        assert await wrong(it, id, {**YES, "limit": "9"}) == {"limit": "must be of type number, not string"}
+        assert await wrong(it, id, {**YES, "limt": 9}) == {"limt": "is not asked; did you mean 'limit'?"}
+        assert await wrong(it, id, {**YES, "path": "timeout"}) == {"path": "is not asked"}
+        assert await wrong(it, id, {"limit": 9}) == {"approved": "must be true or false"}
+        assert await wrong(it, id, [True]) == {"payload": "must be an object"}
+        await send(it, id, NAME, {**NO, "comment": "too much", "limit": 9}, ANN)
+        if is_early:
+            await send(it, id, "go", None, ANN)
+        result = output(await it.end(id))
+        assert (result["path"], result["comment"], result["limit"]) == ("rejected", "too much", 9)
+        assert (await question(it, id))["decisions"][0]["answer"]["limit"] == 9
+
+
+@pytest.mark.parametrize("choice", CHOICES)
+async def test_choices_are_ports(choice: str) -> None:
+    async with level2() as it:
+        id = await waiting(it, chooses())
+        assert (await wrong(it, id, YES)).keys() == {"choice", "approved"}
+        assert await wrong(it, id, {"choice": "timeout"}) == {
+            "choice": "must be one of refund, voucher, done"
+        }
+        await send(it, id, NAME, {"choice": choice}, ANN)
+        view = await it.end(id)
+        assert results(view).keys() == {"boss", f"on_{choice}"}
+        assert results(view)["boss"]["choice"] == choice
+
+
+async def test_where_several_choose_so_many_have_to_choose_the_same() -> None:
+    async with level2() as it:
+        id = await waiting(it, chooses(needed=2, form={"limit": {"default": 5}}))
+        await send(it, id, NAME, {"choice": "refund", "limit": 1}, ANN)
+        await send(it, id, NAME, {"choice": "voucher"}, BOB)
+        assert [one["missing"] for one in await listed(it, EVE)] == [1]
+        assert [one["answer"]["limit"] for one in (await question(it, id))["decisions"]] == [1, 5]
+        await send(it, id, NAME, {"choice": "refund", "limit": 3}, EVE)
+        way, result = output(await it.end(id))
+        assert (way, result["limit"]) == ("refund", 3)
+        assert [(one["choice"], one["limit"]) for one in result["decisions"]] == [
+            ("refund", 1),
+            ("voucher", 5),
+            ("refund", 3),
+        ]
+
+
+async def test_when_the_time_is_over_nothing_is_answered() -> None:
+    async with level2() as it:
+        view = await it.run(chooses(timeout=0.01, form={"limit": {"default": 5}}))
+        way, result = output(view)
+        assert (way, result["choice"], result["limit"], result["timed_out"]) == ("timeout", None, None, True)
+        seen = await question(it, view.id)
+        assert (seen["status"], seen["decisions"]) == ("timed_out", [])
+
+
+@pytest.mark.parametrize("how", ["cancel", "terminate"])
+async def test_a_question_can_be_read_after_its_execution_was_ended(how: str) -> None:
+    async with level2() as it:
+        id = await waiting(it, asks(title="Well?", needed=2))
+        await send(it, id, NAME, YES, BOB)
+        await (it.engine.cancel(id) if how == "cancel" else it.engine.operate(id, Terminate("", "")))
+        await it.end(id)
+        seen = await question(it, id)
+        assert (seen["status"], seen["title"], len(seen["decisions"])) == ("ended", "Well?", 1)
+
+
+async def test_in_a_loop_each_item_has_its_own_question() -> None:
+    async with level2() as it:
+        id = (await it.start(in_a_loop(3))).id
+        await until(lambda: it.engine.state.executions[id].parked == 3)
+        assert [(one["path"], one["title"]) for one in await listed(it, ANN)] == [
+            ((n,), f"Item {n}") for n in range(3)
+        ]
+        await answer(it, id, NO, ANN, (1,))
+        with pytest.raises(RequestInvalid, match=r"step boss\[1\] of execution .* does not wait"):
+            await answer(it, id, YES, BOB, (1,))
+        with pytest.raises(NotFound, match="say with `path`"):
+            await question(it, id)
+        assert [(await question(it, id, path=(n,)))["status"] for n in range(3)] == [
+            "waiting",
+            "decided",
+            "waiting",
+        ]
+        for n in (2, 0):
+            await answer(it, id, YES, ANN, (n,))
+        assert [one["approved"] for one in output(await it.end(id))["results"]] == [True, False, True]
+
+
+async def test_an_execution_keeps_its_last_questions() -> None:
+    async with level2() as it:
+        view = await it.run(in_a_loop(closed_max + 1, timeout=0))
+        assert (await question(it, view.id, path=(1,)))["status"] == "timed_out"
+        with pytest.raises(NotFound, match=f"keeps the last {closed_max}"):
+            await question(it, view.id, path=(0,))
+
+
+async def test_a_plain_approval_is_a_question_too() -> None:
+    async with level2() as it:
+        id = await waiting(it, asks(first=True), "go")
+        with pytest.raises(NotFound, match="has not asked yet"):
+            await question(it, id)
+        await send(it, id, "go", None, ANN)
+        await until(lambda: waits(it, id) == [NAME])
+        seen = await question(it, id)
+        assert (seen["title"], seen["form"], seen["choices"], seen["may_answer"]) == (None, [], None, True)
+        await send(it, id, NAME, {**YES, "comment": "fine"}, LINK)
+        await it.end(id)
+        assert (await question(it, id))["decisions"][0]["answer"] == {**YES, "comment": "fine"}
+
+
+@pytest.mark.parametrize(
+    ("data", "is_taken"),
+    [
+        ({"title": "Well?"}, False),
+        ({"link": False}, False),
+        ({"approvers": ["ann"]}, False),
+        ({"link": True}, True),
+        ({"link": True, "approvers": ["ann"], "form": FORM}, True),
+    ],
+)
+async def test_a_link_answers_a_question_that_says_so(data: dict[str, Any], is_taken: bool) -> None:
+    async with level2() as it:
+        id = await waiting(it, asks(**data))
+        if is_taken:
+            await answer(it, id, YES, LINK)
+            assert output(await it.end(id))["by"] == "link"
+        else:
+            with pytest.raises(RequestInvalid) as error:
+                await answer(it, id, YES, LINK)
+            assert (error.value.status, waits(it, id)) == (403, [NAME])
+
+
+@pytest.mark.parametrize(
+    "who", [Caller("jwt:ann", "other", "admin", "jwt"), Caller("jwt:ann", "default", "guest", "jwt")]
+)
+async def test_a_question_is_not_there_for_who_may_neither_read_nor_answer_it(who: Caller) -> None:
+    async with level2() as it:
+        id = await waiting(it, asks(title="Well?", approvers=["ann"]))
+        for step in ("boss", "nobody"):
+            with pytest.raises(NotFound, match="no execution"):
+                await question(it, id, who, step)
+        assert await listed(it, who) == []
+
+
+async def test_a_value_in_the_place_of_the_result_is_checked_as_an_answer() -> None:
+    payload = {
+        "nodes": [node("boss", "approval", form=FORM), node("end", "delay", duration=0)],
+        "edges": edges("boss>end"),
+    }
+    async with level2() as it:
+        id = await waiting(it, payload)
+        with acting_as(ANN):
+            for bad in (None, NO, {"timed_out": True, "limit": "all"}):
+                with pytest.raises(RequestInvalid, match="is an answer to it, and this is none"):
+                    await it.engine.operate(id, Skip("boss", (), codec.encode(bad), "", ""))
+            await it.engine.operate(id, Skip("boss", (), codec.encode(YES), "", ""))
+            result = results(await it.end(id))["boss"]
+            assert (result["limit"], result["path"], result["by"]) == (100, "approved", ANN.subject)
+
+            def fork(value: Any) -> Fork:
+                return Fork("f" * 26, "end", None, {"boss": codec.encode(from_json(value))}, "", "")
+
+            with pytest.raises(RequestInvalid, match="`limit` must be of type number"):
+                await it.engine.operate(id, fork({**result, "limit": "all"}))
+            view = await it.engine.operate(id, fork({**result, "limit": 3}))
+            assert output(await it.end(view.id))["value"]["limit"] == 3
+
+
+@pytest.mark.parametrize("data", [{"title": "Well?"}, {"link": True}, {"form": FORM}, {}])
+async def test_a_cluster_with_earlier_members_refuses_questions(data: dict[str, Any]) -> None:
+    payload = asks(**data)
+    if not data:
+        payload["nodes"].append(node("tell", "log", message="still open"))
+        payload["edges"] += edges("boss.remind>tell")
+    async with level2(level=5) as it:
+        with pytest.raises(Conflict, match="feature level 6"):
+            await it.start(payload)
+        id = await waiting(it, asks())
+        await send(it, id, NAME, YES, ANN)
+        await it.end(id)
+        assert (await it.engine.live_or_ended(id))[0].closed is None
