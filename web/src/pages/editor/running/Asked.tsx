@@ -1,15 +1,16 @@
 /** What is asked before something is started: inputs, whether a write is sent, values that are missing. */
 
 import { useEffect, useState } from "react"
-import { ENDED, type Json, type Place, type Summary } from "../../../api"
+import { ENDED, type Place, type Problem, type Summary } from "../../../api"
 import { fullMoment, moment, shortId } from "../../../format"
 import { sendable } from "../../../json"
 import { useQuery } from "../../../live"
 import { coded, Dialog, ProblemNote, StatusMark } from "../../../parts/basics"
-import { InputField, inputsOf, JsonField } from "../../../parts/Fields"
+import { JsonField } from "../../../parts/Fields"
 import { Form } from "../../../parts/Form"
+import { InputFields } from "../../../parts/StartDialog"
 import { useEditing } from "../editing"
-import { pinned, type Values, whyNotPinned, withPinned, withResult } from "./samples"
+import { pinned, whyNotPinned, withPinned, withResult } from "./samples"
 import { useRun, type Wish } from "./useRunning"
 
 export function Asked() {
@@ -42,17 +43,12 @@ interface WishProps {
 }
 
 function InputsDialog({ wish, onClose }: WishProps) {
-  const { definition, level, change } = useEditing()
+  const { definition, change } = useEditing()
   const { inputs, foreign, begin, setAsking } = useRun()
-  const declared = inputsOf(definition)
-  const [values, setValues] = useState<Record<string, Json | undefined> | undefined>(
-    declared.length || Object.keys(inputs).length ? inputs : undefined,
-  )
+  const [given, setGiven] = useState(inputs)
+  const [refused, setRefused] = useState<Place[]>()
   const wasPinned = Object.keys(pinned(definition, "inputs")).length > 0
   const [isPinned, setPinned] = useState(wasPinned)
-  const given = Object.fromEntries(
-    Object.entries(values ?? {}).filter(([, value]) => value !== undefined),
-  ) as Values
   const refusal = isPinned ? whyNotPinned(given) : ""
   const work = async () => {
     if (refusal) return ""
@@ -61,7 +57,10 @@ function InputsDialog({ wish, onClose }: WishProps) {
         ...before,
         rest: withPinned(before.rest, "inputs", isPinned ? given : {}),
       }))
-    await begin({ ...wish, inputs: given })
+    await begin({ ...wish, inputs: given }).catch((problem: Problem) => {
+      setRefused(problem.places)
+      throw problem
+    })
     return ""
   }
   return (
@@ -73,25 +72,7 @@ function InputsDialog({ wish, onClose }: WishProps) {
             What steps write is sent for real, once more.
           </p>
         )}
-        {declared.map(([name, declaration]) => (
-          <InputField
-            key={name}
-            name={name}
-            declaration={declaration}
-            value={values?.[name]}
-            onChange={(value) => setValues((before) => ({ ...before, [name]: value }))}
-          />
-        ))}
-        {!declared.length && (
-          <JsonField
-            label="Inputs"
-            value={values as Json}
-            onChange={(value) => setValues(value as Values)}
-            placeholder="{}"
-            isStructure
-            hint={`an object; steps see its fields as ${level === 2 ? "inputs" : "context"}.<name>`}
-          />
-        )}
+        <InputFields definition={definition} values={given} onChange={setGiven} problems={refused} />
         <div className="field">
           <label>
             <input type="checkbox" checked={isPinned} onChange={({ target }) => setPinned(target.checked)} />{" "}

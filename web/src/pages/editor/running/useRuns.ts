@@ -54,13 +54,10 @@ async function follow(id: string, signal: AbortSignal, tell: (run: Run | undefin
       begun ??= await get<NonNullable<typeof begun>>(at("executions", id, "definition"), signal)
       const execution = await get<Execution>(`${at("executions", id)}?steps=1&wait_s=${wait_s}`, signal)
       const tried = begun.workflow._trial ? await get<Tried>(at("trials", id), signal) : undefined
-      const { _given, ...inputs } = begun.inputs ?? {}
-      tell({
-        execution,
-        drawn: asDrawn(begun.workflow),
-        inputs: tried ? inputs : (begun.inputs ?? {}),
-        tried,
-      })
+      const inputs = Object.entries(begun.inputs ?? {}).filter(
+        ([name]) => !(tried && name.startsWith("$given:")),
+      )
+      tell({ execution, drawn: asDrawn(begun.workflow), inputs: Object.fromEntries(inputs), tried })
       if (ENDED.has(execution.status)) return
       const rests = execution.status === "waiting" || execution.status === "paused"
       if (rests) await nextChange(signal)
