@@ -155,7 +155,7 @@ def test_steps_are_pasted_into_other_windows_and_out_of_files_and_fields_keep_th
     field.press("Control+c")
     field.press("End")
     field.press("Control+v")
-    expect(field).to_have_value("1 > 01 > 0")
+    expect(field).to_have_text("1 > 01 > 0")
     other.locator(".react-flow__pane").click(position={"x": 5, "y": 5})
     other.keyboard.press("Control+v")  # the text of that field
     expect(other.get_by_text("There are no steps on the clipboard")).to_be_visible()
@@ -165,7 +165,7 @@ def test_steps_are_pasted_into_other_windows_and_out_of_files_and_fields_keep_th
     expect(other.locator(".react-flow__node")).to_have_count(3)
     assert drawn(other) == ["big", "big_2", "small"]
     other.locator('.react-flow__node[data-id="small"]').click()
-    expect(other.get_by_label("expression *")).to_have_value("node.big_2.a")
+    expect(other.get_by_label("expression *")).to_have_text("node.big_2.a")
 
 
 BY_HAND = """\

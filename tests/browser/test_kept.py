@@ -44,7 +44,7 @@ def test_a_drawing_survives_a_new_id_a_look_elsewhere_and_somebody_who_saves_bef
         expression.click()  # takes the new id, and is still there to be typed in
         page.keyboard.press("End")
         page.keyboard.type(" + 1")
-        expect(expression).to_have_value("1 + 1")
+        expect(expression).to_have_text("1 + 1")
         page.get_by_role("link", name="Executions").first.click()
         client.register_workflow(ONE | {"name": "by somebody else"}, workflow_id="kept")
     page.go_back()

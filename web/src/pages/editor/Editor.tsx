@@ -37,6 +37,7 @@ interface EditorProps {
 }
 
 const NO_SCHEMAS = {}
+const NO_FUNCTIONS: Editing["functions"] = []
 
 export function Editor({ latest, isLatest, beginning }: EditorProps) {
   const draft = useStory(latest, isLatest, beginning)
@@ -44,7 +45,10 @@ export function Editor({ latest, isLatest, beginning }: EditorProps) {
   const { base: workflow, present: drawing, doubts } = story
   const [dialog, setDialog] = useState<"save">()
   const mayWrite = useMay("workflows:write")
-  const { data: known } = useQuery<{ step_types: StepType[] }>("/v1/step-types", { live: false })
+  const { data: known } = useQuery<{ step_types: StepType[]; functions: Editing["functions"] }>(
+    "/v1/step-types",
+    { live: false },
+  )
   const { data: schema } = useQuery<{ $defs: Record<string, Schema> }>("/v1/schema/workflow.json", {
     live: false,
   })
@@ -79,6 +83,7 @@ export function Editor({ latest, isLatest, beginning }: EditorProps) {
     definition,
     level,
     types,
+    functions: known?.functions ?? NO_FUNCTIONS,
     schemas,
     verdict,
     source: running.source,

@@ -1,13 +1,12 @@
 /** The panel of the chosen step. */
 
 import { useState } from "react"
-import type { Json, WorkflowNode } from "../../api"
-import { Fold, say } from "../../parts/basics"
-import { JsonField } from "../../parts/Fields"
+import type { WorkflowNode } from "../../api"
+import { say } from "../../parts/basics"
 import { StepFindings } from "../../parts/Findings"
 import { withStep } from "./drawing"
 import { useEditing } from "./editing"
-import { SchemaForm } from "./fields/SchemaForm"
+import { isAtField, StepFields } from "./fields/StepFields"
 import { Panel } from "./Panel"
 import { StepResult } from "./running/StepResult"
 
@@ -29,7 +28,6 @@ export function StepForm({ node, onRename, onRemove }: StepFormProps) {
     setId(node.id)
   }
   const schema = schemas[`level${level}.${node.type}`]
-  const data = node.data ?? {}
   const wanted = id.trim()
   const isFree = wanted === node.id || (!!wanted && !isTaken(wanted))
   const rename = async () => {
@@ -40,7 +38,7 @@ export function StepForm({ node, onRename, onRemove }: StepFormProps) {
   }
   const faults = verdict?.faults.filter(({ step }) => step === node.id) ?? []
   const told = {
-    faults: faults.filter(({ field }) => !schema?.properties?.[field]), // the others stand at their fields
+    faults: faults.filter((fault) => !isAtField(fault, schema, schemas.policy)),
     warnings: verdict?.warnings ?? [],
   }
   return (
@@ -79,35 +77,7 @@ export function StepForm({ node, onRename, onRemove }: StepFormProps) {
           ))}
         </select>
       </div>
-      {schema ? (
-        <SchemaForm
-          key={node.type}
-          schema={schema}
-          value={data}
-          problems={faults}
-          skip={["label"]}
-          onChange={(next) => onChange({ ...node, data: next })}
-        />
-      ) : (
-        <JsonField
-          label="Data"
-          value={node.data}
-          onChange={(next) => onChange({ ...node, data: next as Record<string, Json> | undefined })}
-          isDefinition
-          isStructure
-          hint="the fields of this type, in JSON"
-        />
-      )}
-      <Fold title="Retries, limits, queue" open={!!node.policy}>
-        <SchemaForm
-          schema={schemas.policy ?? {}}
-          value={node.policy ?? {}}
-          onChange={(policy) => {
-            const { policy: _, ...others } = node
-            onChange(Object.keys(policy).length ? { ...others, policy } : others)
-          }}
-        />
-      </Fold>
+      <StepFields node={node} schema={schema} faults={faults} onChange={onChange} />
       <StepResult step={node.id} />
     </Panel>
   )

@@ -4,6 +4,7 @@ import { createContext, use } from "react"
 import type { Definition } from "../../api"
 import type { Fault, Verdict } from "../../parts/useValidation"
 import type { Drawing } from "./drawing"
+import type { Told } from "./fields/completing"
 import type { Schema } from "./fields/SchemaForm"
 import type { StepType } from "./steps/StepPalette"
 import type { Story } from "./story"
@@ -25,6 +26,8 @@ export interface Editing {
   level: 1 | 2
   /** Those of this level. */
   types: StepType[]
+  /** Of expressions at level 2. */
+  functions: Told[]
   schemas: Record<string, Schema>
   verdict: Verdict | undefined
   source: Source

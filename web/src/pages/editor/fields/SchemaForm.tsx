@@ -1,12 +1,20 @@
-/** Fields for an object, from its JSON Schema (`/v1/schema/workflow.json`). */
+/** Fields for an object, from its JSON Schema (`/v1/schema/workflow.json`). What the schema does not name stays as it is. */
 
 import { Plus, X } from "lucide-react"
-import { useId } from "react"
+import { use, useId, useState } from "react"
 import type { Json } from "../../../api"
 import { words } from "../../../format"
 import { isLongNumber, textOf } from "../../../json"
-import { JsonField, LinesField, NumberInput } from "../../../parts/Fields"
+import { coded, Fold } from "../../../parts/basics"
+import { Level, LinesField, linesOf, NumberInput, numberOf } from "../../../parts/Fields"
 import { TextArea } from "../../../parts/TextArea"
+import { Cases } from "./Cases"
+import { Choice } from "./Choice"
+import { isObject } from "./paths"
+import { type Flaw, flawsLeft, flawsOf, isTemplate, toldFlaws, useShown } from "./typed"
+import { ValueField } from "./ValueField"
+import { type About, Written } from "./Written"
+import "./fields.css"
 
 export interface Schema {
   type?: string | string[]
@@ -14,12 +22,23 @@ export interface Schema {
   anyOf?: Schema[]
   $ref?: string
   properties?: Record<string, Schema>
+  additionalProperties?: Schema | boolean
   items?: Schema
   required?: string[]
+  title?: string
   description?: string
   contentMediaType?: string
   examples?: Json[]
   default?: Json
+  "x-takes"?: "expression" | "template" | "plain"
+  /** Seldom needed: folded away. */
+  "x-rare"?: boolean
+  /** The values that work, though others are not refused. */
+  "x-choices"?: Json[]
+  /** The only names that its expression sees. */
+  "x-names"?: string[]
+  /** An object that is switched on and off, and what it begins with. */
+  "x-begins"?: Record<string, Json>
 }
 
 type Values = Record<string, Json>
@@ -28,36 +47,66 @@ interface SchemaFormProps {
   schema: Schema
   value: Values
   onChange: (value: Values) => void
-  problems?: { field: string; message: string }[]
+  flaws?: Flaw[]
   skip?: string[]
+  /** Of an object within the step's data: the field that it is in, and whether that takes templates. */
+  within?: { field: string; hasTemplates: boolean }
 }
 
-export function SchemaForm({ schema, value, onChange, problems = [], skip = [] }: SchemaFormProps) {
+export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], within }: SchemaFormProps) {
   const fields = Object.entries(schema.properties ?? {}).filter(([name]) => !skip.includes(name))
   const isRequired = (name: string) => !!schema.required?.includes(name)
-  fields.sort(([a], [b]) => Number(isRequired(b)) - Number(isRequired(a)))
-  return fields.map(([name, field]) => (
+  const rank = (name: string) =>
+    isRequired(name) ? 0 : schema.anyOf?.some(({ required }) => required?.includes(name)) ? 1 : 2
+  fields.sort(([a], [b]) => rank(a) - rank(b))
+  // What is set when the form opens is not hidden, and no field moves while one types in it.
+  const [wasSet] = useState(() => new Set(Object.keys(value).filter((name) => value[name] !== null)))
+  const rare = fields.filter(([name, field]) => field["x-rare"] && !isRequired(name) && !wasSet.has(name))
+  const shown = ([name, field]: [string, Schema]) => (
     <Field
       key={name}
       name={name}
       schema={field}
+      within={within}
       isRequired={isRequired(name)}
       value={value[name]}
-      problem={problems.find((one) => one.field === name)?.message}
+      flaws={flawsOf(flaws, name)}
       onChange={(next) => {
         const { [name]: _, ...others } = value
-        onChange(next === undefined ? others : { ...others, [name]: next })
+        onChange(next === undefined ? others : { ...value, [name]: next })
       }}
     />
-  ))
+  )
+  const wrong = rare.filter(([name]) => flawsOf(flaws, name).length).map(([name]) => words(name))
+  return (
+    <>
+      {fields.filter((one) => !rare.includes(one)).map(shown)}
+      {rare.length > 0 && (
+        <Fold
+          title={
+            <>
+              More
+              <small className={wrong.length ? "bad rare" : "rare"}>
+                {wrong.length
+                  ? `look at ${wrong.join(", ")}`
+                  : rare.map(([name]) => words(name.replace(/_s$/, ""))).join(", ")}
+              </small>
+            </>
+          }
+        >
+          {rare.map(shown)}
+        </Fold>
+      )}
+    </>
+  )
 }
 
-interface FieldProps {
+interface FieldProps extends Pick<SchemaFormProps, "within"> {
   name: string
   schema: Schema
   isRequired: boolean
   value: Json | undefined
-  problem: string | undefined
+  flaws: Flaw[]
   onChange: (value: Json | undefined) => void
 }
 
@@ -73,127 +122,187 @@ const valueOf = (text: string, before: Json | undefined): Json =>
 /** A field may be a value or a template: its own form is what counts. */
 const plain = (schema: Schema) => schema.anyOf?.find(({ $ref, type }) => !$ref && type !== "null") ?? schema
 
-function Field({ name, schema, isRequired, value, problem, onChange }: FieldProps) {
+const typesOf = (schema: Schema) => new Set([schema.type ?? []].flat().filter((type) => type !== "null"))
+
+function takenBy(schema: Schema, level: number, within: FieldProps["within"]) {
+  if (schema["x-takes"]) return schema["x-takes"]
+  if (plain(schema).contentMediaType) return "expression"
+  const isOpen =
+    schema.anyOf?.some(({ $ref }) => $ref?.endsWith("/template")) || !(schema.type || schema.enum)
+  return level === 2 && (within ? within.hasTemplates : isOpen) ? "template" : "plain"
+}
+
+function Field({ name, schema, within, isRequired, value, flaws, onChange }: FieldProps) {
   const id = useId()
   const own = plain(schema)
-  const types = new Set([own.type ?? []].flat())
-  const label = `${words(name)}${isRequired ? " *" : ""}`
-  const hint =
-    schema.description ??
-    own.description ??
-    (own.default !== undefined ? `default ${JSON.stringify(own.default)}` : "")
-  const frame = (control: React.ReactNode) => (
-    <div className="field">
-      <label htmlFor={id}>{label}</label>
-      {control}
-      <small id={`${id}-hint`} className={problem ? "bad" : ""}>
-        {problem ?? hint}
-      </small>
-    </div>
-  )
-  const about = { id, "aria-describedby": `${id}-hint`, "aria-invalid": !!problem }
-  const isTemplate = typeof value === "string" && value.includes("{{")
-
-  if (own.enum && !isTemplate)
-    return frame(
-      <select
-        {...about}
-        value={value === undefined || value === null ? "" : String(value)}
-        onChange={({ target }) => onChange(target.value || undefined)}
-      >
-        <option value="">{isRequired ? "choose…" : "not given"}</option>
-        {own.enum
-          .filter((one) => one !== null)
-          .map((one) => (
-            <option key={String(one)}>{String(one)}</option>
-          ))}
-      </select>,
-    )
-  if (types.has("boolean") && !isTemplate)
-    return frame(
-      <select
-        {...about}
-        value={typeof value === "boolean" ? String(value) : ""}
-        onChange={({ target }) => onChange(target.value ? target.value === "true" : undefined)}
-      >
-        <option value="">not given</option>
-        <option>true</option>
-        <option>false</option>
-      </select>,
-    )
-  const isNumber = types.has("number") || types.has("integer")
-  if (types.has("string") && (value === undefined || value === null || typeof value !== "object")) {
-    const isCode = !!own.contentMediaType
-    return (
-      <TextArea
-        label={label}
-        text={textOf(value)}
-        isCode={isCode}
-        isLine={!isCode && !LONG.test(name)}
-        hasFiles={!isCode && LONG.test(name)}
-        placeholder={own.examples ? `${own.examples[0]}` : ""}
-        problem={problem}
-        hint={typeof value === "number" ? [hint, "numbers are seconds"].filter(Boolean).join("; ") : hint}
-        onText={(text) =>
-          onChange(text === "" && !isRequired ? undefined : isNumber ? valueOf(text, value) : text)
-        }
-      />
-    )
+  const types = typesOf(own)
+  const takes = takenBy(schema, use(Level), within)
+  const hasTemplates = takes === "template"
+  const preset = schema.default ?? own.default
+  const example = (schema.examples ?? own.examples)?.[0]
+  const told = schema.description ?? own.description ?? ""
+  const hintWith = (more: string) => (told || more ? coded([told, more].filter(Boolean).join(" ")) : "")
+  const about = {
+    label: `${schema.title ?? words(name)}${isRequired ? " *" : ""}`,
+    field: within?.field ?? name,
+    hint: hintWith(""),
+    placeholder: textOf(preset) || (example === undefined ? "" : `such as ${textOf(example)}`),
   }
-  if (isNumber && (value === undefined || value === null || typeof value !== "object" || isLongNumber(value)))
-    return (
+  const { label, hint, field } = about
+  const problem = toldFlaws(flaws) || undefined
+  const isSimple = value === undefined || value === null || typeof value !== "object" || isLongNumber(value)
+  const isNumber = types.has("number") || types.has("integer")
+  const choices = types.has("boolean") ? [true, false] : (own.enum ?? schema["x-choices"] ?? own["x-choices"])
+  const items = own.items && plain(own.items)
+
+  if (choices && isSimple)
+    return <Choice {...about} {...{ choices, preset, isRequired, hasTemplates, problem, value, onChange }} />
+  if (types.has("string") && isSimple) {
+    const isLong = takes !== "expression" && LONG.test(name)
+    const text = {
+      ...about,
+      problem,
+      text: textOf(value),
+      isLine: takes === "expression" ? !!schema["x-names"] : !isLong,
+      hasFiles: isLong,
+      hint: typeof value === "number" ? hintWith("A number is seconds.") : hint,
+      onText: (next: string) =>
+        onChange(next === "" && !isRequired ? undefined : isNumber ? valueOf(next, value) : next),
+    }
+    if (takes === "plain") return <TextArea {...text} />
+    return <Written {...text} syntax={takes} isWhole={isNumber} only={schema["x-names"]} />
+  }
+  if (isNumber && isSimple)
+    return hasTemplates ? (
+      <Typed {...about} {...{ problem, value, onChange }} read={numberOf} isNumber />
+    ) : (
       <div className="field">
         <label htmlFor={id}>{label}</label>
-        <NumberInput id={id} value={value} onChange={onChange} hint={hint} problem={problem} isDefinition />
+        <NumberInput
+          {...{ id, value, onChange, problem }}
+          hint={told.replaceAll("`", "")}
+          placeholder={about.placeholder}
+          isDefinition
+        />
       </div>
     )
-  if (types.has("array") && own.items && plain(own.items).properties)
+  const isListOf = (fits: (item: Json) => boolean) =>
+    value === undefined || value === null || (Array.isArray(value) && value.every(fits))
+  if (items?.properties?.when && isListOf(isObject))
+    return <Cases {...about} {...{ flaws, onChange }} value={(value as Values[]) ?? []} />
+  if (items?.properties && isListOf(isObject))
     return (
       <List
-        label={label}
-        items={plain(own.items)}
-        value={Array.isArray(value) ? value : []}
-        onChange={onChange}
-        problem={problem}
+        {...{ label, items, flaws, onChange }}
+        within={{ field, hasTemplates }}
+        value={(value as Values[]) ?? []}
       />
     )
-  const isList = !Array.isArray(value) || value.every((item) => typeof item === "string")
-  if (types.has("array") && own.items && plain(own.items).type === "string" && isList)
-    return <LinesField label={label} value={value} onChange={onChange} hint={hint} problem={problem} />
-  if (own.properties)
+  if (
+    items &&
+    typesOf(items).has("string") &&
+    (isTemplate(value) || isListOf((item) => typeof item === "string"))
+  ) {
+    const lines = { label, value, onChange, problem }
+    return hasTemplates ? (
+      <Typed {...about} {...lines} hint={hintWith("One in each line.")} read={linesOf} />
+    ) : (
+      <LinesField {...lines} hint={told.replaceAll("`", "").replace(/\.$/, "")} />
+    )
+  }
+  if (own.properties && (isObject(value) || value === undefined || value === null)) {
+    const begins = schema["x-begins"]
+    const left = toldFlaws(
+      flawsLeft(
+        flaws,
+        Object.keys(own.properties).map((key) => [key]),
+      ),
+    )
+    const isOn = !begins || !!value
     return (
-      <fieldset>
-        <legend>{label}</legend>
-        <SchemaForm
-          schema={own}
-          value={(value as Values) ?? {}}
-          onChange={(next) => onChange(Object.keys(next).length ? next : undefined)}
-        />
+      <fieldset className={isOn ? "" : "is-off"}>
+        <legend>
+          {begins ? (
+            <label>
+              <input type="checkbox" checked={isOn} onChange={() => onChange(isOn ? undefined : begins)} />{" "}
+              {label}
+            </label>
+          ) : (
+            label
+          )}
+        </legend>
+        {(left || hint) && <small className={left ? "bad" : ""}>{left || hint}</small>}
+        {isOn && (
+          <SchemaForm
+            schema={own}
+            within={{ field, hasTemplates }}
+            value={value ?? {}}
+            flaws={flaws}
+            onChange={(next) => onChange(begins || Object.keys(next).length ? next : undefined)}
+          />
+        )}
       </fieldset>
     )
+  }
+  const each = typeof own.additionalProperties === "object" ? own.additionalProperties : {}
   return (
-    <JsonField
-      label={label}
-      value={value}
-      rows={2}
-      isDefinition
-      isStructure={types.size > 0}
-      hint={hint || "a value in JSON"}
-      problem={problem}
-      onChange={onChange}
+    <ValueField
+      {...about}
+      {...{ value, onChange, flaws, hasTemplates }}
+      only={
+        types.size !== 1
+          ? undefined
+          : types.has("object")
+            ? "object"
+            : types.has("array")
+              ? "array"
+              : undefined
+      }
+      holds={{ isText: each.type === "string" || name === "headers", choices: each.enum?.map(String) }}
     />
   )
 }
 
-interface ListProps {
-  label: string
-  items: Schema
-  value: Json[]
-  problem: string | undefined
-  onChange: (value: Json[]) => void
+interface TypedProps extends About {
+  value: Json | undefined
+  onChange: (value: Json | undefined) => void
+  read: (text: string) => Json | undefined
+  /** Else texts, one in each line. */
+  isNumber?: boolean
 }
 
-function List({ label, items, value, problem, onChange }: ListProps) {
+/** A number, or a list of texts, in whose place a template may stand. */
+function Typed({ value, onChange, read, isNumber, problem, ...about }: TypedProps) {
+  const [text, setText] = useShown(value, (one) =>
+    Array.isArray(one) ? one.map(textOf).join("\n") : textOf(one),
+  )
+  const isWrong = isNumber && typeof value === "string" && !value.includes("{")
+  return (
+    <Written
+      {...about}
+      text={text}
+      onText={(next) => {
+        const found = read(next)
+        setText(next, found)
+        onChange(found)
+      }}
+      syntax="template"
+      isLine={isNumber}
+      isWhole={isNumber}
+      placeholder={isNumber ? about.placeholder : ""}
+      problem={isWrong ? "This is no number. Decimals have a point: 4.5" : problem}
+    />
+  )
+}
+
+interface ListProps extends Pick<FieldProps, "within" | "flaws" | "onChange"> {
+  label: string
+  items: Schema
+  value: Values[]
+}
+
+function List({ label, items, within, value, flaws, onChange }: ListProps) {
+  const problem = toldFlaws(flaws)
   return (
     <fieldset>
       <legend>{label}</legend>
@@ -209,7 +318,8 @@ function List({ label, items, value, problem, onChange }: ListProps) {
           </button>
           <SchemaForm
             schema={items}
-            value={(item as Values) ?? {}}
+            within={within}
+            value={item}
             onChange={(next) => onChange(value.with(place, next))}
           />
         </div>

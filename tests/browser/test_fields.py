@@ -1,0 +1,188 @@
+"""The fields of a step: expressions with their values, and forms that need no JSON."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+import pytest
+
+playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
+axe = pytest.importorskip("axe_playwright_python.sync_playwright", reason="axe is not installed")
+Page = playwright.Page
+Locator = playwright.Locator
+expect = playwright.expect
+pytestmark = pytest.mark.timeout(300)
+
+ORDER = {"customer": {"first name": "Ann", "age": 30}, "lines": [{"price": 4}, {"price": 9}]}
+
+
+def draw(page: Page, *steps: dict[str, Any], **rest: Any) -> None:
+    """Opens a file in which each step leads to the next."""
+    ids = [step["id"] for step in steps]
+    edges = [{"source": source, "target": target} for source, target in zip(ids, ids[1:], strict=False)]
+    content = json.dumps({"language": 2, "nodes": steps, "edges": edges} | rest).encode()
+    page.get_by_label("A workflow as JSON or YAML").set_input_files(
+        {"name": "drawn.json", "mimeType": "application/json", "buffer": content}
+    )
+
+
+def choose(page: Page, step: str) -> None:
+    page.locator(f'.react-flow__node[data-id="{step}"]').dispatch_event("click")
+    expect(page.get_by_label("Id", exact=True)).to_have_value(step)
+
+
+def field(page: Page, label: str) -> Locator:
+    return page.get_by_label(label, exact=True)
+
+
+def seen(page: Page, path: str) -> Locator:
+    """A value in the tree of what the step gets."""
+    return page.get_by_role("tree").get_by_title(path, exact=True)
+
+
+def shows(box: Locator, value: str) -> None:
+    expect(box).to_have_accessible_description(re.compile(f"^= {re.escape(value)}( |$)"))
+
+
+def saved(page: Page, name: str) -> dict[str, Any]:
+    """The steps by their ids, as Ctrl S sends them to be kept."""
+    expect(page.locator(".verdict")).to_contain_text("It runs")
+    page.keyboard.press("Control+s")
+    page.get_by_role("dialog").get_by_label("Id", exact=True).fill(name)
+    with page.expect_request("**/v1/workflows") as request:
+        page.get_by_role("button", name="Save", exact=True).click()
+    return {node["id"]: node for node in request.value.post_data_json["workflow"]["nodes"]}
+
+
+def nobody_is_kept_out(page: Page) -> None:
+    for theme in ("dark", "light"):
+        page.emulate_media(color_scheme=theme, reduced_motion="reduce")
+        found = axe.Axe().run(page, context="aside.panel").response["violations"]
+        assert [(one["id"], one["nodes"][0]["html"]) for one in found] == []
+
+
+def test_a_value_is_dragged_into_a_field_shown_while_one_types_and_is_that_of_the_run(editor: Page) -> None:
+    page = editor
+    order = {"id": "order", "type": "set", "data": {"values": ORDER}}
+    draw(page, order, {"id": "letter", "type": "set", "data": {"values": {"text": "Dear "}}})
+    choose(page, "letter")
+    expect(page.get_by_text("No value yet of order")).to_be_visible()
+    text = field(page, "Value of text")
+    text.press("Control+Enter")
+
+    seen(page, 'input.customer["first name"]').drag_to(text)
+    expect(text).to_have_text('Dear {{ input.customer["first name"] }}')
+    shows(text, '"Dear Ann"')
+
+    page.keyboard.type(" 😀 {{ input.customer.a")
+    expect(page.get_by_role("option", name="age")).to_contain_text("30")
+    page.keyboard.press("Enter")
+    page.keyboard.type(" # 2 }}")
+    expect(text.locator(".is-fault")).to_have_text("#")
+    expect(text).to_have_attribute("aria-invalid", "true")
+    for _ in "# 2 }}":
+        page.keyboard.press("Backspace")
+    page.keyboard.type("+ 1 }}")
+    shows(text, '"Dear Ann 😀 31"')
+
+    page.get_by_role("button", name="Add to values").click()
+    page.keyboard.type("price")
+    field(page, "Value of price").focus()
+    page.keyboard.press("Alt+ArrowUp")  # without a mouse
+    for key in ("End", "Home", "ArrowDown", "ArrowLeft", "ArrowDown", "ArrowDown", "ArrowDown", "Enter"):
+        page.keyboard.press(key)
+    expect(field(page, "Value of price")).to_be_focused()
+    expect(field(page, "Value of price")).to_have_text("{{ input.lines[0].price }}")
+    shows(field(page, "Value of price"), "4")
+    nobody_is_kept_out(page)
+
+    page.keyboard.press("Control+Enter")
+    result = page.get_by_role("region", name="value of letter", exact=True)
+    expect(result).to_contain_text('text: "Dear Ann 😀 31"')
+    expect(result).to_contain_text("price: 4")
+
+
+def test_an_array_step_is_written_for_its_element(editor: Page) -> None:
+    page = editor
+    lines = {"id": "lines", "type": "expression", "data": {"expression": "[]"}}
+    dear = {"id": "dear", "type": "filter", "data": {"condition": ""}}
+    draw(page, lines, dear, _samples={"results": {"lines": ORDER["lines"]}})
+    choose(page, "dear")
+    condition = field(page, "condition *")
+    seen(page, "input[0].price").drag_to(condition)
+    expect(condition).to_have_text("item.price")
+    shows(condition, "4")
+    page.keyboard.type(" > 5")
+    shows(condition, "false")
+
+    page.keyboard.press("Control+z")  # the field's own way back: the canvas's would take the drop back, too
+    expect(condition).to_have_text("item.price")
+    page.keyboard.press("Tab")
+    expect(condition).not_to_be_focused()
+    page.get_by_role("button", name="Undo").click()
+    expect(condition).to_have_text("")
+
+
+def test_forms_are_filled_without_json_and_keep_what_they_do_not_know(editor: Page) -> None:
+    page = editor
+    kept = {"zip": "10115", "deep": {"list": [1, None]}}
+    draw(
+        page,
+        {"id": "made", "type": "set", "data": {"values": kept, "_own": {"a": 1}}},
+        {"id": "each", "type": "for_each", "data": {}},
+        {"id": "way", "type": "switch", "data": {"cases": [{"is_default": True}]}},
+        {"id": "call", "type": "http", "data": {"url": "https://shop.example/"}},
+        edges=[{"source": "each", "sourceHandle": "item", "target": "way"}],
+    )
+    choose(page, "made")
+    field(page, "Value of zip").press_sequentially("0")
+    for name, typed in (("n", "1.50"), ("ok", "true"), ("zip2", "[urgent] {{ 1 }}"), ("pair", "[1, 2]")):
+        page.get_by_role("button", name="Add to values").click()
+        page.keyboard.type(name)
+        field(page, f"Value of {name}").press_sequentially(typed)
+        expect(field(page, f"Value of {name}")).to_have_text(typed)
+    field(page, "Name 3 in values").fill("zip")
+    expect(page.get_by_text("Another row has this name.")).to_be_visible()
+    field(page, "Name 3 in values").fill("n")
+    field(page, "Value of list 1").fill("{{ 1 + }}")
+    expect(field(page, "Value of list 1")).to_have_attribute("aria-invalid", "true")
+    field(page, "Value of list 1").fill("7")
+
+    choose(page, "each")
+    field(page, "items").press_sequentially("{{ [{a: 1}] }}")
+
+    choose(page, "way")
+    page.get_by_role("button", name="Add a case").click()
+    page.keyboard.type("item.a > 0")
+    field(page, "Port of case 1").fill("")
+    expect(field(page, "Port of case 1")).to_have_attribute("aria-invalid", "true")
+    field(page, "Port of case 1").fill("some")
+
+    choose(page, "call")
+    page.locator(".field", has=field(page, "method")).get_by_role("button", name="As a template").click()
+    page.keyboard.type('{{ "GET" }}')
+    page.get_by_role("button", name="Add to headers").click()
+    page.keyboard.type("X-Shop")
+    field(page, "Value of X-Shop").fill("7")
+    page.get_by_text("Retries, limits, queue").click()
+    page.get_by_label("Try again when it fails").check()
+    field(page, "Attempts in all").fill("0")
+    expect(field(page, "Attempts in all")).to_have_attribute("aria-invalid", "true")
+    nobody_is_kept_out(page)
+    field(page, "Attempts in all").fill("5")
+
+    field(page, "url *").focus()
+    steps = saved(page, "by-forms")
+    values = {"zip": "101150", "deep": {"list": [7, None]}, "n": 1.5, "ok": True}
+    values |= {"zip2": "[urgent] {{ 1 }}", "pair": [1, 2]}
+    assert steps["made"]["data"] == {"values": values, "_own": {"a": 1}}
+    assert steps["each"]["data"] == {"items": "{{ [{a: 1}] }}"}
+    assert steps["way"]["data"]["cases"] == [
+        {"when": "item.a > 0", "output_path": "some"},
+        {"is_default": True},
+    ]
+    assert steps["call"]["data"]["method"] == '{{ "GET" }}'
+    assert steps["call"]["data"]["headers"] == {"X-Shop": "7"}
+    assert steps["call"]["policy"] == {"retry": {"max_attempts": 5}}

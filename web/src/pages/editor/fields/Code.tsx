@@ -1,0 +1,105 @@
+/** The box of a field that is edited by CodeMirror. Its text belongs to the caller. */
+
+import { Compartment, EditorState } from "@codemirror/state"
+import { EditorView } from "@codemirror/view"
+import { type Ref, useImperativeHandle, useLayoutEffect, useRef } from "react"
+import type { Known } from "./completing"
+import { fieldExtensions, type Language, language, setFault } from "./extensions"
+import type { Insertion } from "./paths"
+
+export interface CodeHandle {
+  focus: () => void
+  /** Writes at a point of the window, or else in the place of the selection. */
+  write: (what: (text: string, from: number, to: number) => Insertion, at?: { x: number; y: number }) => void
+}
+
+interface CodeProps extends Language {
+  ref: Ref<CodeHandle>
+  /** With \n as its only line end. */
+  text: string
+  onText: (text: string) => void
+  known: Known | undefined
+  /** Of the element that is typed in: its id, and what tells of it. */
+  attributes: Record<string, string>
+  placeholder?: string
+  fault?: [from: number, to: number]
+}
+
+const settings = new Compartment()
+
+export function Code(props: CodeProps) {
+  const { text, syntax, level, isLine, attributes, placeholder, fault } = props
+  const box = useRef<HTMLDivElement>(null)
+  const view = useRef<EditorView>(null)
+  const latest = useRef(props)
+  useLayoutEffect(() => {
+    latest.current = props
+  })
+
+  const set = () => [
+    language.of({ syntax, level, isLine }),
+    EditorView.contentAttributes.of({
+      ...attributes,
+      tabindex: "0",
+      "aria-multiline": String(!isLine),
+      ...(placeholder && { "aria-placeholder": placeholder }),
+    }),
+  ]
+  const stateOf = () =>
+    EditorState.create({
+      doc: text,
+      selection: { anchor: text.length },
+      extensions: [
+        settings.of(set()),
+        fieldExtensions(() => latest.current.known),
+        // Files and dragged values are taken by the field around it.
+        EditorView.domEventHandlers({
+          drop: ({ dataTransfer }) =>
+            !!dataTransfer?.types.some((one) => one === "Files" || one === PATH_TYPE),
+        }),
+        EditorView.updateListener.of(({ docChanged, state }) => {
+          if (docChanged) latest.current.onText(state.doc.toString())
+        }),
+      ],
+    })
+
+  useLayoutEffect(() => {
+    const made = (view.current = new EditorView({ parent: box.current!, state: stateOf() }))
+    return () => made.destroy()
+  }, [])
+  useLayoutEffect(() => {
+    // Somebody else has changed it, by the canvas's way back perhaps: the field's own would lead nowhere.
+    if (view.current!.state.doc.toString() !== text) view.current!.setState(stateOf())
+  }, [text])
+  useLayoutEffect(() => {
+    view.current!.dispatch({ effects: settings.reconfigure(set()) })
+  }, [syntax, level, isLine, placeholder, JSON.stringify(attributes)])
+  useLayoutEffect(() => {
+    view.current!.dispatch({ effects: setFault.of(fault) })
+  }, [fault?.[0], fault?.[1]])
+
+  useImperativeHandle(props.ref, () => ({
+    focus: () => view.current!.focus(),
+    write(what, at) {
+      const editor = view.current!
+      const place = at && editor.posAtCoords(at, false)
+      const { from, to } = place === undefined ? editor.state.selection.main : { from: place, to: place }
+      const changes = what(editor.state.doc.toString(), from, to)
+      const selection = { anchor: changes.from + changes.insert.length }
+      editor.dispatch({ changes, selection, userEvent: "input.drop", scrollIntoView: true })
+      editor.focus()
+    },
+  }))
+
+  return (
+    <div
+      ref={box}
+      className={`code-box is-${syntax}`}
+      data-placeholder={text ? undefined : placeholder}
+      data-invalid={attributes["aria-invalid"] === "true" || undefined}
+    />
+  )
+}
+
+/** What a drag from the tree of values carries: a `Path`, as JSON. */
+export const PATH_TYPE = "application/x-thaiyyal-path"

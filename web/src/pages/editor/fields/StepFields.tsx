@@ -1,0 +1,74 @@
+/** What a step gets, the fields of its data, and its policy. */
+
+import type { ReactNode } from "react"
+import type { Json, WorkflowNode } from "../../../api"
+import { Fold } from "../../../parts/basics"
+import { JsonField } from "../../../parts/Fields"
+import type { Fault } from "../../../parts/useValidation"
+import { useEditing } from "../editing"
+import { PolicyForm } from "./PolicyForm"
+import { type Schema, SchemaForm } from "./SchemaForm"
+import { Sees } from "./Sees"
+import { flawsOf } from "./typed"
+import { StepValues } from "./values"
+
+interface StepFieldsProps {
+  node: WorkflowNode
+  schema: Schema | undefined
+  /** Those of this step. */
+  faults: Fault[]
+  onChange: (node: WorkflowNode) => void
+  /** Buttons that bring other values. */
+  actions?: ReactNode
+}
+
+const pathOf = (fault: Fault) => (fault as { path?: string }).path ?? `data.${fault.field}`
+
+/** Whether it is shown at a field; the others are for the head of the panel. */
+export function isAtField(fault: Fault, schema: Schema | undefined, policy: Schema | undefined) {
+  const [, part, name] = /^(data|policy)\.(\w+)/.exec(pathOf(fault)) ?? []
+  return !!name && name !== "label" && !!(part === "data" ? schema : policy)?.properties?.[name]
+}
+
+export function StepFields({ node, schema, faults, onChange, actions }: StepFieldsProps) {
+  const { level } = useEditing()
+  const flaws = faults.map((fault) => ({ path: pathOf(fault), message: fault.message }))
+  const ofPolicy = flawsOf(flaws, "policy")
+  return (
+    <StepValues node={node}>
+      <Sees actions={actions} />
+      {schema ? (
+        <SchemaForm
+          key={`${level} ${node.type}`}
+          schema={schema}
+          value={node.data ?? {}}
+          flaws={flawsOf(flaws, "data")}
+          skip={["label"]}
+          onChange={(data) => onChange({ ...node, data })}
+        />
+      ) : (
+        <JsonField
+          label="Data"
+          value={node.data}
+          onChange={(next) => onChange({ ...node, data: next as Record<string, Json> | undefined })}
+          isDefinition
+          isStructure
+          hint="the fields of this type, in JSON"
+        />
+      )}
+      <Fold
+        title={<>Retries, limits, queue {ofPolicy.length > 0 && <small className="bad">look here</small>}</>}
+        open={!!node.policy}
+      >
+        <PolicyForm
+          value={node.policy ?? {}}
+          flaws={ofPolicy}
+          onChange={(policy) => {
+            const { policy: _, ...others } = node
+            onChange(Object.keys(policy).length ? { ...others, policy } : others)
+          }}
+        />
+      </Fold>
+    </StepValues>
+  )
+}

@@ -1,0 +1,343 @@
+/** A value of any kind without JSON: typed as it is, or as rows where it is an object or an array. */
+
+import { Plus, X } from "lucide-react"
+import { type ReactNode, use, useId, useRef, useState } from "react"
+import type { Json } from "../../../api"
+import { changedNumber, isFile } from "../../../json"
+import { isUnfinished, Level } from "../../../parts/Fields"
+import { Shortened } from "../../../parts/shortened"
+import { isObject, type Path, pathText } from "./paths"
+import {
+  converted,
+  type Flaw,
+  flawsLeft,
+  flawsOf,
+  isTemplate,
+  type Kind,
+  kindOf,
+  KINDS,
+  looksLikeJson,
+  textTyped,
+  toldFlaws,
+  useShown,
+  valueTyped,
+} from "./typed"
+import { type About, onPathDropped, Written } from "./Written"
+
+/** What has more rows, or lies deeper, is edited as JSON. */
+const ROWS_MAX = 100
+const DEPTH_MAX = 3
+
+/** What the values of rows may be. */
+export interface Holds {
+  isText?: boolean
+  choices?: string[]
+}
+
+interface ValueFieldProps extends Omit<About, "problem"> {
+  value: Json | undefined
+  onChange: (value: Json | undefined) => void
+  flaws: Flaw[]
+  hasTemplates: boolean
+  /** The one kind that it may have, beside a template that gives it. */
+  only?: "object" | "array" | "text"
+  holds?: Holds
+  /** Of rows within rows. */
+  depth?: number
+}
+
+export function ValueField(props: ValueFieldProps) {
+  const { value, onChange, flaws, hasTemplates, only, holds, depth = 0, ...about } = props
+  const id = useId()
+  const level = use(Level)
+  const [files] = useState(() => new Shortened())
+  const fitsRows = (one: Json | undefined) =>
+    one === undefined || one === null
+      ? only === "object" || only === "array"
+      : (Array.isArray(one) || (isObject(one) && !isUnfinished(one) && !isFile(one))) &&
+        Object.keys(one).length <= ROWS_MAX &&
+        depth < DEPTH_MAX
+  const show = (one: Json | undefined) => ({
+    text: only && one === null ? "" : textTyped(files.shorten(one)),
+    /** A text stays one, though it looks like something else. */
+    isText:
+      only === "text" ||
+      (!only && typeof one === "string" && (looksLikeJson(one) || valueTyped(one) !== one)),
+    isRows: fitsRows(one),
+  })
+  const [shown, setShown] = useShown(value, show)
+  const put = (next: Json | undefined, changes: Partial<typeof shown> = {}) => {
+    setShown({ ...show(next), ...changes }, next)
+    onChange(next)
+  }
+  const isStructure = only === "object" || only === "array"
+
+  const read = (text: string): Json | undefined => {
+    if (!text) return depth ? "" : undefined
+    if (shown.isText) return text
+    const found = valueTyped(isStructure ? text.trim() : text)
+    if (typeof found !== "string") return files.restore(found)
+    // In a row "[urgent] call" is a text. Elsewhere it is JSON that somebody has begun.
+    const isBegun = looksLikeJson(text)
+      ? !depth || (kindOf(value) !== "text" && text.length > 2)
+      : isStructure && !isTemplate(text)
+    return isBegun ? { $unfinished: text } : text
+  }
+
+  const kind = shown.isText ? "text" : kindOf(value)
+  const canSwitch = fitsRows(value)
+  const tools = (
+    <>
+      {(shown.isRows || canSwitch || isStructure) && (
+        <button
+          type="button"
+          className="link"
+          disabled={!shown.isRows && !canSwitch}
+          title={hasTemplates && shown.isRows ? "Or one template for all of it" : undefined}
+          onClick={() => setShown({ ...show(value), isRows: !shown.isRows }, value)}
+        >
+          {shown.isRows ? "As JSON" : "As rows"}
+        </button>
+      )}
+      {!only && (
+        <select
+          className="kind"
+          aria-label="Kind"
+          title={`The kind of ${about.label}`}
+          value={kind}
+          onChange={({ target }) =>
+            put(converted(value, target.value as Kind), { isText: target.value === "text" })
+          }
+        >
+          {KINDS.map((one) => (
+            <option key={one} value={one}>
+              {one === "text" && isTemplate(value) ? "template" : one}
+            </option>
+          ))}
+        </select>
+      )}
+      {about.tools}
+    </>
+  )
+
+  if (shown.isRows) {
+    const parts = Array.isArray(value) ? [...value.entries()] : Object.entries(value ?? {})
+    const problem = toldFlaws(flawsLeft(flaws, parts))
+    return (
+      <div className="field" role="group" aria-labelledby={`${id}-label`}>
+        <div className="head">
+          <span id={`${id}-label`} className={about.head ? "unseen" : ""}>
+            {about.label}
+          </span>
+          {about.head}
+          {tools}
+        </div>
+        <Rows
+          of={about.label.replace(/ \*$/, "").replace(/^Value of /, "")}
+          field={about.field}
+          value={value ?? undefined}
+          isArray={Array.isArray(value) || (!value && only === "array")}
+          isBegun={about.label.endsWith("*") || !only}
+          onChange={(next) => put(next, { isRows: true })}
+          {...{ flaws, hasTemplates, holds, depth }}
+        />
+        <small className={problem ? "bad" : ""}>{problem || about.hint}</small>
+      </div>
+    )
+  }
+
+  const isJson = !shown.isText && (kind === "object" || kind === "array") && looksLikeJson(shown.text)
+  const changed = !shown.isText && changedNumber(shown.text, level)
+  const unfinished = isStructure
+    ? `This is no JSON yet: write ${only === "array" ? "[1, 2]" : '{"name": "value"}'}${hasTemplates ? ", or a template" : ""}.`
+    : "This is no JSON yet: texts in it stand in double quotes. For a text that begins so, choose the kind text."
+  return (
+    <Written
+      {...about}
+      tools={tools}
+      text={shown.text}
+      onText={(text) => put(read(text), { text, isText: shown.isText, isRows: false })}
+      syntax={!hasTemplates ? "plain" : isJson ? "json" : "template"}
+      isLine={depth > 0 && !isJson}
+      isWhole={kind !== "text" && !isJson}
+      hasFiles={!depth}
+      problem={isUnfinished(value) ? unfinished : files.faultIn(shown.text) || toldFlaws(flaws) || undefined}
+      warning={
+        changed &&
+        `${changed[0]} has more digits than a number keeps: steps get ${changed[1]}. As a text it stays whole.`
+      }
+    />
+  )
+}
+
+interface Row {
+  key: number
+  /** As it is typed. */
+  name: string
+  /** The last one that was free: its value stands under that. */
+  kept?: string
+  value: Json
+  isNew?: boolean
+}
+
+interface RowsProps extends Pick<ValueFieldProps, "field" | "flaws" | "hasTemplates" | "holds"> {
+  of: string
+  value: Json | undefined
+  onChange: (value: Json | undefined) => void
+  isArray: boolean
+  /** It has to have something: an empty object begins with a row to write in, and stays when its last row goes. */
+  isBegun: boolean
+  depth: number
+}
+
+let rowNumber = 0
+
+function Rows({
+  of,
+  field,
+  value,
+  onChange,
+  isArray,
+  isBegun,
+  flaws,
+  hasTemplates,
+  holds,
+  depth,
+}: RowsProps) {
+  const adding = useRef<HTMLButtonElement>(null)
+  const blank = (): Row => ({ key: ++rowNumber, name: "", value: holds?.choices?.[0] ?? "" })
+  const [rows, setRows] = useShown(value, (one): Row[] => {
+    const found = Object.entries(one ?? {}).map(([name, part]) => ({
+      ...blank(),
+      name,
+      kept: name,
+      value: part,
+    }))
+    return found.length || isArray || !isBegun ? found : [blank()]
+  })
+  const current = useRef(rows) // a drop names a row and fills it, without a picture in between
+  current.current = rows
+  const put = (next: Row[]) => {
+    const named: Row[] = [...next]
+    for (const [place, row] of next.entries())
+      if (row.name && !named.some((other) => other.key !== row.key && other.kept === row.name))
+        named[place] = { ...row, kept: row.name }
+    const entries = named.flatMap((row) => (row.kept === undefined ? [] : [[row.kept, row.value] as const]))
+    const whole = isArray ? named.map((row) => row.value) : Object.fromEntries(entries)
+    const given = isBegun || Object.keys(whole).length ? whole : undefined
+    setRows((current.current = named), given)
+    if (JSON.stringify(given) !== JSON.stringify(value)) onChange(given)
+  }
+  const change = (key: number, changes: Partial<Row>) =>
+    put(current.current.map((row) => (row.key === key ? { ...row, ...changes } : row)))
+  const nameOf = (path: Path) => String(path.findLast((key) => typeof key === "string"))
+  const dropped = onPathDropped((path) =>
+    put([...rows, { ...blank(), name: nameOf(path), value: `{{ ${pathText(path)} }}` }]),
+  )
+
+  return (
+    <div className="parts" {...(hasTemplates && !holds?.choices && dropped)}>
+      {rows.map((row, place) => {
+        const told = isArray ? `${of} ${place + 1}` : row.name || `row ${place + 1}`
+        const lack = isArray
+          ? ""
+          : row.name && row.name !== row.kept
+            ? "Another row has this name."
+            : !row.name && row.kept !== "" && (row.kept !== undefined || row.value !== blank().value)
+              ? "It needs a name."
+              : ""
+        const own = flawsOf(flaws, isArray ? place : (row.kept ?? ""), row.value)
+        const head = isArray ? (
+          <em aria-hidden="true">{place + 1}.</em>
+        ) : (
+          <input
+            className="name"
+            aria-label={`Name ${place + 1} in ${of}`}
+            aria-invalid={!!lack}
+            placeholder="name"
+            autoComplete="off"
+            spellCheck={false}
+            autoFocus={row.isNew}
+            value={row.name}
+            onChange={({ target }) => change(row.key, { name: target.value })}
+          />
+        )
+        const remove = (
+          <button
+            type="button"
+            className="icon quiet"
+            aria-label={`Remove row ${place + 1}`}
+            title={`Remove ${told}`}
+            onClick={() => {
+              put(rows.toSpliced(place, 1))
+              adding.current?.focus()
+            }}
+          >
+            <X size={13} />
+          </button>
+        )
+        const label = `Value of ${told}`
+        const shownFlaws = lack ? [{ path: "", message: lack }] : own
+        return holds?.choices && typeof row.value === "string" && !isTemplate(row.value) ? (
+          <ChosenRow
+            key={row.key}
+            {...{ label, head, remove }}
+            choices={holds.choices}
+            value={row.value}
+            problem={toldFlaws(shownFlaws)}
+            onChange={(next) => change(row.key, { value: next })}
+          />
+        ) : (
+          <ValueField
+            key={row.key}
+            {...{ label, field, head, hasTemplates }}
+            tools={remove}
+            placeholder={hasTemplates ? "value, or {{ expression }}" : "value"}
+            depth={depth + 1}
+            only={holds?.isText && typeof row.value === "string" ? "text" : undefined}
+            hasFocus={isArray && row.isNew}
+            value={row.value}
+            flaws={shownFlaws}
+            onChange={(next) => change(row.key, { value: next === undefined ? "" : next })}
+            onPath={(path) => !row.name && change(row.key, { name: nameOf(path) })}
+          />
+        )
+      })}
+      <button
+        ref={adding}
+        type="button"
+        className="quiet adding"
+        onClick={() => put([...rows, { ...blank(), isNew: true }])}
+      >
+        <Plus size={13} aria-hidden="true" /> Add to {of}
+      </button>
+    </div>
+  )
+}
+
+interface ChosenRowProps {
+  label: string
+  head: ReactNode
+  remove: ReactNode
+  choices: string[]
+  value: string
+  problem: string
+  onChange: (value: string) => void
+}
+
+function ChosenRow({ label, head, remove, choices, value, problem, onChange }: ChosenRowProps) {
+  return (
+    <div className="field">
+      <div className="head">
+        {head}
+        <select aria-label={label} value={value} onChange={({ target }) => onChange(target.value)}>
+          {[...new Set([...choices, value])].map((one) => (
+            <option key={one}>{one}</option>
+          ))}
+        </select>
+        {remove}
+      </div>
+      <small className="bad">{problem}</small>
+    </div>
+  )
+}

@@ -1,0 +1,184 @@
+/** CodeMirror as a field of a form: colours, the mark at a fault, completion, keys, and values that are dropped. */
+
+import {
+  acceptCompletion,
+  autocompletion,
+  closeCompletion,
+  type Completion,
+  type CompletionContext,
+  moveCompletionSelection,
+  pickedCompletion,
+  selectedCompletion,
+  startCompletion,
+} from "@codemirror/autocomplete"
+import { history, historyKeymap, insertNewline, standardKeymap } from "@codemirror/commands"
+import { EditorState, type Extension, Facet, type Range, StateEffect, StateField } from "@codemirror/state"
+import { Decoration, type DecorationSet, dropCursor, EditorView, keymap } from "@codemirror/view"
+import { StyleModule } from "style-mod"
+import { type Known, offersFor, tokensOf } from "./completing"
+import { expressionAt, expressionsIn, type Syntax } from "./paths"
+
+// In a document CodeMirror writes its styles into a <style> element, which the page's policy forbids. For a root
+// without a head it constructs a style sheet, which the policy allows: it gets such a root, and the document the sheet.
+const mount = StyleModule.mount
+const headless = {
+  ownerDocument: document,
+  get adoptedStyleSheets() {
+    return document.adoptedStyleSheets
+  },
+  set adoptedStyleSheets(sheets) {
+    document.adoptedStyleSheets = sheets
+  },
+}
+StyleModule.mount = (_root, modules) => mount(headless as ShadowRoot, modules)
+
+export interface Language {
+  syntax: Syntax
+  level: number
+  /** Usually one line: only Shift Enter begins another. */
+  isLine: boolean
+}
+
+export const language = Facet.define<Language, Language>({ combine: ([first]) => first })
+
+/** More characters than these are not coloured. */
+const COLOURED_MAX = 50_000
+const WORDS = new Set(["true", "false", "null", "and", "or", "not", "in"])
+const marked = (name: string, from: number, to: number) => Decoration.mark({ class: name }).range(from, to)
+
+const colours = EditorView.decorations.compute(["doc", language], (state) => {
+  if (state.doc.length > COLOURED_MAX) return Decoration.none
+  const { syntax, level } = state.facet(language)
+  const text = state.doc.toString()
+  const found: Range<Decoration>[] = []
+  for (const { from, to, isClosed } of expressionsIn(text, syntax)) {
+    if (syntax !== "expression") found.push(marked("is-template", from - 2, isClosed ? to + 2 : to))
+    const tokens = tokensOf(text.slice(from, to).replaceAll('\\"', syntax === "json" ? " '" : '\\"'), level)
+    for (const [place, token] of tokens.entries()) {
+      const isCall = tokens[place + 1]?.text === "("
+      const kind = token.kind !== "name" ? token.kind : WORDS.has(token.text) ? "word" : isCall && "call"
+      if (kind && kind !== "sign")
+        found.push(marked(`is-${kind}`, from + token.from, from + token.from + token.text.length))
+    }
+  }
+  return Decoration.set(found, true)
+})
+
+export const setFault = StateEffect.define<[from: number, to: number] | undefined>()
+
+const fault = StateField.define<DecorationSet>({
+  create: () => Decoration.none,
+  update(marks, { effects, docChanged, newDoc }) {
+    const effect = effects.find((one) => one.is(setFault))
+    if (!effect) return docChanged ? Decoration.none : marks
+    const place = effect.value
+    return place && place[1] <= newDoc.length
+      ? Decoration.set(marked("is-fault", place[0], place[1]))
+      : Decoration.none
+  },
+  provide: (field) => EditorView.decorations.from(field),
+})
+
+/** Whether the last change was a whole text at once: then nobody waits for a list. */
+const cameWhole = StateField.define({
+  create: () => false,
+  update(was, change) {
+    if (!change.docChanged) return was
+    let length = 0
+    change.changes.iterChanges((_from, _to, from, to) => (length += to - from))
+    return length > 2 && !change.isUserEvent("input.type.compose")
+  },
+})
+
+interface Offered extends Completion {
+  /** Taking it would change nothing. */
+  isTyped: boolean
+}
+
+function offered({ state, pos, explicit }: CompletionContext, known: Known) {
+  const { syntax } = state.facet(language)
+  const text = state.doc.toString()
+  const span = expressionAt(text, syntax, pos)
+  if (!span || (!explicit && state.field(cameWhole))) return null
+  const typed = text.slice(span.from, pos)
+  const isAsked = explicit || (syntax !== "expression" && !typed.trim())
+  const offers = offersFor(typed, known, { isAsked, quote: syntax === "json" ? "'" : '"' })
+  const options = offers.map(({ label, detail, info, kind, insert, from }): Offered => {
+    const apply = (view: EditorView, completion: Completion, _from: number, to: number) => {
+      const rest = insert.endsWith("]")
+        ? /^(?:[\w$]*["']?\])?/
+        : insert.endsWith("(")
+          ? /^[\w$]*\(?/
+          : /^[\w$]*/
+      const start = span.from + from
+      view.dispatch({
+        changes: { from: start, to: to + rest.exec(view.state.sliceDoc(to, to + 200))![0].length, insert },
+        selection: { anchor: start + insert.length },
+        userEvent: "input.complete",
+        annotations: pickedCompletion.of(completion),
+      })
+    }
+    return { label, detail, info, type: kind, apply, isTyped: typed.slice(from) === insert }
+  })
+  if (options.every(({ isTyped }) => isTyped)) return null
+  return { from: span.from + Math.max(...offers.map(({ from }) => from)), options, filter: false }
+}
+
+/** Takes what is chosen in the list; else it is a key like any other. */
+function onEnter(view: EditorView): boolean {
+  const chosen = selectedCompletion(view.state) as Offered | null
+  if (chosen && !chosen.isTyped && acceptCompletion(view)) return true
+  closeCompletion(view)
+  return view.state.facet(language).isLine || insertNewline(view)
+}
+
+/** Where Chromium types over coloured text, it keeps the colour by an inline style, and the page's policy complains. */
+const typingOver = EditorView.domEventHandlers({
+  beforeinput(event, view) {
+    const range = getSelection()?.rangeCount ? getSelection()!.getRangeAt(0) : undefined
+    if (event.inputType !== "insertText" || !event.data || !range || range.collapsed) return false
+    const from = view.posAtDOM(range.startContainer, range.startOffset)
+    const to = view.posAtDOM(range.endContainer, range.endOffset)
+    const insert = view.state.toText(event.data)
+    const selection = { anchor: from + insert.length }
+    view.dispatch({ changes: { from, to, insert }, selection, userEvent: "input.type", scrollIntoView: true })
+    return true
+  },
+})
+
+/** Brackets and quotes are not closed for the writer: what is typed is what stands there. Tab leaves the field. */
+export const fieldExtensions = (known: () => Known | undefined): Extension => [
+  history(),
+  colours,
+  fault,
+  cameWhole,
+  typingOver,
+  dropCursor(),
+  EditorView.lineWrapping,
+  EditorState.tabSize.of(2),
+  EditorView.clipboardInputFilter.of((text, state) =>
+    state.facet(language).isLine ? text.replace(/[\r\n]+$/, "") : text,
+  ),
+  autocompletion({
+    override: [(context) => (known() ? offered(context, known()!) : null)],
+    defaultKeymap: false,
+    icons: false,
+    aboveCursor: true, // below stands the value
+    interactionDelay: 0,
+    optionClass: ({ type }) => `is-${type}`,
+  }),
+  keymap.of([
+    { key: "Enter", run: onEnter, shift: insertNewline },
+    { key: "Ctrl-Space", run: startCompletion },
+    { mac: "Alt-i", run: startCompletion },
+    { key: "Escape", run: closeCompletion, stopPropagation: true },
+    { key: "ArrowDown", run: moveCompletionSelection(true) },
+    { key: "ArrowUp", run: moveCompletionSelection(false) },
+    { key: "PageDown", run: moveCompletionSelection(true, "page") },
+    { key: "PageUp", run: moveCompletionSelection(false, "page") },
+    ...[...historyKeymap, ...standardKeymap.filter(({ key }) => key !== "Enter")].map((binding) => ({
+      ...binding,
+      stopPropagation: true, // the canvas has a way back, and a "select all", of its own
+    })),
+  ]),
+]

@@ -1,0 +1,69 @@
+import { expect, test } from "vitest"
+import { characterAt, expressionsIn, fromElement, insertion, pathText, type Syntax } from "./paths"
+
+/** `|` is the place of the drop. */
+function dropped(marked: string, syntax: Syntax, path = "input.a") {
+  const text = marked.replace("|", "")
+  const { from, to, insert } = insertion(text, syntax, marked.indexOf("|"), marked.indexOf("|"), path)
+  return text.slice(0, from) + insert + text.slice(to)
+}
+
+test("names that need brackets get them", () => {
+  expect(pathText(["input", "customer", "first name"])).toBe('input.customer["first name"]')
+  expect(pathText(["node", "my-step", 0, "größe", "1", 'a"b'])).toBe(
+    'node["my-step"][0]["größe"]["1"]["a\\"b"]',
+  )
+  expect(pathText(["input", "it's"], 2, "'")).toBe("input['it\\'s']")
+})
+
+test("level 1 has dots in their place", () => {
+  expect(pathText(["node", "my-step", "rows", 0, 1], 1)).toBe("node.my-step.rows[0].[1]")
+  expect(pathText(["input", 0, "a"], 1)).toBe("input.[0].a")
+  expect(pathText(["node", "list", 2], 1)).toBe("node.list.[2]")
+})
+
+test("a template ends behind the objects and texts in it", () => {
+  const text = `a {{ {b: {c: "}}"}} }} d {{ e`
+  const found = expressionsIn(text, "template").map(({ from, to, isClosed }) => [
+    text.slice(from, to),
+    isClosed,
+  ])
+  expect(found).toEqual([
+    [` {b: {c: "}}"}} `, true],
+    [" e", false],
+  ])
+})
+
+test("a value gets braces unless it is dropped inside a pair", () => {
+  expect(dropped("Dear |!", "template")).toBe("Dear {{ input.a }}!")
+  expect(dropped("{{ 1 + | }}", "template")).toBe("{{ 1 + input.a }}")
+  expect(dropped("{{|}}", "template")).toBe("{{ input.a }}")
+  expect(dropped("{{ x }}|", "template")).toBe("{{ x }}{{ input.a }}")
+  expect(dropped("x and|", "expression")).toBe("x and input.a")
+})
+
+test("a drop between two braces leaves the pair whole", () => {
+  expect(dropped("{{ x }|}", "template")).toBe("{{ x }}{{ input.a }}")
+  expect(dropped("{|{ + 1 }}", "template")).toBe("{{ input.a + 1 }}")
+})
+
+test("JSON stays JSON by a drop", () => {
+  expect(JSON.parse(dropped('{"a": |}', "json"))).toEqual({ a: "{{ input.a }}" })
+  expect(JSON.parse(dropped('{"a": "x |"}', "json", 'input["b c"]'))).toEqual({ a: 'x {{ input["b c"] }}' })
+})
+
+test("the character at fault is counted in code points", () => {
+  const text = '"😀😀" + 😀 '
+  expect(text.slice(...characterAt(text, 5)!)).toBe("+")
+  expect(text.slice(...characterAt(text, 99)!)).toBe("😀")
+  expect(characterAt(" ", 0)).toBeUndefined()
+})
+
+test("in an array step a field of any element is the item's", () => {
+  const names = { input: { filtered: [{ x: 1 }, { x: 2 }], output_count: 2 } }
+  expect(fromElement(["input", "filtered", 1, "x"], names, "some")).toEqual(["item", "x"])
+  expect(fromElement(["input", "filtered"], names, "some")).toEqual(["items"])
+  expect(fromElement(["input", "output_count"], names, "some")).toEqual(["node", "some", "output_count"])
+  expect(fromElement(["input", 0], { input: [1] }, "some")).toEqual(["item"])
+  expect(fromElement(["item", "x"], { ...names, loop: {} }, "some")).toEqual(["loop", "item", "x"])
+})

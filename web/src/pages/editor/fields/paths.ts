@@ -1,0 +1,154 @@
+/** Paths to values as expressions write them, and where the templates of a text are. */
+
+import type { Json } from "../../../api"
+import { isFile, isLongNumber, isStored, sizeOf } from "../../../json"
+
+export type Path = (string | number)[]
+export type Names = Record<string, Json | undefined>
+
+/** What a field holds: an expression, a text with templates, JSON with templates in its texts, or none of them. */
+export type Syntax = "expression" | "template" | "json" | "plain"
+
+export const isObject = (value: Json | undefined): value is Record<string, Json> =>
+  typeof value === "object" && value !== null && !Array.isArray(value) && !isLongNumber(value)
+
+/** What expressions can read of a value. */
+export function partsOf(value: Json | undefined): [string | number, Json][] {
+  if (Array.isArray(value)) return [...value.entries()]
+  if (isFile(value))
+    return Object.entries({ name: value.name ?? null, type: value.type ?? null, size: sizeOf(value) })
+  return isObject(value) && !isStored(value) ? Object.entries(value) : []
+}
+
+export function partOf(value: Json | undefined, key: string | number): Json | undefined {
+  if (Array.isArray(value)) return typeof key === "number" ? value.at(key) : undefined
+  return isObject(value) && Object.hasOwn(value, key) ? value[key] : undefined
+}
+
+export const isName = (key: string) => /^[A-Za-z_][A-Za-z0-9_]*$/.test(key)
+
+/** Within JSON single quotes need no escapes. */
+export const quoted = (key: string, quote = '"') =>
+  quote === '"' ? JSON.stringify(key) : `'${JSON.stringify(key).slice(1, -1).replaceAll("'", "\\'")}'`
+
+/** `input.customer["first name"]`. Level 1 cuts at dots and knows no quotes; its roots end at a dot. */
+export function pathText([root, ...keys]: Path, level = 2, quote = '"'): string {
+  const bare = root === "node" ? 1 : root === "variables" ? -1 : 0
+  const written = keys.map((key, place) => {
+    if (typeof key === "string") return level === 1 || isName(key) ? `.${key}` : `[${quoted(key, quote)}]`
+    return level === 1 && (place === bare || typeof keys[place - 1] === "number") ? `.[${key}]` : `[${key}]`
+  })
+  return root + written.join("")
+}
+
+/** An expression in a text, without its braces. One that is not closed yet reaches to the end. */
+export interface Span {
+  from: number
+  to: number
+  isClosed: boolean
+}
+
+const MARK = /[{}]|"(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?/gs
+const JSON_TEXT = /"(?:[^"\\\n]|\\.)*"?/g
+
+function templatesIn(text: string): Span[] {
+  const found: Span[] = []
+  for (let start = text.indexOf("{{"); start >= 0; start = text.indexOf("{{", found.at(-1)!.to + 2)) {
+    const span = { from: start + 2, to: text.length, isClosed: false }
+    let depth = 0
+    MARK.lastIndex = span.from
+    for (let mark; !span.isClosed && (mark = MARK.exec(text));) {
+      if (mark[0] === "{") depth++
+      else if (mark[0] === "}" && depth) depth--
+      else if (text.startsWith("}}", mark.index)) Object.assign(span, { to: mark.index, isClosed: true })
+    }
+    found.push(span)
+  }
+  return found
+}
+
+export function expressionsIn(text: string, syntax: Syntax): Span[] {
+  if (syntax === "expression") return [{ from: 0, to: text.length, isClosed: true }]
+  if (syntax === "plain" || !text.includes("{{")) return []
+  if (syntax === "template") return templatesIn(text)
+  return [...text.matchAll(JSON_TEXT)].flatMap(({ 0: inner, index }) =>
+    templatesIn(inner.replaceAll('\\"', " '")).map((span) => ({
+      ...span,
+      from: span.from + index,
+      to: span.to + index,
+    })),
+  )
+}
+
+export const expressionAt = (text: string, syntax: Syntax, place: number) =>
+  expressionsIn(text, syntax).find(({ from, to }) => from <= place && place <= to)
+
+export interface Insertion {
+  from: number
+  to: number
+  insert: string
+}
+
+/** What a path writes in the place of `from` … `to`: with braces, unless it comes to stand inside a pair. */
+export function insertion(text: string, syntax: Syntax, from: number, to: number, path: string): Insertion {
+  for (const span of from === to && syntax !== "expression" ? expressionsIn(text, syntax) : []) {
+    if (from === span.from - 1) from = to = span.from // between two braces it would break the pair
+    if (span.isClosed && from === span.to + 1) from = to = span.to + 2
+  }
+  const inJson = (one: string) => (syntax === "json" ? JSON.stringify(one).slice(1, -1) : one)
+  if (syntax === "plain") return { from, to, insert: path }
+  if (expressionAt(text, syntax, from)) {
+    const before = /[\w$\])"'{]$/.test(text.slice(0, from)) ? " " : ""
+    const after = /^[\w$"'}]/.test(text.slice(to)) ? " " : ""
+    return { from, to, insert: before + inJson(path) + after }
+  }
+  const isInText =
+    syntax !== "json" ||
+    [...text.matchAll(JSON_TEXT)].some(({ 0: inner, index }) => index < from && from < index + inner.length)
+  const template = inJson(`{{ ${path} }}`)
+  return { from, to, insert: isInText ? template : `"${template}"` }
+}
+
+/** The character that the node counts as number `position`, in the units of JavaScript; behind the end, the last. */
+export function characterAt(text: string, position: number): [from: number, to: number] | undefined {
+  const characters = [...text.trimEnd()]
+  if (!characters.length) return undefined
+  const place = Math.max(0, Math.min(position, characters.length - 1))
+  const from = characters.slice(0, place).join("").length
+  return [from, from + characters[place].length]
+}
+
+// --- array steps ---------------------------------------------------------------------------------------------
+
+/** Their expressions are evaluated for each element. */
+export const ARRAY_STEPS = new Set(
+  "filter map reduce find partition sort unique group_by flat_map".split(" "),
+)
+
+/** Where an array step finds its array in the result of another one: ARRAY_KEYS of workflow/level2/evaluate.py. */
+const ARRAY_KEYS =
+  "range filtered results sorted sliced reversed unique flattened chunks compacted sample zipped passed transposed items data values array"
+
+function arrayIn(input: Json | undefined): { path: Path; items: Json[] } | undefined {
+  if (Array.isArray(input)) return { path: ["input"], items: input }
+  const key = ARRAY_KEYS.split(" ").find((one) => Array.isArray(partOf(input, one)))
+  return key ? { path: ["input", key], items: partOf(input, key) as Json[] } : undefined
+}
+
+/** What an expression of an array step sees at the first element. */
+export function atElement(names: Names): Names {
+  const items = arrayIn(names.input)?.items
+  return { ...names, input: items?.[0], item: items?.[0], index: 0, items }
+}
+
+/** A path among what the step gets, as an expression says it that is evaluated for each element. */
+export function fromElement(path: Path, names: Names, source: string | undefined, level = 2): Path {
+  if (path[0] === "item" || path[0] === "index") return names.loop ? ["loop", ...path] : path
+  if (path[0] !== "input") return path
+  const array = arrayIn(names.input)?.path ?? ["input"]
+  if (array.every((key, place) => path[place] === key) && path.length > array.length)
+    return ["item", ...path.slice(array.length + 1)]
+  if (array.every((key, place) => path[place] === key))
+    return level === 1 ? ["variables", "items"] : ["items"]
+  return source === undefined ? path : ["node", source, ...path.slice(1)]
+}
