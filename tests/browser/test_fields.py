@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -21,7 +22,7 @@ ORDER = {"customer": {"first name": "Ann", "age": 30}, "lines": [{"price": 4}, {
 def draw(page: Page, *steps: dict[str, Any], **rest: Any) -> None:
     """Opens a file in which each step leads to the next."""
     ids = [step["id"] for step in steps]
-    edges = [{"source": source, "target": target} for source, target in zip(ids, ids[1:], strict=False)]
+    edges = [{"source": source, "target": target} for source, target in pairwise(ids)]
     content = json.dumps({"language": 2, "nodes": steps, "edges": edges} | rest).encode()
     page.get_by_label("A workflow as JSON or YAML").set_input_files(
         {"name": "drawn.json", "mimeType": "application/json", "buffer": content}
