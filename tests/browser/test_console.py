@@ -179,7 +179,7 @@ def test_a_workflow_is_drawn_checked_run_and_saved(page: Page) -> None:
     expect(page.locator(".step.faulty")).to_contain_text("expression")
     page.get_by_label("expression *").fill("input * 2 + 1")
     expect(page.locator(".verdict")).to_contain_text("no edge leads to 'expression'")
-    source = page.locator(".react-flow__node", has_text="number").locator(".source")
+    source = page.locator(".react-flow__node", has_text="number").locator(".source").first
     source.drag_to(page.locator(".react-flow__node", has_text="expression").locator(".target"))
     expect(page.locator(".react-flow__edge")).to_have_count(1)
     expect(page.locator(".verdict")).to_have_text("It runs")

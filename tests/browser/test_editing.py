@@ -88,6 +88,11 @@ def drawn(page: Page) -> list[str]:
     return sorted(page.locator(".react-flow__node").evaluate_all("(all) => all.map((one) => one.dataset.id)"))
 
 
+def menu(page: Page, item: str) -> None:
+    page.get_by_role("button", name="More", exact=True).click()
+    page.get_by_role("menu").get_by_text(item).click()
+
+
 def choose(page: Page, *steps: str) -> None:
     for place, step in enumerate(steps):
         page.locator(f'.react-flow__node[data-id="{step}"]').click(modifiers=["Control"] if place else [])
@@ -137,7 +142,7 @@ def test_steps_are_pasted_into_other_windows_and_out_of_files_and_fields_keep_th
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.goto("/#/editor/windows")
     choose(page, "big")
-    page.get_by_role("button", name="Copy steps").click()
+    menu(page, "Copy")
     expect(page.get_by_text("1 step copied")).to_be_visible()
     text = page.evaluate("navigator.clipboard.readText()")
     assert [node["id"] for node in json.loads(text)["nodes"]] == ["big"]
@@ -145,7 +150,7 @@ def test_steps_are_pasted_into_other_windows_and_out_of_files_and_fields_keep_th
     other = page.context.new_page()
     other.goto(login(scene.address))
     other.goto("/#/editor")
-    other.get_by_role("button", name="Paste steps").click()
+    menu(other, "Paste")
     expect(other.locator(".react-flow__node")).to_have_count(1)
     expect(other.locator(".verdict")).to_contain_text("there is no step with this id")
 

@@ -5,16 +5,10 @@ import { useMemo, useRef } from "react"
 import type { Definition, WorkflowEdge } from "../api"
 import { EDGE_TYPES } from "./FlowEdge"
 import { ALL_DRAWN_MAX, FIT, useFitting } from "./fitting"
-import { HEIGHT, portsInOrder, positionsOf, WIDTH } from "./layout"
-import { NODE_TYPES, type StepData, type StepNodeType } from "./StepNode"
+import { bySource, drawnPortOf, ERROR, levelOf, portOf, portsInOrder, positionsOf } from "./layout"
+import { isSame, NODE_TYPES, shapeOf, type StepData, type StepNodeType } from "./StepNode"
 
 const SMALL = 60 // with more steps than this a small map helps
-
-export const portOf = (edge: WorkflowEdge) => edge.sourceHandle ?? edge.condition ?? null
-
-const isSame = (a: object, b: object) =>
-  Object.entries(a).every(([name, value]) => (b as Record<string, unknown>)[name] === value) &&
-  Object.keys(a).length === Object.keys(b).length
 
 interface CanvasProps {
   definition: Definition
@@ -28,22 +22,18 @@ export function Canvas({ definition, look, edgeClass, chosen, onChoose }: Canvas
   const positions = useMemo(() => positionsOf(definition), [definition])
   const steps = useMemo(() => definition.nodes ?? [], [definition])
   const fitting = useFitting()
-  const base = useMemo(
-    () =>
-      steps.map((node): StepNodeType => ({
-        id: node.id,
-        type: "step",
-        position: positions.get(node.id)!,
-        width: WIDTH,
-        height: HEIGHT,
-        data: {
-          type: node.type ?? "",
-          label: typeof node.data?.label === "string" ? node.data.label : node.id,
-          ports: portsInOrder(node, definition.edges ?? [], positions),
-        },
-      })),
-    [definition, positions, steps],
-  )
+  const base = useMemo(() => {
+    const leaving = bySource(definition.edges ?? [])
+    return steps.map((node): StepNodeType => {
+      const edges = leaving.get(node.id) ?? []
+      const ports = portsInOrder(node, edges, levelOf(definition), (id) => positions.get(id))
+      const hasErrorPort = !ports.includes(ERROR) && edges.some((edge) => portOf(edge) === ERROR)
+      const label = typeof node.data?.label === "string" ? node.data.label : node.id
+      const data = { type: node.type ?? "", label, ports, hasErrorPort, isErrorJoined: hasErrorPort }
+      const { measured: _, ...shape } = shapeOf(data) // it is fitted into view once it is measured
+      return { id: node.id, type: "step", position: positions.get(node.id)!, ...shape, data }
+    })
+  }, [definition, positions, steps])
   // A step that looks as before is the same object as before: then React Flow draws only those that have changed.
   const drawn = useRef(new Map<string, { look: Partial<StepData>; base: StepNodeType; node: StepNodeType }>())
   const nodes = base.map((node) => {
@@ -56,28 +46,20 @@ export function Canvas({ definition, look, edgeClass, chosen, onChoose }: Canvas
     drawn.current.set(node.id, { look: next, base: node, node: made })
     return made
   })
-  const plainEdges = useMemo(
-    () =>
-      (definition.edges ?? []).map((edge, place): Edge => {
-        const port = portOf(edge) || undefined
-        return {
-          id: `${place}`,
-          source: edge.source,
-          target: edge.target,
-          sourceHandle: port ?? null,
-          label: port,
-          className: "",
-        }
-      }),
-    [definition],
-  )
+  const plainEdges = useMemo(() => {
+    const byId = new Map(steps.map((node) => [node.id, node]))
+    return (definition.edges ?? []).map((edge, place): Edge => {
+      const { source, target } = edge
+      const port = drawnPortOf(edge, byId.get(source) ?? { id: source }, levelOf(definition))
+      return { id: `${place}`, source, target, sourceHandle: port || null, className: "" }
+    })
+  }, [definition, steps])
   const drawnEdges = useRef<Edge[]>([])
   const edges = plainEdges.map((edge, place) => {
     const className = edgeClass?.(definition.edges![place]) ?? ""
     const before = drawnEdges.current[place]
-    return before?.className === className && before.source === edge.source && before.target === edge.target
-      ? before
-      : { ...edge, className }
+    const next = { ...edge, className }
+    return before && isSame(before, next) ? before : next
   })
   drawnEdges.current = edges
   return (

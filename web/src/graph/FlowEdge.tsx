@@ -1,23 +1,37 @@
 /** An edge: a curve ahead, and around the corner where it goes back to the next line. */
 
-import { BaseEdge, type EdgeProps, getBezierPath, getSmoothStepPath } from "@xyflow/react"
+import { BaseEdge, type EdgeProps, getBezierPath, getSmoothStepPath, Position } from "@xyflow/react"
 import { memo } from "react"
+import type { Json } from "../api"
+import type { Look } from "./StepNode"
 
-function FlowEdgeView(edge: EdgeProps) {
-  const isBack = edge.targetX < edge.sourceX
-  const [path, labelX, labelY] = isBack
-    ? getSmoothStepPath({ ...edge, borderRadius: 14, offset: 24 })
-    : getBezierPath(edge)
-  return (
-    <BaseEdge
-      path={path}
-      label={edge.label}
-      labelX={labelX}
-      labelY={labelY}
-      labelBgPadding={[4, 2]}
-      interactionWidth={16}
-    />
-  )
+type Ends = Pick<EdgeProps, `${"source" | "target"}${"X" | "Y" | "Position"}`>
+
+export function pathOf(ends: Ends): string {
+  if (ends.sourcePosition === Position.Bottom)
+    return getSmoothStepPath({ ...ends, borderRadius: 10, offset: 13 })[0]
+  const isBack = ends.targetX < ends.sourceX
+  return (isBack ? getSmoothStepPath({ ...ends, borderRadius: 14, offset: 24 }) : getBezierPath(ends))[0]
 }
 
-export const EDGE_TYPES = { default: memo(FlowEdgeView) }
+/** The port that a result names. */
+export const portTaken = (result: Json | undefined) =>
+  result && typeof result === "object" && !Array.isArray(result) && typeof result.path === "string"
+    ? result.path
+    : undefined
+
+/** The class of an edge that leaves by `port`: whether it has carried something, or will not. */
+export function edgeLook(port: string | null, source: Look | undefined, target: Look | undefined): string {
+  const [before, behind] = [source?.status, target?.status]
+  const isTaken =
+    (before === "completed" || before === "failed") && // an error port or a guard takes a failure
+    behind !== undefined &&
+    behind !== "skipped" &&
+    behind !== "pending" &&
+    !(port && source?.port !== undefined && source.port !== port)
+  return isTaken ? "taken" : behind === "skipped" || before === "skipped" ? "unused" : ""
+}
+
+export const EDGE_TYPES = {
+  default: memo((edge: EdgeProps) => <BaseEdge path={pathOf(edge)} interactionWidth={20} />),
+}

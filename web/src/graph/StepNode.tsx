@@ -14,6 +14,7 @@ import {
   Layers,
   ListTree,
   type LucideIcon,
+  Pin,
   Repeat,
   Send,
   ShieldAlert,
@@ -22,28 +23,36 @@ import {
   Variable,
   Workflow,
 } from "lucide-react"
-import { memo } from "react"
+import { memo, type ReactNode } from "react"
 import type { StepStatus } from "../api"
 import { duration } from "../format"
+import { ERROR, heightOf, placeOfPort, portName, WIDTH } from "./layout"
 
-export interface StepData extends Record<string, unknown> {
-  type: string
-  label: string
-  ports: string[]
+/** What a run has made of a step. */
+export interface Look {
   status?: StepStatus
   note?: string // what it waits for
   took?: number | null
+  value?: string // its last one, in short
+  error?: string
+  port?: string // by which it was left
+  isPinned?: boolean
+  isStale?: boolean // changed since
   attempt?: number
   runs?: string // 3/5 of a loop
+}
+
+export interface StepData extends Look, Record<string, unknown> {
+  type: string
+  label: string
+  ports: string[]
+  hasErrorPort?: boolean
+  isErrorJoined?: boolean
   isCritical?: boolean
   mark?: "added" | "removed" | "changed"
   problem?: string
   warning?: string
   isEditable?: boolean
-  value?: string // the last one, in short
-  error?: string
-  isPinned?: boolean
-  isStale?: boolean // it has been changed since it ran
 }
 
 export type StepNodeType = Node<StepData, "step">
@@ -71,46 +80,109 @@ const ICONS: [RegExp, LucideIcon][] = [
 export const iconOf = (type: string): LucideIcon =>
   ICONS.find(([pattern]) => pattern.test(type))?.[1] ?? Layers
 
-function StepNodeView({ id, data, selected }: NodeProps<StepNodeType>) {
+/** Its size and where its ports are. Told so, React Flow measures nothing, and follows when ports come and go. */
+export function shapeOf({ ports, hasErrorPort }: Pick<StepData, "ports" | "hasErrorPort">) {
+  const size = { width: WIDTH, height: heightOf(ports) }
+  const source = (port: string, position: Position) =>
+    ({ type: "source", id: port || null, position, ...placeOfPort(port, ports) }) as const
+  const handles = [
+    { type: "target", id: null, position: Position.Left, x: 0, y: size.height / 2 } as const,
+    ...ports.map((port) => source(port, Position.Right)),
+    ...(hasErrorPort ? [source(ERROR, Position.Bottom)] : []),
+  ]
+  return { ...size, measured: size, handles }
+}
+
+interface StepViewProps {
+  id: string
+  data: StepData
+  selected: boolean
+  children?: ReactNode
+}
+
+export function StepView({ id, data, selected, children }: StepViewProps) {
   const Icon = iconOf(data.type)
+  const { ports, isEditable = false } = data
   const classes = ["step", data.status && `is-${data.status}`, data.mark && `mark-${data.mark}`]
   if (selected) classes.push("selected")
   if (data.isCritical) classes.push("critical")
+  if (data.isStale) classes.push("stale")
   if (data.problem) classes.push("faulty")
   else if (data.warning) classes.push("doubtful")
-  const about = data.note || (data.took ? duration(data.took) : "")
+  const about = data.isStale ? "changed since" : data.note || (data.took ? duration(data.took) : "")
+  const given = data.error || data.value
   return (
-    <div className={classes.filter(Boolean).join(" ")} title={data.problem ?? data.warning ?? data.note}>
-      <Handle type="target" position={Position.Left} isConnectable={!!data.isEditable} />
+    <div
+      className={classes.filter(Boolean).join(" ")}
+      style={{ height: heightOf(ports) }}
+      title={data.problem ?? data.error ?? data.warning ?? data.note ?? data.value}
+    >
+      <Handle type="target" position={Position.Left} isConnectable={isEditable} />
       <span className="mark">
         <Icon size={15} aria-hidden="true" />
       </span>
       <span className="names">
         <b>{data.label || id || "(no id)"}</b>
-        <small>
-          {data.type || "?"}
-          {data.runs && <> · {data.runs}</>}
-          {(data.attempt ?? 0) > 1 && <> · attempt {data.attempt}</>}
-        </small>
+        {given ? (
+          <small className={data.error ? "given bad" : "given"}>
+            {data.runs && <>{data.runs} · </>}
+            {given}
+          </small>
+        ) : (
+          <small>
+            {data.type || "?"}
+            {data.runs && <> · {data.runs}</>}
+            {(data.attempt ?? 0) > 1 && <> · attempt {data.attempt}</>}
+          </small>
+        )}
       </span>
-      {about && <span className="about">{about}</span>}
-      {data.ports.length === 0 && (
-        <Handle type="source" position={Position.Right} isConnectable={!!data.isEditable} />
+      {data.isPinned ? (
+        <span className="about pinned">
+          <Pin size={10} aria-hidden="true" /> pinned
+        </span>
+      ) : (
+        about && <span className="about">{about}</span>
       )}
-      {data.ports.map((port, place) => (
+      {ports.map((port) => (
         <Handle
           key={port}
           id={port}
           type="source"
           position={Position.Right}
-          isConnectable={!!data.isEditable}
-          style={{ top: `${((place + 1) * 100) / (data.ports.length + 1)}%` }}
-          title={port}
-        />
+          isConnectable={isEditable}
+          style={{ top: placeOfPort(port, ports).y - 1 }} // less its border
+        >
+          {portName(port, ports) && <span className="port">{portName(port, ports)}</span>}
+        </Handle>
       ))}
+      {data.hasErrorPort && (
+        <Handle
+          id={ERROR}
+          type="source"
+          position={Position.Bottom}
+          isConnectable={isEditable}
+          className={data.isErrorJoined ? "of-error" : "of-error idle"}
+        >
+          <span className="port">{ERROR}</span>
+        </Handle>
+      )}
+      {children}
     </div>
   )
 }
 
-export const StepNode = memo(StepNodeView)
-export const NODE_TYPES = { step: StepNode }
+/** A step that is moved is not drawn again. */
+export const isSameStep = (a: NodeProps<StepNodeType>, b: NodeProps<StepNodeType>) =>
+  a.data === b.data && a.selected === b.selected
+
+export const NODE_TYPES = {
+  step: memo(
+    ({ id, data, selected }: NodeProps<StepNodeType>) => <StepView id={id} data={data} selected={selected} />,
+    isSameStep,
+  ),
+}
+
+/** Whether two looks say the same. */
+export const isSame = (a: object, b: object) =>
+  Object.entries(a).every(([name, value]) => (b as Record<string, unknown>)[name] === value) &&
+  Object.keys(a).length === Object.keys(b).length

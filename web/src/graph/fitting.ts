@@ -5,7 +5,7 @@ import { useEffect, useRef } from "react"
 
 export const FIT = { padding: { top: 36, right: 36, bottom: 36, left: 64 }, maxZoom: 1 }
 export const ALL_DRAWN_MAX = 3000 // steps: up to here, moving the whole drawing is quicker than choosing what is seen
-const READABLE = 0.3 // below this zoom a step is a block in the colour of its state
+export const FAR = 0.3 // below this zoom a step is a block in the colour of its state
 
 export function useFitting() {
   const frame = useRef<HTMLDivElement>(null)
@@ -21,8 +21,7 @@ export function useFitting() {
   return {
     ref: frame,
     onInit: (instance: unknown) => void (flow.current = instance as ReactFlowInstance<never, never>),
-    onMove: (_: unknown, { zoom }: Viewport) =>
-      void frame.current?.toggleAttribute("data-far", zoom < READABLE),
+    onMove: (_: unknown, { zoom }: Viewport) => void frame.current?.toggleAttribute("data-far", zoom < FAR),
     onMoveStart: (event: MouseEvent | TouchEvent | null) => void (isMoved.current ||= !!event),
   }
 }

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest"
-import { layered, portsInOrder, positionsOf } from "./layout"
+import { allPortsOf, layered, nextPortOf, portsInOrder, portsOf, positionsOf } from "./layout"
 
 const chain = (length: number) => ({
   nodes: Array.from({ length }, (_, place) => ({ id: `${place}` })),
@@ -61,7 +61,7 @@ test("ports stand in the order of the steps that they lead to", () => {
     ["yes", { x: 0, y: 90 }],
     ["no", { x: 0, y: 10 }],
   ])
-  const ports = portsInOrder({ id: "ask", type: "approval" }, edges, positions)
+  const ports = portsInOrder({ id: "ask", type: "approval" }, edges, 2, (id) => positions.get(id))
   expect(ports).toEqual(["rejected", "approved", "timeout"])
 })
 
@@ -71,4 +71,61 @@ test("steps may be called as JavaScript calls its own things", () => {
   expect(layered(nodes, edges).get("__proto__")!.x).toBeGreaterThan(
     layered(nodes, edges).get("constructor")!.x,
   )
+})
+
+test("a step without a position moves none that has one", () => {
+  const nodes = [
+    { id: "a", position: { x: 0.5, y: 7 } },
+    { id: "b", position: { x: 260, y: 7 } },
+    { id: "new" },
+  ]
+  const positions = positionsOf({ nodes, edges: [{ source: "a", target: "new" }] })
+  expect([...positions.values()]).toEqual([nodes[0].position, nodes[1].position, { x: 253, y: 81 }])
+})
+
+test("ports are those that the engine takes at that level", () => {
+  const of = (type: string, level: number, data = {}) => allPortsOf({ id: "a", type, data }, [], level)
+  expect(of("http", 1)).toEqual([""])
+  expect(of("http", 2)).toEqual(["", "error"])
+  expect(of("for_each", 1)).toEqual([""])
+  expect(of("for_each", 2)).toEqual(["item", "done", "error"])
+  expect(of("partition", 2)).toEqual(["", "error"])
+  expect(of("try_catch", 2, { error_output_path: "caught" })).toEqual(["", "caught", "error"])
+  expect(of("switch", 1, { cases: [{ output_path: "a" }, null, { is_default: true }] })).toEqual([
+    "a",
+    "default",
+  ])
+  expect(of("approval", 2)).toEqual(["approved", "rejected", "timeout", "error"])
+  expect(of("approval", 2, { choices: ["refund", "voucher"], remind: "1h" }).join()).toBe(
+    "refund,voucher,remind,timeout,error",
+  )
+})
+
+test("an edge without a port is not drawn as if it left by true, and of a loop it is done", () => {
+  const edges = [{ source: "a", target: "b" }]
+  expect(portsOf({ id: "a", type: "condition" }, edges, 2)).toEqual(["", "true", "false"])
+  expect(portsOf({ id: "a", type: "for_each" }, edges, 2)).toEqual(["item", "done"])
+})
+
+test("the next step is joined at the first port that has no edge and can be taken", () => {
+  const next = (type: string, used: string[], data = {}) => {
+    const edges = used.map((sourceHandle) => ({ source: "a", target: "b", sourceHandle }))
+    return nextPortOf({ id: "a", type, data }, edges, 2)
+  }
+  expect([next("condition", []), next("condition", ["true"])]).toEqual(["true", "false"])
+  expect([next("for_each", []), next("for_each", ["item"])]).toEqual(["item", "done"])
+  expect(next("for_each", ["item", "done"])).toBe("done")
+  expect(next("approval", ["approved", "rejected"])).toBe("approved")
+  expect(next("approval", ["approved", "rejected"], { timeout: "1h" })).toBe("timeout")
+  expect(next("http", [""])).toBe("")
+})
+
+test("the step behind the first edge stands above that behind the second", () => {
+  const nodes = [{ id: "if", type: "condition" }, { id: "yes" }, { id: "no" }, { id: "end" }]
+  const edges = ["if yes", "if no", "yes end", "no end"].map((line) => {
+    const [source, target] = line.split(" ")
+    return { source, target }
+  })
+  for (const some of [edges.slice(0, 2), edges])
+    expect(layered(nodes, some).get("yes")!.y).toBeLessThan(layered(nodes, some).get("no")!.y)
 })

@@ -1,4 +1,4 @@
-/** Where steps stand: as they were drawn, or in layers from left to right. */
+/** Where steps stand, as they were drawn or in layers from left to right, and the ports that they have. */
 
 import { Graph, layout } from "@dagrejs/dagre"
 import type { Definition, WorkflowEdge, WorkflowNode } from "../api"
@@ -6,42 +6,99 @@ import type { Definition, WorkflowEdge, WorkflowNode } from "../api"
 export const WIDTH = 196
 export const HEIGHT = 52
 
-const LETTER = 6 // width of one in a label
+const LETTER = 6 // width of one in the name of a port
+const PORT = 20 // from one port to the next
+const NAME_MAX = 16 // letters of a port that are shown
 
-const LINE = HEIGHT + 22
-const COLUMN = WIDTH + 56
+export const GAP = { x: 56, y: 22 } // between two steps
 
-export type Positions = Map<string, { x: number; y: number }>
-
-const isDrawn = (node: WorkflowNode) =>
-  typeof node.position?.x === "number" && typeof node.position?.y === "number"
-
-const overlaps = (nodes: WorkflowNode[]) => {
-  const taken = new Set<string>()
-  return nodes.some(({ position }) => {
-    const cell = `${Math.round(position!.x / 20)} ${Math.round(position!.y / 20)}`
-    return taken.has(cell) || !taken.add(cell)
-  })
+export interface Point {
+  x: number
+  y: number
 }
 
-/** The positions of the definition if every step has one of its own, else a layout. */
+export interface Box extends Point {
+  width: number
+  height: number
+}
+
+export type Positions = Map<string, Point>
+
+export const levelOf = ({ language }: Definition) => (language === 2 ? 2 : 1)
+
+export function around(boxes: Box[]): Box {
+  const [x, y] = [Math.min(...boxes.map(({ x }) => x)), Math.min(...boxes.map(({ y }) => y))]
+  const right = Math.max(...boxes.map(({ x, width }) => x + width))
+  const bottom = Math.max(...boxes.map(({ y, height }) => y + height))
+  return { x, y, width: right - x, height: bottom - y }
+}
+
+/** The place of `wanted`, or the first one below it where it touches nothing. */
+export function freePlace(wanted: Box, taken: Box[]): Point {
+  const { x, width, height } = wanted
+  let { y } = wanted
+  const beside = taken.filter((other) => other.x < x + width + GAP.y && x < other.x + other.width + GAP.y)
+  for (const other of beside.sort((a, b) => a.y - b.y))
+    if (other.y < y + height + GAP.y && y < other.y + other.height + GAP.y) y = other.y + other.height + GAP.y
+  return { x: Math.round(x), y: Math.round(y) }
+}
+
+export const isPoint = (at: Partial<Point> | undefined): at is Point =>
+  Number.isFinite(at?.x) && Number.isFinite(at?.y)
+
+/** The positions of the definition. A step that has none, or that of another, stands behind one that leads to it;
+ * where that is so for half of them, all get a layout. */
 export function positionsOf(definition: Definition): Positions {
-  const nodes = definition.nodes ?? []
-  if (nodes.length && nodes.every(isDrawn) && !overlaps(nodes))
-    return new Map(nodes.map((node) => [node.id, node.position!]))
-  return layered(nodes, definition.edges ?? [])
+  const [nodes, edges, level] = [definition.nodes ?? [], definition.edges ?? [], levelOf(definition)]
+  const positions: Positions = new Map()
+  const cells = new Set<string>()
+  for (const { id, position } of nodes) {
+    if (!isPoint(position)) continue
+    const cell = `${Math.round(position.x / 20)} ${Math.round(position.y / 20)}`
+    if (!cells.has(cell)) positions.set(id, position)
+    cells.add(cell)
+  }
+  if (positions.size === nodes.length) return positions
+  if (positions.size * 2 <= nodes.length) return layered(nodes, edges, level)
+  const sizes = sizesOf(nodes, edges, level)
+  const boxOf = (id: string, at: Point) => ({ ...at, width: WIDTH, height: sizes.get(id)!.height })
+  const taken = [...positions].map(([id, at]) => boxOf(id, at))
+  const sources = new Map(edges.map(({ source, target }) => [target, source]))
+  for (const { id, position } of nodes) {
+    if (positions.has(id)) continue
+    const source = sources.get(id) ?? ""
+    const before = positions.get(source)
+    const behind = before ? { x: before.x + WIDTH + sizes.get(source)!.gap, y: before.y } : taken[0]
+    positions.set(id, freePlace(boxOf(id, isPoint(position) ? position : behind), taken))
+    taken.push(boxOf(id, positions.get(id)!))
+  }
+  return positions
+}
+
+type Sizes = Map<string, { height: number; gap: number }>
+
+function sizesOf(nodes: WorkflowNode[], edges: WorkflowEdge[], level: number): Sizes {
+  const leaving = bySource(edges)
+  return new Map(
+    nodes.map((node) => {
+      const ports = portsOf(node, leaving.get(node.id) ?? [], level)
+      return [node.id, { height: heightOf(ports), gap: gapBehind(ports) }]
+    }),
+  )
 }
 
 const MANY = 300
 
 /** In layers from left to right, every step behind those that it follows. */
-export function layered(nodes: WorkflowNode[], edges: WorkflowEdge[]): Positions {
-  return folded(nodes.length > MANY ? quicklyLayered(nodes, edges) : carefullyLayered(nodes, edges))
+export function layered(nodes: WorkflowNode[], edges: WorkflowEdge[], level = 2): Positions {
+  const sizes = sizesOf(nodes, edges, level)
+  const positions = folded((nodes.length > MANY ? quicklyLayered : carefullyLayered)(nodes, edges, sizes))
+  return new Map([...positions].map(([id, { x, y }]) => [id, { x: Math.round(x), y: Math.round(y) }]))
 }
 
 /** Layers by the longest way to a step, and each step near the middle of its sources: milliseconds for thousands of
  * steps, for which dagre takes seconds. Steps of a cycle, which no valid workflow has, stand in the last layer. */
-function quicklyLayered(nodes: WorkflowNode[], edges: WorkflowEdge[]): Positions {
+function quicklyLayered(nodes: WorkflowNode[], edges: WorkflowEdge[], sizes: Sizes): Positions {
   const sources = new Map<string, string[]>(nodes.map(({ id }) => [id, []]))
   const targets = new Map<string, string[]>(nodes.map(({ id }) => [id, []]))
   for (const { source, target } of edges)
@@ -62,37 +119,44 @@ function quicklyLayered(nodes: WorkflowNode[], edges: WorkflowEdge[]): Positions
   }
   const inCycles = nodes.map(({ id }) => id).filter((id) => left.get(id))
   if (inCycles.length) layers.push(inCycles)
-  const highest = Math.max(...layers.map((layer) => layer.length)) * LINE
+  const lineOf = (id: string) => sizes.get(id)!.height + GAP.y
+  const linesOf = (layer: string[]) => layer.reduce((sum, id) => sum + lineOf(id), 0)
+  const highest = Math.max(...layers.map(linesOf))
   const positions: Positions = new Map()
-  layers.forEach((layer, column) => {
+  let x = 0
+  for (const layer of layers) {
     const wanted = (id: string) => {
       const heights = sources.get(id)!.flatMap((source) => positions.get(source)?.y ?? [])
       return heights.reduce((sum, y) => sum + y, 0) / (heights.length || 1)
     }
     const ordered = layer.map((id) => ({ id, y: wanted(id) })).sort((a, b) => a.y - b.y)
-    const top = (highest - layer.length * LINE) / 2
-    ordered.forEach(({ id }, row) => positions.set(id, { x: column * COLUMN, y: top + row * LINE }))
-  })
+    let y = (highest - linesOf(layer)) / 2
+    for (const { id } of ordered) {
+      positions.set(id, { x, y })
+      y += lineOf(id)
+    }
+    x += WIDTH + Math.max(...layer.map((id) => sizes.get(id)!.gap))
+  }
   return positions
 }
 
-function carefullyLayered(nodes: WorkflowNode[], edges: WorkflowEdge[]): Positions {
+function carefullyLayered(nodes: WorkflowNode[], edges: WorkflowEdge[], sizes: Sizes): Positions {
   const graph = new Graph()
-  graph.setGraph({ rankdir: "LR", nodesep: LINE - HEIGHT, ranksep: COLUMN - WIDTH, marginx: 12, marginy: 12 })
+  graph.setGraph({ rankdir: "LR", nodesep: GAP.y, ranksep: GAP.x, marginx: 12, marginy: 12 })
   graph.setDefaultEdgeLabel(() => ({}))
   const own = (id: string) => `step ${id}` // its tables are plain objects, and have a `constructor` already
-  for (const { id } of nodes) graph.setNode(own(id), { width: WIDTH, height: HEIGHT })
-  for (const { source, target, sourceHandle, condition } of edges) {
-    const label = sourceHandle ?? condition ?? ""
-    const room = label ? { width: label.length * LETTER + 12, height: 14, labelpos: "c" as const } : {}
-    if (graph.hasNode(own(source)) && graph.hasNode(own(target)))
-      graph.setEdge(own(source), own(target), room)
+  for (const { id } of nodes) graph.setNode(own(id), { width: WIDTH, height: sizes.get(id)!.height })
+  // dagre puts the target of the last edge on top
+  for (const { source, target } of edges.toReversed()) {
+    if (!sizes.has(source) || !sizes.has(target)) continue
+    const width = sizes.get(source)!.gap - GAP.x // for the names of its ports
+    graph.setEdge(own(source), own(target), width ? { width, height: 14, labelpos: "c" as const } : {})
   }
   layout(graph)
   return new Map(
     nodes.map(({ id }) => {
       const { x, y } = graph.node(own(id))
-      return [id, { x: x! - WIDTH / 2, y: y! - HEIGHT / 2 }]
+      return [id, { x: x! - WIDTH / 2, y: y! - sizes.get(id)!.height / 2 }]
     }),
   )
 }
@@ -123,41 +187,118 @@ function folded(positions: Positions): Positions {
   )
 }
 
-/** Out of which ports edges leave: those of its type, of its cases, and those that edges name. */
-export function portsOf(node: WorkflowNode, edges: WorkflowEdge[]): string[] {
-  const data = node.data ?? {}
-  const named = edges
-    .filter(({ source }) => source === node.id)
-    .map((edge) => edge.sourceHandle ?? edge.condition)
-  const own = new Set(PORTS[node.type ?? ""] ?? [])
-  if (node.type === "switch")
-    for (const one of Array.isArray(data.cases) ? data.cases : [])
-      if (one && typeof one === "object" && !Array.isArray(one))
-        own.add(String(one.output_path || (one.is_default ? "default" : one.when)))
-  if (node.type === "try_catch" && data.error_output_path) own.add(String(data.error_output_path))
-  for (const port of named) if (port) own.add(port)
-  return [...own]
+// --- ports ---
+
+/** The port without a name: its edges are taken whenever the step has succeeded. */
+export const PLAIN = ""
+/** Every step of level 2 has it. It is drawn below the step, and so is none of `portsOf`. */
+export const ERROR = "error"
+
+type Leaving = Pick<WorkflowEdge, "source" | "target" | "sourceHandle" | "condition">
+
+export function bySource<Edge extends { source: string }>(edges: Edge[]): Map<string, Edge[]> {
+  const leaving = new Map<string, Edge[]>()
+  for (const edge of edges) leaving.get(edge.source)?.push(edge) ?? leaving.set(edge.source, [edge])
+  return leaving
 }
 
-/** The same, in the order of the steps that they lead to, so that the lines do not cross; unused ones are last. */
-export function portsInOrder(node: WorkflowNode, edges: WorkflowEdge[], positions: Positions): string[] {
-  const ports = portsOf(node, edges)
+/** By the old name, too. */
+export const portOf = (edge: Leaving) => edge.sourceHandle ?? edge.condition ?? null
+
+/** The port that leads to the body of a loop. At level 1 loops have none. */
+export const bodyPortOf = ({ type }: WorkflowNode, level: number) =>
+  level !== 2 ? undefined : type === "for_each" ? "item" : type === "while_loop" ? "body" : undefined
+
+/** At which port of its source an edge is drawn: `done` of a loop is the one without a name. */
+export const drawnPortOf = (edge: Leaving, source: WorkflowNode, level: number) =>
+  portOf(edge) || (bodyPortOf(source, level) ? "done" : PLAIN)
+
+function ownPortsOf(node: WorkflowNode, level: number): string[] {
+  const { type } = node
+  const data = node.data ?? {}
+  const texts = (values: unknown[]) => values.filter((one) => one && typeof one === "string") as string[]
+  const listed = (value: unknown): unknown[] => (Array.isArray(value) ? value : [])
+  if (type === "condition") return ["true", "false"]
+  if (type === "switch") {
+    const cases = listed(data.cases) as ({ output_path?: unknown; is_default?: unknown } | null)[]
+    return texts(cases.map((one) => one?.output_path || (one?.is_default && "default")))
+  }
+  if (level !== 2) return []
+  const body = bodyPortOf(node, level)
+  if (body) return [body, "done"]
+  if (type === "try_catch") return [PLAIN, ...texts([data.error_output_path])]
+  if (type === "wait_signal") return ["received", "timeout"]
+  if (type !== "approval") return []
+  const choices = texts(listed(data.choices))
+  return [
+    ...(choices.length ? choices : ["approved", "rejected"]),
+    ...(data.remind ? ["remind"] : []),
+    "timeout",
+  ]
+}
+
+/** The ports at the right of a step: those of its type and settings, and those that the edges `leaving` it name. There
+ * is one at least, and the one without a name is the first. */
+export function portsOf(node: WorkflowNode, leaving: Leaving[], level: number): string[] {
+  const named = leaving.map((edge) => drawnPortOf(edge, node, level))
+  const own = ownPortsOf(node, level)
+  const ports = new Set([
+    ...(!own.length || named.includes(PLAIN) ? [PLAIN] : []),
+    ...own,
+    ...named.filter((port) => level !== 2 || port !== ERROR),
+  ])
+  return [...ports]
+}
+
+/** The same and `error`: all by which an edge may leave. */
+export const allPortsOf = (node: WorkflowNode, leaving: Leaving[], level: number) => [
+  ...new Set([...portsOf(node, leaving, level), ...(level === 2 ? [ERROR] : [])]),
+]
+
+/** Those that have edges change places as the steps stand that they lead to, so that the lines do not cross. */
+export function portsInOrder(
+  node: WorkflowNode,
+  leaving: Leaving[],
+  level: number,
+  positionOf: (step: string) => Point | undefined,
+): string[] {
+  const ports = portsOf(node, leaving, level)
   if (ports.length < 2) return ports
   const heights = new Map<string, number>()
-  for (const { source, target, sourceHandle, condition } of edges)
-    if (source === node.id) {
-      const port = sourceHandle ?? condition ?? ""
-      heights.set(port, Math.min(heights.get(port) ?? Infinity, positions.get(target)?.y ?? Infinity))
-    }
-  const height = (port: string) => heights.get(port) ?? Infinity
-  return ports.sort((a, b) => (height(a) === height(b) ? 0 : height(a) - height(b)))
+  for (const edge of leaving) {
+    const [port, at] = [drawnPortOf(edge, node, level), positionOf(edge.target)]
+    if (at && port !== PLAIN) heights.set(port, Math.min(heights.get(port) ?? Infinity, at.y))
+  }
+  const used = ports.filter((port) => heights.has(port)).sort((a, b) => heights.get(a)! - heights.get(b)!)
+  return ports.map((port) => (heights.has(port) ? used.shift()! : port))
 }
 
-const PORTS: Record<string, string[]> = {
-  condition: ["true", "false"],
-  partition: ["true", "false"],
-  for_each: ["item", "done"],
-  while_loop: ["body", "done"],
-  wait_signal: ["received", "timeout"],
-  approval: ["approved", "rejected", "timeout"],
+/** Where the next step is joined: at the first port that has no edge yet, and that can be taken. */
+export function nextPortOf(node: WorkflowNode, leaving: Leaving[], level: number): string {
+  const used = new Set(leaving.map((edge) => drawnPortOf(edge, node, level)))
+  const waits = node.type === "approval" || node.type === "wait_signal"
+  const ports = portsOf(node, [], level).filter((port) => !waits || port !== "timeout" || node.data?.timeout)
+  return ports.find((port) => !used.has(port)) ?? onwardPortOf(node, level)
+}
+
+/** By which a step goes on to what has followed in its place. */
+export const onwardPortOf = (node: WorkflowNode, level: number) =>
+  bodyPortOf(node, level) ? "done" : portsOf(node, [], level)[0]
+
+/** As it is written beside the step. */
+export function portName(port: string, ports: string[]): string {
+  if (port === PLAIN) return ports.length > 1 ? "always" : ""
+  return port.length > NAME_MAX ? `${port.slice(0, NAME_MAX - 1)}…` : port
+}
+
+export const heightOf = (ports: string[]) => Math.max(HEIGHT, ports.length * PORT)
+
+/** From a step to the next: the names of its ports stand there. */
+export const gapBehind = (ports: string[]) =>
+  GAP.x + Math.max(...ports.map((port) => portName(port, ports).length)) * LETTER
+
+/** From the upper left corner of its step. */
+export function placeOfPort(port: string, ports: string[]): Point {
+  const [place, height] = [ports.indexOf(port), heightOf(ports)]
+  return place < 0 ? { x: WIDTH / 2, y: height } : { x: WIDTH, y: ((place + 0.5) * height) / ports.length }
 }

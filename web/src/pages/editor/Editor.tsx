@@ -9,7 +9,11 @@ import { Level } from "../../parts/Fields"
 import { useValidation } from "../../parts/useValidation"
 import { href, useRoute } from "../../route"
 import { useMay } from "../../session"
+import { choiceOf, chosen } from "./canvas/choosing"
 import { EdgeForm } from "./canvas/EdgeForm"
+import { LeadsTo } from "./canvas/LeadsTo"
+import { NoteForm } from "./canvas/NoteForm"
+import { notesOf } from "./canvas/notes"
 import { Stage } from "./canvas/Stage"
 import { StepsForm } from "./canvas/StepsForm"
 import { Tools } from "./canvas/Tools"
@@ -65,12 +69,7 @@ export function Editor({ latest, isLatest, beginning }: EditorProps) {
   )
 
   const choose = useCallback(
-    (id: string) =>
-      setDrawing((before) => ({
-        ...before,
-        steps: before.steps.map((step) => ({ ...step, selected: step.id === id })),
-        edges: before.edges.map((one) => ({ ...one, selected: false })),
-      })),
+    (id: string) => setDrawing((before) => chosen(before, { steps: [id] })),
     [setDrawing],
   )
   const schemas = schema?.$defs ?? NO_SCHEMAS
@@ -164,13 +163,13 @@ export function Editor({ latest, isLatest, beginning }: EditorProps) {
   )
 }
 
-/** The panel of what is chosen: steps, an edge, or the workflow itself. */
-function Chosen({ steps: { rename, removeSteps } }: { steps: Steps }) {
-  const { drawing, choose } = useEditing()
-  const chosen = drawing.steps.filter(({ selected }) => selected)
-  if (chosen.length > 1)
-    return <StepsForm steps={chosen.map(({ id }) => id)} onChoose={choose} onRemove={removeSteps} />
-  const [step] = chosen
+/** The panel of what is chosen: steps, a note, an edge, or the workflow itself. */
+function Chosen({ steps }: { steps: Steps }) {
+  const { drawing } = useEditing()
+  const { rename, removeSteps } = steps
+  const choice = choiceOf(drawing)
+  if (choice.steps.length + choice.notes.length > 1) return <StepsForm onRemove={removeSteps} />
+  const step = drawing.steps.find(({ selected }) => selected)
   if (step)
     return (
       <StepForm
@@ -178,8 +177,11 @@ function Chosen({ steps: { rename, removeSteps } }: { steps: Steps }) {
         node={step.data.node}
         onRename={(id) => rename(step.id, id)}
         onRemove={removeSteps}
+        edges={<LeadsTo step={step.id} steps={steps} />}
       />
     )
+  const note = notesOf(drawing.rest).find(({ id }) => id === choice.notes[0])
+  if (note) return <NoteForm key={note.id} note={note} onRemove={removeSteps} />
   const edge = drawing.edges.find(({ selected }) => selected)
-  return edge ? <EdgeForm key={edge.id} edge={edge} /> : <WorkflowForm />
+  return edge ? <EdgeForm key={edge.id} edge={edge} steps={steps} /> : <WorkflowForm />
 }

@@ -1,6 +1,6 @@
 /** The panel of the chosen step. */
 
-import { useState } from "react"
+import { type ReactNode, useState } from "react"
 import type { WorkflowNode } from "../../api"
 import { say } from "../../parts/basics"
 import { StepFindings } from "../../parts/Findings"
@@ -15,9 +15,10 @@ interface StepFormProps {
   /** Gives false where it was refused. */
   onRename: (id: string) => Promise<boolean>
   onRemove: () => void
+  edges: ReactNode
 }
 
-export function StepForm({ node, onRename, onRemove }: StepFormProps) {
+export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
   const { drawing, level, types, schemas, verdict, change } = useEditing()
   const isTaken = (id: string) => drawing.steps.some((step) => step.id === id)
   const onChange = (next: WorkflowNode) => change(`step ${node.id}`, (before) => withStep(before, next))
@@ -78,6 +79,7 @@ export function StepForm({ node, onRename, onRemove }: StepFormProps) {
         </select>
       </div>
       <StepFields node={node} schema={schema} faults={faults} onChange={onChange} />
+      {edges}
       <StepResult step={node.id} />
     </Panel>
   )

@@ -1,87 +1,105 @@
 /** A definition on the canvas, and back. What the canvas does not know (fields of other tools, policies) stays as it was. */
 
-import type { Edge } from "@xyflow/react"
 import type { Definition, Json, WorkflowEdge, WorkflowNode } from "../../api"
-import { HEIGHT, type Positions, portsOf, positionsOf, WIDTH } from "../../graph/layout"
-import type { StepData, StepNodeType } from "../../graph/StepNode"
+import { type Point, portOf, type Positions, positionsOf } from "../../graph/layout"
 
-export type DrawnStep = Omit<StepNodeType, "data"> & { data: StepData & { node: WorkflowNode } }
-export type DrawnEdge = Edge<{ edge: WorkflowEdge }>
+export interface DrawnStep {
+  id: string
+  position: Point
+  data: { node: WorkflowNode }
+  selected?: boolean
+  /** Of a loop: its body is not shown. */
+  isFolded?: boolean
+}
+
+export interface DrawnEdge {
+  /** The canvas's own: edges of a definition need none. */
+  id: string
+  source: string
+  target: string
+  sourceHandle: string | null
+  data: { edge: WorkflowEdge }
+  selected?: boolean
+}
 
 export interface Drawing {
   steps: DrawnStep[]
   edges: DrawnEdge[]
   /** Everything of the definition but its steps and edges. */
   rest: Definition
+  chosenNotes?: string[]
 }
 
 export const EMPTY: Definition = { language: 2, nodes: [], edges: [] }
 
-export const edgesOf = (edges: DrawnEdge[]) =>
-  edges.map(({ source, target, sourceHandle }) => ({ source, target, sourceHandle }))
+export const drawnStep = (node: WorkflowNode, position: Point): DrawnStep => ({
+  id: node.id,
+  position,
+  data: { node },
+})
 
-export function drawnStep(
-  node: WorkflowNode,
-  position: { x: number; y: number },
-  edges: WorkflowEdge[],
-): DrawnStep {
-  const label = typeof node.data?.label === "string" && node.data.label ? node.data.label : node.id
-  const data = { type: node.type ?? "", label, ports: portsOf(node, edges), isEditable: true, node }
-  return { id: node.id, type: "step", position, width: WIDTH, height: HEIGHT, data }
-}
-
-/** By the old name, too. */
-const portOf = (edge: WorkflowEdge) => edge.sourceHandle ?? edge.condition ?? null
+export const labelOf = ({ id, data }: WorkflowNode) => (typeof data?.label === "string" && data.label) || id
 
 let edgeNumber = 0
 
 export function drawnEdge(edge: WorkflowEdge): DrawnEdge {
-  const port = portOf(edge)
-  return {
-    id: `edge ${++edgeNumber}`,
-    source: edge.source,
-    target: edge.target,
-    sourceHandle: port || null,
-    label: port || undefined,
-    data: { edge },
-  }
+  const { source, target } = edge
+  return { id: `edge ${++edgeNumber}`, source, target, sourceHandle: portOf(edge) || null, data: { edge } }
 }
 
 export function drawingOf(definition: Definition): Drawing {
   const { nodes, edges, ...rest } = definition
   const positions = positionsOf(definition)
   return {
-    steps: (nodes ?? []).map((node) =>
-      drawnStep(node, positions.get(node.id) ?? { x: 0, y: 0 }, edges ?? []),
-    ),
+    steps: (nodes ?? []).map((node) => drawnStep(node, positions.get(node.id) ?? { x: 0, y: 0 })),
     edges: (edges ?? []).map(drawnEdge),
     rest,
   }
 }
 
-export function definitionOf({ steps, edges, rest }: Drawing): Definition {
-  return {
-    ...rest,
-    nodes: steps.map(({ data, position }) => ({
-      ...data.node,
-      position: { x: Math.round(position.x), y: Math.round(position.y) },
-    })),
-    edges: edges.map(({ source, target, sourceHandle, data }) => {
-      const before = data?.edge
-      if (before && (portOf(before) || null) === (sourceHandle ?? null)) return { ...before, source, target }
-      const { condition: _, sourceHandle: __, ...others } = before ?? {}
-      return { ...others, source, target, ...(sourceHandle ? { sourceHandle } : {}) }
-    }),
+const written = new WeakMap<WorkflowNode, WorkflowNode>()
+
+function nodeOf({ data: { node }, position }: DrawnStep): WorkflowNode {
+  const isThere = (one: WorkflowNode) => one.position?.x === position.x && one.position?.y === position.y
+  if (isThere(node)) return node
+  if (!written.has(node) || !isThere(written.get(node)!)) written.set(node, { ...node, position })
+  return written.get(node)!
+}
+
+const writtenEdges = new WeakMap<WorkflowEdge, WorkflowEdge>()
+
+export function edgeOf({ source, target, sourceHandle, data: { edge } }: DrawnEdge): WorkflowEdge {
+  const hasPort = (one: WorkflowEdge) => (portOf(one) || null) === sourceHandle
+  const isSame = (one?: WorkflowEdge) => one?.source === source && one.target === target && hasPort(one)
+  if (isSame(edge)) return edge
+  if (!isSame(writtenEdges.get(edge))) {
+    const { condition: _, sourceHandle: __, ...others } = edge
+    const ported = hasPort(edge) ? edge : { ...others, ...(sourceHandle ? { sourceHandle } : {}) }
+    writtenEdges.set(edge, { ...ported, source, target })
   }
+  return writtenEdges.get(edge)!
+}
+
+const lastOf = new WeakMap<Definition, Definition>()
+
+/** What is not changed is the same object as the last time: a step, an edge, their lists, and after mere choosing all. */
+export function definitionOf({ steps, edges, rest }: Drawing): Definition {
+  const last = lastOf.get(rest)
+  const kept = <T>(next: T[], before?: T[] | null) =>
+    before?.length === next.length && before.every((one, place) => one === next[place]) ? before : next
+  const next = {
+    ...rest,
+    nodes: kept(steps.map(nodeOf), last?.nodes),
+    edges: kept(edges.map(edgeOf), last?.edges),
+  }
+  if (next.nodes === last?.nodes && next.edges === last.edges) return last
+  lastOf.set(rest, next)
+  return next
 }
 
 /** A step with other settings; its id stays. */
 export function withStep(drawing: Drawing, node: WorkflowNode): Drawing {
-  const steps = drawing.steps.map((step) =>
-    step.id === node.id
-      ? { ...drawnStep(node, step.position, edgesOf(drawing.edges)), selected: step.selected }
-      : step,
-  )
+  const steps = drawing.steps.map((step) => (step.id === node.id ? { ...step, data: { node } } : step))
   return { ...drawing, steps }
 }
 
@@ -96,10 +114,23 @@ export function freeId(taken: ReadonlySet<string>, wanted: string): string {
 }
 
 export function placed(drawing: Drawing, positions: Positions): Drawing {
-  return {
-    ...drawing,
-    steps: drawing.steps.map((step) => ({ ...step, position: positions.get(step.id) ?? step.position })),
-  }
+  const steps = drawing.steps.map((step) => {
+    const at = positions.get(step.id)
+    return at ? { ...step, position: at } : step
+  })
+  return { ...drawing, steps }
+}
+
+/** Pinned results follow their steps: `nameOf` gives the id that a step has from here on, or none where it is gone. */
+export function withPinsOf(rest: Definition, nameOf: (step: string) => string | undefined): Definition {
+  const samples = rest._samples as { results?: Record<string, Json> } | null | undefined
+  const pins = Object.entries(samples?.results ?? {})
+  if (pins.every(([step]) => nameOf(step) === step)) return rest
+  const results = pins.flatMap(([step, value]) => (nameOf(step) === undefined ? [] : [[nameOf(step), value]]))
+  const { results: _, ...others } = samples!
+  const left = results.length ? { ...samples, results: Object.fromEntries(results) } : others
+  const { _samples, ...without } = rest
+  return Object.keys(left).length ? { ...rest, _samples: left } : without
 }
 
 /** What a new step begins with: something that works, where a type has such a thing. */

@@ -3,7 +3,9 @@
 import { useEffect, useMemo, useState } from "react"
 import { at, ENDED, type Definition, type Execution, type HistoryEvent } from "../../api"
 import { duration, fullMoment, moment, ms, shortId } from "../../format"
-import { Canvas, portOf } from "../../graph/Canvas"
+import { Canvas } from "../../graph/Canvas"
+import { edgeLook, portTaken } from "../../graph/FlowEdge"
+import { portOf } from "../../graph/layout"
 import { useNow, useQuery } from "../../live"
 import { CopyButton, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../parts/basics"
 import { JsonView } from "../../parts/JsonView"
@@ -267,17 +269,12 @@ function edgeClass(
   shown: ReturnType<typeof byStep>,
   leadsTo: Map<string, string | undefined>, // each step of the critical path -> the one that it waited for
 ): string {
-  const [source, target] = [shown.get(edge.source)?.status, shown.get(edge.target)?.status]
-  const port = portOf(edge)
-  const result = execution.node_results[edge.source]
-  const path = result && typeof result === "object" && !Array.isArray(result) ? result.path : undefined
-  const isTaken =
-    (source === "completed" || source === "failed") && // an error port or a guard takes a failure
-    target !== "skipped" &&
-    target !== "pending" &&
-    !(port && typeof path === "string" && path !== port)
-  if (!isTaken) return target === "skipped" || source === "skipped" ? "unused" : ""
-  return leadsTo.get(edge.target) === edge.source ? "taken critical" : "taken"
+  const source = {
+    status: shown.get(edge.source)?.status,
+    port: portTaken(execution.node_results[edge.source]),
+  }
+  const look = edgeLook(portOf(edge), source, { status: shown.get(edge.target)?.status })
+  return look === "taken" && leadsTo.get(edge.target) === edge.source ? "taken critical" : look
 }
 
 interface SliderProps {

@@ -1,42 +1,42 @@
 /** The panel of the chosen edge. */
 
-import { portsOf } from "../../../graph/layout"
-import { type DrawnEdge, drawnStep, edgesOf } from "../drawing"
+import { Plus } from "lucide-react"
+import { allPortsOf, bodyPortOf, drawnPortOf, PLAIN } from "../../../graph/layout"
+import type { DrawnEdge } from "../drawing"
 import { useEditing } from "../editing"
 import { Panel } from "../Panel"
+import { leavingOf } from "./adding"
+import { below } from "./Popover"
+import type { Steps } from "./useSteps"
 
-export function EdgeForm({ edge }: { edge: DrawnEdge }) {
+export function EdgeForm({ edge, steps }: { edge: DrawnEdge; steps: Steps }) {
   const { drawing, level, change } = useEditing()
   const onChange = (port: string) =>
-    change("", (before) => {
-      const edges = before.edges.map((one) =>
-        one.id === edge.id ? { ...one, sourceHandle: port || null, label: port || undefined } : one,
-      )
-      const steps = before.steps.map((step) =>
-        step.id === edge.source
-          ? { ...drawnStep(step.data.node, step.position, edgesOf(edges)), selected: step.selected }
-          : step,
-      )
-      return { ...before, steps, edges }
-    })
-  const onRemove = () =>
-    change("", (before) => ({ ...before, edges: before.edges.filter((one) => one.id !== edge.id) }))
-  const source = drawing.steps.find(({ id }) => id === edge.source)
-  const ports = new Set(source ? portsOf(source.data.node, []) : [])
-  if (level === 2) ports.add("error")
-  if (edge.sourceHandle) ports.add(edge.sourceHandle)
+    change("", (before) => ({
+      ...before,
+      edges: before.edges.map((one) => (one.id === edge.id ? { ...one, sourceHandle: port || null } : one)),
+    }))
+  const source = drawing.steps.find(({ id }) => id === edge.source)?.data.node ?? { id: edge.source }
+  const ports = allPortsOf(source, leavingOf(drawing, edge.source), level).filter((port) => port !== PLAIN)
   return (
-    <Panel title={`${edge.source} → ${edge.target}`} onRemove={onRemove}>
+    <Panel title={`${edge.source} → ${edge.target}`} onRemove={steps.removeSteps}>
       <div className="field">
         <label htmlFor="port">Taken when {edge.source} leaves by</label>
-        <select id="port" value={edge.sourceHandle ?? ""} onChange={({ target }) => onChange(target.value)}>
-          <option value="">any port, when it has succeeded</option>
-          {[...ports].map((port) => (
+        <select
+          id="port"
+          value={drawnPortOf(edge, source, level)}
+          onChange={({ target }) => onChange(target.value)}
+        >
+          {!bodyPortOf(source, level) && <option value="">any port, when it has succeeded</option>}
+          {ports.map((port) => (
             <option key={port}>{port}</option>
           ))}
         </select>
         <small>{level === 2 && "error: when it has failed"}</small>
       </div>
+      <button onClick={({ currentTarget }) => steps.offer({ into: edge.id }, below(currentTarget))}>
+        <Plus size={13} aria-hidden="true" /> Put a step between
+      </button>
     </Panel>
   )
 }

@@ -1,94 +1,90 @@
 /** The canvas that is drawn on. */
 
-import {
-  addEdge,
-  Background,
-  type Connection,
-  Controls,
-  type EdgeChangeset,
-  type NodeChangeset,
-  ReactFlow,
-  useReactFlow,
-} from "@xyflow/react"
-import { useMemo } from "react"
-import { EDGE_TYPES } from "../../../graph/FlowEdge"
-import { ALL_DRAWN_MAX, FIT } from "../../../graph/fitting"
-import { NODE_TYPES, type StepData } from "../../../graph/StepNode"
+import { useReactFlow } from "@xyflow/react"
+import { ChevronsDown, ChevronsUp, Plus } from "lucide-react"
+import { useEffect, useMemo, useRef, useState } from "react"
+import { HEIGHT, WIDTH } from "../../../graph/layout"
+import type { Look } from "../../../graph/StepNode"
 import { marksOf } from "../../../parts/Findings"
-import { drawnEdge, type DrawnEdge, type DrawnStep } from "../drawing"
 import { useEditing } from "../editing"
-import { DRAGGED } from "../steps/StepPalette"
+import { DRAGGED, StepPalette } from "../steps/StepPalette"
+import { aimAt, Flow } from "./Flow"
+import { below, Popover } from "./Popover"
+import { type Shown, shownOf } from "./shown"
+import { useFollowing } from "./useFollowing"
+import { useKeys } from "./useKeys"
 import type { Steps } from "./useSteps"
+import "./canvas.css"
 
 interface StageProps {
   steps: Steps
   /** What the last run says of a step. Another function only when that has changed. */
-  look: (step: string) => Partial<StepData> | undefined
+  look: (step: string) => Look | undefined
 }
 
-export function Stage({ steps: { canvas, add, open }, look }: StageProps) {
-  const { drawing, verdict, change, setDrawing, choose } = useEditing()
+const NOTHING: Shown = { nodes: [], edges: [] }
+
+export function Stage({ steps, look }: StageProps) {
+  const editing = useEditing()
+  const { drawing, types, verdict } = editing
+  const { canvas, offered } = steps
   const { screenToFlowPosition } = useReactFlow()
-  const chosenSteps = drawing.steps.filter(({ selected }) => selected)
-  const connect = ({ source, target, sourceHandle }: Connection) =>
-    change("", (before) => ({
-      ...before,
-      edges: addEdge(drawnEdge({ source, target, sourceHandle }), before.edges),
-    }))
-  const marked = useMemo(() => {
-    const marks = marksOf(verdict)
-    return drawing.steps.map((step) => {
-      const [seen, mark] = [look(step.id), marks.get(step.id)]
-      return seen || mark ? { ...step, data: { ...step.data, ...seen, ...mark } } : step
-    })
-  }, [drawing.steps, verdict, look])
+  const [isLow, setLow] = useState(false) // on a phone: the panel has most of the room
+  const marks = useMemo(() => marksOf(verdict), [verdict])
+  const last = useRef(NOTHING)
+  const shown = useMemo(() => shownOf(drawing, look, marks, last.current), [drawing, look, marks])
+  useEffect(() => void (last.current = shown), [shown])
+  const isByHand = useFollowing(canvas, shown.nodes, steps.fits)
+  const onKeyDown = useKeys(editing, steps)
+  const latest = useRef({ editing, steps })
+  latest.current = { editing, steps }
   return (
     <div
-      className="canvas"
+      className={isLow ? "canvas low" : "canvas"}
       ref={canvas}
-      onDragOver={(event) => event.preventDefault()}
+      onDragOver={(event) => {
+        event.preventDefault()
+        if (event.dataTransfer.types.includes(DRAGGED)) aimAt({ x: event.clientX, y: event.clientY })
+      }}
+      onDragLeave={() => aimAt(undefined)}
       onDrop={(event) => {
         event.preventDefault()
         const type = event.dataTransfer.getData(DRAGGED)
-        if (type) add(type, screenToFlowPosition({ x: event.clientX - 98, y: event.clientY - 26 }))
-        else if (event.dataTransfer.files[0]) void open(event.dataTransfer.files[0])
+        const into = aimAt({ x: event.clientX, y: event.clientY })
+        aimAt(undefined)
+        const { x, y } = screenToFlowPosition({ x: event.clientX, y: event.clientY })
+        if (type) steps.add(type, { into, at: { x: x - WIDTH / 2, y: y - HEIGHT / 2 } })
+        else if (event.dataTransfer.files[0]) void steps.open(event.dataTransfer.files[0])
       }}
     >
-      <ReactFlow
-        nodes={marked}
-        edges={drawing.edges}
-        nodeTypes={NODE_TYPES}
-        edgeTypes={EDGE_TYPES}
-        fitView
-        fitViewOptions={FIT}
-        minZoom={0.05}
-        deleteKeyCode={["Delete", "Backspace"]}
-        onlyRenderVisibleElements={drawing.steps.length > ALL_DRAWN_MAX}
-        onNodesChange={(changes: NodeChangeset<DrawnStep>) =>
-          setDrawing((before) => ({ ...before, steps: changes.applyTo(before.steps) }))
-        }
-        onEdgesChange={(changes: EdgeChangeset<DrawnEdge>) =>
-          setDrawing((before) => ({ ...before, edges: changes.applyTo(before.edges) }))
-        }
-        onNodeClick={({ ctrlKey, metaKey, shiftKey }, { id }) => {
-          if (chosenSteps.length > 1 && !ctrlKey && !metaKey && !shiftKey) choose(id) // one of them alone
-        }}
-        onNodeDragStart={() => change("", (before) => ({ ...before }))}
-        onBeforeDelete={async () => {
-          change("", (before) => ({ ...before }))
-          return true
-        }}
-        onConnect={connect}
-        proOptions={{ hideAttribution: true }}
+      <div className="adding">
+        <button title="Add a step (+)" onClick={({ currentTarget }) => steps.offer({}, below(currentTarget))}>
+          <Plus size={14} aria-hidden="true" /> Add a step
+        </button>
+        {steps.isGathering && (
+          <button onClick={() => steps.setGathering(false)}>Stop choosing several</button>
+        )}
+      </div>
+      <div className="flow" onKeyDown={onKeyDown}>
+        <Flow nodes={shown.nodes} edges={shown.edges} latest={latest} isByHand={isByHand} />
+      </div>
+      <button
+        className="icon room"
+        aria-label={isLow ? "More room for the canvas" : "More room for the panel"}
+        onClick={() => setLow(!isLow)}
       >
-        <Background gap={20} size={1} />
-        <Controls showInteractive={false} />
-      </ReactFlow>
-      {!drawing.steps.length && (
+        {isLow ? <ChevronsDown size={16} /> : <ChevronsUp size={16} />}
+      </button>
+      {!shown.nodes.length && (
         <p className="invitation">
-          Drag a step here, or choose one on the left. A file can be dropped here too: of the Thaiyyal editor,
-          or any workflow in JSON or YAML.
+          Add a step, or drag one here. A file can be dropped here too: of the Thaiyyal editor, or any
+          workflow in JSON or YAML.
         </p>
+      )}
+      {offered && (
+        <Popover label="Add a step" at={offered.at} onClose={steps.withdraw}>
+          <StepPalette types={types} onAdd={(type) => steps.add(type, offered.where)} />
+        </Popover>
       )}
     </div>
   )

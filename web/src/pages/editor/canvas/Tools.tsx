@@ -1,56 +1,89 @@
-/** The buttons above the canvas, and their keys. */
+/** The buttons above the canvas: back, forth, and one menu for all else. */
 
-import { useReactFlow } from "@xyflow/react"
-import { ClipboardPaste, Copy, Download, FolderOpen, LayoutGrid, Redo2, Scissors, Undo2 } from "lucide-react"
-import { useEffect, useRef } from "react"
-import { FIT } from "../../../graph/fitting"
-import { layered } from "../../../graph/layout"
+import {
+  ClipboardPaste,
+  Copy,
+  CopyPlus,
+  Download,
+  FolderOpen,
+  Image,
+  LayoutGrid,
+  ListChecks,
+  Redo2,
+  Scissors,
+  SquareDashed,
+  StickyNote,
+  Undo2,
+} from "lucide-react"
+import { useRef } from "react"
 import { KINDS } from "../../../parts/opening"
-import { placed } from "../drawing"
 import { useEditing } from "../editing"
+import { chosen, everything, inWords } from "./choosing"
+import { type Item, Menu } from "./Menu"
+import { notesOf } from "./notes"
 import { partOf } from "./pasting"
-import { isElsewhere, useClipboard } from "./useClipboard"
+import { pictureOf } from "./picture"
+import { useClipboard } from "./useClipboard"
 import type { Steps } from "./useSteps"
 
-export function Tools({ steps: { removeSteps, paste, open } }: { steps: Steps }) {
-  const { story, drawing, definition, change, setDrawing, undo, redo } = useEditing()
-  const workflow = story.base
-  const { fitView } = useReactFlow()
+export function Tools({ steps }: { steps: Steps }) {
+  const { story, drawing, definition, setDrawing, undo, redo } = useEditing()
   const file = useRef<HTMLInputElement>(null)
-  const chosenSteps = drawing.steps.filter(({ selected }) => selected)
-  const [chosen] = chosenSteps
   const { copyBy, pasteBy } = useClipboard({
-    taken: () => chosen && { text: JSON.stringify(partOf(drawing), null, 2), steps: chosenSteps.length },
-    remove: removeSteps,
-    paste: (text) => void paste(text),
+    taken: () => {
+      const part = partOf(drawing)
+      const what = inWords(part.nodes!.length, notesOf(part).length)
+      return what ? { text: JSON.stringify(part, null, 2), what } : undefined
+    },
+    remove: steps.removeSteps,
+    paste: (text) => void steps.paste(text),
   })
-  const download = () => {
+  const title = `${story.base?.id ?? definition.name ?? "workflow"}`
+  const download = (text: string, type: string, ending: string) => {
     const link = document.createElement("a")
-    link.href = URL.createObjectURL(
-      new Blob([JSON.stringify(definition, null, 2)], { type: "application/json" }),
-    )
-    link.download = `${`${workflow?.id ?? definition.name ?? "workflow"}`.replace(/[^a-z0-9]+/gi, "_").toLowerCase()}_workflow.json`
+    link.href = URL.createObjectURL(new Blob([text], { type }))
+    link.download = `${title.replace(/[^a-z0-9]+/gi, "_").toLowerCase()}_workflow.${ending}`
     link.click()
     URL.revokeObjectURL(link.href)
   }
-  useEffect(() => {
-    const onKey = (event: KeyboardEvent) => {
-      if (!(event.ctrlKey || event.metaKey) || isElsewhere(event.target)) return
-      const key = event.key.toLowerCase()
-      if (key === "z") event.shiftKey ? redo() : undo()
-      else if (key === "a")
-        setDrawing((before) => ({
-          ...before,
-          steps: before.steps.map((step) => ({ ...step, selected: true })),
-        }))
-      else if (key === "y") redo()
-      else return
-      event.preventDefault()
-    }
-    addEventListener("keydown", onKey)
-    return () => removeEventListener("keydown", onKey)
-  })
-
+  const isOff = !drawing.steps.some(({ selected }) => selected) && !drawing.chosenNotes?.length
+  const groups: Item[][] = [
+    [
+      { title: "Copy", icon: Copy, keys: "Ctrl C", isOff, run: (button) => void copyBy(button) },
+      { title: "Cut", icon: Scissors, keys: "Ctrl X", isOff, run: (button) => void copyBy(button, true) },
+      { title: "Paste", icon: ClipboardPaste, keys: "Ctrl V", run: () => void pasteBy() },
+      { title: "Duplicate", icon: CopyPlus, keys: "Ctrl D", isOff, run: steps.duplicate },
+    ],
+    [
+      {
+        title: "Choose all",
+        icon: SquareDashed,
+        keys: "Ctrl A",
+        run: () => setDrawing((before) => chosen(before, everything(before))),
+      },
+      {
+        title: "Choose several",
+        icon: ListChecks,
+        isOn: steps.isGathering,
+        run: () => steps.setGathering(!steps.isGathering),
+      },
+      { title: "Add a note", icon: StickyNote, run: steps.addNote },
+      { title: "Tidy up", icon: LayoutGrid, isOff: !drawing.steps.length, run: steps.tidy },
+    ],
+    [
+      { title: "Open a file…", icon: FolderOpen, run: () => file.current?.click() },
+      {
+        title: "Download as a file",
+        icon: Download,
+        run: () => download(JSON.stringify(definition, null, 2), "application/json", "json"),
+      },
+      {
+        title: "Download as a picture",
+        icon: Image,
+        run: () => download(pictureOf(drawing, title), "image/svg+xml", "svg"),
+      },
+    ],
+  ]
   return (
     <>
       <button className="icon quiet" aria-label="Undo" title="Undo (Ctrl Z)" onClick={undo}>
@@ -59,54 +92,7 @@ export function Tools({ steps: { removeSteps, paste, open } }: { steps: Steps })
       <button className="icon quiet" aria-label="Redo" title="Redo (Ctrl Y)" onClick={redo}>
         <Redo2 size={15} />
       </button>
-      <button
-        className="icon quiet"
-        aria-label="Copy steps"
-        title="Copy the chosen steps (Ctrl C)"
-        disabled={!chosen}
-        onClick={({ currentTarget }) => void copyBy(currentTarget)}
-      >
-        <Copy size={15} />
-      </button>
-      <button
-        className="icon quiet"
-        aria-label="Cut steps"
-        title="Cut the chosen steps (Ctrl X)"
-        disabled={!chosen}
-        onClick={({ currentTarget }) => void copyBy(currentTarget, true)}
-      >
-        <Scissors size={15} />
-      </button>
-      <button
-        className="icon quiet"
-        aria-label="Paste steps"
-        title="Paste steps, or the text of a workflow (Ctrl V)"
-        onClick={() => void pasteBy()}
-      >
-        <ClipboardPaste size={15} />
-      </button>
-      <button
-        className="icon quiet"
-        aria-label="Tidy up"
-        title="Tidy up"
-        onClick={() => {
-          change("", (before) => placed(before, layered(definition.nodes ?? [], definition.edges ?? [])))
-          setTimeout(() => void fitView(FIT), 50)
-        }}
-      >
-        <LayoutGrid size={15} />
-      </button>
-      <button
-        className="icon quiet"
-        aria-label="Open a file"
-        title="Open a file"
-        onClick={() => file.current?.click()}
-      >
-        <FolderOpen size={15} />
-      </button>
-      <button className="icon quiet" aria-label="Download as a file" title="Download" onClick={download}>
-        <Download size={15} />
-      </button>
+      <Menu label="More" groups={groups} />
       <input
         ref={file}
         type="file"
@@ -114,7 +100,7 @@ export function Tools({ steps: { removeSteps, paste, open } }: { steps: Steps })
         aria-label="A workflow as JSON or YAML"
         hidden
         onChange={({ target }) => {
-          if (target.files?.[0]) void open(target.files[0])
+          if (target.files?.[0]) void steps.open(target.files[0])
           target.value = ""
         }}
       />

@@ -1,18 +1,23 @@
 /** Steps as text, which other windows, editors and files take, and steps out of such a text. */
 
 import type { Definition } from "../../../api"
-import { positionsOf } from "../../../graph/layout"
-import { definitionOf, type Drawing, drawnEdge, drawnStep, freeId, idsOf } from "../drawing"
+import { around, type Box, freePlace } from "../../../graph/layout"
+import { definitionOf, type Drawing, drawingOf, drawnEdge, freeId, idsOf } from "../drawing"
+import { boxesOf, takenOf } from "./boxes"
+import { chosen, heldOf } from "./choosing"
+import { notesOf, withNewNotes } from "./notes"
 import type { Names } from "./renaming"
 
-/** The chosen steps and the edges between them, as a workflow of their own. */
+/** The chosen steps with the edges between them, and the chosen notes, as a workflow of their own. */
 export function partOf(drawing: Drawing): Definition {
-  const ids = new Set(drawing.steps.filter(({ selected }) => selected).map(({ id }) => id))
+  const ids = heldOf(drawing)
   const { language, nodes, edges } = definitionOf(drawing)
+  const notes = notesOf(drawing.rest).filter(({ id }) => drawing.chosenNotes?.includes(id))
   return {
     ...(language ? { language } : {}),
     nodes: nodes!.filter(({ id }) => ids.has(id)),
     edges: edges!.filter(({ source, target }) => ids.has(source) && ids.has(target)),
+    ...(notes.length ? { _notes: notes } : {}),
   }
 }
 
@@ -33,44 +38,34 @@ export function newNames(drawing: Drawing, part: Definition): Names {
   return names
 }
 
-export interface Box {
-  x: number
-  y: number
-  width: number
-  height: number
-}
-
-const LINE = 74 // from one step to the one below it
-
-/** With the steps of a part, which are chosen then. They stand to each other as they did, where no other step is, and in
- * `view`. Their ids are free. Where nothing is drawn yet, its language, inputs and title come with them. */
+/** With the steps and notes of a part, which are chosen then. They stand to each other as they did, where nothing else is,
+ * and in `view`. The ids of its steps are free. Where nothing is drawn yet, its language, inputs and title come with them. */
 export function withPart(drawing: Drawing, part: Definition, view: Box): Drawing {
-  const positions = positionsOf(part)
-  const places = [...positions.values()]
-  const middle = (along: "x" | "y") =>
-    (Math.min(...places.map((at) => at[along])) + Math.max(...places.map((at) => at[along]))) / 2
+  const drawn = drawingOf(part)
+  const notes = notesOf(part)
+  if (!drawn.steps.length && !notes.length) return drawing
+  const all = around([...boxesOf(drawn).values(), ...notes.map((note) => ({ ...note, ...note.position }))])
+  const middle = { x: all.x + all.width / 2, y: all.y + all.height / 2 }
   const isIn = (begin: number, length: number, at: number) => at > begin && at < begin + length
-  const isSeen = isIn(view.x, view.width, middle("x")) && isIn(view.y, view.height, middle("y"))
-  const x = isSeen ? 0 : Math.round(view.x + view.width / 2 - middle("x"))
-  let y = isSeen ? 0 : Math.round(view.y + view.height / 2 - middle("y"))
-  const taken = drawing.steps.map(({ position }) => position)
-  const isTaken = () =>
-    places.some((at) =>
-      taken.some((other) => Math.abs(other.x - at.x - x) < 200 && Math.abs(other.y - at.y - y) < 60),
-    )
-  while (isTaken()) y += LINE
-  const steps = part.nodes!.map((node) => {
-    const at = positions.get(node.id)!
-    return { ...drawnStep(node, { x: at.x + x, y: at.y + y }, part.edges ?? []), selected: true }
+  const isSeen = isIn(view.x, view.width, middle.x) && isIn(view.y, view.height, middle.y)
+  const centred = { x: view.x + (view.width - all.width) / 2, y: view.y + (view.height - all.height) / 2 }
+  const place = freePlace(isSeen ? all : { ...all, ...centred }, takenOf(drawing))
+  const by = { x: Math.round(place.x - all.x), y: Math.round(place.y - all.y) }
+  const moved = <T extends { position: { x: number; y: number } }>(one: T) => ({
+    ...one,
+    position: { x: one.position.x + by.x, y: one.position.y + by.y },
   })
-  const { nodes: _, edges: __, language, ...others } = part
-  const rest = { ...others, ...drawing.rest, language }
-  return {
-    rest: drawing.steps.length ? drawing.rest : rest,
-    steps: [...drawing.steps.map((step) => ({ ...step, selected: false })), ...steps],
-    edges: [
-      ...drawing.edges.map((edge) => ({ ...edge, selected: false })),
-      ...(part.edges ?? []).map(drawnEdge),
-    ],
-  }
+  const edgeIds = new Set(drawing.edges.flatMap(({ data }) => data.edge.id ?? []))
+  const edges = (part.edges ?? []).map((edge) => {
+    if (typeof edge.id !== "string") return drawnEdge(edge)
+    const id = freeId(edgeIds, edge.id) // the Thaiyyal editor draws one edge for an id
+    edgeIds.add(id)
+    return drawnEdge({ ...edge, id })
+  })
+  const { _notes, language, ...others } = drawn.rest
+  const isFirst = !drawing.steps.length && drawn.steps.length > 0
+  const rest = isFirst ? { ...others, ...drawing.rest, language } : drawing.rest
+  const steps = [...drawing.steps, ...drawn.steps.map(moved)]
+  const next = withNewNotes({ rest, steps, edges: [...drawing.edges, ...edges] }, notes.map(moved))
+  return chosen(next, { steps: [...idsOf(drawn)], notes: next.chosenNotes })
 }

@@ -1,7 +1,7 @@
 /** Other ids for steps, also where expressions name them: the node reads those, as it runs them. */
 
-import { type Definition, type Place, post } from "../../../api"
-import { type Drawing, drawnStep, edgesOf } from "../drawing"
+import { type Definition, type Place, post, type WorkflowNode } from "../../../api"
+import { type Drawing, withPinsOf } from "../drawing"
 import { type Fault, faultOf } from "../../../parts/useValidation"
 
 export type Names = Record<string, string>
@@ -29,17 +29,23 @@ export const hasSameSteps = (one: Drawing, other: Drawing) =>
   one.steps.length === other.steps.length &&
   one.steps.every(({ data }, place) => data.node === other.steps[place].data.node)
 
+/** A label that only repeats the id follows it. */
+export function withLabel(node: WorkflowNode, names: Names): WorkflowNode {
+  const label = node.data?.label
+  const follows = typeof label === "string" && Object.hasOwn(names, label) && names[label] === node.id
+  return follows ? { ...node, data: { ...node.data, label: node.id } } : node
+}
+
 /** The drawing with the nodes of its own definition under other ids. */
 export function withNames(drawing: Drawing, { nodes }: Definition, names: Names): Drawing {
+  const nameOf = (id: string) => (Object.hasOwn(names, id) ? names[id] : id)
   const edges = drawing.edges.map((edge) => {
-    const [source, target] = [edge.source, edge.target].map((id) =>
-      Object.hasOwn(names, id) ? names[id] : id,
-    )
+    const [source, target] = [nameOf(edge.source), nameOf(edge.target)]
     return source === edge.source && target === edge.target ? edge : { ...edge, source, target }
   })
-  const steps = drawing.steps.map((step, place) => ({
-    ...drawnStep(nodes![place], step.position, edgesOf(edges)),
-    selected: step.selected,
-  }))
-  return { ...drawing, steps, edges }
+  const steps = drawing.steps.map((step, place) => {
+    const node = withLabel(nodes![place], names)
+    return { ...step, id: node.id, data: { node } }
+  })
+  return { ...drawing, steps, edges, rest: withPinsOf(drawing.rest, nameOf) }
 }

@@ -1,13 +1,12 @@
 /** Copy, cut and paste of steps: by keys, which work where browsers give pages no clipboard, too, and by buttons. */
 
 import { useEffect } from "react"
-import { several } from "../../../format"
 import { attempt, copy, say } from "../../../parts/basics"
 import { textOfBytes } from "../../../parts/reading"
 
 interface Clipboard {
-  /** The chosen steps as text; undefined: none is chosen. */
-  taken: () => { text: string; steps: number } | undefined
+  /** What is chosen as text, and in words; undefined: nothing is. */
+  taken: () => { text: string; what: string } | undefined
   remove: () => void
   paste: (text: string) => void
 }
@@ -18,7 +17,7 @@ export const isElsewhere = (target: EventTarget | null) =>
   (target instanceof Element && !!target.closest("input:not([type=checkbox]), textarea, [contenteditable]"))
 
 export function useClipboard({ taken, remove, paste }: Clipboard) {
-  const told = (steps: number, isCut: boolean) => `${several(steps, "step")} ${isCut ? "cut" : "copied"}`
+  const told = (what: string, isCut: boolean) => `${what} ${isCut ? "cut" : "copied"}`
   useEffect(() => {
     const onCopy = (event: ClipboardEvent) => {
       const found = isElsewhere(event.target) || getSelection()?.toString() ? undefined : taken()
@@ -26,7 +25,7 @@ export function useClipboard({ taken, remove, paste }: Clipboard) {
       event.preventDefault()
       event.clipboardData!.setData("text/plain", found.text)
       if (event.type === "cut") remove()
-      say(told(found.steps, event.type === "cut"))
+      say(told(found.what, event.type === "cut"))
     }
     const onPaste = (event: ClipboardEvent) => {
       if (isElsewhere(event.target)) return
@@ -49,7 +48,7 @@ export function useClipboard({ taken, remove, paste }: Clipboard) {
     copyBy: async (button: HTMLElement, isCut = false) => {
       const found = taken()
       if (!found) return
-      const isDone = await attempt(told(found.steps, isCut), () => copy(found.text, button))
+      const isDone = await attempt(told(found.what, isCut), () => copy(found.text, button))
       if (isDone && isCut) remove()
     },
     pasteBy: async () => {

@@ -1,62 +1,75 @@
-/** What is done with steps on the canvas: add, remove, rename, paste, open a file. */
+/** What is done with steps and notes on the canvas: add, remove, rename, paste, tidy up, open a file. */
 
 import { useReactFlow } from "@xyflow/react"
-import { useEffect, useRef } from "react"
-import type { Problem } from "../../../api"
-import { FIT } from "../../../graph/fitting"
+import { useEffect, useRef, useState } from "react"
+import type { Definition, Problem } from "../../../api"
+import { type Box, freePlace, layered, type Point } from "../../../graph/layout"
 import { say } from "../../../parts/basics"
 import { takeHanded, workflowIn, workflowOf } from "../../../parts/opening"
-import { BEGINNINGS, definitionOf, drawingOf, drawnEdge, drawnStep, freeId, idsOf } from "../drawing"
+import type { Fault } from "../../../parts/useValidation"
+import { BEGINNINGS, definitionOf, drawingOf, placed } from "../drawing"
 import type { Editing } from "../editing"
-import { looksLikeWorkflow, newNames, withPart } from "./pasting"
-import { hasSameSteps, renamed, withNames } from "./renaming"
+import { type Where, withNewStep, withoutChosen } from "./adding"
+import { takenOf } from "./boxes"
+import { choiceOf, chosen } from "./choosing"
+import { focusFirstField } from "./focus"
+import { NEW_NOTE, NOTES_MAX, notesOf, withNewNotes } from "./notes"
+import { looksLikeWorkflow, newNames, partOf, withPart } from "./pasting"
+import { below } from "./Popover"
+import { hasSameSteps, renamed, withLabel, withNames } from "./renaming"
 
 export type Steps = ReturnType<typeof useSteps>
 
+const TOO_MANY_NOTES = `A drawing has ${NOTES_MAX} notes at most: remove one, or write into one that is there.`
+
 export function useSteps({ drawing, level, change }: Editing) {
-  const { screenToFlowPosition, fitView } = useReactFlow()
+  const { screenToFlowPosition } = useReactFlow()
   const canvas = useRef<HTMLDivElement>(null)
-  const add = (type: string, position?: { x: number; y: number }) => {
-    const box = canvas.current!.getBoundingClientRect()
-    const middle = () =>
-      screenToFlowPosition({ x: box.x + box.width / 2 - 98, y: box.y + box.height / 2 - 26 })
-    change("", (before) => {
-      const after = position ? undefined : before.steps.find(({ selected }) => selected)
-      const place = {
-        ...(position ?? (after ? { x: after.position.x + 252, y: after.position.y } : middle())),
-      }
-      while (
-        before.steps.some(
-          (step) => Math.abs(step.position.x - place.x) < 60 && Math.abs(step.position.y - place.y) < 40,
-        )
-      )
-        place.y += 74
-      const node = { id: freeId(idsOf(before), type), type, data: BEGINNINGS[type] ?? {} }
-      const edges = after
-        ? [
-            ...before.edges,
-            drawnEdge({ source: after.id, target: node.id, sourceHandle: after.data.ports[0] }),
-          ]
-        : before.edges
-      return {
-        ...before,
-        steps: [
-          ...before.steps.map((step) => ({ ...step, selected: false })),
-          { ...drawnStep(node, place, []), selected: true },
-        ],
-        edges,
-      }
-    })
-  }
-  const removeSteps = () =>
-    change("", (before) => {
-      const steps = before.steps.filter(({ selected }) => !selected)
-      const left = new Set(steps.map(({ id }) => id))
-      const edges = before.edges.filter(({ source, target }) => left.has(source) && left.has(target))
-      return { ...before, steps, edges }
-    })
   const present = useRef(drawing)
   present.current = drawing
+  /** The palette, at a place of the window, and where the step belongs that is taken from it. */
+  const [offered, setOffered] = useState<{ where: Where; at: Point }>()
+  /** Each click chooses one more: for fingers, which have no Ctrl. */
+  const [isGathering, setGathering] = useState(false)
+  const [fits, setFits] = useState(0)
+  const showAll = () => setFits((before) => before + 1)
+
+  const seen = (): Box => {
+    const { left, right, top, bottom } = canvas.current!.getBoundingClientRect()
+    const [begin, end] = [
+      screenToFlowPosition({ x: left, y: top }),
+      screenToFlowPosition({ x: right, y: bottom }),
+    ]
+    return { ...begin, width: end.x - begin.x, height: end.y - begin.y }
+  }
+  const middle = (): Point => {
+    const { x, y, width, height } = seen()
+    return { x: x + width / 2, y: y + height / 2 }
+  }
+  const add = (type: string, where: Where = {}) => {
+    const [data, at] = [BEGINNINGS[type] ?? {}, middle()]
+    setOffered(undefined)
+    change("", (before) => withNewStep(before, type, data, where, at))
+    focusFirstField()
+  }
+  const offer = (where: Where, at?: Point) => {
+    const beside = canvas.current!.querySelector(".react-flow__node.selected")
+    setOffered({ where, at: at ?? below(beside ?? canvas.current!.querySelector(".adding")!) })
+  }
+  const addNote = () => {
+    if (notesOf(drawing.rest).length >= NOTES_MAX) return say(TOO_MANY_NOTES, { bad: true })
+    const { x, y } = middle()
+    change("", (before) => {
+      const wanted = { ...NEW_NOTE, x: x - NEW_NOTE.width / 2, y: y - NEW_NOTE.height / 2 }
+      const position = freePlace(wanted, takenOf(before))
+      const next = withNewNotes(before, [{ id: "note", text: "", position, ...NEW_NOTE }])
+      return chosen(next, { notes: next.chosenNotes })
+    })
+    focusFirstField()
+  }
+  const removeSteps = () => {
+    if (Object.values(choiceOf(present.current)).some((ids) => ids.length)) change("", withoutChosen)
+  }
   const rename = async (id: string, to: string): Promise<boolean> => {
     const names = { [id]: to }
     try {
@@ -73,47 +86,54 @@ export function useSteps({ drawing, level, change }: Editing) {
       return false
     }
   }
+  /** Throws what the node has against the new ids. */
+  const insert = async (part: Definition, doubts: Fault[]) => {
+    if (notesOf(present.current.rest).length + notesOf(part).length > NOTES_MAX)
+      throw new Error(TOO_MANY_NOTES)
+    for (;;) {
+      const names = newNames(present.current, part)
+      if (!Object.keys(names).length) break
+      const next = await renamed(part, names) // meanwhile somebody may have drawn on
+      part = { ...next.definition, nodes: next.definition.nodes!.map((node) => withLabel(node, names)) }
+      doubts = [...doubts, ...next.doubts]
+    }
+    const [isFirst, view] = [!present.current.steps.length, seen()]
+    change("", (before) => withPart(before, part, view), doubts)
+    if (isFirst) showAll()
+    else if (part.nodes!.length && (part.language ?? 1) !== level)
+      say(
+        `They are written in language ${part.language ?? 1}, and this workflow in ${level}: see what is marked.`,
+      )
+  }
   const paste = async (text: string) => {
     if (!looksLikeWorkflow(text)) {
       say("There are no steps on the clipboard. Copy some here, or the text of a workflow.")
       return
     }
     try {
-      const opened = await workflowOf(text, "the pasted text")
-      for (let part = opened.definition, doubts = opened.doubts; ;) {
-        const names = newNames(present.current, part)
-        if (!Object.keys(names).length) {
-          const isFirst = !present.current.steps.length
-          change("", (before) => withPart(before, part, seen()), doubts)
-          if (isFirst) setTimeout(() => void fitView(FIT), 50)
-          else if ((part.language ?? 1) !== level)
-            say(
-              `They are written in language ${part.language ?? 1}, and this workflow in ${level}: see what is marked.`,
-            )
-          return
-        }
-        const next = await renamed(part, names) // meanwhile somebody may have drawn on
-        part = next.definition
-        doubts = [...doubts, ...next.doubts]
-      }
+      const { definition, doubts } = await workflowOf(text, "the pasted text")
+      await insert(definition, doubts)
     } catch (error) {
       say(`Nothing was pasted: ${(error as Error).message}`, { bad: true })
     }
   }
-  const seen = () => {
-    const { left, right, top, bottom } = canvas.current!.getBoundingClientRect()
-    const [begin, end] = [
-      screenToFlowPosition({ x: left, y: top }),
-      screenToFlowPosition({ x: right, y: bottom }),
-    ]
-    return { ...begin, width: end.x - begin.x, height: end.y - begin.y }
+  const duplicate = () => {
+    const part = partOf(drawing)
+    if (!part.nodes!.length && !part._notes) return
+    insert(part, []).catch((error: Error) => say(`Nothing was duplicated: ${error.message}`, { bad: true }))
+  }
+  const tidy = () => {
+    const { nodes, edges } = definitionOf(drawing)
+    const positions = layered(nodes!, edges!, level)
+    change("", (before) => placed(before, positions))
+    showAll()
   }
   const open = async (chosenFile: File) => {
     try {
       const opened = await workflowIn(chosenFile)
       const drawn = drawingOf(opened.definition)
       change("", () => drawn, opened.doubts)
-      setTimeout(() => void fitView(FIT), 50)
+      showAll()
     } catch (error) {
       say(`${chosenFile.name} was not opened: ${(error as Error).message}`, { bad: true })
     }
@@ -122,5 +142,9 @@ export function useSteps({ drawing, level, change }: Editing) {
     const file = takeHanded()
     if (file) void open(file)
   }, [])
-  return { canvas, add, removeSteps, rename, paste, open }
+  const withdraw = () => setOffered(undefined)
+  return {
+    ...{ canvas, fits, offered, offer, withdraw, isGathering, setGathering },
+    ...{ add, addNote, removeSteps, rename, paste, duplicate, tidy, open },
+  }
 }

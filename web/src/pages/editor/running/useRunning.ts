@@ -4,6 +4,7 @@ import { createContext, use, useCallback, useMemo, useRef, useState } from "reac
 import { at, type Definition, ENDED, type Execution, type Place, post, Problem } from "../../../api"
 import { sentAhead } from "../../../files"
 import { brief } from "../../../format"
+import { portTaken } from "../../../graph/FlowEdge"
 import type { StepData } from "../../../graph/StepNode"
 import { sendable } from "../../../json"
 import { attempt } from "../../../parts/basics"
@@ -145,6 +146,7 @@ export function useRunning(draft: string, definition: Definition, first: string 
         runs: rounds?.join("/"),
         value: value === undefined ? undefined : brief(value),
         error: error?.message,
+        port: portTaken(value),
         isStale: stale.has(id),
       })
     for (const [id, value] of Object.entries(results))

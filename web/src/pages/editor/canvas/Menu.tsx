@@ -1,0 +1,74 @@
+/** What is seldom needed, behind one button. */
+
+import { Check, Ellipsis, type LucideIcon } from "lucide-react"
+import { Fragment, type KeyboardEvent, useRef, useState } from "react"
+import { flushSync } from "react-dom"
+import type { Point } from "../../../graph/layout"
+import { below, Popover } from "./Popover"
+
+export interface Item {
+  title: string
+  icon: LucideIcon
+  keys?: string
+  isOff?: boolean
+  /** Of one that is switched on and off. */
+  isOn?: boolean
+  run: (button: HTMLElement) => void
+}
+
+function onKeyDown(event: KeyboardEvent<HTMLElement>) {
+  const items = [...event.currentTarget.querySelectorAll<HTMLElement>("button:enabled")]
+  const place = items.indexOf(event.target as HTMLElement)
+  const next = { ArrowDown: place + 1, ArrowUp: place - 1, Home: 0, End: -1 }[event.key]
+  if (next === undefined) return
+  event.preventDefault()
+  items.at(next % items.length)!.focus()
+}
+
+export function Menu({ label, groups }: { label: string; groups: Item[][] }) {
+  const button = useRef<HTMLButtonElement>(null)
+  const [at, setAt] = useState<Point>()
+  return (
+    <>
+      <button
+        ref={button}
+        className="icon quiet"
+        aria-label={label}
+        title={label}
+        aria-haspopup="menu"
+        aria-expanded={!!at}
+        onClick={() => setAt(below(button.current!))}
+      >
+        <Ellipsis size={16} />
+      </button>
+      {at && (
+        <Popover label={label} at={at} onClose={() => setAt(undefined)}>
+          <div className="menu" role="menu" aria-label={label} onKeyDown={onKeyDown}>
+            {groups.map((items, place) => (
+              <Fragment key={place}>
+                {place > 0 && <hr />}
+                {items.map(({ title, icon: Icon, keys, isOff, isOn, run }) => (
+                  <button
+                    key={title}
+                    className="quiet"
+                    role={isOn === undefined ? "menuitem" : "menuitemcheckbox"}
+                    aria-checked={isOn}
+                    disabled={isOff}
+                    onClick={() => {
+                      flushSync(() => setAt(undefined)) // what it does may need the page, which a dialog holds off
+                      run(button.current!)
+                    }}
+                  >
+                    <Icon size={14} aria-hidden="true" /> {title}
+                    {isOn && <Check size={14} aria-hidden="true" />}
+                    {keys && <kbd aria-hidden="true">{keys}</kbd>}
+                  </button>
+                ))}
+              </Fragment>
+            ))}
+          </div>
+        </Popover>
+      )}
+    </>
+  )
+}

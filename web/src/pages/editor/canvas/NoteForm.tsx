@@ -1,0 +1,72 @@
+/** The panel of the chosen note. */
+
+import { useId, useState } from "react"
+import { count } from "../../../format"
+import { useEditing } from "../editing"
+import { Panel } from "../Panel"
+import { type Note, SIDE, TEXT_MAX, withNote } from "./notes"
+
+export function NoteForm({ note, onRemove }: { note: Note; onRemove: () => void }) {
+  const { change } = useEditing()
+  const set = (changes: Partial<Note>) =>
+    change(`note ${note.id}`, (before) => withNote(before, note.id, changes))
+  return (
+    <Panel title="Note" onRemove={onRemove}>
+      <div className="field">
+        <label htmlFor="note-text">Text</label>
+        <textarea
+          id="note-text"
+          maxLength={TEXT_MAX}
+          value={note.text}
+          onChange={({ target }) => set({ text: target.value })}
+        />
+        <small role="status">
+          {note.text.length >= TEXT_MAX
+            ? `A note has ${count(TEXT_MAX)} characters at most: put the rest into another.`
+            : "For those who read the drawing: it changes nothing of what runs."}
+        </small>
+      </div>
+      <div className="sides">
+        <Side label="Width" value={note.width} onChange={(width) => set({ width })} />
+        <Side label="Height" value={note.height} onChange={(height) => set({ height })} />
+      </div>
+    </Panel>
+  )
+}
+
+function Side({
+  label,
+  value,
+  onChange,
+}: {
+  label: string
+  value: number
+  onChange: (side: number) => void
+}) {
+  const id = useId()
+  const [typed, setTyped] = useState<string>() // on the way to 200 there is a 2
+  const fits = (text: string) => Number(text) >= SIDE.min && Number(text) <= SIDE.max
+  const isWrong = typed !== undefined && !fits(typed)
+  return (
+    <div className="field">
+      <label htmlFor={id}>{label}</label>
+      <input
+        id={id}
+        type="number"
+        {...SIDE}
+        value={typed ?? value}
+        aria-invalid={isWrong}
+        onChange={({ target }) => {
+          setTyped(target.value)
+          if (fits(target.value)) onChange(Math.round(Number(target.value)))
+        }}
+        onBlur={() => setTyped(undefined)}
+      />
+      {isWrong && (
+        <small className="bad">
+          from {SIDE.min} to {count(SIDE.max)}
+        </small>
+      )}
+    </div>
+  )
+}

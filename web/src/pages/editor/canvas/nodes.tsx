@@ -1,0 +1,48 @@
+/** What stands on the editor's canvas: a step that can be folded where it is a loop, and a note. */
+
+import { type Node, type NodeProps, NodeResizeControl } from "@xyflow/react"
+import { ChevronsLeftRight, ChevronsRightLeft } from "lucide-react"
+import { createContext, memo, use } from "react"
+import { several } from "../../../format"
+import { isSameStep, type StepNodeType, StepView } from "../../../graph/StepNode"
+import { type Note, SIDE } from "./notes"
+
+export type NoteNodeType = Node<{ note: Note }, "note">
+
+/** Always the same function: the editor's own context is another with each key, and all steps would be drawn again. */
+export const Folding = createContext<(loop: string, isFolded: boolean) => void>(() => {})
+
+function Step({ id, data, selected }: NodeProps<StepNodeType>) {
+  const fold = use(Folding)
+  const folded = data.folded as number
+  return (
+    <StepView id={id} data={data} selected={selected}>
+      {!!data.hasBody && (
+        <button
+          className={folded ? "folding nodrag folded" : "folding nodrag"}
+          aria-label={`${folded ? `${several(folded, "step")} folded` : "Fold"}: the body of ${id}`}
+          aria-expanded={!folded}
+          tabIndex={selected ? 0 : -1}
+          onClick={(event) => {
+            event.stopPropagation()
+            fold(id, !folded)
+          }}
+        >
+          {folded ? <ChevronsLeftRight size={11} /> : <ChevronsRightLeft size={11} />}
+          {folded ? `${several(folded, "step")} folded` : "fold"}
+        </button>
+      )}
+    </StepView>
+  )
+}
+
+const NoteView = ({ data: { note }, selected }: NodeProps<NoteNodeType>) => (
+  <>
+    <div className={selected ? "sticky selected" : "sticky"}>{note.text || <em>An empty note</em>}</div>
+    {selected && (
+      <NodeResizeControl minWidth={SIDE.min} minHeight={SIDE.min} maxWidth={SIDE.max} maxHeight={SIDE.max} />
+    )}
+  </>
+)
+
+export const NODE_TYPES = { step: memo(Step, isSameStep), note: memo(NoteView) }

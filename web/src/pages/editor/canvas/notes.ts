@@ -1,0 +1,66 @@
+/** Notes on the canvas: plain text, kept in the definition under `_notes`, which the engine passes over. */
+
+import type { Definition } from "../../../api"
+import { isPoint, type Point } from "../../../graph/layout"
+import { type Drawing, freeId } from "../drawing"
+
+export const NOTES_MAX = 200
+export const TEXT_MAX = 4000 // characters of one
+export const SIDE = { min: 48, max: 4000 }
+export const NEW_NOTE = { width: 220, height: 96 }
+
+export interface Note {
+  id: string
+  text: string
+  position: Point
+  width: number
+  height: number
+}
+
+/** What else stands there is not drawn, and stays. */
+const entriesOf = ({ _notes }: Definition): unknown[] => (_notes == null ? [] : [_notes].flat())
+
+function isNote(entry: unknown): entry is Note {
+  const { id, text, position, width, height } = (entry ?? {}) as Partial<Note>
+  const isSide = (side: unknown) => typeof side === "number" && side > 0 && side <= SIDE.max
+  return (
+    typeof id === "string" && typeof text === "string" && isPoint(position) && isSide(width) && isSide(height)
+  )
+}
+
+export function notesOf(rest: Definition): Note[] {
+  const ids = new Set<string>()
+  return entriesOf(rest)
+    .filter(isNote)
+    .filter(({ id }) => !ids.has(id) && ids.add(id))
+    .slice(0, NOTES_MAX)
+}
+
+function withEntries(drawing: Drawing, entries: unknown[]): Drawing {
+  const { _notes, ...rest } = drawing.rest
+  return { ...drawing, rest: entries.length ? { ...drawing.rest, _notes: entries } : rest }
+}
+
+/** Each note as `next` gives it; without those for which it gives nothing. */
+export function withNotes(drawing: Drawing, next: (note: Note) => Note | undefined): Drawing {
+  const [before, notes] = [entriesOf(drawing.rest), new Set<unknown>(notesOf(drawing.rest))]
+  const entries = before.flatMap((entry) => (notes.has(entry) ? (next(entry as Note) ?? []) : [entry]))
+  const isSame = entries.length === before.length && entries.every((entry, place) => entry === before[place])
+  return isSame ? drawing : withEntries(drawing, entries)
+}
+
+export const withNote = (drawing: Drawing, id: string, changes: Partial<Note>) =>
+  withNotes(drawing, (note) => (note.id === id ? { ...note, ...changes } : note))
+
+/** They get free ids, and are the chosen notes. */
+export function withNewNotes(drawing: Drawing, notes: Note[]): Drawing {
+  if (!notes.length) return { ...drawing, chosenNotes: [] }
+  const ids = new Set(notesOf(drawing.rest).map(({ id }) => id))
+  const added = notes.map((note) => {
+    const id = freeId(ids, note.id)
+    ids.add(id)
+    return { ...note, id }
+  })
+  const next = withEntries(drawing, [...entriesOf(drawing.rest), ...added])
+  return { ...next, chosenNotes: added.map(({ id }) => id) }
+}
