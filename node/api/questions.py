@@ -80,17 +80,22 @@ class ListWorkflows(Question[tuple[list[WorkflowView], str | None]], frozen=True
 
 
 class RegisterWorkflow(Change[WorkflowView], frozen=True, tag=3):
-    """Equal content gives the same version again."""
+    """Equal content gives the same version again. `if_version`: see the command; raises Conflict."""
 
     asked_by = "any node"
     workflow_id: str
     payload: Plain
     name: str = ""
     description: str = ""
+    if_version: int | None = None
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> WorkflowView:
         return await leader.register_workflow(
-            workflow_id=self.workflow_id, payload=self.payload, name=self.name, description=self.description
+            workflow_id=self.workflow_id,
+            payload=self.payload,
+            name=self.name,
+            description=self.description,
+            if_version=self.if_version,
         )
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from node.caller import current_caller
 from node.coordinator.definitions import Compiled
 from node.coordinator.engine import WorkflowView
@@ -19,7 +21,13 @@ if TYPE_CHECKING:
 
 
 async def register_workflow(
-    coordinator: Coordinator, *, workflow_id: str, payload: bytes, name: str = "", description: str = ""
+    coordinator: Coordinator,
+    *,
+    workflow_id: str,
+    payload: bytes,
+    name: str = "",
+    description: str = "",
+    if_version: int | None = None,
 ) -> WorkflowView:
     """Equal content gives the same version again."""
     coordinator.rights.check_workflow(workflow_id)
@@ -33,8 +41,15 @@ async def register_workflow(
     if not coordinator._leader.has_definition(compiled.plan):
         first = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
         size = len(compiled.payload) + len(compiled.control_bytes)
+    command = c.RegisterWorkflow(
+        key_of(own_tenant(), workflow_id), compiled.plan, name, description, if_version
+    )
+    if why := command.why_late(coordinator.replica.state.workflows.get(command.workflow_id)):
+        raise Conflict(why)
+    if coordinator.cluster_level() < 6:  # other replicas would not read the field
+        command = replace(command, if_version=None)
     version: Version = await coordinator.propose(
-        c.RegisterWorkflow(key_of(own_tenant(), workflow_id), compiled.plan, name, description),
+        command,
         size=size + len(name) + len(description),
         first=first,
     )

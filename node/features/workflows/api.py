@@ -11,6 +11,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 from msgspec import json as msgspec_json
+from msgspec.structs import replace
 
 from node.api.bodies import WorkflowId, WorkflowObject, without_lone_surrogates
 from node.api.openapi.schema import (
@@ -32,7 +33,9 @@ from node.api.render import page_json, workflow_object
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
-from node.errors import NotFound, Problem
+from node.caller import DRY_RUN, acting_as
+from node.coordinator.run.commands.workflows import late_text
+from node.errors import AgreementNeeded, Conflict, NotFound, Problem
 from node.rights.permissions import Permission
 from workflow.renaming import renamed, with_inputs_renamed
 
@@ -44,12 +47,14 @@ _AS_WRITTEN: Final = msgspec_json.Encoder(decimal_format="number")
 
 
 class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/workflows`: `id` names the workflow; without it the id is made from `name`."""
+    """`POST /v1/workflows`: `id` names the workflow; without it the id is made from `name`. `if_version`:
+    only while that is the newest version, 0: only a new workflow; else 409."""
 
     workflow: WorkflowObject
     id: WorkflowId | None = None
     name: Annotated[str, Meta(max_length=200)] = ""
     description: Annotated[str, Meta(max_length=10_000)] = ""
+    if_version: Annotated[int, Meta(ge=0, le=1 << 53)] | None = None
 
 
 class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -77,10 +82,19 @@ async def register(call: Call) -> AnyReply:
     if not workflow_id:
         message = "give `id` or `name`: the workflow is called by it later"
         raise ApiError("missing_field", f"id: {message}", problems=[Problem(path="id", message=message)])
-    before = await _latest_version(call, workflow_id)
+    try:
+        before = await _latest_version(call, workflow_id)
+    except AgreementNeeded:
+        if fields.if_version is not None:
+            await _check_not_late(call, workflow_id, fields.if_version)
+        raise
     view = await call.ask(
         RegisterWorkflow(
-            workflow_id=workflow_id, payload=payload, name=fields.name, description=fields.description
+            workflow_id=workflow_id,
+            payload=payload,
+            name=fields.name,
+            description=fields.description,
+            if_version=fields.if_version,
         )
     )
     return Reply(
@@ -88,6 +102,14 @@ async def register(call: Call) -> AnyReply:
         status=201 if view.version > before else 200,
         headers=b"Location: /v1/workflows/%b\r\n" % workflow_id.encode(),
     )
+
+
+async def _check_not_late(call: Call, workflow_id: str, if_version: int) -> None:
+    """Nobody is asked to agree to what will be refused. Raises Conflict."""
+    with acting_as(replace(call.caller, agreed=(DRY_RUN,))):
+        newest = await _latest_version(call, workflow_id)
+    if newest not in (0, if_version):
+        raise Conflict(late_text(workflow_id, newest, if_version))
 
 
 async def _latest_version(call: Call, workflow_id: str) -> int:

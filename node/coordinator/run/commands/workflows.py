@@ -38,13 +38,21 @@ class DropDefinitions(Own, frozen=True, tag=10):
         return None
 
 
+def late_text(workflow_id: str, newest: int, if_version: int) -> str:
+    """For whoever would save over a version that they have not seen."""
+    wanted = f"version {if_version}" if if_version else "no such workflow"
+    return f"{workflow_id} has version {newest}, and {wanted} was expected: read it, and merge your changes into it"
+
+
 class RegisterWorkflow(Command, frozen=True, tag=11):
-    """Add a version, unless one with this content exists."""
+    """Add a version, unless one with this content exists. `if_version` (level 6): only behind that one, 0: only as
+    the first."""
 
     workflow_id: str
     plan: bytes
     name: str
     description: str
+    if_version: int | None = None
 
     def apply(self, t: Transition) -> Answer:
         state = t.state
@@ -57,6 +65,8 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
                 text = f"{len(state.workflows)} workflows are registered"
                 return Refused("overloaded", text, limit="workflows_max")
             workflow = Workflow([])
+        if why := self.why_late(workflow):
+            return Refused("conflict", why)
         for version in workflow.versions:
             if version.plan == self.plan:
                 return version
@@ -66,6 +76,16 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
         state.workflows[self.workflow_id] = workflow
         definition.references += 1
         return version
+
+    def why_late(self, workflow: Workflow | None) -> str:
+        """Why it would take the place of a version that its sender has not seen; "": it would not. A repetition finds
+        its own."""
+        if self.if_version is None or workflow is None or not workflow.versions:
+            return ""
+        newest = workflow.versions[-1]
+        if newest.version == self.if_version or newest.plan == self.plan:
+            return ""
+        return late_text(name_of(self.workflow_id)[1], newest.version, self.if_version)
 
     def told(self) -> Told:
         return Told("registerWorkflow", name_of(self.workflow_id)[1], self.plan.hex()[:16])
