@@ -14,6 +14,7 @@ batches, so they do not read the caller: each `StartRequest` names its tenant.
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Final
@@ -96,6 +97,18 @@ def who_asks(claimed: str = "") -> tuple[str, str]:
     if caller is None:
         return claimed or ITSELF, ""
     return caller.subject, claimed if claimed != caller.subject else ""
+
+
+_TOKEN: Final = re.compile(r"token:\S+ \((?:console of (.+)@[^@]*|(.+))\)")
+
+
+def person_of(subject: str) -> str:
+    """Who somebody stays from login to login: tokens of one name are one person, and those that `thaiyyal-node console`
+    makes are the user who ran it. What is kept for a person goes by this; rights never do."""
+    found = _TOKEN.fullmatch(subject)
+    if found is None:
+        return subject
+    return f"local:{found[1]}" if found[1] else f"token:{found[2]}"
 
 
 def set_caller(caller: Caller | None) -> None:

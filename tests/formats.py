@@ -279,7 +279,7 @@ def _add_features() -> None:
         made += [table._kind for table in feature.made("state", Table)]
         new = [
             kind
-            for kind in made
+            for kind in dict.fromkeys(made)
             if isinstance(kind, type)
             and issubclass(kind, Struct)
             and kind.__struct_config__.array_like

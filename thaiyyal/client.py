@@ -60,6 +60,7 @@ from thaiyyal.audit import AuditCalls, SyncAudit
 from thaiyyal.cluster import ClusterCalls, SyncCluster
 from thaiyyal.connection import DEFAULT_ADDRESS, Connection, Losses, RetrySettings
 from thaiyyal.decisions import DecisionCalls, SyncDecisions
+from thaiyyal.drafts import DraftCalls, SyncDrafts
 from thaiyyal.errors import ApiError, ClientError, Unreachable, Untrusted, WaitsForAgreement
 from thaiyyal.held import AnswerLost, HeldCalls, NotDone, WhenHeld
 from thaiyyal.letters import LetterCalls, SyncLetters
@@ -140,6 +141,7 @@ class Client:
         self.decisions = DecisionCalls(self._connection)
         self.dead_letters = LetterCalls(self._connection)
         self.values = ValueCalls(self._connection)
+        self.drafts = DraftCalls(self._connection)
         self.schedules = ScheduleCalls(self._connection)
         self.calendars = CalendarCalls(self._connection)
         self.audit = AuditCalls(self._connection)
@@ -482,11 +484,15 @@ class Client:
         workflow_id: str | None = None,
         name: str = "",
         description: str = "",
+        if_version: int | None = None,
     ) -> Workflow:
-        """Register a payload; equal content gives the version that it has already."""
+        """Register a payload; equal content gives the version that it has already. `if_version`: only while that is
+        the newest one, 0: only a new workflow; else `conflict`."""
         body: dict[str, Any] = {"workflow": payload_of(workflow), "name": name, "description": description}
         if workflow_id is not None:
             body["id"] = workflow_id
+        if if_version is not None:
+            body["if_version"] = if_version
         return workflow_of(await self._connection.call("POST", "/v1/workflows", body=body))
 
     async def get_workflow(self, workflow_id: str, *, version: int | None = None) -> Workflow:
@@ -589,6 +595,7 @@ class SyncClient:
         self.logins = SyncLogins(self._client.logins, self._wait)
         self.decisions = SyncDecisions(self._client.decisions, self._wait)
         self.dead_letters = SyncLetters(self._client.dead_letters, self._wait)
+        self.drafts = SyncDrafts(self._client.drafts, self._wait)
         self.values = SyncValues(self._client.values, self._wait)
         self.schedules = SyncSchedules(self._client.schedules, self._wait)
         self.calendars = SyncCalendars(self._client.calendars, self._wait)

@@ -72,7 +72,7 @@ class Route:
     is_of_node: bool = False
     """It is for the node that is asked: it is sent again, too."""
     is_dry_run: bool = False
-    """It takes the permission for a change, and only looks: nobody has to agree."""
+    """It takes the permission for a change, and only looks, or keeps a draft: nobody has to agree."""
     is_told: bool = False
     """The audit log has it when it is done: it changes no state that is replicated, or reads all of it."""
     method: str = field(init=False)

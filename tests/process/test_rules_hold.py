@@ -115,6 +115,7 @@ def make(admin: Caller, name: str) -> Things:
     waiting = done("POST", "/v1/executions", {**start, "idempotency_key": name})["id"]
     done("POST", "/v1/workflows", {**body, "workflow": {**step, "nodes": [says]}})
     ended = done("POST", "/v1/executions", start)["id"]
+    done("PUT", f"/v1/drafts/{name}", {"workflow": {"name": name}, "workflow_id": name, "version": 1})
     when = {"cron": "0 3 1 1 *"}
     done(
         "PUT",
@@ -189,6 +190,7 @@ def body_of(route: Route, about: Things) -> Any:
         "createApiToken": {"name": "nobody"},
         "replaceTrust": {"replace": "gossip_keys"},
         "forceBreaker": {"state": "auto"},
+        "putDraft": {"workflow": workflow, "workflow_id": about.name, "version": 1, "revision": "r"},
         "putValue": {"value": about.name},
         "putSecret": {"value": about.name},
         "sendEvents": {"specversion": "1.0", "id": about.name, "source": "test", "type": "none"},
@@ -307,6 +309,8 @@ LISTS = [
     "/v1/usage?workflow=hidden",
     "/v1/breakers",
     "/v1/kv",
+    "/v1/drafts",
+    "/v1/drafts?workflow=hidden",
     "/v1/secrets",
     "/v1/decisions",
 ]

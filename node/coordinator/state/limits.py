@@ -47,6 +47,16 @@ class ScheduleLimits(Struct, array_like=True, frozen=True, kw_only=True):
     )
 
 
+class DraftLimits(Struct, array_like=True, frozen=True, kw_only=True):
+    """Of drawings that are not saved yet (features/drafts)."""
+
+    keep_s: float = 30 * 86_400.0  # after its last change
+    per_person_max: int = 100  # in one tenant
+    per_tenant_max: int = 10_000  # of all its people
+    bytes_per_tenant_max: int = 128 * 1024 * 1024  # compressed; in memory on every voter
+    discarded_kept: int = 2_000  # ids of a tenant, by which other browsers drop their copies
+
+
 class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside `apply`, so they are replicated: changed by the command Configure only."""
 
@@ -78,3 +88,4 @@ class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     schedules: ScheduleLimits = ScheduleLimits()
     rights: RightsLimits = RightsLimits()
     requests: RequestLimits = RequestLimits()
+    drafts: DraftLimits = DraftLimits()

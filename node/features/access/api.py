@@ -17,6 +17,7 @@ from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
+from node.caller import person_of
 from node.coordinator.state.access import Quota
 from node.coordinator.state.api_tokens import ALL_TENANTS, ApiToken
 from node.errors import NotFound, Problem
@@ -59,6 +60,7 @@ async def whoami(call: Call) -> AnyReply:
     caller = call.caller
     document = {
         "subject": caller.subject,
+        "person": person_of(caller.subject),
         "method": caller.method,
         "tenant": caller.tenant,
         "everywhere": caller.everywhere,
@@ -245,6 +247,7 @@ SCHEMAS: Final[dict[str, Json]] = {
     "WhoAmI": object_of(
         {
             "subject": TEXT,
+            "person": {"type": "string", "description": "The same after a new login; drafts go by it."},
             "method": {"enum": ["none", "local", "token", "jwt", "certificate", "recovery"]},
             "tenant": TEXT,
             "everywhere": {"type": "boolean", "description": "The role holds for every tenant."},

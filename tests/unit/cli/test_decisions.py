@@ -180,11 +180,12 @@ NEVER_HELD = """
 access rules show, access rules plan, access why, access grants, access list, access whoami, access header, audit list,
 audit export, autoscale, backup, breakers, calendars list, calendars show, cert list, console, dead-letters list,
 dead-letters groups, dead-letters show, dead-letters export, decisions, decisions show, decisions withdraw,
-decisions urgent, decisions wait, doctor, encryption status, get, history, kv get, kv list, list, logs, members,
+decisions urgent, decisions wait, doctor, drafts list, drafts show, drafts discard,
+encryption status, get, history, kv get, kv list, list, logs, members,
 queues list, schedules backfills list, schedules list, schedules show, schedules next, schedules log, secret list,
 status, token list, top, usage, watch, why, workflows list, workflows show
 """
-"""Commands that read, that are about a request itself, or that run until they are ended."""
+"""Commands that read, that are about a draft or a request itself, or that run until they are ended."""
 
 
 def every_command(words: str, command: click.Command | None) -> Iterator[tuple[str, set[str]]]:

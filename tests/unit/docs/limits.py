@@ -36,6 +36,7 @@ from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.state.limits import Limits
 from node.features.access.background import AccessServiceSettings
 from node.features.decisions import questions as decisions
+from node.features.drafts import api as drafts
 from node.features.login import api as login
 from node.features.step_logs.store import StepLogSettings
 from node.identity import authority, join_client
@@ -149,6 +150,7 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("rule_parts_max", rules.rule_parts_max, "operators and brackets of one rule; a list counts once"),
     ("KEPT_BYTES_MAX", holding.KEPT_BYTES_MAX, "of the body of a call that waits for others to agree"),
     ("ROLES_ASKED_MAX", decisions.ROLES_ASKED_MAX, "requests of one person for a role that wait at a time"),
+    ("draft_bytes_max", drafts.draft_bytes_max, "of a draft at the cluster, with its way back and forth"),
     ("KEPT_MAX", snapshots.KEPT_MAX, "snapshots kept"),
     ("WINDOW_CHUNKS", calls.WINDOW_CHUNKS, "chunks under way in one stream between nodes"),
     ("SERVED_MAX", calls.SERVED_MAX, "calls of other nodes carried out at once; more are refused"),

@@ -1,0 +1,1 @@
+"""Drawings that are not saved yet, kept for whoever draws them."""
