@@ -30,6 +30,8 @@ export type Permission =
 
 interface Who {
   subject: string
+  /** The same after a new login. */
+  person: string
   method: string
   tenant: string
   everywhere: boolean

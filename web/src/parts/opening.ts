@@ -107,7 +107,7 @@ let handed: File | undefined
 /** Shows a file in the editor, from any other page. */
 export function openInEditor(file: File) {
   handed = file
-  go(["editor"])
+  go(["editor"], { draft: "new" })
 }
 
 /** The file that another page has handed over, once. */

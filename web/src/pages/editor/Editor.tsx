@@ -2,7 +2,6 @@
 
 import { Save } from "lucide-react"
 import { useCallback, useEffect, useMemo, useState } from "react"
-import type { Workflow } from "../../api"
 import { useQuery } from "../../live"
 import { say } from "../../parts/basics"
 import { Level } from "../../parts/Fields"
@@ -20,7 +19,7 @@ import { Tools } from "./canvas/Tools"
 import { type Steps, useSteps } from "./canvas/useSteps"
 import { DraftNote } from "./drafts/DraftNote"
 import { SaveDialog } from "./drafts/SaveDialog"
-import { type Beginning, useStory } from "./drafts/useStory"
+import { type Opened, useStory } from "./drafts/useStory"
 import { definitionOf } from "./drawing"
 import { type Editing, EditingContext, useEditing } from "./editing"
 import type { Schema } from "./fields/SchemaForm"
@@ -34,17 +33,11 @@ import { VerdictLine } from "./VerdictLine"
 import { WorkflowForm } from "./WorkflowForm"
 import "./running/running.css"
 
-interface EditorProps {
-  latest: Workflow | undefined
-  isLatest: boolean
-  beginning: Beginning | undefined
-}
-
 const NO_SCHEMAS = {}
 const NO_FUNCTIONS: Editing["functions"] = []
 
-export function Editor({ latest, isLatest, beginning }: EditorProps) {
-  const draft = useStory(latest, isLatest, beginning)
+export function Editor(start: Opened) {
+  const draft = useStory(start)
   const { story, setDrawing, change, undo, redo } = draft
   const { base: workflow, present: drawing, doubts } = story
   const [dialog, setDialog] = useState<"save">()
@@ -119,7 +112,7 @@ export function Editor({ latest, isLatest, beginning }: EditorProps) {
               </a>
               <h1>{workflow?.id ?? "New workflow"}</h1>
               <span className="tag">language {level}</span>
-              <DraftNote onDiscard={draft.discard} />
+              <DraftNote keeper={draft.keeper} />
             </div>
             <div className="actions">
               <Tools steps={steps} />
@@ -150,12 +143,7 @@ export function Editor({ latest, isLatest, beginning }: EditorProps) {
             <Asked />
           </Level>
           {dialog === "save" && (
-            <SaveDialog
-              workflow={workflow}
-              definition={definition}
-              onSaved={draft.saved}
-              onClose={() => setDialog(undefined)}
-            />
+            <SaveDialog draft={draft} definition={definition} onClose={() => setDialog(undefined)} />
           )}
         </div>
       </RunningContext>

@@ -1,11 +1,13 @@
-/** What the editor is opened with: a registered workflow, what an execution has run, an example, or nothing. */
+/** What the editor is opened with: a registered workflow, what an execution has run, an example, or nothing; and
+ * the draft of it that goes on. */
 
 import { ReactFlowProvider } from "@xyflow/react"
 import { useMemo } from "react"
 import { at, type Definition, type Workflow } from "../../api"
+import { useDesk } from "../../drafts/desk"
 import { useQuery } from "../../live"
 import { ProblemNote } from "../../parts/basics"
-import { useRoute } from "../../route"
+import { NEW, useAddress, useFound } from "./drafts/opening"
 import type { Beginning } from "./drafts/useStory"
 import { Editor } from "./Editor"
 import { asDrawn } from "./running/useRuns"
@@ -13,7 +15,18 @@ import { exampleNamed } from "./steps/examples"
 import "./page.css"
 
 export default function Opening({ id }: { id?: string }) {
-  const { query } = useRoute()
+  const { query, visit, name } = useAddress()
+  const { owner } = useDesk().shelf
+  return <Visit key={`${owner} ${visit}`} id={id} query={query} onDraft={name} />
+}
+
+interface VisitProps {
+  id: string | undefined
+  query: URLSearchParams
+  onDraft: (id: string) => void
+}
+
+function Visit({ id, query, onDraft }: VisitProps) {
   const [version, execution, example] = ["version", "execution", "example"].map((name) => query.get(name))
   const registered = useQuery<Workflow>(
     id ? `${at("workflows", id)}${version ? `?version=${version}` : ""}` : null,
@@ -28,11 +41,20 @@ export default function Opening({ id }: { id?: string }) {
     const definition = example ? exampleNamed(example) : undefined
     return definition && { name: `example ${example}`, definition }
   }, [ran.data, execution, example])
-  if (id ? !registered.data : execution && !ran.data)
-    return <ProblemNote problem={registered.error ?? ran.error} />
+  const found = useFound(useDesk(), {
+    draft: example ? NEW : query.get("draft"),
+    workflow_id: id,
+    version,
+    origin: execution && !id ? `execution ${execution}` : undefined,
+  })
+  const problem = registered.error ?? ran.error
+  const isMissing = id ? !registered.data : execution && !ran.data
+  const isLeftOver = problem?.status === 404 && found?.copy // a draft outlives what it was begun from
+  if (!found || found.problem || (isMissing && !isLeftOver))
+    return <ProblemNote problem={found?.problem ?? (found && problem)} />
   return (
-    <ReactFlowProvider key={`${version} ${execution} ${beginning?.name}`}>
-      <Editor latest={registered.data} isLatest={!version} beginning={beginning} />
+    <ReactFlowProvider>
+      <Editor latest={registered.data} beginning={beginning} copy={found.copy} onDraft={onDraft} />
     </ReactFlowProvider>
   )
 }

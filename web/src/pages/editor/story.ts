@@ -1,27 +1,46 @@
-/** A drawing with its past, and the drawings that are not saved yet. */
+/** A drawing with its way back and forth. Pure. */
 
-import type { Workflow } from "../../api"
-import { type Drawing, drawingOf, EMPTY } from "./drawing"
+import type { Definition, Workflow } from "../../api"
+import { checked, withOwnIds } from "../../parts/opening"
 import type { Fault } from "../../parts/useValidation"
+import { definitionOf, type Drawing, drawingOf, EMPTY, placed } from "./drawing"
 
-const STEPS_BACK_MAX = 100
+export const STEPS_BACK_MAX = 100
+
+/** How it was. What was read from a draft is drawn only when somebody goes there: a hundred would take seconds. */
+export interface Moment {
+  base: Workflow | undefined
+  drawing?: Drawing
+  definition?: Definition
+}
 
 export interface Story {
-  base: Workflow | undefined // the version that is changed; of a new workflow there is none
+  base: Workflow | undefined // the version that is changed, maybe without its payload; of a new workflow there is none
   present: Drawing
-  past: Drawing[]
-  future: Drawing[]
+  past: Moment[]
+  future: Moment[]
   name: string // of the last change
   doubts?: Fault[] // about the file that was opened by it
 }
 
-export const begun = (base: Workflow | undefined): Story => ({
+export const begun = (base: Workflow | undefined, definition = base?.workflow ?? EMPTY): Story => ({
   base,
-  present: drawingOf(base?.workflow ?? EMPTY),
+  present: drawingOf(definition),
   past: [],
   future: [],
   name: "",
 })
+
+/** With each step where it stood, also on top of another. Throws for what is no workflow. */
+export function redrawn(found: unknown): Drawing {
+  const { definition } = withOwnIds(checked(found).definition)
+  const stood = definition.nodes!.filter(({ position }) => Number.isFinite(position?.x! + position?.y!))
+  return placed(drawingOf(definition), new Map(stood.map(({ id, position }) => [id, position!])))
+}
+
+export const definitionAt = (moment: Moment) => (moment.definition ??= definitionOf(moment.drawing!))
+const drawingAt = (moment: Moment) => moment.drawing ?? redrawn(moment.definition)
+const momentOf = ({ base, present }: Story): Moment => ({ base, drawing: present })
 
 /** Changes under one `name` that follow each other are one step back. */
 export function changed(story: Story, name: string, present: Drawing, doubts?: Fault[]): Story {
@@ -30,43 +49,24 @@ export function changed(story: Story, name: string, present: Drawing, doubts?: F
     base,
     doubts,
     present,
-    past: name && name === lastName ? past : [...past.slice(-STEPS_BACK_MAX), story.present],
+    past: name && name === lastName ? past : [...past.slice(1 - STEPS_BACK_MAX), momentOf(story)],
     future: [],
     name,
   }
 }
 
 export function undone(story: Story): Story {
-  const { base, present, past, future } = story
-  if (!past.length) return story
-  return { base, present: past.at(-1)!, past: past.slice(0, -1), future: [...future, present], name: "" }
+  const { past, future } = story
+  const to = past.at(-1)
+  if (!to) return story
+  const left = [...future, momentOf(story)]
+  return { base: to.base, present: drawingAt(to), past: past.slice(0, -1), future: left, name: "" }
 }
 
 export function redone(story: Story): Story {
-  const { base, present, past, future } = story
-  if (!future.length) return story
-  return { base, present: future.at(-1)!, past: [...past, present], future: future.slice(0, -1), name: "" }
+  const { past, future } = story
+  const to = future.at(-1)
+  if (!to) return story
+  const left = [...past, momentOf(story)]
+  return { base: to.base, present: drawingAt(to), past: left, future: future.slice(0, -1), name: "" }
 }
-
-export const isChanged = ({ past }: Story) => past.length > 0
-
-/** By version; the one that was changed last is the last. */
-const unsaved = new Map<string, Story>()
-
-const keyOf = (base: Workflow | undefined) => (base ? `${base.id} ${base.version}` : "")
-
-/** Whoever looks at another page, or at what a try has given, finds it again. */
-export function keep(story: Story) {
-  forget(story)
-  if (isChanged(story) || story.future.length) unsaved.set(keyOf(story.base), story)
-}
-
-export const forget = ({ base }: Story) => unsaved.delete(keyOf(base))
-
-/** What was begun of this version; with `isLatest`, which somebody else may have saved meanwhile, of any before it. */
-export function kept(base: Workflow | undefined, isLatest = false): Story | undefined {
-  const before = isLatest && base && [...unsaved.values()].findLast((story) => story.base?.id === base.id)
-  return unsaved.get(keyOf(base)) ?? (before || undefined)
-}
-
-export const isAnyUnsaved = () => [...unsaved.values()].some(isChanged)

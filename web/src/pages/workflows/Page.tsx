@@ -4,6 +4,8 @@ import { FolderOpen, Pencil, Play, Plus, Workflow as Flow } from "lucide-react"
 import { useCallback, useEffect, useMemo, useRef, useState } from "react"
 import type { Page } from ".."
 import { at, type Workflow } from "../../api"
+import { useDesk, useDrafts } from "../../drafts/desk"
+import { DraftList } from "../../drafts/DraftList"
 import { count, duration, moment } from "../../format"
 import { KINDS, openInEditor } from "../../parts/opening"
 import { useQuery } from "../../live"
@@ -55,12 +57,13 @@ function WorkflowsPage() {
             <button onClick={() => file.current?.click()}>
               <FolderOpen size={14} aria-hidden="true" /> Open a file…
             </button>
-            <a className="button primary" href={href(["editor"])}>
+            <a className="button primary" href={href(["editor"], { draft: "new" })}>
               <Plus size={14} aria-hidden="true" /> New
             </a>
           </div>
         </If>
       </header>
+      <OwnDrafts />
       <div className="filters">
         <input
           type="search"
@@ -168,6 +171,18 @@ function WorkflowsPage() {
       <Count of="workflow" rows={rows.length} hasMore={hasMore} first="first" />
       {starting && <Starter id={starting} onClose={() => setStarting(undefined)} />}
     </div>
+  )
+}
+
+function OwnDrafts() {
+  const desk = useDesk()
+  const drafts = useDrafts(desk)
+  if (!drafts.length) return null
+  return (
+    <section className="own-drafts">
+      <h2>Your drafts</h2>
+      <DraftList desk={desk} drafts={drafts} />
+    </section>
   )
 }
 

@@ -1,40 +1,70 @@
-/** Keep the drawing as a new version. */
+/** Keep the drawing as a new version; behind one that somebody else has saved meanwhile, merged with that. */
 
 import { useState } from "react"
-import { at, type Definition, post, type Workflow } from "../../../api"
+import { at, type Definition, get, post, type Problem, type Workflow } from "../../../api"
+import { bytes } from "../../../format"
 import { useQuery } from "../../../live"
 import { Dialog } from "../../../parts/basics"
 import { Form } from "../../../parts/Form"
 import { listOf, useAll } from "../../../parts/rows"
 import { TextArea } from "../../../parts/TextArea"
-import { go, href } from "../../../route"
+import { go } from "../../../route"
+import { withoutPins } from "./merge"
+import { Merging, useMerge } from "./Merging"
+import type { Draft } from "./useStory"
 
-export function SaveDialog({
-  workflow,
-  definition,
-  onSaved,
-  onClose,
-}: {
-  workflow: Workflow | undefined
+const WORKFLOWS = listOf<Workflow>("workflows")
+
+interface SaveProps {
+  draft: Draft
   definition: Definition
-  onSaved: () => void
   onClose: () => void
-}) {
-  const [id, setId] = useState(workflow?.id ?? definition.workflow_id ?? "")
+}
+
+export function SaveDialog({ draft, definition, onClose }: SaveProps) {
+  const { base } = draft.story
+  const [id, setId] = useState(base?.id ?? definition.workflow_id ?? "")
   const [description, setDescription] = useState("")
-  const save = async () => {
-    const saved = await post<Workflow>("/v1/workflows", {
-      id,
-      name: definition.name ?? workflow?.name ?? "",
-      description,
-      workflow: definition,
-    })
-    onSaved()
-    go(["workflows", saved.id])
-    return `Saved as version ${saved.version}`
+  const [keepsPins, setKeepsPins] = useState(true)
+  const isSameWorkflow = base?.id === id
+  const { rows } = useAll("/v1/workflows", WORKFLOWS)
+  const { data: newest, reload } = useQuery<Workflow>(isSameWorkflow ? at("workflows", id) : null)
+  const newer = newest?.version !== base?.version ? newest : undefined
+  const merging = useMerge(draft.story, definition, newer)
+  /** The version that this dialog says it goes behind. */
+  const behind = isSameWorkflow ? (newer ?? base).version : (rows.find((one) => one.id === id)?.version ?? 0)
+  const pins = (merging.merge?.definition ?? definition)._samples
+
+  const save = async (button: string) => {
+    const whole = newer && button !== "mine" ? merging.done : definition
+    if (!whole) return ""
+    if (button === "look") {
+      draft.rebase(newer!, whole)
+      return `Merged with version ${behind}, and not saved yet`
+    }
+    draft.saving()
+    try {
+      const saved = await post<Workflow>("/v1/workflows", {
+        id,
+        name: whole.name ?? base?.name ?? "",
+        description,
+        workflow: keepsPins ? whole : withoutPins(whole),
+        if_version: behind,
+      })
+      draft.saved()
+      go(["workflows", saved.id])
+      return saved.version < behind
+        ? `This is the same as version ${saved.version}; version ${behind} stays the newest`
+        : `Saved as version ${saved.version}`
+    } catch (error) {
+      if ((error as Problem).status !== 409 || !isSameWorkflow) throw error
+      if ((await get<Workflow>(at("workflows", id))).version === behind) throw error
+      reload() // somebody was faster, and the dialog shows both
+      return ""
+    }
   }
   return (
-    <Dialog title="Save a new version" onClose={onClose}>
+    <Dialog title="Save a new version" onClose={onClose} wide={!!newer}>
       <Form work={save} onDone={onClose}>
         <div className="field">
           <label htmlFor="workflow-id">Id</label>
@@ -46,37 +76,51 @@ export function SaveDialog({
             value={id}
             onChange={(event) => setId(event.target.value)}
           />
-          <Becomes id={id} base={workflow} />
+          {!behind ? (
+            <small>Letters, digits and . _ - : ~</small>
+          ) : (
+            <small className={isSameWorkflow ? "" : "wait"}>
+              {!isSameWorkflow && "There is such a workflow, and yours takes its place. "}
+              It becomes version {behind + 1} of {id}; executions under way keep theirs.
+            </small>
+          )}
         </div>
+        {newer && <Merging of={merging} newest={newer} />}
         <TextArea label="What has changed" text={description} onText={setDescription} rows={2} />
-        <footer>
-          <button className="primary">Save</button>
+        {!!pins && Object.keys(pins).length > 0 && (
+          <div className="field">
+            <label>
+              <input
+                type="checkbox"
+                checked={keepsPins}
+                onChange={({ target }) => setKeepsPins(target.checked)}
+              />{" "}
+              Save the pinned values with it ({bytes(JSON.stringify(pins).length)})
+            </label>
+            <small>
+              {keepsPins
+                ? "Whoever may read the workflow sees them, and they are not sealed: leave out what is real data."
+                : "They are left out, and end with the draft."}
+            </small>
+          </div>
+        )}
+        <footer className="draft-saving">
+          {/* First, so that Enter in a field means this one. */}
+          <button className="primary" disabled={!!newer && !merging.done}>
+            {newer ? "Save both" : "Save"}
+          </button>
+          {newer && (
+            <>
+              <button value="look" disabled={!merging.done}>
+                Merge, and look at it first
+              </button>
+              <button value="mine" className="quiet" title={`Without what version ${behind} has changed`}>
+                Save mine alone
+              </button>
+            </>
+          )}
         </footer>
       </Form>
     </Dialog>
-  )
-}
-
-const WORKFLOWS = listOf<Workflow>("workflows")
-
-/** What saving under this id makes; and whether somebody else has saved a version since this one was opened. */
-function Becomes({ id, base }: { id: string; base: Workflow | undefined }) {
-  const { rows } = useAll("/v1/workflows", WORKFLOWS)
-  const { data: newest } = useQuery<Workflow>(base && base.id === id ? at("workflows", id) : null)
-  const known = newest ?? rows.find((one) => one.id === id)
-  if (!known) return <small>Letters, digits and . _ - : ~</small>
-  if (base?.id === id && known.version > base.version)
-    return (
-      <small className="wait">
-        Version {known.version} is newer than the one that you have changed, and yours will replace it.{" "}
-        <a href={href(["workflows", id], { against: `${base.version}` })} target="_blank" rel="opener">
-          See what it has changed
-        </a>
-      </small>
-    )
-  return (
-    <small>
-      It becomes version {known.version + 1} of {id}; executions under way keep theirs.
-    </small>
   )
 }

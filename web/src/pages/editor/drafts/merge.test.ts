@@ -1,0 +1,117 @@
+import { expect, test } from "vitest"
+import type { Definition, WorkflowNode } from "../../../api"
+import { merged, otherIds, type Side } from "./merge"
+
+const step = (id: string, x = 0, data = {}): WorkflowNode => ({
+  id,
+  type: "log",
+  data,
+  position: { x, y: 0 },
+})
+const edge = (way: string) => ({ source: way[0], target: way[1] })
+const BASE: Definition = {
+  inputs: { n: { type: "number" } },
+  nodes: [step("a", 0, { x: 1, y: 1 }), step("b", 300), step("c", 600)],
+  edges: [edge("ab"), edge("bc")],
+}
+
+type Drawn = Definition & { nodes: WorkflowNode[]; edges: ReturnType<typeof edge>[] }
+type Edit = (definition: Drawn) => unknown
+
+function edited(edit: Edit): Definition {
+  const copy = structuredClone(BASE) as Drawn
+  edit(copy)
+  return copy
+}
+
+function both(mine: Edit, theirs: Edit, side?: Side) {
+  const sides = [BASE, edited(mine), edited(theirs)] as const
+  const { clashes } = merged(...sides)
+  const chosen = Object.fromEntries(side ? clashes.map(({ key }) => [key, side]) : [])
+  const definition = merged(...sides, chosen).definition as Drawn
+  return {
+    ...definition,
+    ids: definition.nodes.map(({ id }) => id).join(""),
+    ways: definition.edges.map(({ source, target }) => source + target).join(" "),
+    clashes: clashes.map(({ step, field }) => `${step} ${field}`.trim()),
+  }
+}
+
+const add =
+  (id: string, data = {}): Edit =>
+  ({ nodes, edges }) => [nodes.push(step(id, 900, data)), edges.push(edge(`c${id}`))]
+const removeB: Edit = (all) => Object.assign(all, { nodes: all.nodes.toSpliced(1, 1), edges: [] })
+
+test("new steps of both stay, with their edges, and not on top of each other", () => {
+  const found = both(add("m"), add("t"))
+  expect(found).toMatchObject({ ids: "abctm", ways: "ab bc ct cm", clashes: [] })
+  expect(found.nodes[4].position!.y - found.nodes[3].position!.y).toBeGreaterThan(52)
+})
+
+test("different fields of one step, and different inputs, are merged", () => {
+  const found = both(
+    ({ nodes, inputs }) => [(nodes[0].data!.x = 2), (inputs!.mine = {})],
+    (all) => [delete all.nodes[0].data!.y, (all.inputs!.n.required = true), (all.name = "N")],
+  )
+  expect(found.nodes[0].data).toEqual({ x: 2 })
+  expect(found).toMatchObject({ name: "N", inputs: { n: { required: true }, mine: {} }, clashes: [] })
+})
+
+test("where both have changed one field, the chosen value is taken and the rest merged", () => {
+  const mine: Edit = ({ nodes }) => Object.assign(nodes[0].data!, { x: "mine", y: 5 })
+  const theirs: Edit = ({ nodes }) => (nodes[0].data!.x = "theirs")
+  expect(both(mine, theirs).clashes).toEqual(["a data.x"])
+  for (const side of ["mine", "theirs"] as const)
+    expect(both(mine, theirs, side).nodes[0].data).toEqual({ x: side, y: 5 })
+})
+
+test("a move touches nothing", () => {
+  const move =
+    (x: number): Edit =>
+    ({ nodes }) =>
+      (nodes[1].position = { x, y: x })
+  expect(both(move(1), move(2))).toMatchObject({ nodes: [{}, { position: { x: 1, y: 1 } }, {}], clashes: [] })
+  expect(both(() => {}, move(2)).nodes[1].position).toEqual({ x: 2, y: 2 })
+  expect(both(move(1), removeB)).toMatchObject({ ids: "ac", ways: "", clashes: [] })
+})
+
+test.each<[string, Edit, string]>([
+  ["changed", ({ nodes }) => (nodes[1].data = { z: 1 }), "ab bc"],
+  ["drawn an edge from", ({ nodes, edges }) => [nodes.push(step("n")), edges.push(edge("bn"))], "ab bc bn"],
+])("a removed step that the other has %s goes or stays with its edges, as is chosen", (_, other, ways) => {
+  expect(both(removeB, other, "theirs")).toMatchObject({ ways, clashes: ["b"] })
+  expect(both(other, removeB, "mine").ways.split(" ").sort()).toEqual(ways.split(" "))
+  expect(both(removeB, other, "mine")).toMatchObject({ ids: expect.not.stringContaining("b"), ways: "" })
+})
+
+test("a removed edge stays removed, and the order of edges is that of who has changed it", () => {
+  expect(both(add("m"), ({ edges }) => edges.shift()).ways).toBe("bc cm")
+  expect(both(({ edges }) => edges.reverse(), add("t")).ways).toBe("bc ab ct")
+  expect(both(({ edges }) => edges.push(edge("ab")), add("t")).ways).toBe("ab bc ct ab")
+})
+
+test("of two new steps with one id mine gets a free one, unless they are the same", () => {
+  const theirs = edited((all) => [add("n", { v: 1 })(all), all.nodes.push(step("n_2"))])
+  expect(otherIds(BASE, edited(add("n", { v: 2 })), theirs)).toEqual({ n: "n_3" })
+  expect(otherIds(BASE, edited(add("n", { v: 1 })), theirs)).toEqual({})
+  const elsewhere = edited(({ nodes }) => nodes.push(step("n", 900, { v: 1 })))
+  expect(otherIds(BASE, elsewhere, theirs)).toEqual({ n: "n_3" })
+})
+
+test("notes of both stay, and a pinned value is one value", () => {
+  const with_ =
+    (text: string): Edit =>
+    (all) =>
+      Object.assign(all, {
+        _notes: [{ id: "note", text }],
+        _samples: { results: { a: { [text]: 1 }, [text]: 1 } },
+      })
+  expect(both(with_("m"), with_("t"))).toMatchObject({
+    _notes: [
+      { id: "note", text: "t" },
+      { id: "note_2", text: "m" },
+    ],
+    _samples: { results: { m: 1, t: 1 } },
+    clashes: ["_samples.results.a"],
+  })
+})

@@ -1,0 +1,204 @@
+/** Two drawings that began from one version, as one. Pure. */
+
+import type { Definition, WorkflowEdge, WorkflowNode } from "../../../api"
+import { HEIGHT, WIDTH } from "../../../graph/layout"
+import { edgeKey } from "../../../parts/difference"
+import { freeId } from "../drawing"
+import { fieldOf, type Fields, isObject, namesOf } from "./patch"
+
+export type Side = "mine" | "theirs"
+
+/** Where both have done something else. A value is undefined where that side has removed it. */
+export interface Clash {
+  key: string
+  /** Empty: of the workflow itself. */
+  step: string
+  /** Empty: the whole step, which one side has removed. */
+  field: string
+  mine: unknown
+  theirs: unknown
+}
+
+export interface Merged {
+  /** With mine wherever nothing is chosen. */
+  definition: Definition
+  clashes: Clash[]
+}
+
+/** Where something stands and how big it is drawn: nobody is asked about that. */
+const PLACE = new Set(["position", "x", "y", "width", "height", "selected", "measured", "dragging"])
+const PINNED = "_samples"
+const NOTES = "_notes"
+
+/** In whatever order their fields are. */
+export function isSame(one: unknown, other: unknown): boolean {
+  if (one === other) return true
+  if (Array.isArray(one) && Array.isArray(other))
+    return one.length === other.length && one.every((item, place) => isSame(item, other[place]))
+  if (!isObject(one) || !isObject(other))
+    return typeof one === "object" && JSON.stringify(one) === JSON.stringify(other)
+  const names = namesOf(one)
+  return (
+    names.length === namesOf(other).length && names.every((name) => isSame(one[name], fieldOf(other, name)))
+  )
+}
+
+const unplaced = (thing: unknown) =>
+  isObject(thing) ? Object.fromEntries(Object.entries(thing).filter(([name]) => !PLACE.has(name))) : thing
+
+export const withoutPins = ({ [PINNED]: _, ...rest }: Definition): Definition => rest
+
+const stepsOf = ({ nodes }: Definition) => new Map((nodes ?? []).map((node) => [node.id, node]))
+
+/** Two edges may be alike, as where a value is added to itself. */
+function edgesOf({ edges }: Definition): Map<string, WorkflowEdge> {
+  const found = new Map<string, WorkflowEdge>()
+  for (const edge of edges ?? []) {
+    let key = `${edgeKey(edge)}\0${edge.targetHandle ?? ""}`
+    while (found.has(key)) key += "\0"
+    found.set(key, edge)
+  }
+  return found
+}
+
+/** All keys of both: in my order if I have changed it, else in theirs. Steps get their inputs in the order of edges. */
+function inOrder(...[base, mine, theirs]: Iterable<string>[]): string[] {
+  const [had, have] = [new Set(base), new Set(mine)]
+  const left = [...had].filter((key) => have.has(key))
+  const isMoved = [...have].filter((key) => had.has(key)).some((key, place) => key !== left[place])
+  return [...new Set(isMoved ? [...have, ...theirs] : [...theirs, ...have])]
+}
+
+/** Free ids for my new steps that are called like new ones of theirs. They are given before the merge. */
+export function otherIds(base: Definition, mine: Definition, theirs: Definition): Record<string, string> {
+  const [had, have, other] = [base, mine, theirs].map(stepsOf)
+  const taken = new Set([...had.keys(), ...have.keys(), ...other.keys()])
+  const edgesAt = ({ edges }: Definition, id: string) =>
+    (edges ?? []).filter(({ source, target }) => source === id || target === id).map(edgeKey)
+  const names: [string, string][] = []
+  for (const [id, step] of have) {
+    if (had.has(id) || !other.has(id)) continue
+    if (isSame(unplaced(step), unplaced(other.get(id))) && isSame(edgesAt(mine, id), edgesAt(theirs, id)))
+      continue
+    names.push([id, freeId(taken, id)])
+    taken.add(names.at(-1)![1])
+  }
+  return Object.fromEntries(names)
+}
+
+class Merge {
+  readonly clashes: Clash[] = []
+
+  constructor(private readonly chosen: Record<string, Side>) {}
+
+  private choose(step: string, path: string[], mine: unknown, theirs: unknown): unknown {
+    const key = JSON.stringify([step, ...path])
+    this.clashes.push({ key, step, field: path.join("."), mine, theirs })
+    return this.chosen[key] === "theirs" ? theirs : mine
+  }
+
+  value(step: string, path: string[], base: unknown, mine: unknown, theirs: unknown): unknown {
+    if (isSame(base, theirs) || isSame(mine, theirs)) return mine
+    if (isSame(base, mine)) return theirs
+    const isNote = !step && path[0] === NOTES
+    if (PLACE.has(path.at(-1)!) && path.length === (isNote ? 3 : step ? 1 : 0)) return mine
+    if (isNote && path.length === 1) return this.notes(base, mine, theirs)
+    const isPins = !step && path[0] === PINNED
+    const isGroup = isPins && path.length < 3 // who has no pins has none of any kind
+    const [one, other] = [mine, theirs].map((side) => (isGroup ? (side ?? {}) : side))
+    if (!isObject(one) || !isObject(other) || (isPins && !isGroup))
+      return this.choose(step, path, mine, theirs)
+    return this.fields(step, path, isObject(base) ? base : {}, one, other)
+  }
+
+  fields(step: string, path: string[], ...sides: [Fields, Fields, Fields]): Fields {
+    const merged = inOrder(...sides.map(namesOf)).map((name) => {
+      const [base, mine, theirs] = sides.map((side) => fieldOf(side, name))
+      return [name, this.value(step, [...path, name], base, mine, theirs)] as const
+    })
+    return Object.fromEntries(merged.filter(([, value]) => value !== undefined))
+  }
+
+  /** Note by note; two new ones of one id both stay. */
+  private notes(...sides: unknown[]): unknown {
+    const lists = sides.map((side) => side ?? [])
+    const isKeyed = (list: unknown) =>
+      Array.isArray(list) && list.every((note) => typeof note?.id === "string")
+    if (!lists.every(isKeyed)) return this.choose("", [NOTES], sides[1], sides[2])
+    const [base, mine, theirs] = lists.map(
+      (list) => new Map((list as Fields[]).map((one) => [`${one.id}`, one])),
+    )
+    const taken = new Set([...mine.keys(), ...theirs.keys()])
+    return inOrder(base.keys(), mine.keys(), theirs.keys()).flatMap((id) => {
+      const [had, one, other] = [base.get(id), mine.get(id), theirs.get(id)]
+      if (!had && one && other && !isSame(one, other)) {
+        const free = freeId(taken, id)
+        taken.add(free)
+        return [other, { ...one, id: free }]
+      }
+      if (had && !(one && other) && isSame(unplaced(had), unplaced(one ?? other))) return []
+      return this.value("", [NOTES, id], had, one, other) ?? []
+    })
+  }
+
+  graph(...sides: Definition[]): Pick<Definition, "nodes" | "edges"> {
+    const [base, mine, theirs] = sides.map(stepsOf)
+    const [baseEdges, myEdges, theirEdges] = sides.map(edgesOf)
+    const endsOfNew = (edges: Map<string, WorkflowEdge>) =>
+      new Set([...edges].flatMap(([key, { source, target }]) => (baseEdges.has(key) ? [] : [source, target])))
+    const [iUse, theyUse] = [endsOfNew(myEdges), endsOfNew(theirEdges)]
+    /** Steps that stay although one side has removed them, with their edges. */
+    const rescued = new Set<string>()
+    const nodes = inOrder(base.keys(), mine.keys(), theirs.keys()).flatMap((id): WorkflowNode[] => {
+      const [had, one, other] = [base.get(id), mine.get(id), theirs.get(id)]
+      if (one && other) return [this.value(id, [], had, one, other) as WorkflowNode]
+      const left = (one ?? other)!
+      if (!had) return [left]
+      if (isSame(unplaced(had), unplaced(left)) && !(one ? iUse : theyUse).has(id)) return []
+      if (!this.choose(id, [], one, other)) return []
+      rescued.add(id)
+      return [left]
+    })
+    const ids = new Set(nodes.map(({ id }) => id))
+    const isGone = (id: string) => base.has(id) && !ids.has(id)
+    const edges = inOrder(baseEdges.keys(), myEdges.keys(), theirEdges.keys()).flatMap((key) => {
+      const [had, one, other] = [baseEdges.get(key), myEdges.get(key), theirEdges.get(key)]
+      const edge = one && other && isSame(had, one) ? other : (one ?? other)!
+      const ends = [edge.source, edge.target]
+      const wentWithStep = ends.some((id) => rescued.has(id) && !(one ? theirs : mine).has(id))
+      return ends.some(isGone) || (had && !(one && other) && !wentWithStep) ? [] : [edge]
+    })
+    return { nodes: apart(nodes, (id) => !base.has(id) && !(mine.has(id) && theirs.has(id)), mine), edges }
+  }
+}
+
+/** Both put a new step behind the same one: then it goes below what the other side has there. */
+function apart(nodes: WorkflowNode[], isNew: (id: string) => boolean, mine: Map<string, WorkflowNode>) {
+  const placed = nodes.filter(({ id }) => !isNew(id))
+  const moved = new Map<string, WorkflowNode>()
+  for (const node of nodes.filter(({ id, position }) => isNew(id) && position)) {
+    const position = { ...node.position! }
+    const isInTheWay = ({ id, position: there }: WorkflowNode) =>
+      !!there &&
+      (moved.has(id) || mine.has(id) !== mine.has(node.id) || position.y !== node.position!.y) &&
+      Math.abs(there.x - position.x) < WIDTH &&
+      Math.abs(there.y - position.y) < HEIGHT
+    while (placed.some(isInTheWay)) position.y += HEIGHT + 22
+    if (position.y !== node.position!.y) moved.set(node.id, { ...node, position })
+    placed.push(moved.get(node.id) ?? node)
+  }
+  return nodes.map((node) => moved.get(node.id) ?? node)
+}
+
+/** `chosen`: by the keys of clashes. */
+export function merged(
+  base: Definition,
+  mine: Definition,
+  theirs: Definition,
+  chosen: Record<string, Side> = {},
+): Merged {
+  const merge = new Merge(chosen)
+  const restOf = ({ nodes: _, edges: __, ...rest }: Definition) => rest
+  const rest = merge.fields("", [], restOf(base), restOf(mine), restOf(theirs))
+  return { definition: { ...rest, ...merge.graph(base, mine, theirs) }, clashes: merge.clashes }
+}
