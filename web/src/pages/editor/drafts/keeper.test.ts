@@ -89,7 +89,7 @@ class Browser {
 
 const draw = (keeper: Keeper, id: string, text = "") =>
   keeper.update((story) => {
-    const step = drawnStep({ id, data: { text } }, { x: 0, y: 0 }, [])
+    const step = drawnStep({ id, data: { text } }, { x: 0, y: 0 })
     return changed(story, "", { ...story.present, steps: [...story.present.steps, step] })
   })
 const shown = ({ story }: Keeper) => story.present.steps.map(({ id }) => id).join("")

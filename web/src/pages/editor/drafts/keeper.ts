@@ -57,7 +57,7 @@ export class Keeper {
     const story = next(this.story)
     if (story === this.story) return
     this.story = story
-    this.timer ??= setTimeout(this.storeUnlessDragged, STORE_MS)
+    this.timer ??= setTimeout(this.store, STORE_MS)
     this.tell()
   }
 
@@ -154,12 +154,6 @@ export class Keeper {
     this.stored = { ...this.stored!, workflow: "" }
     this.seen = { ...this.story }
     this.store()
-  }
-
-  private storeUnlessDragged = () => {
-    if (this.story.present.steps.some(({ dragging }) => dragging))
-      this.timer = setTimeout(this.storeUnlessDragged, STORE_MS)
-    else this.store()
   }
 
   private read(copy: Copy): Story {
