@@ -28,7 +28,8 @@ import { RunButtons } from "./running/RunButtons"
 import { RunLine } from "./running/RunLine"
 import { RunningContext, useRunning } from "./running/useRunning"
 import { StepForm } from "./StepForm"
-import { StepPalette, type StepType } from "./steps/StepPalette"
+import { type StepType, typesAt } from "./steps/catalogue"
+import { StepPalette } from "./steps/StepPalette"
 import { VerdictLine } from "./VerdictLine"
 import { WorkflowForm } from "./WorkflowForm"
 import "./running/running.css"
@@ -56,10 +57,7 @@ export function Editor(start: Opened) {
     [checked, doubts],
   )
   const level = drawing.rest.language === 2 ? 2 : 1
-  const types = useMemo(
-    () => (known?.step_types ?? []).filter(({ levels }) => levels.includes(level)),
-    [known, level],
-  )
+  const types = useMemo(() => typesAt(known?.step_types ?? [], level), [known, level])
 
   const choose = useCallback(
     (id: string) => setDrawing((before) => chosen(before, { steps: [id] })),

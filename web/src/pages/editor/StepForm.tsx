@@ -9,6 +9,7 @@ import { useEditing } from "./editing"
 import { isAtField, StepFields } from "./fields/StepFields"
 import { Panel } from "./Panel"
 import { StepResult } from "./running/StepResult"
+import { About } from "./steps/About"
 
 interface StepFormProps {
   node: WorkflowNode
@@ -45,6 +46,7 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
   return (
     <Panel title={node.id} onRemove={onRemove}>
       <StepFindings verdict={told} step={node.id} />
+      <About node={node} onChange={onChange} />
       <div className="field">
         <label htmlFor="step-id">Id</label>
         <input

@@ -132,38 +132,3 @@ export function withPinsOf(rest: Definition, nameOf: (step: string) => string | 
   const { _samples, ...without } = rest
   return Object.keys(left).length ? { ...rest, _samples: left } : without
 }
-
-/** What a new step begins with: something that works, where a type has such a thing. */
-export const BEGINNINGS: Record<string, Record<string, Json>> = {
-  number: { value: 0 },
-  text_input: { text: "" },
-  boolean_input: { boolean_value: false },
-  expression: { expression: "input" },
-  condition: { condition: "> 0" },
-  filter: { condition: "item > 0" },
-  map: { expression: "item" },
-  reduce: { expression: "accumulator + item", initial_value: 0 },
-  switch: {
-    cases: [
-      { when: "> 0", output_path: "positive" },
-      { is_default: true, output_path: "default" },
-    ],
-  },
-  operation: { op: "add" },
-  text_operation: { text_op: "uppercase" },
-  transform: { transform_type: "to_array" },
-  delay: { duration: "1s" },
-  http: { url: "https://" },
-  while_loop: { condition: "> 0", max_iterations: 100 },
-  retry: { max_attempts: 3 },
-  timeout: { timeout: "30s" },
-  join: { join_strategy: "all" },
-  parse: { input_type: "AUTO" },
-  variable: { var_name: "x", var_op: "get" },
-  counter: { counter_op: "increment" },
-  accumulator: { accum_op: "sum" },
-  range: { start: 0, end: 10, step: 1 },
-  set: { values: {} },
-  log: { message: "" },
-  wait_signal: { name: "go" },
-}

@@ -6,7 +6,7 @@ import type { Fault, Verdict } from "../../parts/useValidation"
 import type { Drawing } from "./drawing"
 import type { Told } from "./fields/completing"
 import type { Schema } from "./fields/SchemaForm"
-import type { StepType } from "./steps/StepPalette"
+import type { StepType } from "./steps/catalogue"
 import type { Story } from "./story"
 
 /** Where the values beside the steps come from, after those that are pinned. */

@@ -13,6 +13,7 @@ import { listOf, useRows } from "../../parts/rows"
 import { Count, Table } from "../../parts/Table"
 import { go, href, refine, useRoute } from "../../route"
 import { If, useMay } from "../../session"
+import { ExampleList } from "../editor/steps/ExampleList"
 import { ExecutionPage } from "./Execution"
 import { saveFilter, savedFilters } from "./saved"
 import "./page.css"
@@ -131,6 +132,7 @@ function ExecutionsPage() {
                 , or <a href={href(["editor"])}>draw one</a>
               </If>
               .
+              <ExampleList />
             </>
           )}
         </Empty>

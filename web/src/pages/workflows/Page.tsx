@@ -15,6 +15,7 @@ import { listOf, useRows } from "../../parts/rows"
 import { Count, Table } from "../../parts/Table"
 import { go, href } from "../../route"
 import { If } from "../../session"
+import { ExampleList } from "../editor/steps/ExampleList"
 import { StartDialog } from "../../parts/StartDialog"
 import { WorkflowPage } from "./Workflow"
 import "./page.css"
@@ -81,6 +82,7 @@ function WorkflowsPage() {
             <a href={href(["editor"])}>Draw one</a>, or open a file of the Thaiyyal editor, or any workflow in
             JSON or YAML.
           </If>
+          {!text && <ExampleList />}
         </Empty>
       ) : (
         <Table

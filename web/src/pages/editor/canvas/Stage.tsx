@@ -7,6 +7,7 @@ import { HEIGHT, WIDTH } from "../../../graph/layout"
 import type { Look } from "../../../graph/StepNode"
 import { marksOf } from "../../../parts/Findings"
 import { useEditing } from "../editing"
+import { ExampleList } from "../steps/ExampleList"
 import { DRAGGED, StepPalette } from "../steps/StepPalette"
 import { aimAt, Flow } from "./Flow"
 import { below, Popover } from "./Popover"
@@ -76,14 +77,17 @@ export function Stage({ steps, look }: StageProps) {
         {isLow ? <ChevronsDown size={16} /> : <ChevronsUp size={16} />}
       </button>
       {!shown.nodes.length && (
-        <p className="invitation">
-          Add a step, or drag one here. A file can be dropped here too: of the Thaiyyal editor, or any
-          workflow in JSON or YAML.
-        </p>
+        <div className="invitation">
+          <p>
+            Add a step, or drag one here. A file can be dropped here too: of the Thaiyyal editor, or any
+            workflow in JSON or YAML.
+          </p>
+          <ExampleList />
+        </div>
       )}
       {offered && (
         <Popover label="Add a step" at={offered.at} onClose={steps.withdraw}>
-          <StepPalette types={types} onAdd={(type) => steps.add(type, offered.where)} />
+          <StepPalette isPopover types={types} onAdd={(type) => steps.add(type, offered.where)} />
         </Popover>
       )}
     </div>

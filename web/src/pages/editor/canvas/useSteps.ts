@@ -7,8 +7,9 @@ import { type Box, freePlace, layered, type Point } from "../../../graph/layout"
 import { say } from "../../../parts/basics"
 import { takeHanded, workflowIn, workflowOf } from "../../../parts/opening"
 import type { Fault } from "../../../parts/useValidation"
-import { BEGINNINGS, definitionOf, drawingOf, placed } from "../drawing"
+import { definitionOf, drawingOf, placed } from "../drawing"
 import type { Editing } from "../editing"
+import { beginningOf } from "../steps/catalogue"
 import { type Where, withNewStep, withoutChosen } from "./adding"
 import { takenOf } from "./boxes"
 import { choiceOf, chosen } from "./choosing"
@@ -22,7 +23,7 @@ export type Steps = ReturnType<typeof useSteps>
 
 const TOO_MANY_NOTES = `A drawing has ${NOTES_MAX} notes at most: remove one, or write into one that is there.`
 
-export function useSteps({ drawing, level, change }: Editing) {
+export function useSteps({ drawing, level, types, change }: Editing) {
   const { screenToFlowPosition } = useReactFlow()
   const canvas = useRef<HTMLDivElement>(null)
   const present = useRef(drawing)
@@ -47,7 +48,7 @@ export function useSteps({ drawing, level, change }: Editing) {
     return { x: x + width / 2, y: y + height / 2 }
   }
   const add = (type: string, where: Where = {}) => {
-    const [data, at] = [BEGINNINGS[type] ?? {}, middle()]
+    const [data, at] = [beginningOf(types, type), middle()]
     setOffered(undefined)
     change("", (before) => withNewStep(before, type, data, where, at))
     focusFirstField()

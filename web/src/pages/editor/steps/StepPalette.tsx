@@ -1,82 +1,140 @@
-/** Every type of step that this node runs: drag one onto the canvas, or choose it to put it behind the chosen step. */
+/** Every type of step that this node runs, to be found by what it is for: drag one onto the canvas, or choose it. */
 
-import { useState } from "react"
+import { type KeyboardEvent, useEffect, useId, useMemo, useRef, useState } from "react"
 import { words } from "../../../format"
 import { iconOf } from "../../../graph/StepNode"
-
-export interface StepType {
-  name: string
-  effect: string
-  levels: number[]
-  user?: boolean
-}
+import { coded } from "../../../parts/basics"
+import type { StepType } from "./catalogue"
+import { search } from "./search"
+import { waysFor } from "./ways"
+import "./steps.css"
 
 export const DRAGGED = "application/x-thaiyyal-step"
-
-const GROUPS: [string, RegExp][] = [
-  ["Services", /^(http|task|sub_workflow)$/],
-  ["Flow", /^(condition|switch|for_each|while_loop|join|split|parallel|retry|timeout|try_catch|fail)$/],
-  ["Waiting", /^(delay|wait_signal|approval|rate_limiter|throttle)$/],
-  ["Values", /^(set|expression|operation|text_operation|parse|format|extract|transform|schema_validator)$/],
-  [
-    "Lists",
-    /^(map|filter|reduce|sort|find|group_by|unique|flat_map|partition|slice|chunk|reverse|zip|sample|range|compact|transpose|paginator)$/,
-  ],
-  ["Inputs", /_input$|^number$/],
-]
-
-const groupOf = ({ name, user }: StepType) =>
-  user ? "Your own" : (GROUPS.find(([, pattern]) => pattern.test(name))?.[0] ?? "More")
 
 interface PaletteProps {
   types: StepType[]
   onAdd: (type: string) => void
+  /** In a dialog, which gives it the keyboard and closes at Escape. */
+  isPopover?: boolean
 }
 
-export function StepPalette({ types, onAdd }: PaletteProps) {
+export function StepPalette({ types, onAdd, isPopover }: PaletteProps) {
+  const id = useId()
+  const list = useRef<HTMLDivElement>(null)
   const [text, setText] = useState("")
-  const found = types.filter(({ name }) =>
-    words(name).includes(text.trim().toLowerCase().replaceAll("_", " ")),
+  const [moved, setMoved] = useState<number>()
+  const [isAwaited, setAwaited] = useState(false) // Enter came before the node's answer
+  const isSearch = !!text.trim()
+  const found = useMemo(() => search(types, text), [types, text])
+  const ways = useMemo(() => waysFor(text), [text])
+  const place = moved ?? (isSearch ? 0 : -1)
+  const active: StepType | undefined = found[place]
+  const type = (next: string) => {
+    setText(next)
+    setMoved(undefined)
+    setAwaited(false)
+    list.current?.scrollTo(0, 0)
+  }
+  const add = (name: string) => {
+    onAdd(name)
+    if (isSearch) type("")
+  }
+  useEffect(() => {
+    if (isAwaited && active) add(active.name)
+  })
+  useEffect(() => {
+    if (moved !== undefined) list.current?.querySelector(".is-active")?.scrollIntoView({ block: "nearest" })
+  }, [moved])
+  const onKey = (event: KeyboardEvent) => {
+    if (event.ctrlKey || event.metaKey || event.nativeEvent.isComposing) return
+    if (event.key === "ArrowDown") setMoved(Math.min(place + 1, found.length - 1))
+    else if (event.key === "ArrowUp") setMoved(Math.max(place - 1, 0))
+    else if (event.key === "Enter") active ? add(active.name) : setAwaited(isSearch && !types.length)
+    else return
+    event.preventDefault()
+  }
+  const offer = (one: StepType) => (
+    <Offer key={one.name} id={`${id}${one.name}`} type={one} isActive={one === active} onAdd={add} />
   )
-  const groups = ["Your own", ...GROUPS.map(([title]) => title), "More"]
+  const Frame = isPopover ? "div" : "aside"
   return (
-    <aside className="palette" aria-label="Types of steps">
+    <Frame
+      className={isPopover ? "step-offers is-popover" : "step-offers palette"}
+      aria-label={isPopover ? undefined : "Types of steps"}
+    >
       <input
         type="search"
-        data-filter=""
-        placeholder="Add a step"
+        data-filter={isPopover ? undefined : ""}
+        autoComplete="off"
+        autoCapitalize="none"
+        spellCheck={false}
+        placeholder="Add a step: if, loop …"
         aria-label="Find a type of step"
+        aria-controls={`${id}-list`}
+        aria-activedescendant={active && `${id}${active.name}`}
         value={text}
-        onChange={(event) => setText(event.target.value)}
-        onKeyDown={(event) => event.key === "Enter" && found[0] && onAdd(found[0].name)}
+        onChange={(event) => type(event.target.value)}
+        onKeyDown={onKey}
       />
-      <div className="types" tabIndex={0} role="region" aria-label="Types">
-        {groups.map((group) => {
-          const members = found.filter((type) => groupOf(type) === group)
-          return (
-            members.length > 0 && (
+      <div
+        ref={list}
+        id={`${id}-list`}
+        className={isSearch ? "step-list is-found" : "step-list"}
+        tabIndex={0}
+        role="group"
+        aria-label="Types"
+        onKeyDown={(event) => event.target === event.currentTarget && onKey(event)}
+      >
+        <div role="status">
+          {ways.map(({ how, link }) => (
+            <p key={how} className="other-way">
+              {coded(how)} {link && <a href={link.target}>{link.title}</a>}
+            </p>
+          ))}
+          {isSearch && types.length > 0 && !found.length && !ways.length && (
+            <p className="other-way">
+              No step is for that. {coded("`http` asks any service, and `expression` computes most values.")}
+            </p>
+          )}
+        </div>
+        {isSearch
+          ? found.map(offer)
+          : [...new Set(found.map(({ group }) => group))].map((group) => (
               <section key={group}>
-                <h3>{group}</h3>
-                {members.map(({ name, effect }) => {
-                  const Icon = iconOf(name)
-                  return (
-                    <button
-                      key={name}
-                      className="quiet"
-                      draggable
-                      title={`${words(name)}: ${effect}`}
-                      onDragStart={(event) => event.dataTransfer.setData(DRAGGED, name)}
-                      onClick={() => onAdd(name)}
-                    >
-                      <Icon size={14} aria-hidden="true" /> {words(name)}
-                    </button>
-                  )
-                })}
+                <h2>{group}</h2>
+                {found.filter((one) => one.group === group).map(offer)}
               </section>
-            )
-          )
-        })}
+            ))}
       </div>
-    </aside>
+    </Frame>
+  )
+}
+
+interface OfferProps {
+  id: string
+  type: StepType
+  isActive: boolean
+  onAdd: (type: string) => void
+}
+
+function Offer({ id, type: { name, does }, isActive, onAdd }: OfferProps) {
+  const Icon = iconOf(name)
+  return (
+    <button
+      type="button"
+      id={id}
+      className={isActive ? "quiet step-offer is-active" : "quiet step-offer"}
+      tabIndex={-1} // the arrows go through them
+      draggable
+      aria-label={words(name)}
+      aria-describedby={`${id}-does`}
+      title={does.replaceAll("`", "")}
+      onDragStart={(event) => event.dataTransfer.setData(DRAGGED, name)}
+      onClick={() => onAdd(name)}
+    >
+      <Icon size={14} aria-hidden="true" />
+      <span>{words(name)}</span>
+      <small id={`${id}-does`}>{coded(does)}</small>
+    </button>
   )
 }

@@ -1,0 +1,86 @@
+"""Steps are found and say what they are for, and an empty cluster begins with examples."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Locator, Page, expect
+
+from tests.browser.conftest import WAIT_MS, login
+from tests.cluster_process import running_cluster
+
+axe = pytest.importorskip(
+    "axe_playwright_python.sync_playwright", reason="axe-playwright-python is not installed"
+)
+
+FIRST_FOUND = {
+    "if": "condition",
+    "loop": "for each",
+    "wait": "delay",
+    "csv": "parse",
+    "excel": "parse",
+    "write an excel file": "format",
+    "ask": "approval",
+    "api": "http",
+    "email": "send mail",
+    "webhook": "wait signal",
+    "aproval": "approval",
+    "remove duplicates": "unique",
+}
+
+
+def finder(page: Page) -> Locator:
+    return page.get_by_label("Find a type of step")
+
+
+def faults_of(page: Page) -> list[str]:
+    return [f"{one['id']}: {one['nodes'][0]['html']}" for one in axe.Axe().run(page).response["violations"]]
+
+
+def test_steps_are_found_by_what_is_wanted_and_say_what_they_do(editor: Page) -> None:
+    offered = editor.get_by_role("group", name="Types").get_by_role("button")
+    for wanted, name in FIRST_FOUND.items():
+        finder(editor).fill(wanted)
+        expect(offered.first).to_have_accessible_name(name)
+    finder(editor).fill("cron")
+    expect(editor.get_by_role("link", name="New schedule")).to_be_visible()
+
+    finder(editor).fill("loop")
+    expect(offered.first).to_contain_text("once for each element")
+    assert faults_of(editor) == []
+    editor.keyboard.press("ArrowDown")
+    editor.keyboard.press("Enter")
+    about = editor.get_by_role("region", name="About while_loop")
+    about.get_by_text("Example and ports").click()
+    expect(about).to_contain_text('{"final_value": 12, "iterations": 2, …}')
+    expect(about).to_contain_text("body, done")
+    assert faults_of(editor) == []
+
+    editor.get_by_label("Type", exact=True).select_option("range")
+    editor.get_by_role("button", name="Use this example").click()
+    editor.get_by_role("button", name="Run", exact=True).click()
+    expect(editor.get_by_role("region", name="Last run")).to_contain_text(re.compile(r"\[1, ?2, ?3\]"))
+
+
+def test_a_node_without_options_begins_with_examples_that_run_by_one_click(
+    browser: Browser, tmp_path: Path
+) -> None:
+    with running_cluster(tmp_path, voters=1) as cluster, browser.new_context() as context:
+        context.set_default_timeout(WAIT_MS)
+        page, address = context.new_page(), cluster.alive()[0].address
+        examples = page.get_by_role("navigation", name="Examples").get_by_role("link")
+        page.goto(login(address))
+        expect(examples).to_have_count(5)
+        assert faults_of(page) == []
+        examples.filter(has_text="Price an order").click()
+        expect(page.get_by_role("region", name="Last run")).to_contain_text("112.5")
+        for place, example, result in (
+            ("workflows", "Report from a CSV", "Chennai,165"),
+            ("editor", "Go through a list", "A-2"),
+            ("editor", "Ask a person", "ask"),
+        ):
+            page.goto(f"{address}/#/{place}")
+            examples.filter(has_text=example).click()
+            expect(page.get_by_role("region", name="Last run")).to_contain_text(result)

@@ -1,0 +1,36 @@
+/** The examples, each opened in the editor and run by one click. */
+
+import { iconOf } from "../../../graph/StepNode"
+import { href } from "../../../route"
+import { EXAMPLES } from "./examples"
+import "./examples.css"
+
+const SHOWS: Record<keyof typeof EXAMPLES, string> = {
+  order: "condition",
+  report: "parse",
+  loop: "for_each",
+  refund: "approval",
+  waiting: "delay",
+}
+
+export default function ExampleCards() {
+  return (
+    <nav className="example-cards" aria-label="Examples">
+      <p>Or open an example: it runs at once, and touches nothing outside.</p>
+      <ul>
+        {Object.entries(EXAMPLES).map(([example, { name, description }]) => {
+          const Icon = iconOf(SHOWS[example as keyof typeof EXAMPLES])
+          return (
+            <li key={example}>
+              <a href={href(["editor"], { example })}>
+                <Icon size={16} aria-hidden="true" />
+                <b>{name}</b>
+                <small>{description}</small>
+              </a>
+            </li>
+          )
+        })}
+      </ul>
+    </nav>
+  )
+}

@@ -1,0 +1,40 @@
+/** What the node says of its types of steps (`GET /v1/step-types`). */
+
+import type { Json } from "../../../api"
+
+interface Told {
+  does: string
+  outside: string
+  /** Null where the step's data names them. */
+  ports: string[] | null
+  begins: Record<string, Json>
+  example: Record<string, Json>
+  /** Of the example. A step in Python has what its docstring `returns` instead. */
+  outcome?: { given: Json[]; when: string; gives: Json; has_more: boolean }
+  returns?: string
+}
+
+export interface StepType extends Told {
+  name: string
+  effect: string
+  levels: number[]
+  user?: boolean
+  group: string
+  rank: number
+  /** What people look for it by, the likeliest first. */
+  words: string[]
+  level1?: Partial<Told>
+}
+
+/** Those that this level of the language has, as they are there, in the order to offer them in. */
+export const typesAt = (all: StepType[], level: number): StepType[] =>
+  all
+    .filter(({ levels }) => levels.includes(level))
+    .map((type) => (level === 1 ? { ...type, ...type.level1 } : type))
+    .sort((a, b) => a.rank - b.rank)
+
+export const typeNamed = (types: StepType[], name: Json | undefined) =>
+  types.find((type) => type.name === name)
+
+/** The data of a new step: something that works, where the type has such a thing. */
+export const beginningOf = (types: StepType[], name: string) => typeNamed(types, name)?.begins ?? {}

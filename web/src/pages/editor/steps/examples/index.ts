@@ -1,0 +1,15 @@
+/** Workflows to begin with. Each runs with its `_samples` on a node that was started without options. */
+
+import type { Definition } from "../../../../api"
+import loop from "./loop.json"
+import order from "./order.json"
+import refund from "./refund.json"
+import report from "./report.json"
+import waiting from "./waiting.json"
+
+export const EXAMPLES = { order, report, loop, refund, waiting }
+
+export const exampleNamed = (name: string) =>
+  Object.hasOwn(EXAMPLES, name)
+    ? (EXAMPLES[name as keyof typeof EXAMPLES] as unknown as Definition)
+    : undefined

@@ -1,0 +1,48 @@
+import { expect, test } from "vitest"
+import { isTypo, search } from "./search"
+import { waysFor } from "./ways"
+
+const THINGS = [
+  { name: "http", words: ["api", "email"], does: "Sends a request." },
+  { name: "condition", words: ["if", "branch"], does: "Goes one of two ways." },
+  { name: "switch", words: ["case", "else if", "branch"], does: "Goes one of several ways." },
+  { name: "while_loop", words: ["loop"], does: "Runs steps again." },
+  { name: "for_each", words: ["loop"], does: "Runs steps for each element." },
+  { name: "format", words: ["write", "csv"], does: "Writes values." },
+  { name: "parse", words: ["csv", "read"], does: "Reads a text or a file." },
+  { name: "send_mail", words: ["python"], does: "", user: true },
+]
+const names = (text: string) => search(THINGS, text).map(({ name }) => name)
+
+test.each([
+  ["if", ["condition"]],
+  ["  For_Each ", ["for_each"]],
+  ["for", ["for_each", "format"]],
+  ["branches", ["condition", "switch"]],
+  ["email", ["send_mail", "http"]],
+  ["read a csv file", ["parse", "format"]],
+  ["request", ["http"]],
+  ["conditoin", ["condition"]],
+  ["swich", ["switch"]],
+  ["zebra", []],
+  ["(*", []],
+])("%j finds %j", (text, found) => expect(names(text)).toEqual(found))
+
+test("without a text all are there, in their order", () => expect(search(THINGS, " ")).toBe(THINGS))
+
+test("a guess does not stand beside what is surely meant", () => {
+  const things = ["port", "sort"].map((name) => ({ name, words: [], does: "" }))
+  expect(search(things, "sort")).toEqual([things[1]])
+})
+
+test("a typo is one slip in a word of some length", () => {
+  for (const typed of ["dealy", "dela", "dellay", "deley"]) expect(isTypo(typed, "delay")).toBe(true)
+  expect([isTypo("daily", "delay"), isTypo("mop", "map")]).toEqual([false, false])
+})
+
+test("what is no step is told how it is done", () => {
+  expect(waysFor("cron")[0].link?.target).toBe("#/schedules?new=1")
+  expect(waysFor("webhok")[0].how).toContain("web hook")
+  expect(waysFor("send a mail")[0].how).toContain("`http`")
+  for (const text of ["", "s", "sort", "filter", "set", "http", "for each"]) expect(waysFor(text)).toEqual([])
+})
