@@ -295,11 +295,12 @@ def _has_required(shape: Shape) -> bool:
 
 
 def _level2_data(name: str, shape: Shape) -> Json:
+    fields = {field.name: field for field in shape.fields}
     schema: Json = {
         "type": "object",
         "description": ENTRIES[name].does,
         "properties": {
-            **{field.name: _level2_field(field, note_of(name, field.name, 2)) for field in shape.fields},
+            **{key: _level2_field(fields[key], note) for key, note in ENTRIES[name].fields.items()},
             "label": {"description": "For people; never used."},
         },
         "patternProperties": {"^_": {"description": "An editor's own."}},

@@ -35,8 +35,9 @@ class Example(NamedTuple):
 
 @dataclass(frozen=True)
 class Entry:
-    """`words`: what people look for it by, between commas, the likeliest first. `begins`: the data of a new step,
-    where that of the example fits few inputs. `level1`: what is different there.
+    """`words`: what people look for it by, between commas, the likeliest first. `fields`: in the order of a form.
+    `begins`: the data of a new step, where that of the example fits few inputs.
+    `level1`: what is different there.
     """
 
     does: str

@@ -116,25 +116,37 @@ SERVICES: Final[Mapping[str, Entry]] = {
 
 WAITING: Final[Mapping[str, Entry]] = {
     "approval": Entry(
-        "Asks people, and goes on by what they decide.",
+        "Asks people a question, with a form or choices if you like, and goes on by their answer.",
         "ask, approve, human, person, form, question, decision, review, confirm, manual, sign off, wait, remind",
         Example(
-            {"timeout": "3d"},
+            {"title": "Refund {{ input }}?", "form": {"limit": {"type": "number"}}, "timeout": "3d"},
             (120,),
-            has={"approved": True, "by": "local:ann", "comment": "Fine", "value": 120, "path": "approved"},
-            when="Ann approves.",
+            has={"approved": True, "by": "local:ann", "limit": 100, "value": 120, "path": "approved"},
+            when="Ann approves, with a limit of 100.",
         ),
         {
-            "name": Note(
-                "The signal that carries the answer. Without it: `approval:` and the step's id.", rare=True
-            ),
-            "timeout": _TIMEOUT,
+            "title": Note("The question in one line, as lists show it.", example="Refund {{ input.total }}?"),
+            "text": Note("What it is about, for whoever decides."),
+            "show": Note("Values and files to look at, each under its name."),
+            "form": Note("Fields to fill in; the answers are in the result."),
+            "choices": Note("What may be chosen in place of yes or no; each is a port."),
             "approvers": Note(
                 "Who may decide: logins, or groups as `group:NAME`. Without it: all who may approve."
+            ),
+            "timeout": _TIMEOUT,
+            "link": Note("Whoever has its link may answer, without a login.", False, rare=True),
+            "remind": Note(
+                "The steps behind the port `remind` run so often while the question is open.", example="24h"
+            ),
+            "escalate": Note(
+                'Who may answer too after some time: `{"after": "48h", "to": ["ann"]}`.', rare=True
             ),
             "needed": Note("How many people have to agree.", 1, rare=True),
             "not_starter": Note(
                 "With true, whoever started the execution does not decide.", False, rare=True
+            ),
+            "name": Note(
+                "The signal that carries the answer. Without it: `approval:` and the step's id.", rare=True
             ),
         },
         begins={},

@@ -31,8 +31,7 @@ ENTRIES: Final[Mapping[str, Entry]] = {
 
 def note_of(name: str, field: str, level: int) -> Note:
     """What is said of a field of a built-in type."""
-    note = ENTRIES[name].at(level).fields.get(field)
-    return note or Note(next(each.about for each in SHAPES[name].fields if each.name == field))
+    return ENTRIES[name].at(level).fields[field]
 
 
 def ports_of(name: str, level: int) -> tuple[str, ...] | None:

@@ -1,7 +1,7 @@
 """What the data of a level-2 step may hold: the fields of each type, checked at load, and once more when templates are
 filled in.
 
-A `Shape` is what validation, the JSON Schema, the reference in docs/language.md and the editor know of a type.
+A `Shape` is what validation and the JSON Schema know of a type; the words for people are in workflow/catalogue/.
 """
 
 from __future__ import annotations
@@ -29,7 +29,6 @@ class DataField:
     name: str
     kind: str
     required: bool = False
-    about: str = ""
     choices: tuple[str, ...] = ()
     least: float | None = None
     most: float | None = None
@@ -53,7 +52,6 @@ class Shape:
     """
 
     fields: tuple[DataField, ...] = ()
-    about: str = ""
     ports: tuple[str, ...] | None = ()
     guard: bool = False
     loop: str | None = None

@@ -1,4 +1,5 @@
 """The table of step types of level 2: what runs (`LEVEL2`) and what their data may hold (`SHAPES`).
+What people are told of each type and field is in workflow/catalogue/.
 
 A type that level 1 has and that means the same here runs level 1's function on plain values (`_lifted`).
 """
@@ -13,8 +14,8 @@ from typing import Any, Final
 from workflow.level2 import approval, control, evaluate, http, questions
 from workflow.level2.decisions import needed_max
 from workflow.level2.evaluate import array_of, scope_of
-from workflow.level2.formats.formatting import OUTPUT_TYPES, run_format
-from workflow.level2.formats.parsing import INPUT_TYPES, run_parse
+from workflow.level2.formats.formatting import run_format
+from workflow.level2.formats.parsing import run_parse
 from workflow.level2.operators import plain
 from workflow.level2.scope import ExpressionError
 from workflow.level2.shapes import DataField as F
@@ -98,46 +99,31 @@ def _shape_of_level1(step_type: StepType, **more: Any) -> Shape:
     return Shape(fields, **more)
 
 
-_CONDITION = F("condition", "expression", True, "gives true or false")
-_FIELD = F("field", "text", about="a field of each element")
-_KEY = F("key", "expression", about="gives what elements are compared by")
-_TIMEOUT = F("timeout", "duration", about="how long to wait at most")
+_CONDITION = F("condition", "expression", True)
+_FIELD = F("field", "text")
+_KEY = F("key", "expression")
+_TIMEOUT = F("timeout", "duration")
 
 SHAPES: Final[Mapping[str, Shape]] = MappingProxyType(
     {
         # expressions
-        "expression": Shape((F("expression", "expression", True),), "the value of an expression"),
-        "condition": Shape(
-            (_CONDITION, F("true_path", "text"), F("false_path", "text")),
-            "goes one of two ways",
-            ("true", "false"),
-        ),
-        "switch": Shape((F("cases", "cases", True),), "goes the way of the first case that holds", None),
-        "filter": Shape((_CONDITION,), "the elements that meet a condition"),
-        "map": Shape(
-            (F("expression", "expression"), _FIELD),
-            "a value for each element",
-            one_of=("expression", "field"),
-        ),
+        "expression": Shape((F("expression", "expression", True),)),
+        "condition": Shape((_CONDITION, F("true_path", "text"), F("false_path", "text")), ("true", "false")),
+        "switch": Shape((F("cases", "cases", True),), None),
+        "filter": Shape((_CONDITION,)),
+        "map": Shape((F("expression", "expression"), _FIELD), one_of=("expression", "field")),
         "reduce": Shape(
-            (
-                F("expression", "expression", True, "sees accumulator, item and index"),
-                F("initial_value", "any", about="0", null="a value like any other"),
-            ),
-            "one value out of all elements",
+            (F("expression", "expression", True), F("initial_value", "any", null="a value like any other"))
         ),
         "find": Shape(
             (F("condition", "expression"), F("expression", "expression"), F("return_index", "boolean")),
-            "the first element that meets a condition",
             one_of=("condition", "expression"),
         ),
         "partition": Shape(
-            (F("condition", "expression"), F("expression", "expression")),
-            "the elements that meet a condition, and the others",
-            one_of=("condition", "expression"),
+            (F("condition", "expression"), F("expression", "expression")), one_of=("condition", "expression")
         ),
-        "sort": Shape((_FIELD, _KEY, F("order", "text", choices=("asc", "desc"))), "sorted, stable"),
-        "unique": Shape((_FIELD, F("by_field", "text"), _KEY), "the first of each"),
+        "sort": Shape((_FIELD, _KEY, F("order", "text", choices=("asc", "desc")))),
+        "unique": Shape((_FIELD, F("by_field", "text"), _KEY)),
         "group_by": Shape(
             (
                 _FIELD,
@@ -146,180 +132,108 @@ SHAPES: Final[Mapping[str, Shape]] = MappingProxyType(
                 F("aggregate", "text", choices=("count", "sum", "avg", "min", "max", "values")),
                 F("value_field", "text"),
             ),
-            "elements in groups, with an aggregate",
             one_of=("field", "key_field", "key"),
         ),
-        "flat_map": Shape((_FIELD, F("expression", "expression")), "the arrays of all elements as one"),
+        "flat_map": Shape((_FIELD, F("expression", "expression"))),
         # loops
         "for_each": Shape(
             (
-                F("items", "any", about="the array; without it the first input", null="see null_items"),
-                F(
-                    "null_items",
-                    "text",
-                    about="what a null in place of the array is; error",
-                    choices=("error", "empty"),
-                ),
-                F("max_concurrency", "integer", about="bodies at once, 10", least=1, most=100_000),
-                F("tolerated_failures", "integer", about="bodies that may fail, 0", least=0),
-                F("max_iterations", "integer", about="elements at most, 100000", least=1),
+                F("items", "any", null="see null_items"),
+                F("null_items", "text", choices=("error", "empty")),
+                F("max_concurrency", "integer", least=1, most=100_000),
+                F("tolerated_failures", "integer", least=0),
+                F("max_iterations", "integer", least=1),
             ),
-            "runs the steps behind its item port once for each element",
             ("item", "done"),
             loop="item",
         ),
         "while_loop": Shape(
-            (
-                F("condition", "expression", True),
-                F("max_iterations", "integer", about="rounds at most, 100", least=1),
-            ),
-            "runs the steps behind its body port while a condition holds",
+            (F("condition", "expression", True), F("max_iterations", "integer", least=1)),
             ("body", "done"),
             loop="body",
         ),
         # guards
         "retry": Shape(
             (
-                F("max_attempts", "integer", about="3", least=1, most=attempts_max, fixed=True),
-                F(
-                    "backoff_strategy",
-                    "text",
-                    about="exponential",
-                    choices=("exponential", "linear", "constant"),
-                    fixed=True,
-                ),
-                F("initial_delay", "duration", about="1s", most=seconds_max, fixed=True),
-                F("max_delay", "duration", about="30s", most=seconds_max, fixed=True),
-                F("multiplier", "number", about="2, exponential only", least=1, most=1000, fixed=True),
-                F("retry_on_errors", "texts", about="only errors whose code or text has one", fixed=True),
+                F("max_attempts", "integer", least=1, most=attempts_max, fixed=True),
+                F("backoff_strategy", "text", choices=("exponential", "linear", "constant"), fixed=True),
+                F("initial_delay", "duration", most=seconds_max, fixed=True),
+                F("max_delay", "duration", most=seconds_max, fixed=True),
+                F("multiplier", "number", least=1, most=1000, fixed=True),
+                F("retry_on_errors", "texts", fixed=True),
             ),
-            "runs the step that feeds it again when it fails",
             guard=True,
         ),
         "timeout": Shape(
             (
                 F("timeout", "duration", True, least=0.001, most=seconds_max, fixed=True),
-                F("timeout_action", "text", about="error (default), or anything else to go on", fixed=True),
+                F("timeout_action", "text", fixed=True),
             ),
-            "bounds the time of the step that feeds it",
             guard=True,
         ),
         "try_catch": Shape(
             (
-                F("fallback_value", "any", about="null", null="a value like any other"),
-                F("continue_on_error", "boolean", about="true; false fails again", fixed=True),
-                F("error_output_path", "text", about="a port for what was caught", fixed=True),
+                F("fallback_value", "any", null="a value like any other"),
+                F("continue_on_error", "boolean", fixed=True),
+                F("error_output_path", "text", fixed=True),
             ),
-            "goes on when the step that feeds it has failed",
             guard=True,
         ),
         # waits and effects
         "delay": Shape(
-            (
-                F("duration", "duration"),
-                F("until", "time", about="without a zone: UTC"),
-                F("zone", "text", about="a time zone for `until`, such as Asia/Bangkok"),
-            ),
-            "goes on later",
-            one_of=("duration", "until"),
+            (F("duration", "duration"), F("until", "time"), F("zone", "text")), one_of=("duration", "until")
         ),
-        "wait_signal": Shape(
-            (F("name", "text", True), _TIMEOUT), "waits for a signal", ("received", "timeout")
-        ),
+        "wait_signal": Shape((F("name", "text", True), _TIMEOUT), ("received", "timeout")),
         "approval": Shape(
             (
                 F("name", "text"),
                 _TIMEOUT,
-                F("approvers", "texts", about="who may decide"),
-                F(
-                    "needed",
-                    "integer",
-                    about="people who have to agree, 1",
-                    least=1,
-                    most=needed_max,
-                    fixed=True,
-                ),
-                F(
-                    "not_starter",
-                    "boolean",
-                    about="true: whoever started the execution does not decide",
-                    fixed=True,
-                ),
-                F(
-                    "title",
-                    "text",
-                    about="The question in one line, as lists show it.",
-                    null="none",
-                    as_text=True,
-                ),
-                F("text", "text", about="What it is about, for whoever decides.", null="none", as_text=True),
-                F(
-                    "show",
-                    "object",
-                    about="Values and files to look at, each under its name.",
-                    null="nothing",
-                ),
-                F("form", "object", about="Fields to fill in; the answers are in the result.", fixed=True),
-                F(
-                    "choices",
-                    "texts",
-                    about="What may be chosen in the place of yes or no; each is a port.",
-                    fixed=True,
-                ),
-                F("link", "boolean", about="Whoever has its link may answer, without a login.", fixed=True),
-                F(
-                    "remind",
-                    "duration",
-                    about="How often the steps behind the remind port run while it is open.",
-                    least=questions.REMIND_S_MIN,
-                ),
-                F(
-                    "escalate",
-                    "object",
-                    about='Who may answer too after some time: {"after": "48h", "to": ["ann"]}.',
-                ),
+                F("approvers", "texts"),
+                F("needed", "integer", least=1, most=needed_max, fixed=True),
+                F("not_starter", "boolean", fixed=True),
+                F("title", "text", null="none", as_text=True),
+                F("text", "text", null="none", as_text=True),
+                F("show", "object", null="nothing"),
+                F("form", "object", fixed=True),
+                F("choices", "texts", fixed=True),
+                F("link", "boolean", fixed=True),
+                F("remind", "duration", least=questions.REMIND_S_MIN),
+                F("escalate", "object"),
             ),
-            "waits for a decision",
             ("approved", "rejected", "timeout", questions.REMIND),
             check=questions.faults_of,
         ),
         "sub_workflow": Shape(
             (
                 F("workflow_id", "text", True),
-                F("version", "integer", about="the newest", least=1, most=2**31, null="the newest"),
+                F("version", "integer", least=1, most=2**31, null="the newest"),
                 F("inputs", "object"),
-                F("on_cancel", "text", about="cancel", choices=("cancel", "abandon")),
-            ),
-            "runs a registered workflow",
+                F("on_cancel", "text", choices=("cancel", "abandon")),
+            )
         ),
-        "task": Shape(
-            (F("step", "text", True, "name of a registered Python step", fixed=True), F("args", "object")),
-            "runs a Python step",
-        ),
+        "task": Shape((F("step", "text", True, fixed=True), F("args", "object"))),
         "http": Shape(
             (
                 F("url", "address", True),
                 F("method", "text", choices=http.METHODS),
                 F("headers", "object"),
                 F("query", "object"),
-                F("body", "any", about="a text, a file, or what is sent as JSON", null="none"),
-                F("form", "object", about="sent as a form"),
-                F("multipart", "object", about="fields and files"),
-                F("timeout", "duration", about="30s", least=0.001, most=seconds_max),
-                F("expected_statuses", "any", about='numbers or "2xx"; default any 2xx'),
+                F("body", "any", null="none"),
+                F("form", "object"),
+                F("multipart", "object"),
+                F("timeout", "duration", least=0.001, most=seconds_max),
+                F("expected_statuses", "any"),
                 F("response", "text", choices=("body", "full")),
-                F("client", "text", about="a named client of the node: its base URL and headers"),
+                F("client", "text"),
             ),
-            "asks another service",
             either=("body", "form", "multipart"),
         ),
         "cache": Shape(
             (
                 F("cache_op", "text", True, choices=("get", "set", "delete")),
                 F("cache_key", "text", True),
-                F("ttl", "duration", about="5m"),
-            ),
-            "a value that executions share by key",
+                F("ttl", "duration"),
+            )
         ),
         "rate_limiter": Shape(
             (
@@ -327,67 +241,42 @@ SHAPES: Final[Mapping[str, Shape]] = MappingProxyType(
                 F("per_duration", "duration", True, least=0.001, most=seconds_max),
                 F("key", "text"),
                 F("strategy", "text", choices=("fixed_window",)),
-            ),
-            "lets so many through in a window, over all executions",
+            )
         ),
         "throttle": Shape(
-            (F("requests_per_second", "number", True, least=1e-5, most=1_000_000), F("key", "text")),
-            "lets one through at a time, over all executions",
+            (F("requests_per_second", "number", True, least=1e-5, most=1_000_000), F("key", "text"))
         ),
         # values
-        "set": Shape((F("values", "object", True),), "an object of values"),
-        "fail": Shape(
-            (F("message", "text", null="as without it"), F("code", "text", null="as without it")),
-            "fails the execution, or takes its error port",
-        ),
+        "set": Shape((F("values", "object", True),)),
+        "fail": Shape((F("message", "text", null="as without it"), F("code", "text", null="as without it"))),
         "log": Shape(
             (
                 F("message", "text", True),
                 F("level", "text", choices=("debug", "info", "warning", "error")),
                 F("fields", "object"),
-            ),
-            "writes a line to the log",
+            )
         ),
         "parse": Shape(
             (
-                F("input_type", "text", about=f"{', '.join(INPUT_TYPES)}; AUTO"),
-                F("delimiter", "text", about="of CSV: what separates cells; told by the text"),
-                F("sheet", "text", about="of Excel; the first one"),
-                F(
-                    "header",
-                    "integer",
-                    about="of CSV and Excel: the line with the names, 0 for none; told by the table",
-                    least=0,
-                ),
-                F(
-                    "skip",
-                    "lines",
-                    about="of CSV and Excel: lines that are no rows, -1 for the last; told by the table",
-                ),
-                F(
-                    "types",
-                    "column_types",
-                    about="of CSV, Excel and XML: * for all others; told by the cells",
-                ),
-                F("encoding", "text", about="of bytes; told by them"),
-            ),
-            "a text or a file as a value",
+                F("input_type", "text"),
+                F("delimiter", "text"),
+                F("sheet", "text"),
+                F("header", "integer", least=0),
+                F("skip", "lines"),
+                F("types", "column_types"),
+                F("encoding", "text"),
+            )
         ),
         "format": Shape(
             (
-                F("output_type", "text", True, ", ".join(OUTPUT_TYPES)),
-                F("pretty_print", "boolean", about="of JSON: false"),
-                F("columns", "texts", about="of CSV and Excel: which, in this order; all, as they come"),
-                F("include_headers", "boolean", about="of CSV and Excel: true"),
-                F("sheet", "text", about="of Excel: its name; Sheet1"),
-                F("delimiter", "text", about="of CSV: a comma"),
-                F(
-                    "guard_formulas",
-                    "boolean",
-                    about="of CSV: true, a text that a spreadsheet would run as a formula gets a ' before it",
-                ),
-            ),
-            "a value as a text, or as a file",
+                F("output_type", "text", True),
+                F("pretty_print", "boolean"),
+                F("columns", "texts"),
+                F("include_headers", "boolean"),
+                F("sheet", "text"),
+                F("delimiter", "text"),
+                F("guard_formulas", "boolean"),
+            )
         ),
         **{name: _shape_of_level1(LEVEL1[name]) for name in _SAME_AS_LEVEL1},
         **{

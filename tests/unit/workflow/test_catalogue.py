@@ -37,7 +37,7 @@ TYPES = {kind["name"]: kind for kind in described_types()}
 AT_LEVELS = [(name, level) for name, kind in TYPES.items() for level in kind["levels"]]
 DOUBLES = {"id": "body", "type": "expression", "data": {"expression": "input * 2"}}
 SIGNALS = {
-    "approval": ("approval:it", {"approved": True, "comment": "Fine"}),
+    "approval": ("approval:it", {"approved": True, "limit": 100}),
     "wait_signal": ("paid", {"amount": 120}),
 }
 
@@ -86,8 +86,9 @@ async def ended(name: str, level: int, data: Any) -> ExecutionView:
         view = await node.start(around(name, level, data))
         if name in SIGNALS:
             signal, payload = SIGNALS[name]
+            answer = payload if name != "approval" or "form" in data else {"approved": True}
             with acting_as(Caller("local:ann", "default", "operator", "local")):
-                await node.engine.signal(view.id, data.get("name", signal), codec.encode(from_json(payload)))
+                await node.engine.signal(view.id, data.get("name", signal), codec.encode(from_json(answer)))
         return await node.end(view.id)
 
 
@@ -124,10 +125,10 @@ async def test_a_new_step_runs_as_it_begins_unless_it_has_to_be_told_whom_to_ask
             assert (await ended(name, level, data)).error is None, (name, level)
 
 
-def test_no_note_is_of_a_field_that_is_not_there() -> None:
+def test_the_notes_are_those_of_the_fields() -> None:
     for name, entry in ENTRIES.items():
         fields = {field.name for table in (LEVEL1, SHAPES) if name in table for field in table[name].fields}
-        assert {*entry.fields, *entry.at(1).fields} <= fields, name
+        assert {*entry.fields, *entry.at(1).fields} == fields, name
 
 
 def test_every_field_of_a_step_says_what_it_is_and_what_it_takes() -> None:

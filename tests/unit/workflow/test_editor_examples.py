@@ -18,10 +18,10 @@ GIVES = {
     "order": {"to_pay": 112.5, "note": "A tenth off 125"},
     "report": "city,total\nBerlin,40\nChennai,165\nUbon,110\n",
     "loop": {"priced": [{"id": "A-1", "price": 30}, {"id": "A-3", "price": 12}], "broken": ["A-2"]},
-    "refund": {"to": "Ann", "amount": 120},
+    "refund": {"to": "Ann", "amount": 60},
     "waiting": "Order A-1 is not paid yet.",
 }
-ANSWER = {"approved": True}
+ANSWER = {"approved": True, "share": 50}
 
 
 @pytest.mark.parametrize("path", sorted(FOLDER.glob("*.json")), ids=lambda path: path.stem)
