@@ -76,6 +76,7 @@ from thaiyyal.starts import (
     payload_of,
     start_body,
 )
+from thaiyyal.trials import SyncTrials, TrialCalls
 from thaiyyal.uploads import fetched, fields_ahead, sent_ahead
 from thaiyyal.values import SyncValues, ValueCalls
 
@@ -142,6 +143,7 @@ class Client:
         self.dead_letters = LetterCalls(self._connection)
         self.values = ValueCalls(self._connection)
         self.drafts = DraftCalls(self._connection)
+        self.trials = TrialCalls(self._connection)
         self.schedules = ScheduleCalls(self._connection)
         self.calendars = CalendarCalls(self._connection)
         self.audit = AuditCalls(self._connection)
@@ -597,6 +599,7 @@ class SyncClient:
         self.dead_letters = SyncLetters(self._client.dead_letters, self._wait)
         self.drafts = SyncDrafts(self._client.drafts, self._wait)
         self.values = SyncValues(self._client.values, self._wait)
+        self.trials = SyncTrials(self._client.trials, self._wait)
         self.schedules = SyncSchedules(self._client.schedules, self._wait)
         self.calendars = SyncCalendars(self._client.calendars, self._wait)
         self.audit = SyncAudit(self._client.audit, self._wait)

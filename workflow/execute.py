@@ -29,6 +29,7 @@ from workflow.level2.plan import ITEM
 from workflow.messages import SegmentResult, Spawn, StepError, Task, Wait
 from workflow.plan import Plan, StepPlan, compile_plan
 from workflow.steps.base import RunState, Services, Suspend
+from workflow.trials.given import GIVEN, begin, take_given
 from workflow.values import Value
 
 __all__ = ["Result", "run_local", "run_local_async", "run_segment", "run_segment_now"]
@@ -341,9 +342,12 @@ class _SegmentRun:
         steps = plan.steps
         for index, encoded in task.inputs.items():
             state.results[steps[index].id] = codec.decode(encoded)
-        if (task.state is None or plan.level == 2) and (task.context is not None or plan.definition.inputs):
+        is_trial = GIVEN in plan.definition.step_types
+        if (task.state is None or plan.level == 2 or is_trial) and (
+            task.context is not None or plan.definition.inputs
+        ):
             given = codec.decode(task.context) if task.context is not None else None
-            state.inputs = self._bound(given)
+            state.inputs = self._bound(take_given(state, given) if is_trial else given)
         if task.state is not None:
             state.decode(task.state)
         else:
@@ -353,6 +357,8 @@ class _SegmentRun:
             state.loop = codec.decode(task.item)
             assert state.loop is not None
             state.results[ITEM] = state.loop["item"]
+        if is_trial:
+            begin(state, is_fresh=task.state is None)
         resumed: int | None = None
         if task.resume is not None:
             resumed = self.segment.steps[0]

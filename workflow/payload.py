@@ -36,6 +36,7 @@ from workflow.policy import LEVEL2_FIELDS, PolicyInvalid, parse_policy
 from workflow.steps.base import Step, StepType
 from workflow.steps.json_text import error_text
 from workflow.steps.registry import LEVEL1
+from workflow.trials.given import TRIAL, TRIAL_TYPES
 
 __all__ = ["LoadError", "Problem", "load"]
 
@@ -210,6 +211,8 @@ class _Loader:
                 f"{_PREFIX}json: cannot unmarshal {kind_of(tree)} into Go value of type types.Payload"
             )
         _check_depth(self._text, tree)
+        if TRIAL in tree:
+            self._step_types = {**self._step_types, **TRIAL_TYPES}
         if self._level(tree.get("language")) == 2:
             self._check_sizes(tree)
             return level2.load(self._plain(tree, ""), self._canonical(tree), self._step_types)

@@ -107,6 +107,11 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         "No step takes that now",
         "`thaiyyal-node why ID` (`GET /v1/executions/{id}/why`) says what waits.",
     ),
+    "would_write": Kind(
+        409,
+        "This would change something outside",
+        "Nothing has run. Name the steps in `send` to let them write, or pin their results.",
+    ),
     "gone": Kind(410, "Nobody waits for this", "Nothing is to be done here any more."),
     "login_expired": Kind(410, "The login is over", "Log in again."),
     "length_required": Kind(411, "Length required", "Send Content-Length or chunks."),
@@ -141,6 +146,11 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         422,
         "The inputs do not fit the workflow",
         "Send the inputs that the workflow declares; the problems name them.",
+    ),
+    "values_missing": Kind(
+        422,
+        "The step needs values that are not known",
+        "Pin them, name an execution that has them, or try all up to the step.",
     ),
     "workflow_too_large": Kind(
         413, "The workflow is too large", "Split it, or raise the limit that the detail names."

@@ -17,6 +17,7 @@ from workflow.level2 import questions
 from workflow.messages import ControlPlan
 from workflow.plan import compile_plan
 from workflow.steps.base import Settings, StepType
+from workflow.trials.given import GIVEN, TRIAL
 from workflow.values import Value
 
 
@@ -78,6 +79,8 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         for step in approvals
         if step.id in reminded
     ]
+    if GIVEN in definition.step_types:
+        needs.append(Need(6, TRIAL, "it is a trial"))
     return tuple(needs)
 
 

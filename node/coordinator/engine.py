@@ -9,7 +9,7 @@ The structs also travel between nodes, as arrays: new fields go to the end, with
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any, Final, Literal, Protocol, runtime_checkable
 
 from msgspec import Struct
@@ -39,6 +39,15 @@ StepStatus = Literal[
 INLINE: Final = " (inline)"
 """Behind the `workflow_id` of an execution whose workflow was sent along under the id of a registered one, and is none
 of its versions: it is listed, limited and counted apart. No registered id can end so."""
+
+TRIAL_TAG: Final = "trial"
+"""The tag of a trial: the id of the step that is tried, or WHOLE_TRIAL."""
+WHOLE_TRIAL: Final = "*"
+
+
+def is_trial(workflow_id: str, tags: Mapping[str, str]) -> bool:
+    """That of one step has no workflow's id; people's own tags of this name are told apart by that."""
+    return TRIAL_TAG in tags and (not workflow_id or tags[TRIAL_TAG] == WHOLE_TRIAL)
 
 
 class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):

@@ -16,7 +16,7 @@ from workflow.values import NilSlice, Value, type_name
 _ARRAY_KEYS = ("range", "array", "items", "data", "values")
 
 
-def _array_in(value: Value) -> list[Value] | None:
+def array_in(value: Value) -> list[Value] | None:
     """The array that a filter or partition works on: the value, or that under the first fitting key of an object."""
     if isinstance(value, list):
         return value
@@ -62,7 +62,7 @@ def run_filter(step: Step, inputs: Sequence[Value], state: RunState, services: S
         raise StepFailed("filter node missing condition expression")
     if not inputs:
         raise StepFailed("filter node needs at least 1 input")
-    items = _array_in(inputs[0])
+    items = array_in(inputs[0])
     if items is None:
         return {
             "input": inputs[0],
@@ -185,7 +185,7 @@ def run_partition(step: Step, inputs: Sequence[Value], state: RunState, services
     assert step.data is not None
     if not inputs:
         raise StepFailed("partition node needs at least 1 input")
-    items = _array_in(inputs[0])
+    items = array_in(inputs[0])
     if items is None:
         return soft_error(inputs[0])
     condition = step.data["condition"]

@@ -312,6 +312,7 @@ class RunState:
         "counter",
         "execution_id",
         "executions",
+        "given",
         "http_calls",
         "idempotency_key",
         "inputs",
@@ -336,6 +337,7 @@ class RunState:
         self.http_calls = 0
         self.executions = 0  # steps run so far
         self.resumed: Value = None
+        self.given: Mapping[str, Value] = {}  # of a trial: what steps give in place of running
         self.loop: dict[str, Value] | None = None  # level 2, in a loop body: {item, index, outer}
 
     def set_context(self, name: str, value: Value, *, constant: bool) -> None:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.cluster.questions import Question
+from node.coordinator.engine import is_trial
 from node.coordinator.state.state import Execution
 from node.features.statistics.summary import GroupBy, Ran, Statistics, UsageReport, report_of, statistics_of
 from node.tenants import may_see, seen_tenant
@@ -42,7 +43,7 @@ class GetDefinition(Question[DefinitionView], frozen=True, tag=1):
 
 
 class GetStatistics(Question[Statistics], frozen=True, tag=2):
-    """Of the last `window_s` seconds, in so many equal parts; `workflow`: only this one."""
+    """Of the last `window_s` seconds, in so many equal parts; `workflow`: only this one. Trials do not count."""
 
     method = "engine.insight"
     asked_by = "any node"
@@ -55,7 +56,7 @@ class GetStatistics(Question[Statistics], frozen=True, tag=2):
         found = {
             x.number: Ran(x.workflow_id, x.status, x.created_at, x.started_at, x.finished_at)
             async for x in _in_memory(leader, since)
-            if workflow in (None, x.workflow_id) and may_see(x.tenant)
+            if workflow in (None, x.workflow_id) and may_see(x.tenant) and not is_trial(x.workflow_id, x.tags)
         }
         sees = leader.rights.sees()
         tenant = seen_tenant()
@@ -65,7 +66,7 @@ class GetStatistics(Question[Statistics], frozen=True, tag=2):
             )
         )
         is_sample = _EXECUTIONS_MAX in (len(found), len(ended))
-        found |= {number: Ran(*columns) for number, *columns in ended}
+        found |= {number: Ran(*columns) for number, *columns, tags in ended if not is_trial(columns[0], tags)}
         seen = [ran for ran in found.values() if sees is None or sees(ran.workflow_id)]
         return statistics_of(seen, since=since, window_s=self.window_s, parts=self.parts, is_sample=is_sample)
 

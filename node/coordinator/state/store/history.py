@@ -500,8 +500,8 @@ class HistoryReader:
     def latest(
         self, *, since: float, workflow_id: str | None, tenant: str | None, limit: int
     ) -> list[tuple[Any, ...]]:
-        """(number, workflow_id, status, created_at, started_at, finished_at) of the newest `limit` executions that
-        were accepted at `since` or later, newest first. `tenant` None: of all."""
+        """(number, workflow_id, status, created_at, started_at, finished_at, tags) of the newest `limit` executions
+        that were accepted at `since` or later, newest first. `tenant` None: of all."""
         source, condition, values = "executions", "TRUE", []
         if workflow_id is not None:
             condition = "workflow_id = ? AND workflow_id <> ''"
@@ -511,13 +511,18 @@ class HistoryReader:
         elif tenant is not None:
             source, condition, values = _TAGGED, "tags.tag = ?", [_tenant_tag(tenant)]
         numbers = "tags.number" if source == _TAGGED else "executions.number"
-        columns = "executions.number, workflow_id, status, created_at, started_at, finished_at"
+        columns = (
+            "executions.number, workflow_id, status, created_at, started_at, finished_at, executions.tags"
+        )
         found = self._connection.execute(
             f"SELECT {columns} FROM {source} WHERE {condition} ORDER BY {numbers} DESC LIMIT ?",  # noqa: S608 - our own names
             [*values, limit],
         )
         newer = itertools.takewhile(lambda row: row[3] >= since, found)
-        return [(number, name_of(workflow)[1], *rest) for number, workflow, *rest in newer]
+        return [
+            (number, name_of(workflow)[1], *rest, json.loads(tags) if tags else {})
+            for number, workflow, *rest, tags in newer
+        ]
 
     def counts(self) -> dict[str, int]:
         """Executions by status."""

@@ -1,0 +1,111 @@
+"""Run one step of a workflow on pinned or past values, and show its result.
+
+Values are those of --input, those pinned in the file under `_samples`, and those of --execution. A step that would
+write is not started unless --send names it; with a pinned result it gives that.
+"""
+
+from __future__ import annotations
+
+import shlex
+
+import click
+
+from cli import exits
+from cli.files import read_workflow_file, tell_warnings
+from cli.held import held_options
+from cli.options import Pairs, as_declared, json_option, node_option, parse_pairs, workflow_files
+from cli.output import StepCount, note, print_json
+from cli.progress import follow, refuse_unless_completed
+from cli.questions import ask
+from thaiyyal.client import ApiError, Client
+from thaiyyal.trials import Trial
+
+SECTION = "Run workflows"
+ORDER = 15
+
+
+@click.command()
+@click.argument("file", metavar="WORKFLOW.json", shell_complete=workflow_files)
+@click.argument("step")
+@click.option(
+    "--execution",
+    "executions",
+    metavar="ID",
+    multiple=True,
+    help="Take values of this execution; of several the first that has one counts.",
+)
+@click.option(
+    "--input",
+    "-i",
+    "pairs",
+    metavar="NAME=VALUE|NAME=@FILE|@FILE",
+    multiple=True,
+    callback=parse_pairs,
+    help="An input, as for `run`; it goes before a pinned one.",
+)
+@click.option(
+    "--item",
+    type=click.IntRange(0),
+    metavar="N",
+    multiple=True,
+    help="In a loop: which element, from 0; once for each loop around the step, the outermost first.",
+)
+@click.option("--up-to", is_flag=True, help="Run all that leads to the step, too, but for pinned steps.")
+@click.option("--send", metavar="STEP", multiple=True, help="This step may write, for real.")
+@held_options
+@node_option
+@json_option
+def command(
+    file: str,
+    step: str,
+    executions: tuple[str, ...],
+    pairs: Pairs | None,
+    item: tuple[int, ...],
+    up_to: bool,
+    send: tuple[str, ...],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    source = read_workflow_file(file)
+    tell_warnings(file, source)
+    inputs = as_declared(pairs, source.value)
+
+    async def work(client: Client) -> Trial:
+        try:
+            started = await client.trials.start(
+                source.json, step, up_to=up_to, send=send, execution=executions, item=item, inputs=inputs
+            )
+        except ApiError as refusal:
+            refusal.what_to_do = _advice(refusal, up_to=up_to) or refusal.what_to_do
+            raise
+        await follow(client, started, StepCount(), as_json=True, lines=False)
+        return await client.trials.get(started.id)
+
+    trial = ask(addresses, work)
+    if as_json:
+        print_json(trial.raw)
+    elif step in trial.results:
+        print_json(trial.results[step])
+    if trial.error is not None:
+        note(
+            f"{trial.error.get('place') or trial.error['node'] or 'the trial'} failed: {trial.error['message']}"
+        )
+    elif trial.status != "completed":
+        note(f"the trial was {trial.status}")
+    elif step not in trial.results:
+        raise exits.Stop(
+            f"{step} was not reached with these values; without --up-to it runs anyway", exits.NOT_OK
+        )
+    elif step in trial.given:
+        note(f"this is its pinned result; it runs for real with --send {shlex.quote(step)}")
+    refuse_unless_completed(trial.status)
+
+
+def _advice(refusal: ApiError, *, up_to: bool) -> str:
+    if refusal.code == "would_write":
+        options = " ".join(f"--send {shlex.quote(str(problem['path']))}" for problem in refusal.problems)
+        return f"Nothing has run. Allow it with {options}, or pin a result under `_samples.results`."
+    if refusal.code == "values_missing":
+        further = "" if up_to else ", or run what leads here with --up-to"
+        return f"Pin them under `_samples`, or give them by --input or --execution ID{further}."
+    return ""

@@ -1,0 +1,1 @@
+"""Steps of a drawing are tried on real values, and expressions show theirs."""

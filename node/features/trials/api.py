@@ -1,0 +1,274 @@
+"""/v1/trials: what a step of a drawing sees, what an expression gives there, and running a part of the drawing."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Annotated, Any, Final, Literal, TypeVar
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
+
+from node.api.bodies import InputsObject, ShortText, WorkflowObject
+from node.api.idempotency import key_as_sent
+from node.api.ids import new_execution_id
+from node.api.openapi.schema import ADDITIONS, query
+from node.api.problems import ApiError, invalid_value
+from node.api.render import execution_reply
+from node.api.replies import AnyReply, Reply, as_json
+from node.api.router import FOUND, Route
+from node.api.server import Call
+from node.api.short_ids import execution_id_of, whole_id
+from node.caller import acting_as
+from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL, StartRequest
+from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid, ThaiyyalError
+from node.features.trials.background import Computers
+from node.features.trials.messages import Answered, Derived, Job, Refused, RunOutline, Want
+from node.features.trials.openapi import SCHEMAS as SCHEMAS
+from node.features.trials.questions import GetValues, Values
+from node.features.trials.render import trial_object
+from node.rights.judge import SOME
+from node.rights.permissions import Permission
+from node.telemetry.trace_ids import current_trace
+from workflow.level2.plan import LOOP_DEPTH_MAX
+from workflow.payload import steps_max
+
+TAG: Final = "trials"
+TAG_ABOUT: Final = "Try steps of a drawing, and see what its expressions give"
+
+T = TypeVar("T", Answered, Derived)
+
+executions_max: Final = 10
+text_chars_max: Final = 100_000
+wait_s_max: Final = 300.0
+
+_PLACE: Final = re.compile(r"\b(?:nodes|edges)\[\d+\]")
+_LOOKS: Final = (400, 404, 408, 413, 415, 422, 429, 503)
+
+ExecutionId = Annotated[str, Meta(min_length=1, max_length=100)]
+ItemNumber = Annotated[int, Meta(ge=0, le=10**9)]
+Executions = ExecutionId | Annotated[list[ExecutionId], Meta(max_length=executions_max)] | None
+Item = ItemNumber | Annotated[list[ItemNumber], Meta(max_length=LOOP_DEPTH_MAX)] | None
+
+
+class LookBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`POST /v1/trials:look`. Values come from `inputs`, then the workflow's `_samples`, then `execution`: an id, or
+    several of which the first with a value counts. `item`: in a loop the number of the element; a list in nested ones.
+    `field`: of the step's data; in an expression of an array step the first element is seen."""
+
+    workflow: WorkflowObject
+    step: ShortText
+    execution: Executions = None
+    item: Item = None
+    inputs: InputsObject | UnsetType = UNSET
+    field: Annotated[str, Meta(max_length=1000)] = ""
+
+
+class EvaluateBody(LookBody, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`POST /v1/trials:evaluate`: as for `:look`, and the text of the field."""
+
+    text: Annotated[str, Meta(max_length=text_chars_max)]
+    kind: Literal["expression", "template"] = "expression"
+
+
+class TrialBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`POST /v1/trials`; values come as for `:look`. `up_to`: all that leads to the step runs, too. `to_end`: the whole
+    workflow runs, with those results of `execution` that still stand. `send`: the steps that may write."""
+
+    workflow: WorkflowObject
+    step: ShortText | None = None
+    execution: Executions = None
+    item: Item = None
+    inputs: InputsObject | UnsetType = UNSET
+    up_to: bool = False
+    to_end: bool = False
+    send: Annotated[list[ShortText], Meta(max_length=steps_max)] = []
+    idempotency_key: ShortText | None = None
+    wait_s: Annotated[float, Meta(ge=0, le=wait_s_max)] = 0.0
+
+
+@Route(
+    "POST /v1/trials:look",
+    "lookAtStep",
+    Permission.READ,
+    {200: "Sight"},
+    body=LookBody,
+    problems=_LOOKS,
+    thing=FOUND,
+)
+async def look(call: Call) -> AnyReply:
+    """What an expression of a step sees, with the values that are known.
+
+    It changes nothing, and works while the workflow has faults.
+    """
+    await call.check(Permission.READ, SOME)
+    fields = await call.read(LookBody)
+    return Reply((await _computed(call, Answered, fields, task="look", field=fields.field)).json)
+
+
+@Route(
+    "POST /v1/trials:evaluate",
+    "evaluateText",
+    Permission.READ,
+    {200: "Evaluation"},
+    body=EvaluateBody,
+    problems=_LOOKS,
+    thing=FOUND,
+)
+async def evaluate(call: Call) -> AnyReply:
+    """The value that an expression or template has in a step, or why it has none.
+
+    It changes nothing. Secrets are `***`.
+    """
+    await call.check(Permission.READ, SOME)
+    fields = await call.read(EvaluateBody)
+    found = await _computed(call, Answered, fields, task=fields.kind, field=fields.field, text=fields.text)
+    return Reply(found.json)
+
+
+@Route(
+    "POST /v1/trials",
+    "startTrial",
+    Permission.START,
+    {200: "Execution", 202: "Execution"},
+    body=TrialBody,
+    problems=(*ADDITIONS, 404),
+    thing=FOUND,
+)
+async def start_trial(call: Call) -> AnyReply:
+    """Run one step of a workflow, all up to it, or all that a correction changes; what would write is refused first.
+
+    It is an execution of a workflow that is sent along, and judged as one.
+    """
+    held: AgreementNeeded | None = None
+    try:
+        await call.check_sent_along()
+    except AgreementNeeded as error:
+        held = error  # nobody is asked to agree to what would be refused
+    fields = await call.read(TrialBody)
+    key = key_as_sent(call, fields.idempotency_key)
+    if fields.up_to and fields.to_end:
+        raise invalid_value("to_end", "goes without `up_to`: a trial ends at the step, or at the end")
+    if fields.step is None and not fields.to_end:
+        message = "is required, unless the trial goes `to_end`"
+        raise ApiError("missing_field", f"step: {message}", problems=[Problem("step", message)])
+    task = "to_end" if fields.to_end else "up_to" if fields.up_to else "step"
+    trial = await _computed(call, Derived, fields, task=task, send=tuple(fields.send))
+    if held is not None:
+        raise held
+    tags = {TRIAL_TAG: WHOLE_TRIAL if fields.to_end or fields.step is None else fields.step}
+    request = StartRequest(
+        execution_id=new_execution_id(),
+        workflow=trial.definition,
+        inputs=trial.inputs,
+        tags=tags | ({"corrects": trial.corrects} if trial.corrects else {}),
+        idempotency_key=key,
+        digest=await _digest(call, fields) if key is not None else b"",
+        by=call.caller,
+        tenant=call.caller.tenant,
+        trace=current_trace.get(),
+    )
+    [answer] = await call.node.engine.start([request], wait_s=0.0 if call.caller.carries else fields.wait_s)
+    if isinstance(answer, ThaiyyalError):
+        raise _in_drawing(answer, trial.places)
+    return execution_reply(answer, is_new=True)
+
+
+@Route(
+    "GET /v1/trials/{id}",
+    "getTrial",
+    Permission.READ,
+    {200: "Trial"},
+    parameters=(
+        query("wait_s", {"type": "number", "minimum": 0, "maximum": wait_s_max}, "Wait so long for its end."),
+    ),
+    problems=(400, 404, 503),
+    thing=FOUND,
+)
+async def get_trial(call: Call) -> AnyReply:
+    """The results of the steps that a trial ran, in loops those for its item."""
+    wait_s = call.query().number("wait_s")
+    view = await call.node.engine.get(await execution_id_of(call), steps=True, wait_s=wait_s)
+    if TRIAL_TAG not in view.tags:
+        raise NotFound(f"execution {view.id} is no trial; GET /v1/executions/{view.id} has its results")
+    return Reply(as_json(trial_object(view)))
+
+
+async def _computed(call: Call, kind: type[T], fields: LookBody | TrialBody, **task: Any) -> T:
+    """By a process of its own, which asks for the values that it needs."""
+
+    async def fetch(want: Want) -> Values:
+        return await call.ask(GetValues(want.execution_id, want.steps, want.inputs, want.definition))
+
+    named = [fields.execution] if isinstance(fields.execution, str) else fields.execution or []
+    with _reading(call):
+        job = Job(
+            workflow=bytes(fields.workflow),
+            step=fields.step,
+            runs=[await _outline(call, each) for each in dict.fromkeys(named)],
+            item=(fields.item,) if isinstance(fields.item, int) else tuple(fields.item or ()),
+            inputs=None
+            if fields.inputs is UNSET or bytes(fields.inputs) == b"null"
+            else bytes(fields.inputs),
+            own=call.server.own(_PythonSteps).effects(call),
+            **task,
+        )
+        who = f"{call.caller.tenant} {call.caller.subject}"
+        ending = await call.node.part(Computers).carry_out(job, fetch, who=who)
+    if isinstance(ending, Refused):
+        problems = [Problem(path, message) for path, message in ending.problems]
+        raise ApiError(ending.code, ending.message, problems=problems)
+    assert isinstance(ending, kind)
+    return ending
+
+
+@contextmanager
+def _reading(call: Call) -> Iterator[None]:
+    """Whoever takes values of an execution reads it, whatever they go on to do."""
+    caller = call.caller
+    with acting_as(replace(caller, asks=Permission.READ.value) if caller.asks else caller):
+        yield
+
+
+async def _outline(call: Call, given: str) -> RunOutline:
+    execution_id = await whole_id(call.ask, given)
+    found = await call.ask(GetValues(execution_id))
+    return RunOutline(execution_id, found.types, found.tags.get(TRIAL_TAG, WHOLE_TRIAL) == WHOLE_TRIAL)
+
+
+class _PythonSteps:
+    """They are loaded when the node starts."""
+
+    def __init__(self) -> None:
+        self._effects: dict[str, str] | None = None
+
+    def effects(self, call: Call) -> dict[str, str]:
+        if self._effects is None:
+            self._effects = {
+                each["name"]: each["effect"] for each in call.node.step_types() if each.get("user")
+            }
+        return self._effects
+
+
+async def _digest(call: Call, fields: TrialBody) -> bytes:
+    """A repetition is told by what was sent: values that are computed may differ, as `now()` does."""
+    sent = msgspec.json.encode(replace(fields, wait_s=0.0, idempotency_key=None))
+    sealer = await call.node.opening.sealer_for_new()
+    return hashlib.sha256(sent).digest() if sealer is None else sealer.digest(sent)
+
+
+def _in_drawing(error: ThaiyyalError, places: dict[str, str]) -> ThaiyyalError:
+    """With the places that its problems have in what was sent."""
+    if not isinstance(error, RequestInvalid):
+        return error
+
+    def moved(text: str) -> str:
+        return _PLACE.sub(lambda found: places.get(found[0], found[0]), text)
+
+    problems = [Problem(moved(each.path), moved(each.message), each.code) for each in error.problems]
+    return RequestInvalid(
+        moved(error.message), code=error.detail_code, status=error.status, problems=problems
+    )

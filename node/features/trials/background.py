@@ -1,0 +1,180 @@
+"""The processes that compute for editors (`computing.py`): started when somebody asks, ended when nobody has for a
+while. A node at which nobody draws has none."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import sys
+from collections.abc import Awaitable, Callable
+from typing import Final, Self
+
+import msgspec
+
+from node.cluster.background import Around, Part
+from node.errors import Overloaded, ThaiyyalError, TooLarge, Unavailable
+from node.features.trials.messages import (
+    HEAD_BYTES,
+    Ending,
+    FromProcess,
+    Job,
+    Want,
+    framed,
+    message_bytes_max,
+)
+from node.features.trials.questions import Values
+from node.worker.settings import ENVIRONMENT_KEPT
+
+log = logging.getLogger(__name__)
+
+processes_max: Final = 2
+jobs_max: Final = 64
+"""That run or wait; one more is refused."""
+jobs_of_caller_max: Final = 32
+"""A form asks for all its fields at once."""
+answer_s_max: Final = 15.0
+"""For each message of a process. Its own bounds end a job long before, unless it is stuck in one operation."""
+fetched_bytes_max: Final = 64 * 1024 * 1024
+"""Of executions' values, for one job."""
+START_S_MAX: Final = 60.0
+IDLE_S: Final = 300.0
+
+_decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
+
+Fetch = Callable[[Want], Awaitable[Values]]
+
+
+class Computers(Part):
+    """Owner of the processes, and of the turns at them."""
+
+    @classmethod
+    def of(cls, node: Around) -> Self:
+        """Nothing is started yet."""
+        return cls()
+
+    def __init__(self) -> None:
+        self._turns = asyncio.Semaphore(processes_max)
+        self._idle: list[asyncio.subprocess.Process] = []
+        self._jobs: dict[str, int] = {}
+        self._works: set[asyncio.Task[Ending]] = set()
+        self._was_used = False
+
+    async def carry_out(self, job: Job, fetch: Fetch, *, who: str) -> Ending:
+        """Raises Overloaded, Unavailable, TooLarge, and what `fetch` raises."""
+        if sum(self._jobs.values()) >= jobs_max or self._jobs.get(who, 0) >= jobs_of_caller_max:
+            limit = "jobs_max" if self._jobs.get(who, 0) < jobs_of_caller_max else "jobs_of_caller_max"
+            raise Overloaded("too many expressions wait to be computed at this node", limit=limit)
+        self._jobs[who] = self._jobs.get(who, 0) + 1
+        try:
+            await self._turns.acquire()
+            # Who types gives up most requests. The job then ends by itself, and its process serves the next one.
+            work = asyncio.create_task(self._take_turn(job, fetch), name="trials.compute")
+            self._works.add(work)
+            work.add_done_callback(self._end_turn)
+            return await asyncio.shield(work)
+        finally:
+            self._jobs[who] -= 1
+            if not self._jobs[who]:
+                del self._jobs[who]
+
+    def _end_turn(self, work: asyncio.Task[Ending]) -> None:
+        self._works.discard(work)
+        self._turns.release()
+        if not work.cancelled():
+            work.exception()  # whoever asked has it, or has gone
+
+    async def _take_turn(self, job: Job, fetch: Fetch) -> Ending:
+        self._was_used = True
+        self._idle = [process for process in self._idle if process.returncode is None]
+        process = self._idle.pop() if self._idle else await _started()
+        try:
+            ending = await _converse(process, job, fetch)
+        except BaseException:
+            await _end(process)
+            raise
+        self._idle.append(process)
+        return ending
+
+    async def run(self) -> None:
+        """Ends the processes that nobody needs."""
+        while True:
+            self._was_used = False
+            await asyncio.sleep(IDLE_S)
+            while self._idle and not self._was_used:
+                await _end(self._idle.pop())
+
+    async def close(self) -> None:
+        """Ends all."""
+        for work in self._works:
+            work.cancel()
+        await asyncio.gather(*self._works, return_exceptions=True)
+        while self._idle:
+            await _end(self._idle.pop())
+
+
+async def _started() -> asyncio.subprocess.Process:
+    environment = {name: os.environ[name] for name in ENVIRONMENT_KEPT if name in os.environ}
+    environment["PYTHONPATH"] = os.pathsep.join(path or os.getcwd() for path in sys.path)
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "node.features.trials.computing", str(os.getpid())),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            env=environment,
+            start_new_session=True,
+        )
+    except OSError as error:
+        raise Unavailable(f"no process can be started to compute this: {error}") from None
+    try:
+        async with asyncio.timeout(START_S_MAX):
+            await _message(process)
+    except BaseException as error:
+        await _end(process)
+        if isinstance(error, TimeoutError | EOFError):
+            raise Unavailable("the process that computes this does not start; see the node's log") from None
+        raise
+    return process
+
+
+async def _converse(process: asyncio.subprocess.Process, job: Job, fetch: Fetch) -> Ending:
+    assert process.stdin is not None
+    data, fetched = framed(job), 0
+    while True:
+        try:
+            async with asyncio.timeout(answer_s_max):
+                process.stdin.write(data)
+                await process.stdin.drain()
+                message = await _message(process)
+        except TimeoutError:
+            raise TooLarge(f"this could not be computed within {answer_s_max:g} s (answer_s_max)") from None
+        except (EOFError, ConnectionError):
+            log.warning(
+                "the process that computes for editors has ended", extra={"event": "trials.process_lost"}
+            )
+            raise ThaiyyalError("the process that computed this has ended; see the node's log") from None
+        if not isinstance(message, Want):
+            return message  # type: ignore[return-value]
+        data = framed(await fetch(message))
+        fetched += len(data)
+        if fetched > fetched_bytes_max:
+            raise TooLarge(
+                f"this needs over {fetched_bytes_max} bytes of executions' values (fetched_bytes_max)"
+            )
+
+
+async def _message(process: asyncio.subprocess.Process) -> FromProcess:
+    """Raises EOFError."""
+    assert process.stdout is not None
+    size = int.from_bytes(await process.stdout.readexactly(HEAD_BYTES), "big")
+    if size > message_bytes_max:
+        raise TooLarge(f"the trial would have {size} bytes (limit: {message_bytes_max})")
+    message: FromProcess = _decode(await process.stdout.readexactly(size))
+    return message
+
+
+async def _end(process: asyncio.subprocess.Process) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        process.kill()
+    await process.communicate()

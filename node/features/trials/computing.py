@@ -1,0 +1,184 @@
+"""The process that reads drawings and computes their expressions for a node: jobs on stdin, answers on stdout.
+
+Whatever an expression does, it does it here: with bounds on memory and processor time, and to be killed by the node
+when those do not end it. It has no secrets, no keys and no user's code, and keeps no value from job to job.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import signal
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from node.api.render import plain
+from node.features.trials.messages import (
+    HEAD_BYTES,
+    Answered,
+    Derived,
+    Ending,
+    Job,
+    Ready,
+    Refused,
+    Want,
+    framed,
+)
+from node.features.trials.questions import Values
+from node.worker.limits import confine
+from workflow import codec
+from workflow.definition import LoadError, Problem
+from workflow.trials import sight
+from workflow.trials.derive import derive
+from workflow.trials.drawing import Drawing
+from workflow.trials.given import TRIAL
+from workflow.trials.known import Asked, TooMuchWork
+from workflow.trials.runs import Fetched, Run, Wanted
+
+T = TypeVar("T")
+
+memory_bytes_max: Final = 1024**3
+piece_s_max: Final = 0.5
+"""Processor time of one expression or step."""
+job_s_max: Final = 2.0
+"""Of all those of a job."""
+_STEPS_AT_ONCE: Final = 200  # results in one question: each has up to 32 KiB in the leader's answer
+
+
+class _Budget:
+    """The processor time of one job. Only what computes is interrupted, never a message."""
+
+    def __init__(self) -> None:
+        self._left_s = job_s_max
+
+    @contextmanager
+    def bounded(self) -> Iterator[None]:
+        if self._left_s <= 0:
+            raise TooMuchWork
+        began = time.process_time()
+        signal.setitimer(signal.ITIMER_PROF, min(piece_s_max, self._left_s))
+        try:
+            yield
+        finally:
+            signal.setitimer(signal.ITIMER_PROF, 0)
+            self._left_s -= time.process_time() - began
+
+
+def _interrupt(*_: object) -> None:
+    raise TooMuchWork
+
+
+def _carry_out(job: Job, ask: Callable[[Want], Values]) -> Ending:
+    try:
+        asked = _asked(job, ask)
+        if job.step is not None and job.step not in asked.drawing.steps:
+            message = f"the workflow has no step {job.step!r}"
+            return Refused("request_invalid", f"step: {message}", [("step", message)])
+        if job.task in ("look", "expression", "template"):
+            return Answered(msgspec.json.encode(_shown(job, asked)) + b"\n")
+        trial = derive(asked, job.step, job.task, job.send)  # type: ignore[arg-type]
+        definition = json.dumps(trial.definition, separators=(",", ":")).encode()
+        return Derived(definition, codec.encode(trial.inputs), trial.places, trial.corrects)
+    except LoadError as error:
+        return Refused(error.code, error.text, [(each.path, each.message) for each in error.problems])
+    except codec.CodecError as error:
+        return Refused("too_large", f"the values of this trial cannot be passed on: {error}")
+    except (TooMuchWork, MemoryError, RecursionError):
+        return Refused("too_large", "the drawing and its values are too much to be computed with here")
+
+
+def _asked(job: Job, ask: Callable[[Want], Values]) -> Asked:
+    def fetch(wanted: Wanted) -> Fetched:
+        steps = tuple(wanted.steps)
+        results: dict[str, Any] = {}
+        for at in range(0, len(steps) or 1, _STEPS_AT_ONCE):
+            found = ask(
+                Want(wanted.execution_id, steps[at : at + _STEPS_AT_ONCE], wanted.inputs, wanted.drawing)
+            )
+            results |= {name: codec.decode(value) for name, value in found.results.items()}
+        inputs = codec.decode(found.inputs) if found.inputs is not None else None
+        return Fetched(results, inputs if type(inputs) is dict else {}, _drawn(found.definition or b"{}"))
+
+    return Asked(
+        drawing=Drawing(_object(job.workflow, "workflow"), job.own),
+        now=lambda: datetime.now(UTC),
+        runs=[Run(run.id, run.types, run.is_whole, fetch) for run in job.runs],
+        item=job.item,
+        inputs=None if job.inputs is None else _object(job.inputs, "inputs"),
+        bounded=_Budget().bounded,
+    )
+
+
+def _object(raw: bytes, place: str) -> dict[str, Any]:
+    try:
+        found = msgspec.json.decode(raw)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise LoadError(f"{place}: {error}", [Problem(place, str(error))], code="invalid_value") from None
+    if not isinstance(found, dict):
+        raise LoadError(
+            f"{place}: must be an object", [Problem(place, "must be an object")], code="wrong_type"
+        )
+    return found
+
+
+def _drawn(definition: bytes) -> Mapping[str, Any]:
+    """Nothing where it cannot be read: then no result stands."""
+    try:
+        tree = _object(definition, "workflow")
+    except LoadError:
+        return {}
+    trial = tree.get(TRIAL)
+    drawn = trial.get("workflow") if isinstance(trial, dict) else None
+    return drawn if isinstance(drawn, dict) else tree
+
+
+def _shown(job: Job, asked: Asked) -> dict[str, Any]:
+    assert job.step is not None
+    if job.task == "look":
+        seen = sight.look(asked, job.step, job.field)
+        return {"names": plain(seen.names), "from": seen.sources, "missing": seen.missing, "cut": seen.is_cut}
+    try:
+        found = sight.evaluate(asked, job.step, job.text, is_template=job.task == "template", field=job.field)
+    except sight.NoValue as error:
+        return {"error": {"message": error.message, "position": error.position, "missing": error.is_missing}}
+    return {"value": plain(found.value), "cut": found.is_cut}
+
+
+def _read(kind: type[T]) -> T:
+    """Ends the process when the node has closed its end."""
+    head = sys.stdin.buffer.read(HEAD_BYTES)
+    if len(head) < HEAD_BYTES:
+        sys.exit(0)
+    return msgspec.msgpack.decode(sys.stdin.buffer.read(int.from_bytes(head, "big")), type=kind)
+
+
+def _write(message: msgspec.Struct) -> None:
+    sys.stdout.buffer.write(framed(message))
+    sys.stdout.buffer.flush()
+
+
+def _ask(want: Want) -> Values:
+    _write(want)
+    return _read(Values)
+
+
+def main() -> None:
+    """Its argument is the id of the node's process."""
+    confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=memory_bytes_max, open_files_max=64)
+    os.nice(5)  # steps of executions, and the node itself, go first
+    logging.disable()  # what `log` steps say
+    signal.signal(signal.SIGPROF, _interrupt)
+    _write(Ready())
+    while True:
+        _write(_carry_out(_read(Job), _ask))
+
+
+if __name__ == "__main__":
+    main()

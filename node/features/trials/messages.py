@@ -1,0 +1,84 @@
+"""Between a node and a process that computes for it: a job, what that wants on the way, and how it ends.
+
+Each message is four bytes of length and then msgpack.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+import msgspec
+from msgspec import Struct
+
+HEAD_BYTES: Final = 4
+message_bytes_max: Final = 96 * 1024 * 1024
+"""A drawing twice, and the biggest inputs."""
+
+
+class RunOutline(Struct, frozen=True):
+    """An execution whose values count. `types`: of its steps that have a result."""
+
+    id: str
+    types: dict[str, str]
+    is_whole: bool
+
+
+class Job(Struct, frozen=True, kw_only=True):
+    """`workflow` and `inputs` are JSON as it was sent. `own`: the effect of each Python step."""
+
+    task: Literal["look", "expression", "template", "step", "up_to", "to_end"]
+    workflow: bytes
+    step: str | None
+    runs: list[RunOutline]
+    item: tuple[int, ...]
+    inputs: bytes | None
+    own: dict[str, str]
+    text: str = ""
+    field: str = ""
+    send: tuple[str, ...] = ()
+
+
+class Ready(Struct, frozen=True, tag=True):
+    """The process has started."""
+
+
+class Want(Struct, frozen=True, tag=True):
+    """It is answered by `questions.Values`."""
+
+    execution_id: str
+    steps: tuple[str, ...]
+    inputs: bool
+    definition: bool
+
+
+class Answered(Struct, frozen=True, tag=True):
+    """The body of the answer."""
+
+    json: bytes
+
+
+class Derived(Struct, frozen=True, tag=True):
+    """What is to be started; see `workflow.trials.derive.Trial`."""
+
+    definition: bytes
+    inputs: bytes
+    places: dict[str, str]
+    corrects: str | None
+
+
+class Refused(Struct, frozen=True, tag=True):
+    """`code`: of the API; `problems`: (path, message)."""
+
+    code: str
+    message: str
+    problems: list[tuple[str, str]] = []
+
+
+Ending = Answered | Derived | Refused
+FromProcess = Ready | Want | Ending
+
+
+def framed(message: Struct) -> bytes:
+    """As it is written."""
+    data = msgspec.msgpack.encode(message)
+    return len(data).to_bytes(HEAD_BYTES, "big") + data

@@ -1,0 +1,55 @@
+"""What is asked of an execution whose values a drawing is tried on."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from node.cluster.questions import Question
+from node.values.fields import BigValue, Plain
+from node.values.references import fields_of, object_of, text_of_element
+from workflow.trials.given import PREFIX
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class Values(Struct, frozen=True, array_like=True):
+    """`types`: of the steps that have a result, if nothing else was asked for. The rest as far as it was."""
+
+    types: dict[str, str]
+    tags: dict[str, str]
+    results: dict[str, BigValue]
+    inputs: BigValue | None
+    definition: Plain
+
+
+class GetValues(Question[Values], frozen=True):
+    """Some of what an execution has recorded: so nothing else is opened. Raises NotFound."""
+
+    method = "engine.values"
+    asked_by = "any node"
+    execution_id: str
+    steps: tuple[str, ...] = ()
+    inputs: bool = False
+    definition: bool = False
+
+    async def answer(self, leader: Coordinator) -> Values:
+        x, plan = await leader.live_or_ended(self.execution_id)
+        wanted, outputs = set(self.steps), sorted(x.outputs.items())
+        is_first = not (wanted or self.inputs or self.definition)
+        return Values(
+            {plan.step_ids[step]: plan.step_types[step] for step, _ in outputs if is_first},
+            x.tags,
+            {plan.step_ids[step]: value for step, value in outputs if plan.step_ids[step] in wanted},
+            _without_given(x.context) if self.inputs and x.context is not None else None,
+            await leader.fetch_plan(x.plan) if self.definition else b"",
+        )
+
+
+def _without_given(inputs: bytes) -> bytes:
+    fields = fields_of(inputs)
+    if fields is None:
+        return inputs
+    return object_of([field for field in fields if not (text_of_element(field[0]) or "").startswith(PREFIX)])

@@ -1,0 +1,57 @@
+"""A trial as whoever drew it thinks of it: without the steps that only its definition has. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from msgspec import Raw
+
+from node.api.render import error_object, plain, value_json
+from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL, ExecutionView
+from workflow import codec
+from workflow.messages import StepError
+from workflow.trials.given import GIVEN, KEPT, PICK
+from workflow.trials.runs import Path, path_of, results_in_loops
+
+_OWN: Final = re.compile(r"\$(?:input|past|loop):")
+_IN_PLACE: Final = re.compile(r"\$loop:[0-9,]+\[0\]\.")
+
+
+def trial_object(view: ExecutionView) -> dict[str, Any]:
+    """Of an execution with its steps."""
+    tried, steps = view.tags[TRIAL_TAG], view.steps or []
+    item = max([path_of(step.id) or () for step in steps], key=len, default=())
+    given = [s.id for s in steps if s.type in (GIVEN, KEPT) and s.status in ("completed", "failed")]
+    around = {step.id for step in steps if step.type == PICK}
+    hidden = {*given, *around} - {tried}
+    outside = {name: value for name, value in view.node_results.items() if name not in hidden}
+    inside = results_in_loops({name: codec.decode(value) for name, value in outside.items() if path_of(name)})
+    results: dict[str, Any] = {
+        name: Raw(value_json(value)) for name, value in outside.items() if not _OWN.match(name)
+    }
+    results |= {name: plain(value) for name, (_, value) in inside.items()}
+    took = {
+        step.id: round((step.finished_at - step.started_at) * 1000, 3)
+        for step in steps
+        if step.id in results and step.started_at is not None and step.finished_at is not None
+    }
+    return {
+        "id": view.id,
+        "step": None if tried == WHOLE_TRIAL else tried,
+        "status": view.status,
+        "results": results,
+        "given": [name for name in dict.fromkeys(given) if not _OWN.match(name)],
+        "error": None if view.error is None else _error(view.error, item),
+        "took": took,
+    }
+
+
+def _error(error: StepError, item: Path) -> dict[str, Any]:
+    """With the numbers that the items have in the drawing's loops."""
+    found = error_object(error)
+    if item and error.path:
+        path = [*item[: len(error.path)], *error.path[len(item) :]]
+        place = _IN_PLACE.sub("", error.place).rpartition("[")[0]
+        found |= {"path": path, "place": f"{place}[{path[-1]}]"}
+    return found

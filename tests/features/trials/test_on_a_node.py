@@ -1,0 +1,315 @@
+"""Trials, and the values beside expressions, on a real node that seals its values."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from tests.features.trials.conftest import Bench
+from tests.features.trials.drawings import drawing, post, problems
+from tests.ledger import Behaviour, Ledger
+from tests.node_process import run_cli
+
+GET = ("http", {"url": "http://127.0.0.1:1/"})
+"""Never runs: it is pinned, or missed."""
+
+
+# --- what a step sees
+
+
+def test_values_of_a_run_are_the_engines_own(bench: Bench) -> None:
+    flow = drawing({"a": '{at: parseDate("2026-01-31T10:00:00Z"), id: inputs.id}', "b": "1"}, "a>b")
+    ran = bench.run(flow, id=2**70 + 1)["id"]
+    flow["nodes"][0]["data"]["expression"] = "a fault ("
+    answer = bench.evaluate(flow, "b", "[type(at), input.id + 1]", execution=ran)
+    assert answer == {"value": ["date", 2**70 + 2], "cut": False}
+    seen = bench.look(flow, "b", execution=[ran[-12:]])
+    assert (seen["from"], seen["missing"], seen["names"]["execution"]) == (["a"], [], {"id": ran})
+    assert (
+        seen["names"]["node"]["a"]
+        == seen["names"]["input"]
+        == {"at": "2026-01-31T10:00:00Z", "id": 2**70 + 1}
+    )
+    assert bench.trial(
+        flow | {"nodes": flow["nodes"][:1] + drawing({"b": "type(at)"})["nodes"]}, "b", execution=ran
+    )["results"] == {"b": "date"}
+
+
+def test_big_values_are_opened_and_those_too_big_for_that_are_still_tried(bench: Bench) -> None:
+    huge = '["x".repeat(3000000), "y".repeat(3000000), "z".repeat(3000000)]'
+    flow = drawing(
+        {"big": "range(20000)", "huge": huge, "a": "input.length()", "b": "input[2].length()"}, "big>a huge>b"
+    )
+    ran = bench.run(flow)["id"]
+    assert bench.evaluate(flow, "a", "input[-1]", execution=ran) == {"value": 19999, "cut": False}
+    assert bench.evaluate(flow, "a", "input", execution=ran) == {"value": list(range(100)), "cut": True}
+    error = bench.evaluate(flow, "b", "input[0]", execution=ran)["error"]
+    assert error["missing"]
+    assert "too big" in error["message"]
+    assert bench.trial(flow, "b", execution=ran)["results"] == {"b": 3000000}
+
+
+def test_no_expression_holds_the_node_or_the_next_one(bench: Bench) -> None:
+    slow = ("schema_validator", {"schema": {"pattern": "^(a+)+$"}})
+    flow = drawing({"a": '"a".repeat(60) + "!"', "slow": slow, "b": "1"}, "a>slow>b")
+    for text in ("range(1000).map(x => sum(range(1000000)))", "range(900).map(x => 'x'.repeat(4000000) + x)"):
+        assert "too much work" in bench.evaluate(flow, "a", text)["error"]["message"]
+    assert bench.look(flow, "b")["names"]["node"]["a"].endswith("!")
+    assert bench.evaluate(flow, "b", "1 + 1")["value"] == 2
+
+
+def test_looking_writes_nothing_to_the_log(bench: Bench) -> None:
+    flow = drawing({"a": "1"})
+    bench.look(flow, "a")
+    before = bench.node.request("GET", "/v1/executions?limit=1")
+    assert bench.evaluate(flow, "a", "2")["value"] == 2
+    assert bench.look(flow, "nobody")["code"] == "request_invalid"
+    assert bench.node.request("GET", "/v1/executions?limit=1") == before
+    assert "lookAtStep" not in json.dumps(bench.node.request("GET", "/v1/audit"))
+
+
+def test_bad_requests_are_told_what_is_wrong(bench: Bench) -> None:
+    flow = drawing({"a": "1"})
+    assert bench.look([], "a")["code"] == "wrong_type"
+    assert bench.look(flow, "a", inputs=[1])["code"] == "wrong_type"
+    assert bench.look(flow, "a", execution="0" * 26)["code"] == "not_found"
+    assert bench.trial(flow, None)["code"] == "missing_field"
+    assert bench.trial(flow, "a", up_to=True, to_end=True)["code"] == "invalid_value"
+
+
+# --- one step
+
+
+def test_a_write_is_seen_only_after_send_and_a_pinned_answer_sends_nothing(
+    bench: Bench, sink: Ledger
+) -> None:
+    steps = {
+        "order": GET,
+        "pay": post(sink.url("pay") + "/{{ input.id }}", {"n": "{{ input.id }}"}),
+        "end": "input",
+    }
+    flow = drawing(steps, "order>pay>end", pins={"order": {"id": 7}})
+    refused = bench.trial(flow, "pay")
+    assert (refused["status"], refused["code"]) == (409, "would_write")
+    assert problems(refused) == {"pay": f"sends POST {sink.url('pay/7')}"}
+    assert problems(bench.trial(flow, "end", up_to=True)).keys() == {"pay"}
+
+    answered = drawing(steps, "order>pay>end", pins={"order": {"id": 7}, "pay": {"paid": True}})
+    assert bench.trial(answered, "pay")["results"] == {"pay": {"paid": True}}
+    through = bench.trial(answered, "end", up_to=True)
+    assert (through["results"], through["given"]) == ({"end": {"paid": True}}, ["order", "pay"])
+    assert sink.attempts == []
+
+    sent = bench.trial(answered, "pay", send=["pay"], idempotency_key="pay-7")
+    assert (sent["status"], list(sent["results"]), list(sent["took"])) == ("completed", ["pay"], ["pay"])
+    assert bench.trial(answered, "pay", send=["pay"], idempotency_key="pay-7")["id"] == sent["id"]
+    assert [attempt.body for attempt in sink.attempts] == [{"n": 7}]
+    assert bench.look(flow, "end", execution=sent["id"])["names"]["input"] == sent["results"]["pay"]
+
+
+def test_all_that_may_write_is_named_before_anything_runs(bench: Bench, sink: Ledger) -> None:
+    steps = {
+        "read": ("http", {"url": sink.url("read")}),
+        "any": ("http", {"url": sink.url("any"), "method": "{{ 'GET' }}"}),
+        "python": ("book", {}),
+        "task": ("task", {"step": "book"}),
+        "pure": ("double", {"by": 2}),
+        "child": ("sub_workflow", {"workflow_id": "other"}),
+        "keep": ("cache", {"cache_op": "set", "cache_key": "k"}),
+        "get": ("cache", {"cache_op": "get", "cache_key": "k"}),
+    }
+    refused = bench.trial(drawing(steps, ">".join(steps)), "get", up_to=True, send=["task"])
+    assert list(problems(refused)) == ["any", "python", "child", "keep"]
+    assert sink.attempts == []
+
+
+def test_a_step_is_tried_though_its_branch_was_not_taken_and_others_have_faults(bench: Bench) -> None:
+    steps = {
+        "n": "inputs.n",
+        "if": ("condition", {"condition": "> 5"}),
+        "yes": "[input.value, node.no ?? 'none', inputs]",
+    }
+    flow = drawing(steps | {"no": "0"}, "n>if if.true>yes if.false>no")
+    ran = bench.run(flow, n=1)["id"]
+    flow["nodes"] += [{"id": "broken", "type": "nothing"}, {"id": "worse", "type": "http", "data": 3}]
+    assert bench.trial(flow, "yes", execution=ran)["results"] == {"yes": [1, 0, {"n": 1}]}
+    passed = bench.trial(flow, "yes", execution=ran, up_to=True)
+    assert (passed["status"], "yes" in passed["results"]) == ("completed", False)
+    assert bench.trial(flow, "yes", inputs={"n": 9})["results"] == {"yes": [9, "none", {"n": 9}]}
+
+
+def test_faults_and_missing_values_have_their_places_in_the_drawing(bench: Bench) -> None:
+    steps = {
+        "other": "1",
+        "ask": GET,
+        "half": "input / 2",
+        "use": "input + inputs.n",
+        "bad": ("double", {}),
+        "what": ("nope", {}),
+    }
+    flow = drawing(steps, "ask>half>use other>bad", inputs={"n": {"type": "number", "required": True}})
+    refused = bench.trial(flow, "use")
+    assert (refused["code"], list(problems(refused))) == ("values_missing", ["ask", "inputs.n"])
+    assert list(problems(bench.trial(flow, "bad"))) == ["nodes[4].data"]
+    assert list(problems(bench.trial(flow, "what", send=["what"]))) == ["nodes[5].type"]
+    assert bench.trial(drawing({"ask": GET, "free": "2"}, "ask>free"), "free")["results"] == {"free": 2}
+
+
+def test_pinned_steps_take_their_ports(bench: Bench, sink: Ledger) -> None:
+    steps = {
+        "boss": ("approval", {}),
+        "pay": post(sink.url("pay")),
+        "no": "'no'",
+        "sorry": "input.error.code",
+        "end": "input",
+    }
+    edges = "boss.approved>pay>end boss.rejected>no>end pay.error>sorry>end"
+    assert (
+        bench.trial(drawing(steps, edges, pins={"boss": {"approved": False}}), "end", up_to=True)["results"][
+            "end"
+        ]
+        == "no"
+    )
+    failure = {"failed_step": "pay", "error": {"code": "http_status", "message": "503"}}
+    flow = drawing(steps, edges, pins={"boss": {"approved": True}, "pay": failure})
+    assert bench.trial(flow, "end", up_to=True)["results"] == {"sorry": "http_status", "end": "http_status"}
+    assert bench.trial(flow, "sorry")["results"] == {"sorry": "http_status"}
+
+
+def test_guards_behind_a_step_apply(bench: Bench, sink: Ledger) -> None:
+    sink.behave = lambda _: Behaviour(status=503)
+    again, safe = ("retry", {"max_attempts": 2, "initial_delay": "1ms"}), ("try_catch", {"fallback_value": 0})
+    flow = drawing({"ask": ("http", {"url": sink.url("a")}), "again": again, "safe": safe}, "ask>again>safe")
+    assert bench.trial(flow, "ask")["results"]["safe"]["error_caught"] is True
+    assert len(sink.attempts) == 2
+
+
+def test_a_step_in_loops_runs_for_the_one_item(bench: Bench) -> None:
+    steps = {
+        "rows": "[[1, 2], [3, 0, 5]]",
+        "rate": "10",
+        "outer": ("for_each", {}),
+        "inner": ("for_each", {}),
+        "times": "input * node.rate",
+        "share": "[100 / input, index, loop.outer.index]",
+    }
+    flow = drawing(steps, "rows>outer.item>inner.item>times>share")
+    assert bench.trial(flow, "share", item=[1, 2])["results"] == {"share": [2, 2, 1]}
+    through = bench.trial(flow, "share", item=[1, 2], up_to=True)
+    assert through["results"] == {"rows": [[1, 2], [3, 0, 5]], "rate": 10, "times": 50, "share": [2, 2, 1]}
+    error = bench.trial(flow, "share", item=[1, 1])["error"]
+    assert (error["node"], error["path"], error["place"]) == ("share", [1, 1], "share[1]")
+    assert "has no item 7" in problems(bench.trial(flow, "share", item=[1, 7]))["inner"]
+    assert "has no item 7" in bench.trial(flow, "share", item=[1, 7], up_to=True)["error"]["message"]
+    assert bench.trial(flow, "inner")["results"]["inner"]["results"] == [[10, 0, 0], [5, 1, 0]]
+
+    flow["nodes"][4] = {"id": "times", "type": "double", "data": {"by": 3}}
+    tried = bench.trial(flow, "times", item=[1, 2])["id"]
+    assert bench.look(flow, "share", item=[1, 2], execution=tried)["names"]["input"] == 15
+    assert bench.look(flow, "share", item=[1, 0], execution=tried)["missing"] == ["times"]
+
+
+def test_shared_state_is_there_at_both_levels(bench: Bench) -> None:
+    steps = {
+        "a": ("number", {"value": 4}),
+        "keep": ("variable", {"var_name": "x", "var_op": "set"}),
+        "one": ("counter", {"counter_op": "increment"}),
+        "two": ("counter", {"counter_op": "increment"}),
+        "use": "variables.x * input.value + context.n",
+    }
+    for level in (1, 2):
+        flow = drawing(steps, ">".join(steps), level=level)
+        ran = bench.run(flow, n=1)
+        for step in ("two", "use"):
+            for up_to in (False, True):
+                tried = bench.trial(flow, step, execution=ran["id"], up_to=up_to)
+                assert tried["results"][step] == ran["node_results"][step], (level, tried)
+
+
+def test_a_trial_keeps_its_drawing_and_is_no_run_of_the_workflow(bench: Bench) -> None:
+    flow = drawing({"a": "inputs.word", "b": "1 / 0 + input"}, "a>b", workflow_id="counted")
+    ran = bench.run(flow, word="unseen")["id"]
+    before = bench.node.request("GET", "/v1/statistics")["workflows"]
+    tried = bench.trial(flow, "b", execution=ran)
+    assert (tried["status"], tried["error"]["node"]) == ("failed", "b")
+    bench.trial(flow, None, execution=ran, to_end=True)
+    assert bench.node.request("GET", "/v1/statistics")["workflows"] == before
+    execution = bench.node.request("GET", f"/v1/executions/{tried['id']}")
+    assert (execution["workflow_id"], execution["tags"]) == ("", {"trial": "b"})
+    definition = bench.node.request("GET", f"/v1/executions/{tried['id']}/definition")["workflow"]
+    assert definition["_trial"] == {"step": "b", "workflow": flow}
+    assert "unseen" not in json.dumps(definition)
+
+
+# --- to the end
+
+
+def test_a_correction_goes_on_with_the_results_that_stand(bench: Bench, sink: Ledger) -> None:
+    steps: dict[str, Any] = {
+        "pay": post(sink.url("pay")),
+        "if": ("condition", {"condition": "inputs.n > 0"}),
+        "never": post(sink.url("never")),
+        "each": ("for_each", {"items": [1, 2]}),
+        "mail": post(sink.url("mail"), {"n": "{{ item }}"}),
+        "sum": "input.successful / 0",
+        "tell": post(sink.url("tell")),
+    }
+    edges = "pay>if if.false>never>sum if.true>each>sum>tell each.item>mail"
+    failed = bench.run(drawing(steps, edges), n=1)
+    assert (failed["status"], len(sink.attempts)) == ("failed", 3)
+
+    flow = drawing(steps | {"sum": "input.successful / inputs.n"}, edges, workflow_id="shop")
+    flow["nodes"][0] |= {"position": {"x": 1, "y": 2}, "policy": {"timeout_s": 9}}
+    assert list(problems(bench.trial(flow, "sum", execution=failed["id"], to_end=True))) == ["tell"]
+    mended = bench.trial(flow, "sum", execution=failed["id"], to_end=True, send=["tell"])
+    assert (mended["status"], mended["results"]["sum"], mended["given"]) == (
+        "completed",
+        2,
+        ["pay", "if", "each"],
+    )
+    assert [attempt.name for attempt in sink.attempts[3:]] == ["tell"]
+    execution = bench.node.request("GET", f"/v1/executions/{mended['id']}")
+    assert (execution["workflow_id"], execution["tags"]) == ("shop", {"trial": "*", "corrects": failed["id"]})
+
+    def asked(changed: Any, **more: Any) -> set[str]:
+        answer = bench.trial(changed, None, execution=mended["id"], to_end=True, **more)
+        return set(problems(answer)) if "code" in answer else set()
+
+    assert asked(flow) == asked(flow, inputs={"n": 1}) == set()
+    assert asked(flow | {"_samples": {"results": {"pay": failed["node_results"]["pay"]}}}) == set()
+    assert asked(flow | {"_samples": {"results": {"pay": 5}}}) == {"never", "mail", "tell"}
+    assert asked(flow, inputs={"n": 2}) == {"pay", "never", "mail", "tell"}
+    flow["nodes"][4]["data"]["body"] = {"n": 0}
+    assert asked(flow) == {"mail", "tell"}
+
+
+def test_a_whole_trial_checks_its_inputs_as_a_start_does(bench: Bench) -> None:
+    flow = drawing(
+        {"ask": GET, "a": "input + inputs.n"}, "ask>a", pins={"ask": 1}, inputs={"n": {"type": "number"}}
+    )
+    assert bench.trial(flow, None, to_end=True, inputs={"n": "x"})["code"] == "inputs_invalid"
+    assert bench.trial(flow, None, to_end=True, inputs={"n": 2})["results"] == {"a": 3}
+
+
+# --- the client and the command
+
+
+def test_the_client_and_the_command_try_steps(bench: Bench, sink: Ledger, tmp_path: Path) -> None:
+    flow = drawing(
+        {"ask": GET, "half": "input / 2", "pay": post(sink.url("pay"))}, "ask>half>pay", pins={"ask": 8}
+    )
+    with bench.node.client() as client:
+        assert client.trials.look(flow, "pay").names["input"] == 4
+        assert client.trials.evaluate(flow, "pay", "{{ input }} baht", template=True).value == "4 baht"
+        assert client.trials.evaluate(flow, "pay", "1 +").position == 3
+        assert client.trials.run(flow, "half").results == {"half": 4}
+    file = tmp_path / "flow.json"
+    file.write_text(json.dumps(flow))
+    done = run_cli("try", str(file), "half", node=bench.node)
+    assert (done.returncode, done.stdout.strip()) == (0, "4")
+    refused = run_cli("try", str(file), "pay", "--up-to", node=bench.node)
+    assert (refused.returncode, sink.attempts) == (4, [])
+    assert "--send pay" in refused.stderr
+    sent = run_cli("try", str(file), "pay", "--up-to", "--send", "pay", "--json", node=bench.node)
+    assert (list(json.loads(sent.stdout)["results"]), len(sink.attempts)) == (["half", "pay"], 1)

@@ -1,0 +1,130 @@
+"""What a step of a drawing sees, and what its texts give, before anything has run."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from tests.features.trials.drawings import drawing
+from workflow.trials import sight
+from workflow.trials.drawing import Drawing
+from workflow.trials.known import Asked
+from workflow.trials.sight import NoValue
+
+GET = ("http", {"url": "https://example.org/"})
+
+
+def asked(flow: Any, **more: Any) -> Asked:
+    return Asked(drawing=Drawing(flow, {}), now=lambda: datetime(2026, 1, 1, tzinfo=UTC), **more)
+
+
+def value(flow: Any, step: str, text: str, *, field: str = "", **more: Any) -> Any:
+    return sight.evaluate(asked(flow, **more), step, text, is_template="{{" in text, field=field).value
+
+
+def fault(flow: Any, step: str, text: str, **more: Any) -> NoValue:
+    with pytest.raises(NoValue) as raised:
+        value(flow, step, text, **more)
+    return raised.value
+
+
+def test_the_input_is_what_came_by_the_first_live_edge() -> None:
+    steps = {"if": ("condition", {"condition": "inputs.n > 5"}), "big": "'big'", "small": GET, "end": "input"}
+    flow = drawing(steps, "if.false>small>end if.true>big>end")
+    assert sight.look(asked(flow, inputs={"n": 9}), "end")[1:3] == (["big"], [])
+    assert value(flow, "end", "[input, node.small ?? 0]", inputs={"n": 9}) == ["big", 0]
+    assert "input" not in sight.look(asked(flow, inputs={"n": 1}), "end").names
+    assert fault(flow, "end", "node.small ?? 0", inputs={"n": 1}).is_missing
+
+
+def test_behind_an_error_port_there_is_the_failure_or_an_example_of_one() -> None:
+    flow = drawing({"ask": GET, "bad": "1 / 0", "a": "1", "b": "1"}, "ask.error>a bad.error>b")
+    assert value(flow, "a", "[error.code, failed_step]") == ["failed", "ask"]
+    assert value(flow, "b", "error.code") == "expression"
+
+
+def test_inputs_are_typed_then_pinned_then_defaults() -> None:
+    declared = {name: {"default": 0} for name in "abc"} | {"d": {"required": True}, "broken": 5}
+    flow = drawing({"s": "1"}, inputs=declared, _samples={"inputs": {"a": 1, "b": 1}})
+    assert value(flow, "s", "inputs", inputs={"a": 2}) == {"a": 2, "b": 1, "c": 0}
+    assert fault(flow, "s", "inputs.d ?? 1").is_missing
+    assert fault(flow, "s", "inputs.e").is_missing
+
+
+def test_array_steps_see_their_first_element_and_loops_their_item() -> None:
+    steps = {
+        "rows": "[{n: 1}, {n: 2}]",
+        "sum": ("reduce", {"expression": "", "initial_value": 10}),
+        "each": ("for_each", {}),
+        "twice": "n * 2",
+        "last": "input",
+        "after": "1",
+    }
+    flow = drawing(steps, "rows>sum rows>each.item>twice>last each.done>after")
+    assert value(flow, "sum", "[accumulator + n, index, items.length()]", field="expression") == [11, 0, 2]
+    assert value(flow, "last", "[input, item.n, index, loop.outer]", item=(1,)) == [4, 2, 1, None]
+    assert value(flow, "after", "results") == [2, 4]
+    assert set(sight.look(asked(flow), "last").names["node"]) == {"rows", "twice"}
+
+
+def test_a_later_round_of_a_while_loop_has_what_those_before_it_gave() -> None:
+    flow = drawing({"a": "1", "w": ("while_loop", {"condition": "< 99"}), "b": "input * 3"}, "a>w.body>b")
+    assert value(flow, "b", "[input, index]", item=(2,)) == [9, 2]
+
+
+@pytest.mark.parametrize(
+    ("text", "position", "said"),
+    [
+        ("1 +", 3, "found the end"),
+        ("😀 {{  input.nme }}", 12, "name"),
+        ("a {{ 1 }} {{ 1 ! }}", 15, "unexpected"),
+        ("a {{ 1", 2, "does not end"),
+        ("node.later", 4, "runs after"),
+        ("node.nobody", 4, "no step"),
+        ("'x' + secrets.KEY", 6, "may read a secret"),
+    ],
+)
+def test_a_fault_has_its_place_in_the_text(text: str, position: int, said: str) -> None:
+    found = fault(drawing({"a": "{name: 1}", "s": "(", "later": "1"}, "a>s>later"), "s", text)
+    assert (found.position, found.is_missing) == (position, False)
+    assert said in found.message
+
+
+def test_fields_are_filled_in_by_their_own_rules() -> None:
+    flow = drawing({"s": GET, "if": ("condition", {})})
+    assert value(
+        flow, "s", "https://a.example/{{ 'x' + inputs.p }}", field="url", inputs={"p": "a/b"}
+    ).endswith("xa%2Fb")
+    assert value(flow, "s", "Bearer {{ secrets.KEY }}") == "Bearer ***"
+    assert value(flow, "s", "{{ link('paid') }}").startswith("https://example.invalid/")
+    assert "true or false" in fault(flow, "if", "1", field="condition").message
+
+
+@pytest.mark.parametrize("level", [1, 2])
+@pytest.mark.parametrize(
+    "broken",
+    [
+        {"edges": [{"source": "s", "target": "a"}, {"source": "a", "target": "s"}]},
+        {"edges": [5, {"source": [], "target": "s"}, {"source": "a", "target": "s", "sourceHandle": 1}]},
+        {"edges": 5, "inputs": [], "_samples": {"results": 3, "inputs": "x"}},
+        {"nodes": [None, {"id": "s", "type": 5, "data": []}, {"id": "s"}, {"id": 1}]},
+        {"nodes": [{"id": "a", "type": "switch", "data": {"cases": [1]}}, {"id": "s", "type": "number"}]},
+    ],
+)
+def test_a_broken_drawing_is_looked_at_all_the_same(level: int, broken: Any) -> None:
+    flow = drawing({"a": "input", "s": "node.a"}, "a>s", level=level) | broken
+    assert "node" in sight.look(asked(flow), "s").names
+
+
+def test_a_long_chain_is_computed_and_long_values_are_cut() -> None:
+    steps = {"s0": "0"} | {f"s{n}": "input + 1" for n in range(1, 2000)}
+    flow = drawing(steps, ">".join(steps))
+    seen = sight.look(asked(flow), "s1999")
+    assert (seen.names["input"], len(seen.names["node"]), seen.is_cut) == (1998, sight.steps_shown_max, True)
+    shown = sight.evaluate(
+        asked(flow), "s0", "range(1000).map(n => {text: 'x'.repeat(9000)})", is_template=False
+    )
+    assert shown.is_cut
+    assert len(repr(shown.value)) < 120_000
