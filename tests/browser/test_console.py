@@ -204,6 +204,7 @@ def test_settings_of_a_step_mean_what_was_typed(page: Page, scene: Scene) -> Non
     }
     page.goto("/#/editor/checkout")
     page.locator(".react-flow__node", has_text="manager").click()
+    page.locator("summary", has_text="More").click()
     for name, (typed, _) in settings.items():
         page.get_by_label(name, exact=True).fill("")
         page.get_by_label(name, exact=True).press_sequentially(typed)

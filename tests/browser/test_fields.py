@@ -114,7 +114,7 @@ def test_an_array_step_is_written_for_its_element(editor: Page) -> None:
     condition = field(page, "condition *")
     seen(page, "input[0].price").drag_to(condition)
     expect(condition).to_have_text("item.price")
-    shows(condition, "4")
+    expect(condition).to_have_accessible_description(re.compile("true or false, this gives number"))
     page.keyboard.type(" > 5")
     shows(condition, "false")
 
@@ -135,11 +135,15 @@ def test_forms_are_filled_without_json_and_keep_what_they_do_not_know(editor: Pa
         {"id": "each", "type": "for_each", "data": {}},
         {"id": "way", "type": "switch", "data": {"cases": [{"is_default": True}]}},
         {"id": "call", "type": "http", "data": {"url": "https://shop.example/"}},
-        edges=[{"source": "each", "sourceHandle": "item", "target": "way"}],
+        {"id": "boss", "type": "approval", "data": {"url": "of another type"}},
+        edges=[
+            {"source": "each", "sourceHandle": "item", "target": "way"},
+            {"source": "way", "sourceHandle": "default", "target": "call"},
+        ],
     )
     choose(page, "made")
     field(page, "Value of zip").press_sequentially("0")
-    for name, typed in (("n", "1.50"), ("ok", "true"), ("zip2", "[urgent] {{ 1 }}"), ("pair", "[1, 2]")):
+    for name, typed in (("n", "1.50"), ("ok", "true"), ("zip2", "[1] see {{ 1 }}"), ("pair", "[1, 2]")):
         page.get_by_role("button", name="Add to values").click()
         page.keyboard.type(name)
         field(page, f"Value of {name}").press_sequentially(typed)
@@ -160,6 +164,12 @@ def test_forms_are_filled_without_json_and_keep_what_they_do_not_know(editor: Pa
     field(page, "Port of case 1").fill("")
     expect(field(page, "Port of case 1")).to_have_attribute("aria-invalid", "true")
     field(page, "Port of case 1").fill("some")
+    field(page, "Port otherwise").press_sequentially("something")  # its edge follows, or it would not run
+
+    choose(page, "boss")
+    page.get_by_role("button", name="Remove url").click()
+    field(page, "choices").fill("refund\nnothing")
+    page.get_by_role("button", name="Add a question").click()
 
     choose(page, "call")
     page.locator(".field", has=field(page, "method")).get_by_role("button", name="As a template").click()
@@ -177,13 +187,17 @@ def test_forms_are_filled_without_json_and_keep_what_they_do_not_know(editor: Pa
     field(page, "url *").focus()
     steps = saved(page, "by-forms")
     values = {"zip": "101150", "deep": {"list": [7, None]}, "n": 1.5, "ok": True}
-    values |= {"zip2": "[urgent] {{ 1 }}", "pair": [1, 2]}
+    values |= {"zip2": "[1] see {{ 1 }}", "pair": [1, 2]}
     assert steps["made"]["data"] == {"values": values, "_own": {"a": 1}}
     assert steps["each"]["data"] == {"items": "{{ [{a: 1}] }}"}
     assert steps["way"]["data"]["cases"] == [
         {"when": "item.a > 0", "output_path": "some"},
-        {"is_default": True},
+        {"is_default": True, "output_path": "something"},
     ]
+    assert steps["boss"]["data"] == {
+        "choices": ["refund", "nothing"],
+        "form": {"question_1": {"type": "string"}},
+    }
     assert steps["call"]["data"]["method"] == '{{ "GET" }}'
     assert steps["call"]["data"]["headers"] == {"X-Shop": "7"}
     assert steps["call"]["policy"] == {"retry": {"max_attempts": 5}}

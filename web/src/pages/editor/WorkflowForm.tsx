@@ -8,7 +8,7 @@ import { StepFindings } from "../../parts/Findings"
 import { SelectField } from "../../parts/SimpleFields"
 import { TextArea } from "../../parts/TextArea"
 import { useEditing } from "./editing"
-import { SchemaForm } from "./fields/SchemaForm"
+import { PolicyForm } from "./fields/PolicyForm"
 import { Declarations, type Move } from "./inputs/Declarations"
 import { type Declared, withSampleOf } from "./inputs/declaring"
 import { useRenaming } from "./inputs/useRenaming"
@@ -17,7 +17,7 @@ import { Panel } from "./Panel"
 const LEVEL1_KEYS = ["type", "required", "default", "description", "label"]
 
 export function WorkflowForm() {
-  const { drawing, level, schemas, verdict, change } = useEditing()
+  const { drawing, level, verdict, change } = useEditing()
   const { rest } = drawing
   const follow = useRenaming()
   const put = (name: string, next: (before: Definition) => Definition) =>
@@ -75,8 +75,9 @@ export function WorkflowForm() {
       />
       {level === 2 && (
         <Fold title="How many run at once, and how often" open={!!rest.policy}>
-          <SchemaForm
-            schema={schemas.workflow_policy ?? {}}
+          <PolicyForm
+            isOfWorkflow
+            flaws={[]}
             value={(rest.policy ?? {}) as Record<string, Json>}
             onChange={(policy) => set("policy", Object.keys(policy).length ? policy : undefined)}
           />

@@ -4,7 +4,9 @@ import { ArrowUp, Plus, X } from "lucide-react"
 import { useId, useRef } from "react"
 import type { Json } from "../../../api"
 import { textOf } from "../../../json"
+import { useEditing } from "../editing"
 import { type Flaw, flawsLeft, flawsOf, toldFlaws } from "./typed"
+import { useValues } from "./values"
 import { type About, Written } from "./Written"
 
 type Case = Record<string, Json>
@@ -27,6 +29,27 @@ export function ofCase(flaw: Flaw): Flaw {
 export function Cases({ label, field, hint, value, onChange, flaws }: CasesProps) {
   const id = useId()
   const added = useRef(-1)
+  const typedIn = useRef(-1)
+  const { drawing, change } = useEditing()
+  const { step } = useValues()!
+  /** The edges of the port whose name is being typed: they follow it, also through names that other ports have. */
+  const following = useRef(new Set<string>())
+  const begin = (place: number) => {
+    const ports = value.map((one) => one.output_path || (one.is_default ? "default" : ""))
+    const isOwn = ports[place] && ports.filter((port) => port === ports[place]).length === 1
+    const edges = drawing.edges.filter((edge) => edge.source === step && edge.sourceHandle === ports[place])
+    if (isOwn) following.current = new Set(edges.map((edge) => edge.id))
+    else if (typedIn.current !== place) following.current = new Set()
+    typedIn.current = place
+  }
+  const follow = (port: string) => {
+    const ids = following.current
+    if (!port || !ids.size) return
+    change(`step ${step}`, (before) => ({
+      ...before,
+      edges: before.edges.map((edge) => (ids.has(edge.id) ? { ...edge, sourceHandle: port } : edge)),
+    }))
+  }
   const placed = flaws.map(ofCase)
   const problem = toldFlaws(
     flawsLeft(
@@ -105,7 +128,11 @@ export function Cases({ label, field, hint, value, onChange, flaws }: CasesProps
                   placeholder={one.is_default ? "default" : ""}
                   autoComplete="off"
                   value={textOf(one.output_path)}
-                  onChange={({ target }) => set({ output_path: target.value || null })}
+                  onFocus={() => begin(place)}
+                  onChange={({ target }) => {
+                    set({ output_path: target.value || null })
+                    follow(target.value || (one.is_default ? "default" : ""))
+                  }}
                 />
               </div>
               {wrongPort && <small className="bad">{wrongPort}</small>}
@@ -113,13 +140,13 @@ export function Cases({ label, field, hint, value, onChange, flaws }: CasesProps
           )
         })}
         <div className="line">
-          <button type="button" className="quiet adding" onClick={add}>
+          <button type="button" className="quiet add-row" onClick={add}>
             <Plus size={13} aria-hidden="true" /> Add a case
           </button>
           {!hasDefault && (
             <button
               type="button"
-              className="quiet adding"
+              className="quiet add-row"
               onClick={() => onChange([...value, { is_default: true }])}
             >
               <Plus size={13} aria-hidden="true" /> Add “otherwise”

@@ -43,7 +43,7 @@ const WORDS: Record<string, Schema> = {
     title: "Only so many at once",
     "x-begins": { max: 1 },
     properties: {
-      max: { title: "At once, in all executions" },
+      max: { title: "At once, in the whole cluster" },
       key: key("An expression: each of its values has a limit of its own."),
       on_full: rare("What happens to the others"),
     },
@@ -52,9 +52,9 @@ const WORDS: Record<string, Schema> = {
     title: "Only so often",
     "x-begins": { per_second: 10 },
     properties: {
-      per_second: { title: "Attempts in a second" },
+      per_second: { title: "Times in a second" },
       key: key("An expression: each of its values has a rate of its own."),
-      burst: rare("Attempts in a burst"),
+      burst: rare("Times in a burst"),
     },
   },
   priority: rare("Priority", "From 0 to 9; 9 goes first."),
@@ -85,13 +85,16 @@ interface PolicyFormProps {
   value: Record<string, Json>
   onChange: (value: Record<string, Json>) => void
   flaws: Flaw[]
+  /** Of whole executions. */
+  isOfWorkflow?: boolean
 }
 
 const WITHIN = { field: "policy", hasTemplates: false }
 
-export function PolicyForm(props: PolicyFormProps) {
+export function PolicyForm({ isOfWorkflow, ...props }: PolicyFormProps) {
   const { schemas, level } = useEditing()
-  const schema = useMemo(() => worded(schemas.policy ?? {}, { properties: WORDS }), [schemas])
+  const given = isOfWorkflow ? schemas.workflow_policy : schemas.policy
+  const schema = useMemo(() => worded(given ?? {}, { properties: WORDS }), [given])
   const skip = level === 1 ? OF_LEVEL_2.filter((name) => !(name in props.value)) : []
   return <SchemaForm {...props} schema={schema} skip={skip} within={WITHIN} />
 }

@@ -8,8 +8,11 @@ import { isLongNumber, textOf } from "../../../json"
 import { coded, Fold } from "../../../parts/basics"
 import { Level, LinesField, linesOf, NumberInput, numberOf } from "../../../parts/Fields"
 import { TextArea } from "../../../parts/TextArea"
+import { Declarations } from "../inputs/Declarations"
+import type { Declared } from "../inputs/declaring"
 import { Cases } from "./Cases"
 import { Choice } from "./Choice"
+import { Others } from "./Others"
 import { isObject } from "./paths"
 import { type Flaw, flawsLeft, flawsOf, isTemplate, toldFlaws, useShown } from "./typed"
 import { ValueField } from "./ValueField"
@@ -39,6 +42,8 @@ export interface Schema {
   "x-names"?: string[]
   /** An object that is switched on and off, and what it begins with. */
   "x-begins"?: Record<string, Json>
+  /** Declared fields, of a step that has these ports. */
+  "x-ports"?: string[]
 }
 
 type Values = Record<string, Json>
@@ -54,6 +59,7 @@ interface SchemaFormProps {
 }
 
 export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], within }: SchemaFormProps) {
+  const level = use(Level)
   const fields = Object.entries(schema.properties ?? {}).filter(([name]) => !skip.includes(name))
   const isRequired = (name: string) => !!schema.required?.includes(name)
   const rank = (name: string) =>
@@ -81,6 +87,7 @@ export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], wit
   return (
     <>
       {fields.filter((one) => !rare.includes(one)).map(shown)}
+      <Others {...{ schema, value, onChange }} {...(within ?? { field: "", hasTemplates: level === 2 })} />
       {rare.length > 0 && (
         <Fold
           title={
@@ -155,6 +162,28 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
   const choices = types.has("boolean") ? [true, false] : (own.enum ?? schema["x-choices"] ?? own["x-choices"])
   const items = own.items && plain(own.items)
 
+  if (schema["x-ports"] && (isObject(value) || value === undefined || value === null)) {
+    const left = toldFlaws(
+      flawsLeft(
+        flaws,
+        Object.keys(value ?? {}).map((key) => [key]),
+      ),
+    )
+    return (
+      <div className="field" role="group" aria-labelledby={id}>
+        <div className="head" id={id}>
+          {label}
+        </div>
+        <Declarations
+          value={(value ?? undefined) as Declared | undefined}
+          onChange={(next) => onChange(next as Json | undefined)}
+          ports={schema["x-ports"]}
+          problems={flaws}
+        />
+        <small className={left ? "bad" : ""}>{left || hint}</small>
+      </div>
+    )
+  }
   if (choices && isSimple)
     return <Choice {...about} {...{ choices, preset, isRequired, hasTemplates, problem, value, onChange }} />
   if (types.has("string") && isSimple) {

@@ -22,27 +22,46 @@ interface StepFieldsProps {
   actions?: ReactNode
 }
 
-const pathOf = (fault: Fault) => (fault as { path?: string }).path ?? `data.${fault.field}`
-
 /** Whether it is shown at a field; the others are for the head of the panel. */
 export function isAtField(fault: Fault, schema: Schema | undefined, policy: Schema | undefined) {
-  const [, part, name] = /^(data|policy)\.(\w+)/.exec(pathOf(fault)) ?? []
+  const [, part, name] = /^(data|policy)\.(\w+)/.exec(fault.path) ?? []
   return !!name && name !== "label" && !!(part === "data" ? schema : policy)?.properties?.[name]
+}
+
+const ESCALATE: Schema = {
+  description: "Others may answer too, once some time is over.",
+  "x-begins": { after: "48h" },
+  required: ["after", "to"],
+  properties: {
+    after: { type: ["string", "number"], examples: ["48h"] },
+    to: { type: "array", items: { type: "string" }, description: "Logins, or groups as `group:NAME`." },
+  },
+}
+
+/** Of these two the schema says only that they are objects. */
+function ofApproval(schema: Schema, choices: Json | undefined): Schema {
+  const { form, escalate } = schema.properties ?? {}
+  const ports = Array.isArray(choices) ? choices.map(String) : ["approved", "rejected"]
+  const properties = {
+    ...schema.properties,
+    form: { ...form, "x-ports": ports },
+    escalate: { ...escalate, anyOf: undefined, type: "object", ...ESCALATE },
+  }
+  return { ...schema, properties }
 }
 
 export function StepFields({ node, schema, faults, onChange, actions }: StepFieldsProps) {
   const { level } = useEditing()
-  const flaws = faults.map((fault) => ({ path: pathOf(fault), message: fault.message }))
-  const ofPolicy = flawsOf(flaws, "policy")
+  const ofPolicy = flawsOf(faults, "policy")
   return (
     <StepValues node={node}>
       <Sees actions={actions} />
       {schema ? (
         <SchemaForm
           key={`${level} ${node.type}`}
-          schema={schema}
+          schema={node.type === "approval" ? ofApproval(schema, node.data?.choices) : schema}
           value={node.data ?? {}}
-          flaws={flawsOf(flaws, "data")}
+          flaws={flawsOf(faults, "data")}
           skip={["label"]}
           onChange={(data) => onChange({ ...node, data })}
         />

@@ -64,6 +64,8 @@ export function ValueField(props: ValueFieldProps) {
       only === "text" ||
       (!only && typeof one === "string" && (looksLikeJson(one) || valueTyped(one) !== one)),
     isRows: fitsRows(one),
+    /** It was shown as JSON, and has not just come to look like it. */
+    isJson: typeof one === "object" && kindOf(one) !== "number" && one !== null,
   })
   const [shown, setShown] = useShown(value, show)
   const put = (next: Json | undefined, changes: Partial<typeof shown> = {}) => {
@@ -73,14 +75,12 @@ export function ValueField(props: ValueFieldProps) {
   const isStructure = only === "object" || only === "array"
 
   const read = (text: string): Json | undefined => {
-    if (!text) return depth ? "" : undefined
+    if (!(isStructure ? text.trim() : text)) return depth ? "" : undefined
     if (shown.isText) return text
     const found = valueTyped(isStructure ? text.trim() : text)
     if (typeof found !== "string") return files.restore(found)
     // In a row "[urgent] call" is a text. Elsewhere it is JSON that somebody has begun.
-    const isBegun = looksLikeJson(text)
-      ? !depth || (kindOf(value) !== "text" && text.length > 2)
-      : isStructure && !isTemplate(text)
+    const isBegun = looksLikeJson(text) ? !depth || shown.isJson : isStructure && !isTemplate(text)
     return isBegun ? { $unfinished: text } : text
   }
 
@@ -156,9 +156,16 @@ export function ValueField(props: ValueFieldProps) {
       {...about}
       tools={tools}
       text={shown.text}
-      onText={(text) => put(read(text), { text, isText: shown.isText, isRows: false })}
+      onText={(text) =>
+        put(read(text), {
+          text,
+          isText: shown.isText,
+          isRows: false,
+          isJson: shown.isJson && looksLikeJson(text),
+        })
+      }
       syntax={!hasTemplates ? "plain" : isJson ? "json" : "template"}
-      isLine={depth > 0 && !isJson}
+      isLine={depth > 0 && !shown.isJson}
       isWhole={kind !== "text" && !isJson}
       hasFiles={!depth}
       problem={isUnfinished(value) ? unfinished : files.faultIn(shown.text) || toldFlaws(flaws) || undefined}
@@ -306,7 +313,7 @@ function Rows({
       <button
         ref={adding}
         type="button"
-        className="quiet adding"
+        className="quiet add-row"
         onClick={() => put([...rows, { ...blank(), isNew: true }])}
       >
         <Plus size={13} aria-hidden="true" /> Add to {of}

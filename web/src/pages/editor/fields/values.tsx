@@ -28,6 +28,7 @@ export interface Evaluated {
 }
 
 export interface Values {
+  step: string
   look: Look | undefined
   /** Why there is none. */
   refusal: string
@@ -143,7 +144,16 @@ export function StepValues({ node, children }: { node: WorkflowNode; children: R
         ? { ...known, names: others, keys: { ...keys, variables: [...keys.variables, ...Object.keys(own)] } }
         : { ...known, names: { ...others, ...own } }
     const isArrayStep = ARRAY_STEPS.has(node.type ?? "")
-    return { look: seen.look, refusal: seen.refusal, isArrayStep, known, knownAtElement, evaluate, hands }
+    return {
+      step,
+      look: seen.look,
+      refusal: seen.refusal,
+      isArrayStep,
+      known,
+      knownAtElement,
+      evaluate,
+      hands,
+    }
   }, [around, seen, kept, functions, readsSecrets, evaluate])
   return <ValuesContext value={values}>{children}</ValuesContext>
 }
