@@ -600,7 +600,17 @@ def note_of(event: Event) -> str:
         return f"{detail['done']:,} of {detail['items']:,} items{failed}"
     if event.type == "decision_counted":
         missing = f", {detail['missing']} more must" if detail["missing"] else ""
-        return f"{detail['by']} {'agreed' if detail['approved'] else 'refused'}{missing}"
+        said = (
+            f"chose {detail['choice']}"
+            if "choice" in detail
+            else "agreed"
+            if detail["approved"]
+            else "refused"
+        )
+        return f"{detail['by']} {said}{missing}"
+    if event.type.startswith("question_"):
+        told = [f"{word} {detail[word]}" for word in ("by", "to") if word in detail]
+        return one_line(" ".join(told)) or f"number {detail['count']}"
     if event.attempt is not None and event.attempt > 1:
         return f"attempt {event.attempt}"
     return ""

@@ -2,19 +2,42 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+import re
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, TIME, TIME_OR_NULL, Json, object_of
+from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, TIME, TIME_OR_NULL, Json, object_of, query
+from node.api.problems import invalid_query
+from node.api.questions import GetQuestion
 from node.api.render import plain, time_text
+from node.api.short_ids import execution_id_of
+from node.caller import acting_as
 from node.coordinator.leader.asking import QuestionView
 from node.coordinator.state import asked
+from node.rights.permissions import Permission
 from node.values.names import with_names
 from workflow import codec
 from workflow.level2.decisions import DECISIONS
 from workflow.level2.questions import OF_RESULT, answers_in, asks_of
 from workflow.values import Value
+
+if TYPE_CHECKING:
+    from node.api.server import Call
+
+PATH_QUERY: Final = query("path", TEXT, "In loops: the number of the item in each, as in `0,2`.")
+_PATH: Final = re.compile(r"[0-9]{1,15}(?:,[0-9]{1,15}){0,99}")
+
+
+async def question_of(call: Call) -> QuestionView:
+    """That which a call names by `id`, `step` and PATH_QUERY, if it is there for the caller. Raises NotFound."""
+    given = call.query().get("path", "")
+    if given and _PATH.fullmatch(given) is None:
+        raise invalid_query("path", "path is the numbers of items, as in 0,2")
+    with acting_as(msgspec.structs.replace(call.caller, asks=Permission.READ.value)):
+        id = await execution_id_of(call)  # a part of one is looked for among those that the caller may read
+    path = tuple(map(int, given.split(","))) if given else ()
+    return await call.ask(GetQuestion(id, call.parameters["step"], path))
 
 
 def question_object(view: QuestionView) -> dict[str, Any]:

@@ -168,7 +168,8 @@ class ExecutionEvent(Struct, frozen=True, kw_only=True, array_like=True):
     execution_accepted, execution_started, step_scheduled, step_started, step_completed, step_failed, step_skipped,
     step_waiting, attempt_failed, execution_cancelling, execution_completed, execution_failed, execution_cancelled,
     execution_terminated, signal_received, decision_counted, timer_fired, step_dead_lettered, dead_letter_redriven,
-    dead_letter_resolved, dead_letter_purged, dead_letter_refused.
+    dead_letter_resolved, dead_letter_purged, dead_letter_refused, question_reminded, question_escalated,
+    question_handed_on, question_asked_back, question_replied.
     """
 
     seq: int

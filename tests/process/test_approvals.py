@@ -204,6 +204,102 @@ def test_who_has_agreed_is_known_through_the_loss_of_the_leader(
         leader.start()
 
 
+def test_a_question_reminds_and_is_answered_with_a_file_through_the_loss_of_the_leader(
+    cluster: Cluster, tokens: dict[str, ApiToken]
+) -> None:
+    """Everything that it shows, and that is said about it, has DEPUTY in it: the next test looks for that."""
+    question = {
+        "title": "Pay {{ inputs.deputy }}?",
+        "show": {"Who": "{{ inputs.deputy }}", "Scan": "{{ inputs.scan }}"},
+        "form": {"receipt": {"type": "bytes", "required": True}, "notes": {"format": "lines"}},
+        "approvers": ["ann"],
+        "remind": "1s",
+        "escalate": {"after": 0.1, "to": ["{{ inputs.deputy }}"]},
+    }
+    told = {"cache_op": "set", "cache_key": "{{ input.kind }}"}
+    asks = {
+        "language": 2,
+        "nodes": [
+            {"id": "boss", "type": "approval", "data": question},
+            {"id": "tell", "type": "cache", "data": told},
+            {"id": "small", "type": "expression", "data": {"expression": "input.receipt != null"}},
+            {"id": "heard", "type": "cache", "data": {"cache_op": "get", "cache_key": "reminded"}},
+        ],
+        "edges": [
+            {"source": "boss", "sourceHandle": "remind", "target": "tell"},
+            {"source": "boss", "sourceHandle": "approved", "target": "small"},
+            {"source": "small", "target": "heard"},
+        ],
+    }
+    scan, notes = DEPUTY.encode() * 800_000, DEPUTY * 5000
+    with cluster.client() as client:
+        gus = client.access.create_token("gus", role="guest")
+    rule = f'permit (principal == Token::"{gus.id}", action == Action::"executions:operate", resource);'
+    ann, guest = str(tokens["ann"].text), str(gus.text)
+
+    def ask(token: str | None, method: str, path: str, body: Any = None) -> tuple[int, Any]:
+        is_file = isinstance(body, bytes)
+        data = body if is_file or body is None else json.dumps(body).encode()
+        headers = {"Content-Type": "image/png" if is_file else "application/json"}
+        headers |= {"Authorization": f"Bearer {token}"} if token else {}
+        try:
+            with urlopen(
+                Request(follower(cluster).address + path, data, headers, method=method), timeout=30
+            ) as got:
+                return got.status, got.read() if "format=bytes" in path else json.loads(got.read())
+        except HTTPError as error:
+            with error:
+                return error.code, json.loads(error.read())
+
+    assert ask(None, "PUT", "/v1/access/rules", {"text": rule})[0] == 200
+    file = {"$payload": ask(ann, "PUT", "/v1/payloads", scan)[1]["payload"]}
+    with cluster.client() as client:
+        id = waiting(client, asks, scan=file)
+    at = f"/v1/executions/{id}/questions/boss"
+    assert ask(guest, "GET", at)[0] == 404
+    assert ask(ann, "POST", f"{at}/hand-on", {"to": "gus", "text": DEPUTY})[0] == 200
+    assert ask(guest, "POST", f"{at}/ask-back", {"text": f"Who is {DEPUTY}?"})[0] == 200
+    assert ask(None, "POST", f"{at}/reply", {"text": DEPUTY})[1]["may_reply"] is False
+
+    def reminders() -> int:
+        return sum(one["kind"] == "reminded" for one in ask(guest, "GET", at)[1]["talk"])
+
+    leader = cluster.leader()
+    leader.kill()
+    eventually(lambda: ask(guest, "GET", at)[0] == 200, timeout_s=30, what="another one leads")
+    before = reminders()
+    eventually(lambda: reminders() > before + 1, timeout_s=30, what="the new leader reminds")
+    seen = ask(guest, "GET", at)[1]
+    assert (seen["title"], seen["approvers"]) == (f"Pay {DEPUTY}?", ["ann", DEPUTY, "gus"])
+    assert [one["text"] for one in seen["talk"] if one["by"]] == [DEPUTY, f"Who is {DEPUTY}?", DEPUTY]
+    assert [one["title"] for one in ask(guest, "GET", "/v1/decisions")[1]["approvals"] if one["title"]] == [
+        seen["title"]
+    ]
+    name = seen["show"][1]["value"]["$payload"]
+    assert ask(guest, "GET", f"{at}/payloads/{name}?format=bytes") == (200, scan)
+    assert ask(guest, "GET", f"{at}/payloads/{file['$payload']}")[0] == 404
+    assert ask(guest, "GET", f"/v1/executions/{id}")[0] in (403, 404)
+
+    signal = f"/v1/executions/{id}/signals/{NAME}"
+    status, problem = ask(guest, "POST", signal, {"payload": {"approved": True, "receipt": notes}})
+    assert (status, [one["path"] for one in problem["problems"]]) == (422, ["receipt"])
+    answer = {"approved": True, "receipt": file, "notes": notes}
+    assert ask(guest, "POST", signal, {"payload": answer, "step": "boss"})[0] == 202
+    leader.start()
+    with cluster.client() as client:
+        ended = client.wait(id, timeout_s=60)
+    assert ended.status == "completed", ended.error
+    heard = ended.node_results["heard"]["value"]
+    assert (heard["title"], heard["to"]) == (seen["title"], seen["approvers"])
+    (decision,) = ask(guest, "GET", at)[1]["decisions"]
+    assert (decision["answer"]["notes"], decision["answer"]["receipt"]["$payload"]) == (
+        notes,
+        file["$payload"],
+    )
+    done = {one["action"] for one in ask(None, "GET", "/v1/audit?limit=500")[1]["records"]}
+    assert {"handOnQuestion", "askBack", "replyToQuestion"} <= done
+
+
 def test_computed_approvers_and_comments_are_in_no_file(cluster: Cluster) -> None:
     with cluster.client() as client:
         waiting(client)

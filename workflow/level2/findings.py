@@ -18,8 +18,9 @@ from workflow.level2.functions import Call
 from workflow.level2.grammar import compile_expression
 from workflow.level2.links import WAITING_TYPES, LinkedQuestions, has_link, signal_of
 from workflow.level2.plan import ERROR_PORT, ITEM
+from workflow.level2.questions import REMIND
 from workflow.level2.scope import ExpressionError
-from workflow.level2.shapes import Shape, has_template
+from workflow.level2.shapes import Shape, duration_s, has_template
 from workflow.level2.templates import Data
 from workflow.level2.types import SHAPES
 from workflow.messages import Deciders
@@ -168,6 +169,7 @@ def halved_names(plan: Plan) -> Iterable[Problem]:
 def odd_fields(plan: Plan) -> Iterable[Problem]:
     """Fields that change nothing beside another one, or without one."""
     types = {step.id: step.type for step in plan.steps}
+    taken = {(edge.source, edge.handle) for edge in plan.definition.edges}
     for step in sorted(plan.steps, key=lambda step: step.step.index):
         data: Mapping[str, Any] = step.step.data or {}
         path = f"nodes[{step.step.index}].data"
@@ -182,6 +184,8 @@ def odd_fields(plan: Plan) -> Iterable[Problem]:
                 yield Problem(
                     f"{path}.approvers", f"{step.id!r} fails: {needed} have to agree, and these are fewer"
                 )
+        if step.type == "approval":
+            yield from _odd_question(path, step, (step.id, REMIND) in taken)
         if step.type == "extract" and not data.get("field") and not data.get("fields"):
             yield Problem(path, f"{step.id!r} names neither a field nor fields, and gives an empty object")
         for name, value in (("start", 0), ("end", 10)) if step.type == "range" else ():
@@ -201,6 +205,24 @@ def odd_fields(plan: Plan) -> Iterable[Problem]:
             yield Problem(path, text)
         if step.type == "zip" and data.get("arrays") and step.sources:
             yield from _left_out_of_zip(path, step, types)
+
+
+def _odd_question(path: str, step: StepPlan, has_reminders: bool) -> Iterable[Problem]:
+    """What never happens to it, and what may never end."""
+    data: Mapping[str, Any] = step.step.data or {}
+    timeout_s = duration_s(data.get("timeout"))
+    if data.get("remind") is not None and not has_reminders:
+        text = "tells nobody: put a step that sends a message behind the port 'remind'"
+        yield Problem(f"{path}.remind", text)
+    escalate = data.get("escalate")
+    after = escalate.get("after") if isinstance(escalate, dict) else None
+    for place, given in (("remind", data.get("remind")), ("escalate.after", after)):
+        seconds = duration_s(given)
+        if timeout_s is not None and seconds is not None and seconds >= timeout_s:
+            yield Problem(f"{path}.{place}", "never comes: the timeout ends the question before")
+    if len(data.get("choices") or ()) > 1 and deciders_of(data).needed > 1 and data.get("timeout") is None:
+        text = f"{step.id!r} waits for ever if too few make the same choice; give it a timeout"
+        yield Problem(f"{path}.needed", text)
 
 
 def _left_out_of_zip(path: str, step: StepPlan, types: Mapping[str, str]) -> Iterable[Problem]:

@@ -13,9 +13,8 @@ from typing import Any, Final, NamedTuple
 
 from workflow.definition import InputSpec, Problem
 from workflow.inputs import read_field, refusal_of
-from workflow.level2.decisions import CLAIMED, DECISIONS, approver_chars_max, approvers_max, deciders_of
+from workflow.level2.decisions import CLAIMED, DECISIONS, approver_chars_max, approvers_max
 from workflow.level2.shapes import DataField, Shape, filled_problem, has_template
-from workflow.messages import Deciders
 from workflow.values import Value, json_form
 
 form_fields_max: Final = 50
@@ -112,7 +111,8 @@ def faults_of(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _counts(data: Mapping[str, Any]) -> bool:
-    return type(data.get("needed")) in (int, float, type(None)) and deciders_of(data) != Deciders()
+    needed = data.get("needed")
+    return (isinstance(needed, int | float) and needed > 1) or data.get("not_starter") is True
 
 
 def _of_choices(choices: list[Any]) -> Iterator[tuple[str, str]]:

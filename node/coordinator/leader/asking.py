@@ -35,6 +35,7 @@ from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope
 from node.errors import Conflict, NotFound, Problem, RequestInvalid
 from node.rights.permissions import Permission
 from node.values.fields import Plain, Value
+from node.values.references import find
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -76,6 +77,7 @@ class QuestionView(Struct, frozen=True, array_like=True, kw_only=True):
     talk: list[TalkView]
     why_not: str
     may_reply: bool
+    payloads: tuple[str, ...] = ()  # names of those in what it shows, and in its answers
 
 
 class _Found(NamedTuple):
@@ -173,7 +175,12 @@ async def _view(leader: Coordinator, found: _Found, caller: Caller | None) -> Qu
     )
     why_not = view.why_not if attempt is None else await _why_not(leader, caller, x, each, attempt)
     approvers = await leader.signalling.readable(x, view.approvers)
-    return msgspec.structs.replace(view, why_not=why_not, approvers=list(dict.fromkeys(approvers)))
+    payloads = tuple(
+        one.hash.hex() for value in (view.text, *view.values, view.outcome) for one in find(value)
+    )
+    return msgspec.structs.replace(
+        view, why_not=why_not, approvers=[*dict.fromkeys(approvers)], payloads=payloads
+    )
 
 
 async def _why_not(

@@ -1,5 +1,5 @@
 """An approval while people are asked: its question is kept, they are reminded, deputies come in, it is talked about.
-Part of `apply`, from feature level 6 on (docs/adr/0034-a-question-is-an-approval.md).
+Part of `apply`, from feature level 6 on (docs/adr/0035-a-question-is-an-approval.md).
 
 Each of these runs the steps behind the `remind` port: a *reminder*, a body like that of a loop, under the path of the
 question and a number. The attempt goes on waiting for its signal meanwhile. Nobody looks at what a reminder gives, or

@@ -165,8 +165,7 @@ def count_decision(
     decided = [*(attempt.decided or ()), decision]
     missing = deciders.needed - _alike(attempt, said.choice) - 1 if said.approved else 0
     step = program.plan.step_ids[program.segments[attempt.segment].steps[0]]
-    answer = {CHOICE: said.choice} if said.choice else {"approved": said.approved}
-    about = {"step": step, "by": said.by, **answer, "missing": missing}
+    about = {"step": step, "by": said.by, "approved": said.approved, CHOICE: said.choice, "missing": missing}
     t.note(x, program, scope, operation_entry(t.now, "decision_counted", path=scope.path, **about))
     if missing:
         attempt.decided = decided

@@ -20,6 +20,7 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from node.api.asking import PATH_QUERY, question_of
 from node.api.connections import reason_of
 from node.api.openapi.schema import Json, object_of, query
 from node.api.problems import ApiError, invalid_query
@@ -160,18 +161,36 @@ async def _receive(call: Call, path: Path) -> int:
 # --- out -------------------------------------------------------------------------------------------------
 
 
+_FORMAT_QUERY: Final = query(
+    "format",
+    {"enum": ["json", "text", "bytes", "plain"]},
+    "text: a text without quotes; bytes: a file as it is; plain: both, and everything else as JSON.",
+)
+
+
+@Route(
+    "GET /v1/executions/{id}/questions/{step}/payloads/{name}",
+    "getQuestionPayload",
+    Permission.LOOK,
+    {200: ""},
+    parameters=(PATH_QUERY, _FORMAT_QUERY),
+    problems=(400, 404, 429, 503),
+    thing="Tenant",
+)
+async def get_question_payload(call: Call) -> AnyReply:
+    """A big value that a question shows, or that it was answered with: for whoever may read the question."""
+    name = call.parameters["name"]
+    if name not in (await question_of(call)).payloads:
+        raise NotFound(f"the question has no payload with the name {name[:100]!r}")
+    return await get_payload.handler(call)
+
+
 @Route(
     "GET /v1/payloads/{name}",
     "getPayload",
     Permission.READ,
     {200: ""},
-    parameters=(
-        query(
-            "format",
-            {"enum": ["json", "text", "bytes", "plain"]},
-            "text: a text without quotes; bytes: a file as it is; plain: both, and everything else as JSON.",
-        ),
-    ),
+    parameters=(_FORMAT_QUERY,),
     problems=(400, 404, 429, 503),
     thing="Some",
 )

@@ -3,23 +3,20 @@ signal."""
 
 from __future__ import annotations
 
-import re
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct
-from msgspec.structs import replace
 
-from node.api.asking import QUESTION, question_object
+from node.api.asking import PATH_QUERY, QUESTION, question_object, question_of
 from node.api.bodies import LoopPath, ShortText, encoded
 from node.api.idempotency import idempotency_key_of
-from node.api.openapi.schema import CHANGES, TEXT, Json, query
-from node.api.problems import invalid_query, invalid_value
+from node.api.openapi.schema import CHANGES, Json
+from node.api.problems import invalid_value
 from node.api.questions import GetQuestion
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.short_ids import execution_id_of
-from node.caller import acting_as
 from node.coordinator.state.asked import ASKED_BACK, HANDED_ON, REPLIED
 from node.features.questions.questions import Say
 from node.rights.permissions import Permission
@@ -31,7 +28,6 @@ said_chars_max: Final = 2000
 """Of what somebody says about a question."""
 
 _QUESTION: Final = "/v1/executions/{id}/questions/{step}"
-_PATH: Final = re.compile(r"[0-9]{1,15}(?:,[0-9]{1,15}){0,99}")
 _Said = Annotated[str, Meta(max_length=said_chars_max)]
 
 
@@ -57,7 +53,7 @@ class SaidBody(Struct, frozen=True, forbid_unknown_fields=True):
     "getQuestion",
     Permission.LOOK,
     {200: "Question"},
-    parameters=(query("path", TEXT, "In loops: the number of the item in each, as in `0,2`."),),
+    parameters=(PATH_QUERY,),
     problems=(400, 404, 503),
     thing="Tenant",
 )
@@ -66,12 +62,7 @@ async def get_question(call: Call) -> AnyReply:
 
     For who may read the execution, who is asked, and who was asked back.
     """
-    given = call.query().get("path", "")
-    if given and _PATH.fullmatch(given) is None:
-        raise invalid_query("path", "path is the numbers of items, as in 0,2")
-    with acting_as(replace(call.caller, asks=Permission.READ.value)):  # a part of an id is for who may search
-        id = await execution_id_of(call)
-    return await _question(call, id, tuple(map(int, given.split(","))) if given else ())
+    return Reply(as_json(question_object(await question_of(call))))
 
 
 def _saying(action: str, name: str, permission: Permission, body: type[Struct]) -> Route:
@@ -116,10 +107,6 @@ async def _say(call: Call, kind: str, to: str, fields: HandOnBody | SaidBody) ->
     id, path = await execution_id_of(call), tuple(fields.path)
     text, key = encoded(said, "text") if said else None, idempotency_key_of(call, fields.key) or ""
     await call.ask(Say(id, call.parameters["step"], path, kind, to, text, key))
-    return await _question(call, id, path)
-
-
-async def _question(call: Call, id: str, path: tuple[int, ...]) -> AnyReply:
     return Reply(as_json(question_object(await call.ask(GetQuestion(id, call.parameters["step"], path)))))
 
 

@@ -85,7 +85,11 @@ def plans(draw, *, loops=True, max_segments=7):
     if type == "approval" and draw(st.booleans()):
         asked = Deciders(draw(st.integers(1, 3)), draw(st.booleans()))
         deciders = {segment.steps[0]: asked for segment in plan.segments}
-    return replace(plan, step_types=(type,) * len(plan.step_types), deciders=deciders)
+    with_body = {segment.steps[0] for segment in plan.segments if segment.body is not None}
+    types = [
+        "for_each" if type == "approval" and at in with_body else type for at in range(len(plan.step_ids))
+    ]
+    return replace(plan, step_types=tuple(types), deciders=deciders)
 
 
 def decision(by: str, approved: bool) -> bytes:

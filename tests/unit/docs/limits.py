@@ -31,6 +31,7 @@ from node.cluster.engine_server import ServerSettings
 from node.cluster.forward import ForwardSettings
 from node.cluster.payloads.service import PayloadSettings
 from node.coordinator.leader.remote import RemoteSettings
+from node.coordinator.run import asking as open_questions
 from node.coordinator.settings import FLOW_LIMITS
 from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.state.limits import Limits
@@ -52,6 +53,7 @@ from raft import snapshots
 from raft.journal import JournalSettings
 from raft.settings import Settings as RaftSettings
 from thaiyyal.client import RetrySettings
+from workflow.level2 import questions
 from workflow.steps.base import Settings as LanguageSettings
 
 DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "limits.md"
@@ -148,6 +150,15 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("rules_max", rules.rules_max, "rules of access of one tenant, and of all tenants together"),
     ("rules_bytes_max", rules.rules_bytes_max, "of their text"),
     ("rule_parts_max", rules.rule_parts_max, "operators and brackets of one rule; a list counts once"),
+    ("form_fields_max", questions.form_fields_max, "fields of an approval's form"),
+    ("shown_max", questions.shown_max, "values that an approval shows"),
+    ("reminders_max", open_questions.reminders_max, "reminders of one question; then it waits on in silence"),
+    ("talk_max", open_questions.talk_max, "times that one question is handed on, asked back or replied to"),
+    (
+        "closed_max",
+        open_questions.closed_max,
+        "questions that an execution keeps when they are over: the last ones",
+    ),
     ("KEPT_BYTES_MAX", holding.KEPT_BYTES_MAX, "of the body of a call that waits for others to agree"),
     ("ROLES_ASKED_MAX", decisions.ROLES_ASKED_MAX, "requests of one person for a role that wait at a time"),
     ("draft_bytes_max", drafts.draft_bytes_max, "of a draft at the cluster, with its way back and forth"),
