@@ -18,7 +18,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from node.features.payloads.api import uploads_max
+from node.api.transfers import uploads_max
 from tests import login
 from tests.cluster_process import Cluster, eventually, running_cluster
 from tests.node_process import NodeProcess

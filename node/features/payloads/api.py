@@ -8,12 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import codecs
-import contextlib
 import json
 import re
-import secrets
-import shutil
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
@@ -28,27 +25,20 @@ from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, StreamReply, as_json, header_lines
 from node.api.router import Route
 from node.api.server import Call, refuse_encoding
+from node.api.transfers import UPLOAD_S_MAX, Transfers, put_behind, seal_file, spooled
 from node.cluster.payloads.opening import callers_tenant
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.sources import FileSource
-from node.errors import NotFound, Overloaded, Problem
+from node.errors import NotFound, Problem
 from node.features.payloads.convert import convert
 from node.rights.permissions import Permission
 from node.values.references import CHUNK_BYTES, PAYLOAD_BYTES_MAX, specimen
-from node.values.sealed import for_store, from_store
-from node.values.sealing import Sealer
+from node.values.sealed import from_store
 from workflow import codec
 
 TAG: Final = "payloads"
 
 KEEP_S: Final = 86_400.0
-uploads_max: Final = 32
-"""Bodies that this node receives at once, however slowly they come: each takes up to 64 MiB of its disk meanwhile."""
-downloads_max: Final = 32
-"""JSON documents that it sends at once: each lies on its disk meanwhile."""
-conversions_max: Final = 8
-"""Values that it converts, seals or opens at once; the others wait, and for no client."""
-UPLOAD_S_MAX: Final = 600.0
 
 _NAME: Final = re.compile("[0-9a-f]{64}", re.ASCII)
 _TYPE: Final = re.compile(r"[\w.+-]{1,100}/[\w.+-]{1,100}(?:; ?charset=[\w-]{1,40})?", re.ASCII)
@@ -104,8 +94,8 @@ async def put_payload(call: Call) -> AnyReply:
     if (call.request.content_length or 0) > PAYLOAD_BYTES_MAX:
         raise _too_large()
     payloads, tenant = call.node.payloads, callers_tenant()
-    work = call.server.own(_Work)
-    with work.uploads.taken(), _spooled(payloads.spool, 2) as (body, value):
+    work = call.server.own(Transfers)
+    with work.uploads.taken(), spooled(payloads.spool, 2) as (body, value):
         size = await _receive(call, body)
         sealer = await opening.sealer_for_new()
         async with work.converting:
@@ -113,14 +103,14 @@ async def put_payload(call: Call) -> AnyReply:
                 head = codec.bytes_head(size, declared.strip() or None, query.get("name") or None)
                 if size + len(head) > PAYLOAD_BYTES_MAX:
                     raise _too_large()
-                await asyncio.to_thread(_put_behind, head, body, value)
+                await asyncio.to_thread(put_behind, head, body, value)
             elif kind == "text/plain":
                 await _convert_text(body, value, size)
             else:
                 await convert("to-older-value" if is_older else "to-value", body, value)
             body.unlink()
             if sealer is not None:
-                await asyncio.to_thread(_seal, value, sealer)
+                await asyncio.to_thread(seal_file, value, sealer)
         reference = await payloads.keep(FileSource(value), tenant=tenant, keep_s=keep_s)
     view = (await payloads.look(reference.hash, tenant)).view
     name = reference.hash.hex()
@@ -244,8 +234,8 @@ async def _readable(call: Call, pieces: AsyncIterator[bytes]) -> AsyncIterator[b
 async def _json_of(
     call: Call, payloads: PayloadService, pieces: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
-    work = call.server.own(_Work)
-    with work.downloads.taken(), _spooled(payloads.spool, 2) as (value, document):
+    work = call.server.own(Transfers)
+    with work.downloads.taken(), spooled(payloads.spool, 2) as (value, document):
         async with work.converting:
             with value.open("wb") as file:
                 async for piece in pieces:
@@ -257,67 +247,11 @@ async def _json_of(
                 yield piece
 
 
-class _Places:
-    """Counts what lasts as long as its client likes. Too much of it is refused: a wait might last as long."""
-
-    def __init__(self, what: str, most: int) -> None:
-        self._what = what
-        self._most = most
-        self._taken = 0
-
-    @contextlib.contextmanager
-    def taken(self) -> Iterator[None]:
-        """Raises Overloaded."""
-        if self._taken >= self._most:
-            limit = f"{self._what}_max"
-            raise Overloaded(
-                f"{self._most} {self._what} of payloads are under way on this node (limit: {limit})",
-                limit=limit,
-                retry_after_s=5.0,
-            )
-        self._taken += 1
-        try:
-            yield
-        finally:
-            self._taken -= 1
-
-
-class _Work:
-    """What is under way on this node."""
-
-    def __init__(self) -> None:
-        self.converting = asyncio.Semaphore(conversions_max)
-        self.uploads = _Places("uploads", uploads_max)
-        self.downloads = _Places("downloads", downloads_max)
-
-
-@contextlib.contextmanager
-def _spooled(directory: Path, count: int) -> Iterator[list[Path]]:
-    """Names of files that are gone afterwards."""
-    paths = [directory / secrets.token_hex(16) for _ in range(count)]
-    try:
-        yield paths
-    finally:
-        for path in paths:
-            path.unlink(missing_ok=True)
-
-
-def _seal(path: Path, sealer: Sealer) -> None:
-    """What is in the file, sealed, in its place."""
-    path.write_bytes(for_store(sealer.seal(path.read_bytes())))
-
-
 def _check_format(query: Mapping[str, str], *known: str) -> None:
     form = query.get("format", known[0])
     if form not in known:
         message = f"format is {' or '.join(known)}, not {form[:50]!r}"
         raise invalid_query("format", message)
-
-
-def _put_behind(head: bytes, body: Path, value: Path) -> None:
-    with body.open("rb") as source, value.open("wb") as target:
-        target.write(head)
-        shutil.copyfileobj(source, target, CHUNK_BYTES)
 
 
 async def _file_in(pieces: AsyncIterator[bytes]) -> tuple[AsyncIterator[bytes], str, bytes]:

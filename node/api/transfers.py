@@ -1,0 +1,81 @@
+"""Big values on their way into the payload store and out of it: how many at once, and the files that they lie in."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from node.errors import Overloaded
+from node.values.references import CHUNK_BYTES
+from node.values.sealed import for_store
+from node.values.sealing import Sealer
+
+uploads_max: Final = 32
+"""Bodies that this node receives at once, however slowly they come: each takes up to 64 MiB of its disk meanwhile."""
+downloads_max: Final = 32
+"""JSON documents that it sends at once: each lies on its disk meanwhile."""
+conversions_max: Final = 8
+"""Values that it converts, seals or opens at once; the others wait, and for no client."""
+UPLOAD_S_MAX: Final = 600.0
+
+
+class Places:
+    """Counts what lasts as long as its client likes. Too much of it is refused: a wait might last as long."""
+
+    def __init__(self, what: str, most: int) -> None:
+        self._what = what
+        self._most = most
+        self._taken = 0
+
+    @contextlib.contextmanager
+    def taken(self) -> Iterator[None]:
+        """Raises Overloaded."""
+        if self._taken >= self._most:
+            limit = f"{self._what}_max"
+            raise Overloaded(
+                f"{self._most} {self._what} of payloads are under way on this node (limit: {limit})",
+                limit=limit,
+                retry_after_s=5.0,
+            )
+        self._taken += 1
+        try:
+            yield
+        finally:
+            self._taken -= 1
+
+
+class Transfers:
+    """What is under way on this node: `call.server.own(Transfers)`."""
+
+    def __init__(self) -> None:
+        self.converting = asyncio.Semaphore(conversions_max)
+        self.uploads = Places("uploads", uploads_max)
+        self.downloads = Places("downloads", downloads_max)
+
+
+@contextlib.contextmanager
+def spooled(directory: Path, count: int) -> Iterator[list[Path]]:
+    """Names of files that are gone afterwards."""
+    paths = [directory / secrets.token_hex(16) for _ in range(count)]
+    try:
+        yield paths
+    finally:
+        for path in paths:
+            path.unlink(missing_ok=True)
+
+
+def seal_file(path: Path, sealer: Sealer) -> None:
+    """What is in the file, sealed, in its place."""
+    path.write_bytes(for_store(sealer.seal(path.read_bytes())))
+
+
+def put_behind(head: bytes, body: Path, value: Path) -> None:
+    """`value` gets the head, and then what `body` has."""
+    with body.open("rb") as source, value.open("wb") as target:
+        target.write(head)
+        shutil.copyfileobj(source, target, CHUNK_BYTES)
