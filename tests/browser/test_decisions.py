@@ -136,7 +136,7 @@ def test_what_went_first_as_it_was_urgent_stands_above_all_pages_of_admins(peopl
     expect(alarm).to_have_count(0)
 
 
-def test_an_approval_leads_to_its_execution(people: People) -> None:
+def test_an_approval_leads_to_its_question(people: People) -> None:
     step = {"id": "boss", "type": "approval", "data": {"approvers": ["ann"]}}
     asks: dict[str, Any] = {"language": 2, "nodes": [step], "edges": []}
     people.client.start(workflow=asks)
@@ -144,8 +144,8 @@ def test_an_approval_leads_to_its_execution(people: People) -> None:
     page.goto("/#/decisions")
     expect(waiting(page)).to_have_text("1 for you")
     page.get_by_role("link", name="approval boss").click()
-    page.get_by_role("button", name="Decide…").click()
     page.get_by_role("button", name="Approve").click()
+    page.get_by_role("link", name="Its execution").click()
     state(page, "completed")
     expect(people.page("fay").get_by_role("heading", name="Executions")).to_be_visible()
     expect(waiting(people.page("fay"))).to_have_count(0)
@@ -165,7 +165,7 @@ def test_an_approval_that_needs_two_tells_each_of_them_how_far_it_is(people: Peo
     ann, art = people.page("ann"), people.page("art")
     ann.goto(f"/#/executions/{execution.id}")
     ann.get_by_role("button", name="Decide…").click()
-    expect(ann.get_by_role("dialog")).to_contain_text("2 of ann, art, bob have to approve")
+    expect(ann.locator(".asking .facts")).to_contain_text("2 of ann, art, bob")
     ann.get_by_role("button", name="Approve").click()
     expect(ann.locator(".messages")).to_have_text("Your approval is counted; 1 more is needed")
     expect(ann.get_by_role("button", name="Decide…")).to_have_count(0)
@@ -174,9 +174,9 @@ def test_an_approval_that_needs_two_tells_each_of_them_how_far_it_is(people: Peo
     art.goto("/#/decisions")
     expect(art.locator(".requests .extent .row")).to_contain_text("1 decision; ann agreed")
     art.get_by_role("link", name="approval boss").click()
-    art.get_by_role("button", name="Decide…").click()
-    expect(art.get_by_role("dialog")).to_contain_text("Approved so far by ann")
+    expect(art.get_by_role("heading", name="ann approved")).to_be_visible()
     art.get_by_role("button", name="Approve").click()
+    art.get_by_role("link", name="Its execution").click()
     state(art, "completed")
 
 

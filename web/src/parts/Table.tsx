@@ -33,31 +33,34 @@ interface TableProps<T> {
   id: (row: T) => string
   cells: (row: T) => ReactNode
   onOpen: (row: T) => void
+  /** In pixels, where a row has several lines. */
+  rowHeight?: number
   marked?: ReadonlySet<string>
   onMark?: (row: T, isRange: boolean) => void
   onView?: (first: number, last: number) => void
 }
 
 export function Table<T>(props: TableProps<T>) {
-  const { rows, id, onView, marked, onMark } = props
+  const { rows, id, onView, marked, onMark, rowHeight = ROW } = props
   const scroller = useRef<HTMLDivElement>(null)
   const anchor = useRef<string>(undefined)
   const [current, setCurrent] = useState<string>()
   const virtual = useVirtualizer({
     count: rows.length,
     getScrollElement: () => scroller.current,
-    estimateSize: () => ROW,
+    estimateSize: () => rowHeight,
     overscan: 12,
   })
   const shown = virtual.getVirtualItems()
-  const first = Math.floor((virtual.scrollOffset ?? 0) / ROW)
+  const first = Math.floor((virtual.scrollOffset ?? 0) / rowHeight)
   const last = shown.at(-1)?.index ?? 0
 
   useLayoutEffect(() => {
     const place = anchor.current ? rows.findIndex((row) => id(row) === anchor.current) : -1
-    const at = Math.floor((scroller.current?.scrollTop ?? 0) / ROW)
-    if (at > 0 && place > 0 && place !== at) scroller.current!.scrollTop += (place - at) * ROW
-  }, [rows, id])
+    const at = Math.floor((scroller.current?.scrollTop ?? 0) / rowHeight)
+    if (at > 0 && place > 0 && place !== at) scroller.current!.scrollTop += (place - at) * rowHeight
+  }, [rows, id, rowHeight])
+  useLayoutEffect(() => virtual.measure(), [virtual, rowHeight])
   useEffect(() => {
     anchor.current = rows[first] && id(rows[first])
     onView?.(first, last)
@@ -121,7 +124,7 @@ export function Table<T>(props: TableProps<T>) {
                 role="row"
                 aria-rowindex={index + 2}
                 aria-selected={marked?.has(id(row))}
-                style={{ transform: `translateY(${start}px)` }}
+                style={{ height: rowHeight, transform: `translateY(${start}px)` }}
                 onClick={(event) => {
                   setCurrent(id(row))
                   if (!(event.target as HTMLElement).closest("a, input, label, button")) props.onOpen(row)

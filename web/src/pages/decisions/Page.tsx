@@ -1,18 +1,20 @@
 /** What waits for a decision: changes that others have to agree to, and approvals of executions. */
 
 import { Scale } from "lucide-react"
-import { useMemo } from "react"
+import { useMemo, useSyncExternalStore } from "react"
 import type { Page } from ".."
 import { both } from "../../api"
-import { ago, several } from "../../format"
+import { ago, moment, several } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Empty, ProblemNote } from "../../parts/basics"
 import { Count, Table } from "../../parts/Table"
 import { go, href, refine, useRoute } from "../../route"
 import { nameOf, useSession } from "../../session"
 import { RequestMark, Unagreed, WaitingCount } from "./Marks"
+import { QuestionPage } from "./Question"
+import { headingOf, itemOf, leftOf } from "./questions"
 import { RequestPage } from "./Request"
-import { type Answer, isApproval, isToSend, type Row, rowsOf, titleOf, waitsFor } from "./requests"
+import { type Answer, isApproval, isToSend, placeOf, type Row, rowsOf, titleOf, waitsFor } from "./requests"
 import "./page.css"
 
 export const page: Page = {
@@ -25,15 +27,25 @@ export const page: Page = {
   Alarm: Unagreed,
 }
 
-export default ({ id }: { id?: string }) => (id ? <RequestPage id={id} /> : <Decisions />)
+export default function Content({ id }: { id?: string }) {
+  const step = useRoute().parts[2]
+  if (!id) return <Decisions />
+  return step ? <QuestionPage execution={id} step={step} /> : <RequestPage id={id} />
+}
 
 const idOf = ({ id }: Row) => id
-/** An approval is decided where its execution is. */
-const placeOf = (row: Row): Parameters<typeof href> =>
-  isApproval(row) ? [["executions", row.execution_id], { step: row.step }] : [["decisions", row.id]]
+const addressOf = (row: Row): Parameters<typeof href> =>
+  isApproval(row) ? placeOf(row) : [["decisions", row.id]]
+
+const NARROW = "(max-width: 760px)"
+function onResize(changed: () => void) {
+  addEventListener("resize", changed)
+  return () => removeEventListener("resize", changed)
+}
 
 /** With who has agreed already. */
 function missingIn(row: Row): string {
+  if (isApproval(row) && row.may_reply) return "your reply"
   if (!isApproval(row) && isToSend(row)) return `${nameOf(row.by)} sends it again`
   if (!isApproval(row) && row.status !== "waiting") return "–"
   const missing = isApproval(row) ? several(row.missing, "decision") : both(row.waits_for)
@@ -47,6 +59,7 @@ function Decisions() {
   const [whose, isAll] = [query.get("whose") ?? "", query.get("all") === "1"]
   const { data, error } = useQuery<Answer>(`/v1/decisions${isAll ? "?all=1" : ""}`, { gap_ms: 3000 })
   const now = useNow(5000)
+  const isNarrow = useSyncExternalStore(onResize, () => matchMedia(NARROW).matches)
   const rows = useMemo(() => {
     const isMine = (row: Row) => !isApproval(row) && nameOf(row.by) === nameOf(who.subject)
     return (data ? rowsOf(data, who.subject) : []).filter(
@@ -89,7 +102,7 @@ function Decisions() {
           {whose ? (
             <a href={href(["decisions"])}>Show all that wait</a>
           ) : (
-            "Changes wait here that others have to agree to, as rules of access say, and approvals of executions."
+            "Questions of executions wait here for you, and changes that others have to agree to, as rules of access say."
           )}
         </Empty>
       ) : (
@@ -98,7 +111,8 @@ function Decisions() {
           className="requests"
           rows={rows}
           id={idOf}
-          onOpen={(row) => go(...placeOf(row))}
+          rowHeight={isNarrow ? 76 : undefined}
+          onOpen={(row) => go(...addressOf(row))}
           head={
             <>
               <span role="columnheader">State</span>
@@ -106,22 +120,26 @@ function Decisions() {
               <span role="columnheader">Asked for by</span>
               <span role="columnheader">Still missing</span>
               <span role="columnheader">Asked</span>
+              <span role="columnheader">Ends</span>
             </>
           }
           cells={(row) => (
             <>
               <span role="gridcell">
                 {waitsFor(who.subject, row) ? (
-                  <RequestMark status="waiting" text="waits for you" />
+                  <RequestMark
+                    status="waiting"
+                    text={isApproval(row) && row.may_reply ? "asked back" : "waits for you"}
+                  />
                 ) : (
                   !isApproval(row) && <RequestMark status={row.status} />
                 )}
               </span>
               <span role="gridcell">
-                <a className="strong" href={href(...placeOf(row))}>
-                  {isApproval(row) ? `approval ${row.step}` : titleOf(row)}
+                <a className="strong" href={href(...addressOf(row))}>
+                  {isApproval(row) ? headingOf(row) : titleOf(row)}
                 </a>{" "}
-                {isApproval(row) && <em>{row.workflow_id || "unnamed"}</em>}
+                {isApproval(row) && <em>{[row.workflow_id, itemOf(row.path)].filter(Boolean).join(", ")}</em>}
                 {!isApproval(row) && row.urgent && <span className="bad">done at once</span>}
               </span>
               <span role="gridcell" title={isApproval(row) ? undefined : row.by}>
@@ -131,6 +149,14 @@ function Decisions() {
                 {missingIn(row)}
               </span>
               <span role="gridcell">{ago(row.at, now)}</span>
+              <span role="gridcell" title={moment(row.until)}>
+                {row.until && (isApproval(row) || row.status === "waiting") && (
+                  <>
+                    {isNarrow && "ends "}
+                    {leftOf(row.until, now)}
+                  </>
+                )}
+              </span>
             </>
           )}
         />

@@ -35,8 +35,14 @@ export interface Approval {
   execution_id: string
   workflow_id: string
   step: string
+  /** Its place in the loops around it. */
+  path: number[]
   signal: string
+  title: string | null
   at: string
+  until: string | null
+  /** It waits for whoever looks because somebody has asked them back. */
+  may_reply?: boolean
   agreed: string[]
   /** So many have to decide yet, where several do. */
   missing: number
@@ -50,6 +56,16 @@ export interface Answer {
 export type Row = (Request | Approval) & { id: string }
 
 export const isApproval = (one: Request | Approval): one is Approval => "execution_id" in one
+
+type Asked = Pick<Approval, "execution_id" | "step" | "path">
+
+export const idOf = ({ execution_id, step, path }: Asked) => JSON.stringify([execution_id, step, path])
+
+/** The parts and the query of the address of its question. */
+export const placeOf = ({ execution_id, step, path }: Asked): [string[], Record<string, string>] => [
+  ["decisions", execution_id, step],
+  { path: path.join(",") },
+]
 
 /** All have agreed, and nothing happens until whoever asked sends it again. */
 export const isToSend = ({ status, send_again }: Request) => status === "agreed" && send_again
@@ -68,7 +84,7 @@ export const isUnagreed = ({ urgent, status }: Request) => !!urgent && status ==
 /** What waits for whoever looks stands first. */
 export const rowsOf = ({ decisions, approvals }: Answer, me: string): Row[] => [
   ...decisions.filter((one) => waitsFor(me, one)),
-  ...approvals.map((one) => ({ ...one, id: `${one.execution_id} ${one.signal}` })),
+  ...approvals.map((one) => ({ ...one, id: idOf(one) })),
   ...decisions.filter((one) => !waitsFor(me, one)),
 ]
 

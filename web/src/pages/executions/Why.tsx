@@ -5,7 +5,7 @@ import { useState } from "react"
 import { at, ENDED, type Execution, type Json, post } from "../../api"
 import { useQuery } from "../../live"
 import { attempt, Linked } from "../../parts/basics"
-import { href } from "../../route"
+import { go, href } from "../../route"
 import { If, useSession } from "../../session"
 import { SignalDialog, type Wanted } from "./SignalDialog"
 
@@ -121,13 +121,16 @@ function Remedy({
   switch (code) {
     case "signal": {
       const name = `${detail.signal}`
-      const { approvers, needed, agreed } = detail as Wanted
+      const { approvers, agreed } = detail as { approvers?: string[]; agreed?: string[] }
       if (agreed?.includes(who.subject)) return <em>You have approved.</em>
+      const query = { path: reason.path.join(","), from: "execution" }
       return (
         <If may="executions:operate">
-          <button onClick={() => onSignal({ name, approvers, needed, agreed })}>
-            {name.startsWith("approval:") ? "Decide…" : "Send it…"}
-          </button>
+          {approvers ? (
+            <button onClick={() => go(["decisions", execution, reason.step], query)}>Decide…</button>
+          ) : (
+            <button onClick={() => onSignal({ name })}>Send it…</button>
+          )}
         </If>
       )
     }
