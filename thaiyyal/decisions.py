@@ -7,6 +7,12 @@
 
 A rule may ask that others agree to a call (`client.access.put_rules`). Then it waits as a request, `rq-17`, and the
 cluster carries it out when they have. `Client(when_held=…)` has each call wait for that by itself (held.py).
+
+An `approval` step asks a question:
+
+    for approval in (await client.decisions.list())[1]:
+        question = await client.decisions.question(approval.question)
+        await client.decisions.answer(question, "voucher", {"limit": 50})
 """
 
 from __future__ import annotations
@@ -18,8 +24,11 @@ from dataclasses import dataclass, field
 from typing import Any, Final, cast
 from urllib.parse import quote
 
-from thaiyyal.answers import known
+from thaiyyal.answers import Execution, execution_of, known
 from thaiyyal.connection import Connection
+from thaiyyal.questions import Question, place_of, question_id, question_of
+from thaiyyal.starts import new_idempotency_key
+from thaiyyal.uploads import sent_ahead
 
 ENDS: Final = frozenset({"done", "refused", "withdrawn", "expired", "void"})
 """Of a request. `void`: all had agreed, and it could not be carried out any more."""
@@ -92,8 +101,8 @@ class Decision:
 
 @dataclass(frozen=True, slots=True)
 class Approval:
-    """An `approval` step that waits, and that this client's login may decide: `client.signal(execution_id, signal,
-    {"approved": True})`. Where several people have to agree, `agreed` are those who have; `missing` more must."""
+    """An `approval` step that waits, and that this client's login may answer; or, with `may_reply`, about which it was
+    asked back. Where several people have to agree, `agreed` are those who have; `missing` more must."""
 
     execution_id: str
     workflow_id: str
@@ -104,10 +113,18 @@ class Approval:
     agreed: tuple[str, ...]
     missing: int
     raw: Mapping[str, Any] = field(repr=False)
+    title: str | None = None
+    path: tuple[int, ...] = ()
+    may_reply: bool = False
+
+    @property
+    def question(self) -> str:
+        """The id of its question, which tells the items of a loop apart: `0001a2…/boss@2`."""
+        return question_id(self.execution_id, self.step, self.path)
 
     @property
     def id(self) -> str:
-        """As the command takes it: `0001a2…/boss`. `signal_of` reads it."""
+        """Its execution and its signal: `0001a2…/boss`. `signal_of` reads it."""
         name = self.signal.removeprefix(_APPROVAL)
         is_plain = name != self.signal and not name.startswith(_OTHER)
         return f"{self.execution_id}/{name if is_plain else _OTHER + self.signal}"
@@ -165,6 +182,50 @@ class DecisionCalls:
             await asyncio.sleep(min(next(pauses), left_s))
         return await with_answer(self, found) if await self._is_own(found) else found
 
+    async def question(self, id: str) -> Question:
+        """What an approval asks, also after it was answered. `id`: `EXECUTION/STEP`, in a loop `EXECUTION/STEP@2`;
+        raises ValueError for another one. Big values are only named: `client.fetch` gets them."""
+        execution_id, step, path = place_of(id)
+        query = {"path": ",".join(map(str, path))} if path else None
+        address = _of_execution(execution_id, "questions", step)
+        return question_of(await self._connection.call("GET", address, query=query))
+
+    async def answer(
+        self,
+        question: Question | str,
+        choice: str,
+        fields: Mapping[str, Any] | None = None,
+        *,
+        key: str | None = None,
+    ) -> Execution:
+        """Decide it. `choice`: one of its `choices`, or `approved` or `rejected` where it has none. `fields`: those of
+        its form, files as `File`, and `comment`. A wrong answer is an ApiError `decision_invalid`, whose `problems`
+        have the names of the fields; the step waits on. Under one `key` an answer counts once."""
+        asked = await self.question(question) if isinstance(question, str) else question
+        payload = await sent_ahead(self._connection, asked.payload(choice, fields))
+        key = key or new_idempotency_key()
+        body = {"payload": payload, "key": key, "step": asked.step, "path": asked.path}
+        address = _of_execution(asked.execution_id, "signals", asked.signal)
+        return execution_of(await self._connection.call("POST", address, body=body, key=key))
+
+    async def hand_on(self, question: Question | str, to: str, *, text: str = "") -> Question:
+        """Let somebody else answer it: a login or a group, as `approvers` names them."""
+        return await self._say(question, "hand-on", {"to": to, "text": text})
+
+    async def ask_back(self, question: Question | str, text: str) -> Question:
+        """Ask whoever has started the execution; the question waits on."""
+        return await self._say(question, "ask-back", {"text": text})
+
+    async def reply(self, question: Question | str, text: str) -> Question:
+        """Answer what was asked back."""
+        return await self._say(question, "reply", {"text": text})
+
+    async def _say(self, question: Question | str, what: str, body: Mapping[str, str]) -> Question:
+        execution_id, step, path = place_of(question if isinstance(question, str) else question.id)
+        address = _of_execution(execution_id, "questions", step, what)
+        said = {**body, "path": path}
+        return question_of(await self._connection.call("POST", address, body=said, repeatable=False))
+
     async def _is_own(self, decision: Decision) -> bool:
         """Others would wait for an answer that they never get."""
         if not _lacks_answer(decision):
@@ -211,6 +272,33 @@ class SyncDecisions:
         """See DecisionCalls.wait."""
         return cast(Decision, self._wait(self._calls.wait(request, timeout_s=timeout_s)))
 
+    def question(self, id: str) -> Question:
+        """See DecisionCalls.question."""
+        return cast(Question, self._wait(self._calls.question(id)))
+
+    def answer(
+        self,
+        question: Question | str,
+        choice: str,
+        fields: Mapping[str, Any] | None = None,
+        *,
+        key: str | None = None,
+    ) -> Execution:
+        """See DecisionCalls.answer."""
+        return cast(Execution, self._wait(self._calls.answer(question, choice, fields, key=key)))
+
+    def hand_on(self, question: Question | str, to: str, *, text: str = "") -> Question:
+        """See DecisionCalls.hand_on."""
+        return cast(Question, self._wait(self._calls.hand_on(question, to, text=text)))
+
+    def ask_back(self, question: Question | str, text: str) -> Question:
+        """See DecisionCalls.ask_back."""
+        return cast(Question, self._wait(self._calls.ask_back(question, text)))
+
+    def reply(self, question: Question | str, text: str) -> Question:
+        """See DecisionCalls.reply."""
+        return cast(Question, self._wait(self._calls.reply(question, text)))
+
 
 def pauses_s() -> Iterator[float]:
     """Between two looks at a request: people take their time."""
@@ -237,9 +325,14 @@ def _path(request: str) -> str:
     return f"/v1/decisions/{quote(request, safe='')}"
 
 
+def _of_execution(*parts: str) -> str:
+    return "/v1/executions/" + "/".join(quote(part, safe="") for part in parts)
+
+
 def _decision(item: Mapping[str, Any]) -> Decision:
     return known(Decision, {**item, "waits_for": tuple(item["waits_for"]), "raw": item})
 
 
 def _approval(item: Mapping[str, Any]) -> Approval:
-    return known(Approval, {**item, "agreed": tuple(item["agreed"]), "raw": item})
+    lists = {"agreed": tuple(item["agreed"]), "path": tuple(item.get("path", ()))}
+    return known(Approval, {**item, **lists, "raw": item})

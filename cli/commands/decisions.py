@@ -1,12 +1,13 @@
 """What waits for your decision: calls that others have to agree to, and approvals. `show`, `agree`, `refuse` …
 
-A rule may ask that others agree to a call (docs/features/access.md). It waits as rq-17, and is done when they have. An
-approval of an execution is called EXECUTION/STEP.
+A rule may ask that others agree to a call (docs/features/access.md). It waits as rq-17, and is done when they have. The
+question of an approval is called EXECUTION/STEP, in a loop EXECUTION/STEP@ITEM.
 """
 
 from __future__ import annotations
 
 import asyncio
+import shlex
 from collections.abc import Sequence
 from typing import Final
 
@@ -14,13 +15,25 @@ import click
 from rich.text import Text
 
 from cli import exits
-from cli.agreements import awaited_text, change_text, difference, due_text, made_text, said, visible
+from cli.agreements import (
+    awaited_text,
+    change_text,
+    difference,
+    due_text,
+    made_text,
+    moment_text,
+    said,
+    visible,
+)
+from cli.asking import Given, answered, asked, print_question
 from cli.held import held_options
-from cli.options import Duration, Group, json_option, node_option
-from cli.output import age_text, note, one_line, out_console, print_execution, print_json, print_table
+from cli.options import Command, Duration, Group, Pairs, json_option, node_option, parse_files, parse_pairs
+from cli.output import age_text, note, one_line, out_console, print_execution, print_json, print_table, tell
 from cli.questions import ask
 from thaiyyal.client import ApiError, Client, Execution
 from thaiyyal.decisions import Approval, Decision, signal_of
+from thaiyyal.files import File
+from thaiyyal.questions import Question, place_of
 
 SECTION = "Look at executions"
 ORDER = 90
@@ -32,6 +45,38 @@ comment_option = click.option(
     "--comment", default="", metavar="TEXT", help="Whoever sees the decision sees it, too."
 )
 id_argument = click.argument("id", metavar="ID")
+
+
+def _check_question(context: click.Context, parameter: click.Parameter, id: str) -> str:
+    try:
+        place_of(id)
+    except ValueError as error:
+        raise click.BadParameter(f"{error}; `thaiyyal-node decisions` lists them") from None
+    return id
+
+
+question_argument = click.argument("id", metavar="ID", callback=_check_question)
+
+
+def form_options(command: Command) -> Command:
+    """The fields of an answer."""
+    fields = click.option(
+        "--field",
+        "pairs",
+        multiple=True,
+        metavar="NAME=VALUE",
+        callback=parse_pairs,
+        help="A field of the form. JSON where it is JSON (3, true, [1]), else text. @FILE: an object of fields.",
+    )
+    files = click.option(
+        "--file",
+        "files",
+        multiple=True,
+        metavar="NAME=PATH",
+        callback=parse_files,
+        help="A field that is a file as it is: a picture, a PDF.",
+    )
+    return fields(files(command))
 
 
 @click.group(cls=Group, invoke_without_command=True)
@@ -52,7 +97,7 @@ def command(context: click.Context, everything: bool, addresses: list[str], as_j
 
     calls, approvals = ask(addresses, question)
     if as_json:
-        found = [{"id": each.id, **each.raw} for each in approvals]
+        found = [{"id": each.id, "question": each.question, **each.raw} for each in approvals]
         print_json({"decisions": [dict(each.raw) for each in calls], "approvals": found})
     elif calls or approvals:
         _print_list(calls, approvals)
@@ -71,13 +116,15 @@ async def _whole(client: Client, decision: Decision) -> Decision:
 def _print_list(calls: Sequence[Decision], approvals: Sequence[Approval]) -> None:
     """What whoever asks may decide comes first."""
     rows = [(not each.may_agree, each.id, _call_text(each), each.at, _state(each)) for each in calls]
-    rows += [(False, each.id, _approval_text(each), each.at, "you") for each in approvals]
+    rows += [(False, each.question, _approval_text(each), each.at, _awaited(each)) for each in approvals]
     rows.sort(key=lambda row: row[0])
     print_table(
         ("ID", "ABOUT", "ASKED", "WAITS FOR"),
         [(id, what, age_text(at), state) for _, id, what, at, state in rows],
     )
-    if not rows[0][0]:
+    if approvals and not any(each.may_agree for each in calls):
+        note(f"read it with: thaiyyal-node decisions show {shlex.quote(visible(rows[0][1]))}")
+    elif not rows[0][0]:
         note(f"decide with: thaiyyal-node decisions agree {rows[0][1]}")
     for each in calls:
         if each.is_to_be_sent:
@@ -91,7 +138,13 @@ def _call_text(decision: Decision) -> str:
 
 def _approval_text(approval: Approval) -> str:
     missing = f", {approval.missing} have to agree" if approval.missing > 1 else ""
-    return f'{approval.workflow_id or "an execution"}: approval "{approval.step}"{missing}'
+    what = approval.title or f'approval "{approval.step}"'
+    return visible(f"{approval.workflow_id or 'an execution'}: {what}{missing}")
+
+
+def _awaited(approval: Approval) -> str:
+    who = "your reply" if approval.may_reply else "you"
+    return f"{who}, until {moment_text(approval.until)}" if approval.until else who
 
 
 def _state(decision: Decision) -> str:
@@ -108,20 +161,31 @@ def _state(decision: Decision) -> str:
 @node_option
 @json_option
 def show_command(id: str, addresses: list[str], as_json: bool) -> None:
-    """Show a call with its difference to what there is, or the execution of an approval."""
-    execution_id, signal = signal_of(id)
-    if signal:
-        execution = ask(addresses, lambda client: client.get(execution_id, steps=True))
-        if as_json:
-            print_json(execution.raw)
-        else:
-            print_execution(execution, steps=True)
+    """Show a call with its difference to what there is, or the question of an approval."""
+    if signal_of(id)[1]:
+        _show_question(id, addresses, as_json=as_json)
         return
     decision = ask(addresses, lambda client: client.decisions.get(id))
     if as_json:
         print_json(dict(decision.raw))
     else:
         _print_decision(decision)
+
+
+def _show_question(id: str, addresses: list[str], *, as_json: bool) -> None:
+    """Where its step has asked nothing yet, the execution tells how far it is."""
+
+    async def both(client: Client) -> tuple[Execution, Question | None]:
+        return await client.get(signal_of(id)[0], steps=True), await asked(client, id)
+
+    execution, question = ask(addresses, both)
+    if as_json:
+        print_json({**execution.raw, "question": question and question.raw})
+    elif question is None:
+        print_execution(execution, steps=True)
+        note(f"{visible(id)} has asked nothing; `thaiyyal-node decisions` lists what waits for you")
+    else:
+        print_question(question)
 
 
 def _print_decision(decision: Decision) -> None:
@@ -160,14 +224,18 @@ def _print_decision(decision: Decision) -> None:
 @command.command("agree")
 @id_argument
 @comment_option
+@form_options
 @held_options
 @node_option
 @json_option
-def agree_command(id: str, comment: str, addresses: list[str], as_json: bool) -> None:
+def agree_command(
+    id: str, comment: str, pairs: Pairs | None, files: dict[str, File], addresses: list[str], as_json: bool
+) -> None:
     """Agree to a call, which is done with the last agreement, or approve a step."""
     if signal_of(id)[1]:
-        _decide_step(id, True, comment, addresses, as_json=as_json)
+        _answer(id, "approved", Given(pairs, files, comment), addresses, as_json=as_json)
         return
+    _check_no_form(pairs, files)
     decision = ask(addresses, lambda client: client.decisions.agree(id, comment=comment))
     _tell(decision, as_json=as_json)
     _check_done(decision)
@@ -176,15 +244,82 @@ def agree_command(id: str, comment: str, addresses: list[str], as_json: bool) ->
 @command.command("refuse")
 @id_argument
 @comment_option
+@form_options
 @held_options
 @node_option
 @json_option
-def refuse_command(id: str, comment: str, addresses: list[str], as_json: bool) -> None:
+def refuse_command(
+    id: str, comment: str, pairs: Pairs | None, files: dict[str, File], addresses: list[str], as_json: bool
+) -> None:
     """Refuse a call, which is not done then, or reject a step."""
     if signal_of(id)[1]:
-        _decide_step(id, False, comment, addresses, as_json=as_json)
+        _answer(id, "rejected", Given(pairs, files, comment), addresses, as_json=as_json)
     else:
+        _check_no_form(pairs, files)
         _tell(ask(addresses, lambda client: client.decisions.refuse(id, comment=comment)), as_json=as_json)
+
+
+def _check_no_form(pairs: Pairs | None, files: dict[str, File]) -> None:
+    if pairs or files:
+        raise click.UsageError("--field and --file are for the form of an approval; a call takes --comment")
+
+
+@command.command("answer")
+@question_argument
+@click.argument("choice")
+@comment_option
+@form_options
+@held_options
+@node_option
+@json_option
+def answer_command(
+    id: str,
+    choice: str,
+    comment: str,
+    pairs: Pairs | None,
+    files: dict[str, File],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Answer the question of an approval: with one of its choices, or approved or rejected, and its form."""
+    _answer(id, choice, Given(pairs, files, comment), addresses, as_json=as_json)
+
+
+@command.command("hand-on")
+@question_argument
+@click.argument("to", metavar="WHOM")
+@comment_option
+@held_options
+@node_option
+@json_option
+def hand_on_command(id: str, to: str, comment: str, addresses: list[str], as_json: bool) -> None:
+    """Let somebody else answer a question: a login such as ann, or a group such as group:finance."""
+    question = ask(addresses, lambda client: client.decisions.hand_on(id, to, text=comment))
+    tell(f"{id}: handed on to {to}", question.raw, as_json=as_json)
+
+
+@command.command("ask-back")
+@question_argument
+@click.argument("text")
+@held_options
+@node_option
+@json_option
+def ask_back_command(id: str, text: str, addresses: list[str], as_json: bool) -> None:
+    """Ask whoever has started the execution; `show` has their reply."""
+    question = ask(addresses, lambda client: client.decisions.ask_back(id, text))
+    tell(f"{id}: asked back, and waits on", question.raw, as_json=as_json)
+
+
+@command.command("reply")
+@question_argument
+@click.argument("text")
+@held_options
+@node_option
+@json_option
+def reply_command(id: str, text: str, addresses: list[str], as_json: bool) -> None:
+    """Reply to what you were asked back."""
+    question = ask(addresses, lambda client: client.decisions.reply(id, text))
+    tell(f"{id}: replied", question.raw, as_json=as_json)
 
 
 @command.command("withdraw")
@@ -261,14 +396,6 @@ def _check_done(decision: Decision) -> None:
         raise exits.Stop(f"{decision.id} was not done", exits.NOT_OK)
 
 
-def _decide_step(id: str, is_approved: bool, comment: str, addresses: list[str], *, as_json: bool) -> None:
-    execution_id, signal = signal_of(id)
-    decision = {"approved": is_approved} | ({"comment": comment} if comment else {})
-    execution: Execution = ask(addresses, lambda client: client.signal(execution_id, signal, decision))
-    if as_json:
-        print_json(execution.raw)
-        return
-    waits = signal in execution.raw["signal"]["waits"]
-    note(
-        f"{id}: {'approved' if is_approved else 'rejected'}{', and waits for more decisions' if waits else ''}"
-    )
+def _answer(id: str, choice: str, given: Given, addresses: list[str], *, as_json: bool) -> None:
+    execution, said = ask(addresses, lambda client: answered(client, id, choice, given))
+    tell(f"{id}: {said}", execution.raw, as_json=as_json)

@@ -1,6 +1,7 @@
 """Send a signal to the step that waits for it. Durable when the command returns.
 
-An approval takes '{"approved": true}' or '{"approved": false}', with a "comment" if you like, under your login.
+An approval takes '{"approved": true}' or '{"approved": false}', with a "comment" if you like, under your login;
+one with choices '{"choice": "voucher"}'. The fields of its form stand beside them. `decisions answer` does the same.
 """
 
 from __future__ import annotations

@@ -416,3 +416,68 @@ async def test_a_wait_goes_on_when_one_more_rule_asks(node: Deciding, asked_by: 
         assert (await fay.decisions.agree("rq-1")).waits_for == ("1 of board",)
         assert (await bob.decisions.agree("rq-1")).status == "done"
     assert (await running)[:2] == (0, "payout version 2\n")
+
+
+ASKS: dict[str, Any] = {
+    "title": "Refund \u202e120?",
+    "text": "Late.\nAnd cracked.",
+    "show": {"Order": {"paid": 120}},
+    "choices": ["refund", "voucher"],
+    "form": {"code": {"type": "string", "required_when": "voucher"}, "scan": {"type": "bytes"}},
+    "approvers": ["ann"],
+}
+
+
+async def test_a_question_is_read_and_answered_with_its_form(
+    node: Deciding, asked_by: As, tmp_path: Path
+) -> None:
+    async with node.client("root", "admins") as root:
+        id = (await root.start(workflow(**ASKS))).id
+    await until(lambda: waits(node.level2, id))
+    listed = (await asked_by("ann/operators", "decisions")).out
+    assert listed.split("\t")[:2] == [f"{id}/boss", "an execution: Refund \\u202e120?"]
+    _, out, err = await asked_by("ann/operators", "decisions", "show", f"{id}/boss")
+    assert out.splitlines()[2:] == [
+        "waits for ann",
+        "text      Late.",
+        "          And cracked.",
+        'values    Order: {"paid": 120}',
+        "form      code (string, required when voucher)",
+        "          scan (file)",
+        "choices   refund, voucher",
+    ]
+    assert f"decisions answer {id}/boss refund|voucher" in err
+
+    answer = ("ann/operators", "decisions", "answer", f"{id}/boss")
+    status, _, err = await asked_by(*answer, "voucher")
+    assert (status, "`code` is required for voucher" in err, "--field code=VALUE" in err) == (4, True, True)
+    assert (await asked_by(*answer, "cash")).status == 2
+    assert (await asked_by("ann/operators", "decisions", "agree", f"{id}/boss")).status == 2
+    (tmp_path / "scan.pdf").write_bytes(b"%PDF")
+    given = ("--field", "code=4711", "--file", f"scan={tmp_path / 'scan.pdf'}", "--comment", "sorry")
+    assert await asked_by(*answer, "voucher", *given) == (0, "", f"{id}/boss: chose voucher\n")
+    out = (await asked_by("ann/operators", "decisions", "show", f"{id}/boss")).out
+    assert "answer    jwt:ann chose voucher" in out
+    assert "scan: scan.pdf (application/pdf, 4 B)" in out
+    shown = json.loads((await asked_by("ann/operators", "decisions", "show", f"{id}/boss", "--json")).out)
+    assert (shown["id"], shown["question"]["decisions"][0]["answer"]["code"]) == (id, "4711")
+
+
+async def test_a_question_is_asked_back_replied_to_and_handed_on(node: Deciding, asked_by: As) -> None:
+    async with node.client("art", "authors") as art:
+        id = f"{(await art.start(workflow(**ASKS))).id}/boss"
+    await until(lambda: waits(node.level2, id.removesuffix("/boss")))
+    assert (await asked_by("ann/operators", "decisions", "ask-back", id, "Insured?")).status == 0
+    assert (await asked_by("art/authors", "decisions")).out.endswith("\tyour reply\n")
+    assert (await asked_by("art/authors", "decisions", "reply", id, "No.")).status == 0
+    assert (
+        await asked_by("ann/operators", "decisions", "hand-on", id, "bob", "--comment", "away")
+    ).status == 0
+    out = (await asked_by("bob/operators", "decisions", "show", id)).out
+    assert re.findall(r"said +(.*), \d+ s ago: (.*)", out) == [
+        ("jwt:ann asked back", "Insured?"),
+        ("jwt:art replied", "No."),
+        ("jwt:ann handed it on to bob", "away"),
+    ]
+    assert (await asked_by("bob/operators", "decisions", "answer", id, "refund")).status == 0
+    assert (await asked_by("bob/operators", "decisions", "reply", "rq-1", "No.")).status == 2
