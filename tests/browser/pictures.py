@@ -15,6 +15,7 @@ from pathlib import Path
 
 from playwright.sync_api import Page, sync_playwright
 
+from tests.browser.asking import ask
 from tests.browser.conftest import CHROMIUM, WAIT_MS, login
 from tests.browser.scene import OPTIONS, fill, govern, plan, trade
 from tests.cluster_process import running_cluster
@@ -40,6 +41,7 @@ PAGES = {
     "audit": "audit",
     "decisions": "decisions",  # from here on as somebody who is asked to agree
     "request": "decisions/{request}",
+    "question": "{question}",
 }
 
 
@@ -65,6 +67,8 @@ def main() -> None:
             for day in range(DAYS):
                 ids["done"] = trade(client, day)
                 time.sleep(1)
+            asking = ask(client, approvers=["ann"])
+            ids["question"] = asking.page
             ids["request"], asked = govern(client, cluster.leader().address)
         with sync_playwright() as running:
             browser = running.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
@@ -91,6 +95,9 @@ def main() -> None:
                         page.locator(".react-flow__node", has_text="manager").click()
                         page.wait_for_timeout(500)
                     take(page, folder / f"{name}-{theme}.webp")
+                page.goto(asking.link)
+                page.wait_for_load_state("networkidle")
+                take(page, folder / f"link-{theme}.webp")
             browser.close()
 
 

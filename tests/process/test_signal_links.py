@@ -200,7 +200,7 @@ def test_a_click_sends_nothing_and_its_page_has_a_button_that_does(
     waiting = started(client, "paid", wait_signal("paid"))
     page = send(process, waiting.address + "?from=mail", None, **BROWSER)
     assert (page.status, page.headers["Content-Type"]) == (200, "text/html; charset=utf-8")
-    assert '<form method="post"><button>' in page.text
+    assert re.search('<form method="post">.*>Continue</button>', page.text)
     assert "<script" not in page.text
     assert "frame-ancestors 'none'" in page.headers["Content-Security-Policy"]
     assert waiting.id not in page.text

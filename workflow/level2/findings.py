@@ -18,7 +18,7 @@ from workflow.level2.functions import Call
 from workflow.level2.grammar import compile_expression
 from workflow.level2.links import WAITING_TYPES, LinkedQuestions, has_link, signal_of
 from workflow.level2.plan import ERROR_PORT, ITEM
-from workflow.level2.questions import REMIND
+from workflow.level2.questions import REMIND, asks_of
 from workflow.level2.scope import ExpressionError
 from workflow.level2.shapes import Shape, duration_s, has_template
 from workflow.level2.templates import Data
@@ -339,10 +339,10 @@ def _of_link(name: str, step: StepPlan, waiting: Sequence[StepPlan], questions: 
             continue
         if deciders_of(data) != Deciders():
             return " decides nothing: this approval asks who decides, and that takes a login"
-        if takers and not any(data.get(field) for field in _NOT_PLAIN):
+        if takers and not data.get("approvers") and asks_of(data) is None:
             continue
         if has_link(each):
-            return f" decides nothing: several steps wait for this signal; write link({each.id!r})"
+            return f" leads to no question: several steps wait for this signal; write link({each.id!r})"
         return (
             f' decides nothing until the approval {each.id!r} says "link": true; then whoever has the link '
             "can read its question and answer it"
@@ -353,10 +353,6 @@ def _of_link(name: str, step: StepPlan, waiting: Sequence[StepPlan], questions: 
     return ": no step of this workflow waits for this signal" + (
         f"; did you mean {near[0]!r}?" if near else ""
     )
-
-
-_NOT_PLAIN: Final = ("approvers", "title", "text", "show", "form", "choices")
-"""An approval without these is decided by the link of its signal, which shows nothing."""
 
 
 def addresses(plan: Plan) -> Iterable[Problem]:

@@ -1,5 +1,6 @@
 """/v1/links: addresses that steps make by `link("paid")`, for a payment service or a mail. Whoever has one sends this
-one signal to this one execution, and learns nothing.
+one signal to this one execution, and learns nothing. That of an approval with `"link": true` leads to its question
+(answering.py).
 
 A GET decides nothing: mail scanners, previews in chats and browsers open addresses by themselves. It shows a page with
 a button, which posts.
@@ -11,8 +12,7 @@ import hmac
 from typing import Final
 
 from node.api.connections import error_reply
-from node.api.negotiating import wanted
-from node.api.openapi.schema import Json, object_of
+from node.api.openapi.schema import TEXT, Json, object_of, query
 from node.api.problems import ApiError, invalid_value
 from node.api.questions import Signal
 from node.api.replies import AnyReply, Reply, as_json
@@ -21,12 +21,13 @@ from node.api.senders.deliveries import read_delivery
 from node.api.senders.posted import PostedTooMuch, header_map
 from node.api.server import FAILED_LOGINS_PER_S_MAX, Call
 from node.caller import Caller, acting_as, set_caller
+from node.coordinator.leader.asking import QuestionView
 from node.coordinator.state.audit_records import CLUSTER
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, ThaiyyalError
-from node.features.links import pages
-from node.features.links.questions import FindLinked, Linked
+from node.features.links import answering, pages
+from node.features.links.questions import FindAsker, FindLinked, Linked
 from node.rights.permissions import Permission
-from node.values.signal_links import PATH, vouched_for
+from node.values.signal_links import PATH, Bound, vouched_for
 from workflow import codec
 from workflow.level2.decisions import FORM
 from workflow.values import Value
@@ -36,25 +37,39 @@ TAG_ABOUT: Final = "Addresses by which others send a signal without a login"
 
 SENT_PER_S_MAX: Final = 10.0
 """To one execution: its steps wait for a few, and each is an entry of the log."""
+SHOWN_PER_S_MAX: Final = 100.0
+"""Pages of the questions of one execution, and the pictures on them."""
 
 _PATH: Final = f"{PATH}/{{id}}/{{signal}}/{{token}}"
-_HTML: Final = "text/html; charset=utf-8"
 
 
 @Route(
-    f"GET {_PATH}", "showLink", Permission.OPEN, {200: ""}, content="text/html", problems=(404, 410, 429, 503)
+    f"GET {_PATH}",
+    "showLink",
+    Permission.OPEN,
+    {200: ""},
+    content="text/html",
+    parameters=(query("file", TEXT, "A picture or a file of the question, as its page names it."),),
+    problems=(404, 410, 429, 503),
 )
 async def show_link(call: Call) -> AnyReply:
-    """A page with a button that posts to this address. Nothing else happens by GET."""
+    """A page that posts to this address: with a question, or with a button. Nothing else happens by GET."""
     try:
+        bound = await _bound(call)
+        if bound.path is not None:
+            call.server.rates.take(
+                f"pages of {call.parameters['id']}", SHOWN_PER_S_MAX, limit="shown_per_s_max"
+            )
+            view = await _question(call, bound, bound.path)
+            return await answering.show(call, view) if view else answering.not_yet(call)
         linked = await _linked(call)
         if linked.takes == "nothing":
             raise _gone()
     except ThaiyyalError as error:
         return _refused(call, error)
     if linked.takes == "login":
-        return _html(pages.told(*_TOLD["not_an_approver"]))
-    return _html(pages.ASK_DECISION if linked.takes == "decision" else pages.ASK)
+        return pages.told(*_TOLD["not_an_approver"])
+    return pages.to_decide() if linked.takes == "decision" else pages.to_continue()
 
 
 @Route(
@@ -69,36 +84,69 @@ async def send_by_link(call: Call) -> AnyReply:
     """Send the signal that the address is for; durable when it is answered.
 
     Its value is the body, as of a web hook, or the fields of the query where there is none. The same one counts once.
+    The link of a question takes its answer, as JSON or as a form, once.
     """
     try:
-        await _send(call)
+        bound = await _bound(call)
+        call.server.rates.take(f"links of {call.parameters['id']}", SENT_PER_S_MAX, limit="sent_per_s_max")
+        if bound.path is not None:
+            view = await _question(call, bound, bound.path)
+            return await answering.answer(call, view) if view else answering.not_yet(call)
+        await _send(call, bound)
     except ThaiyyalError as error:
         return _refused(call, error)
-    if _is_browser(call):
-        return _html(pages.told("Thank you", "This was received. You can close the page."))
+    if pages.is_for_browser(call):
+        return pages.told("Thank you", "This was received. You can close the page.")
     return Reply(as_json({"received": True}))
 
 
-async def _linked(call: Call) -> Linked:
-    """Raises NotFound, for a wrong address as for an execution that is not kept any more."""
+async def _bound(call: Call) -> Bound:
+    """What the address holds. Raises NotFound for a wrong one."""
     id, signal, token = (call.parameters[name] for name in ("id", "signal", "token"))
     vault = call.node.vault
-    key = vault.link_key()
-    if key is None or vouched_for(key, id, signal, token) is None:
+
+    def read() -> Bound | None:
+        key = vault.link_key()
+        return None if key is None else vouched_for(key, id, signal, token)
+
+    if (bound := read()) is None:
         who = f"wrong addresses from {call.caller.address}"
         call.server.rates.take(who, FAILED_LOGINS_PER_S_MAX, limit="failed_logins_per_s_max")
         await vault.catch_up(CLUSTER)  # the key may be younger than what is known here
-        key = vault.link_key()
-        if key is None or vouched_for(key, id, signal, token) is None:
+        if (bound := read()) is None:
             raise NotFound("nothing is at this address")
+    return bound
+
+
+async def _linked(call: Call) -> Linked:
+    """Raises NotFound for an execution that is not kept any more."""
     with acting_as(None):
-        return await call.ask(FindLinked(id, signal))
+        return await call.ask(FindLinked(call.parameters["id"], call.parameters["signal"]))
 
 
-async def _send(call: Call) -> None:
+def _act_by_link(call: Call, bound: Bound, tenant: str) -> None:
+    set_caller(Caller(bound.subject, tenant, "", "link", call.caller.address, call.caller.request_id))
+
+
+async def _question(call: Call, bound: Bound, path: tuple[int, ...]) -> QuestionView | None:
+    """None: it may yet be asked. Raises NotFound, and ApiError when it never will."""
+    view = await answering.asked(call, path)
+    if view is None:
+        with acting_as(None):
+            asker = await call.ask(FindAsker(call.parameters["id"], call.parameters["signal"]))
+        _act_by_link(call, bound, asker.tenant)
+        if asker.takes != "nothing":
+            return None
+        view = await answering.asked(call, path)  # it may have begun to wait in between
+        if view is None:
+            raise _gone()
+    _act_by_link(call, bound, view.tenant)
+    return view
+
+
+async def _send(call: Call, bound: Bound) -> None:
     linked = await _linked(call)
     id, signal, token = (call.parameters[name] for name in ("id", "signal", "token"))
-    call.server.rates.take(f"links of {id}", SENT_PER_S_MAX, limit="sent_per_s_max")
     headers, query = header_map(call.request.headers.items()), call.request.rel_url.raw_query_string
     body = await call.any_body()
 
@@ -113,7 +161,7 @@ async def _send(call: Call) -> None:
         payload, once = await call.server.decode(len(body), read)
     except (PostedTooMuch, codec.CodecError) as error:
         raise invalid_value("the body", str(error)) from None
-    set_caller(Caller("link", linked.tenant, "", "link", call.caller.address, call.caller.request_id))
+    _act_by_link(call, bound, linked.tenant)
     try:
         await call.ask(Signal(id, signal, payload, key=f"link/{signal}/{once}"))
     except (Conflict, RequestInvalid) as error:
@@ -170,29 +218,22 @@ def _refused(call: Call, error: ThaiyyalError) -> Reply:
         )
     elif not isinstance(error, ApiError):
         error = _later()
-    if not _is_browser(call):
+    if not pages.is_for_browser(call):
         raise error
     reply = error_reply(error, call.request.request_id)
     code = error.api_code if isinstance(error, ApiError) else error.code
     title, text = _TOLD.get(code) or _TOLD["unavailable" if reply.status in (429, 503) else "invalid_value"]
-    return _html(pages.told(title, text), reply.status, reply.headers)
+    return pages.told(title, text, status=reply.status, headers=reply.headers)
 
 
 _TOLD: Final = {
     "not_found": ("Nothing is here", "The address is wrong, or too old."),
     "gone": ("This is over", "Nobody waits for this any more."),
     "not_an_approver": ("Please log in", "Somebody decides this who is logged in."),
+    "too_large": ("This is too much", "Nothing was changed. Go back, and send less."),
     "invalid_value": ("This was not understood", "Nothing was changed."),
     "unavailable": ("Please try again", "This cannot be taken now. Try it again in a minute."),
 }
-
-
-def _is_browser(call: Call) -> bool:
-    return any(name == "text/html" for name, _ in wanted(call.request.headers.get("Accept", "")))
-
-
-def _html(page: bytes, status: int = 200, headers: bytes = b"") -> Reply:
-    return Reply(page, status=status, content_type=_HTML, headers=pages.HEADERS + headers)
 
 
 SCHEMAS: Final[dict[str, Json]] = {"LinkTaken": object_of({"received": {"const": True}})}

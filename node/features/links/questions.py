@@ -36,20 +36,40 @@ class FindLinked(Question[Linked], frozen=True):
         return Linked(x.tenant, "nothing" if x.status else _takes(leader, x, self.signal))
 
 
+class FindAsker(Question[Linked], frozen=True):
+    """The same for the link of a question: `decision` while its step may yet come to ask."""
+
+    method = "engine.asker"
+    asked_by = "any node"
+    execution_id: str
+    step: str
+
+    async def answer(self, leader: Coordinator) -> Linked:
+        x, _ = await leader.live_or_ended(self.execution_id)
+        may_ask = not x.status and any(
+            each.step == self.step and may_come(x, leader.state.definitions[x.plan].program, each.segment)
+            for each in leader.signalling.awaited(x.plan) or ()
+        )
+        return Linked(x.tenant, "decision" if may_ask else "nothing")
+
+
 def _takes(leader: Coordinator, x: Execution, signal: str) -> Takes:
     """By the steps that wait now, else by those that may yet. Whom an approval names in the end, and whether nobody, is
     not known before it waits: until then it is a decision."""
     program = leader.state.definitions[x.plan].program
-    found: list[bool | None] = []  # of each approval whether it names somebody; None: no approval
+    awaited = leader.signalling.awaited(x.plan) or ()
+    questions = {each.segment for each in awaited if each.asks is not None}  # these have links of their own
+    found: list[bool | None] = []  # of each approval whether it takes a login; None: no approval
     for _, attempt in waiting_for(x, signal):
         step = program.segments[attempt.segment].steps[0]
         is_approval = program.plan.step_types[step] == APPROVAL
-        takes_login = step in program.plan.deciders or bool(leader.signalling.approvers(x, attempt))
+        is_plain = step not in program.plan.deciders and attempt.segment not in questions
+        takes_login = not is_plain or bool(leader.signalling.approvers(x, attempt))
         found.append(takes_login if is_approval else None)
     if not found:
         found = [
-            bool(each.approvers or each.deciders) if each.type == APPROVAL else None
-            for each in leader.signalling.awaited(x.plan) or ()
+            bool(each.approvers or each.deciders or each.asks) if each.type == APPROVAL else None
+            for each in awaited
             if each.may_be(signal) and may_come(x, program, each.segment)
         ]
     if not found:

@@ -12,6 +12,7 @@ from workflow.findings import findings
 from workflow.level2.grammar import compile_expression
 from workflow.level2.scope import ExpressionError, Scope
 from workflow.level2.templates import Data
+from workflow.payload import load
 from workflow.plan import compile_plan
 from workflow.steps.base import HttpRequest, HttpResponse, Services, Settings
 
@@ -113,3 +114,33 @@ async def test_an_http_step_sends_it_whole_in_a_query_and_a_body() -> None:
     [request] = sent
     assert request.url.endswith("?back=https://flows.example.org/v1/links/0/paid/t&n=1")
     assert request.body == b'{"webhook":"%b"}' % address("paid").encode()
+
+
+@pytest.mark.parametrize(
+    ("name", "data", "warning"),
+    [
+        ("boss", {"link": True}, None),
+        ("approval:boss", {"link": True, "title": "Refund?", "approvers": ["ann"]}, None),
+        ("boss", {}, "decides nothing until the approval 'boss' says \"link\": true"),
+        ("approval:boss", {"title": "Refund?"}, 'says "link": true'),
+        ("approval:boss", {"approvers": ["ann"]}, 'says "link": true'),
+        ("bos", {"link": True}, "did you mean 'boss'?"),
+    ],
+)
+def test_a_link_that_cannot_answer_its_approval_is_named(
+    name: str, data: dict[str, Any], warning: str | None
+) -> None:
+    mail = node("mail", "set", values={"url": f"{{{{ link('{name}', inputs.to) }}}}"})
+    found = warnings(mail, node("boss", "approval", **data))
+    assert [warning in each for each in found] == [True] if warning else not found
+
+
+def test_the_link_of_a_question_in_a_loop_is_made_in_that_loop() -> None:
+    mail = node("mail", "set", values={"url": "{{ link('boss') }}"})
+    nodes = [mail, node("each", "for_each"), node("boss", "approval", link=True)]
+    edges = [
+        {"source": "mail", "target": "each"},
+        {"source": "each", "sourceHandle": "item", "target": "boss"},
+    ]
+    found = findings(compile_plan(load({"language": 2, "nodes": nodes, "edges": edges})))
+    assert any("make its link in that loop" in each.message for each in found)

@@ -1,0 +1,274 @@
+"""The link of a question, through a real node: what it shows, and what it takes."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterator
+from http.client import HTTPConnection
+from itertools import pairwise
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+
+from node.values.references import PAYLOAD_BYTES_MAX
+from tests.cluster_process import eventually
+from tests.node_process import NodeProcess, node
+from tests.process.test_signal_links import BROWSER, FORM, JSON, PUBLIC, Answer, Waiting, send, wait_signal
+from thaiyyal import File
+from thaiyyal.client import SyncClient
+
+BOSS = {
+    "link": True,
+    "title": "Refund 120?",
+    "text": "The lamp is cracked.",
+    "choices": ["refund", "voucher"],
+    "form": {"worth": {"type": "number", "required_when": "voucher"}, "scan": {"type": "bytes"}},
+    "approvers": ["group:finance"],
+}
+PNG = b"\x89PNG\r\n\x1a\n"
+MULTIPART = {"Content-Type": "multipart/form-data; boundary=between"}
+
+
+@pytest.fixture(scope="module")
+def process(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    with node(
+        tmp_path_factory.mktemp("questions") / "data", "--slots", "1", "--public-url", PUBLIC
+    ) as running:
+        yield running
+        assert "Traceback" not in running.log_text()
+
+
+@pytest.fixture(scope="module")
+def client(process: NodeProcess) -> Iterator[SyncClient]:
+    with SyncClient(process.address, tenant="acme") as connected:
+        yield connected
+
+
+def made(link: str) -> dict[str, Any]:
+    return {"id": "made", "type": "expression", "data": {"expression": link}}
+
+
+def asking(
+    client: SyncClient,
+    call: str = 'link("boss", "ann@example.org")',
+    *before: dict[str, Any],
+    inputs: dict[str, Any] | None = None,
+    **data: Any,
+) -> Waiting:
+    """`before`: what stands between the step that makes the link and the approval."""
+    steps = [made(call), *before, {"id": "boss", "type": "approval", "data": BOSS | data}]
+    edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(steps)]
+    id = client.start({"language": 2, "nodes": steps, "edges": edges}, inputs=inputs).id
+
+    def address() -> Any:
+        found = client.get(id)
+        return found.status in ("waiting", "completed") and found.node_results.get("made")
+
+    return Waiting(id, eventually(address, timeout_s=30, what="it waits"))
+
+
+def result_of(client: SyncClient, waiting: Waiting) -> Any:
+    return client.fetch(client.wait(waiting.id, timeout_s=30).final_output)
+
+
+def page_of(process: NodeProcess, address: str) -> Answer:
+    return send(process, address, None, **BROWSER)
+
+
+def fetched(process: NodeProcess, address: str, method: str = "GET") -> tuple[int, bytes, dict[str, str]]:
+    connection = HTTPConnection(urlsplit(process.address).netloc, timeout=30)
+    try:
+        connection.request(method, address.removeprefix(PUBLIC))
+        answer = connection.getresponse()
+        return answer.status, answer.read(), dict(answer.getheaders())
+    finally:
+        connection.close()
+
+
+def form_of(parts: dict[str, str | bytes]) -> bytes:
+    """Bytes are files."""
+    body = b""
+    for name, value in parts.items():
+        file = '; filename="scan.pdf"\r\nContent-Type: application/pdf' if isinstance(value, bytes) else ""
+        body += f'--between\r\nContent-Disposition: form-data; name="{name}"{file}\r\n\r\n'.encode()
+        body += (value if isinstance(value, bytes) else value.encode()) + b"\r\n"
+    return body + b"--between--\r\n"
+
+
+def test_a_scanner_decides_nothing_and_a_second_use_says_who_has(
+    process: NodeProcess, client: SyncClient
+) -> None:
+    waiting = asking(client)
+    for _ in range(10):
+        page = page_of(process, waiting.address + "?choice=refund")
+        assert (page.status, fetched(process, waiting.address, "HEAD")[0]) == (200, 200)
+    assert "The lamp is cracked." in page.text
+    assert not re.search(f"<script|finance|{waiting.id}", page.text)
+    assert client.get(waiting.id).status == "waiting"
+
+    first = send(process, waiting.address, b"choice=voucher&worth=80&comment=my+secret", **FORM, **BROWSER)
+    assert (first.status, "You chose “Voucher”." in first.text) == (200, True)
+    result = result_of(client, waiting)
+    assert (result["choice"], result["worth"], result["by"]) == ("voucher", 80, "link (ann@example.org)")
+    second = send(process, waiting.address, b'{"choice": "refund"}', **JSON)
+    said = "ann@example.org, by link, chose “Voucher”"
+    assert (second.status, second.code, json.loads(second.text)["detail"]) == (410, "gone", said)
+    later = page_of(process, waiting.address)
+    assert (later.status, said in later.text) == (410, True)
+    assert not re.search("cracked|my secret|<form", later.text)
+    assert "link (ann@example.org)" in repr(client.history(waiting.id))
+
+    def told() -> Any:
+        records = process.request("GET", "/v1/audit?limit=100&tenant=acme")["records"]
+        mine = {each["action"] for each in records if each["who"] == "link (ann@example.org)"}
+        return mine == {"signalExecution", "sendByLink"}
+
+    eventually(told, timeout_s=20, what="the audit log has both uses")
+
+
+def test_it_says_which_login_was_faster(process: NodeProcess, client: SyncClient) -> None:
+    waiting = asking(client, 'link("approval:boss")', approvers=None)
+    assert "Refund 120?" in page_of(process, waiting.address).text
+    client.decisions.answer(f"{waiting.id}/boss", "refund")
+    name = result_of(client, waiting)["by"].removeprefix("local:")
+    assert f"{name} chose “Refund”." in page_of(process, waiting.address).text
+
+
+@pytest.mark.parametrize(
+    ("body", "headers", "fields"),
+    [
+        (b'{"choice": "voucher"}', JSON, ["worth"]),
+        (b'{"choice": "cash", "worth": "80", "wroth": 1}', JSON, ["choice", "worth", "wroth"]),
+        (b'{"choice": "refund", "scan": {"$payload": "%b"}}' % (b"0" * 64), JSON, ["scan"]),
+        (b"[]", JSON, ["payload"]),
+        (b"choice=voucher&worth=1e999&scan=x", FORM, ["worth", "scan"]),
+        (b"", {}, ["choice"]),
+        (form_of({"choice": "refund", "kept:f1": "00.00"}), MULTIPART, ["scan"]),
+    ],
+    ids=range(7),
+)
+def test_a_wrong_answer_is_refused_by_the_names_of_its_fields(
+    process: NodeProcess, client: SyncClient, body: bytes, headers: dict[str, str], fields: list[str]
+) -> None:
+    waiting = asking(client)
+    refused = send(process, waiting.address, body, **headers)
+    assert (refused.status, refused.code) == (422, "decision_invalid")
+    assert [problem["path"] for problem in json.loads(refused.text)["problems"]] == fields
+    assert client.get(waiting.id).status == "waiting"
+
+
+def test_what_is_no_form_or_breaks_off_is_refused(process: NodeProcess, client: SyncClient) -> None:
+    waiting = asking(client)
+    whole = form_of({"choice": "refund", "scan": b"x" * 1000})
+    wrong = [(b"nothing", MULTIPART), (whole[:-200], MULTIPART), (b"{", JSON), (b"[" * 100_000, JSON)]
+    wrong += [(whole, {"Content-Type": "multipart/form-data"})]
+    assert [send(process, waiting.address, body, **headers).status for body, headers in wrong] == [400] * 5
+    assert client.get(waiting.id).status == "waiting"
+
+
+def test_a_file_may_be_as_big_as_a_payload_and_is_kept_while_the_rest_is_corrected(
+    process: NodeProcess, client: SyncClient
+) -> None:
+    waiting, other = asking(client), asking(client)
+    too_big = form_of({"scan": bytes(PAYLOAD_BYTES_MAX + 1), "worth": "80", "choice": "voucher"})
+    page = send(process, waiting.address, too_big, **MULTIPART, **BROWSER)
+    assert (page.status, "must be smaller than 64.0 MiB" in page.text, 'value="80"' in page.text) == (
+        422,
+        True,
+        True,
+    )
+
+    scan = os.urandom(9 * 1024 * 1024)
+    page = send(
+        process, waiting.address, form_of({"scan": scan, "choice": "voucher"}), **MULTIPART, **BROWSER
+    )
+    [(name, proof)] = re.findall(r'name="(kept:\w+)" value="([^"]+)" checked', page.text)
+    again = form_of({name: proof, "worth": "80", "choice": "voucher"})
+    assert send(process, other.address, again, **MULTIPART).status == 422
+    assert send(process, waiting.address, again, **MULTIPART).status == 200
+    file = result_of(client, waiting)["scan"]
+    assert (file == scan, file.name, file.type) == (True, "scan.pdf", "application/pdf")
+
+
+def test_what_users_wrote_is_text_and_their_files_are_no_pages(
+    process: NodeProcess, client: SyncClient
+) -> None:
+    odd = '"><i>x</i>'
+    files = [
+        File(PNG + os.urandom(9 * 1024 * 1024), "text/html", odd),
+        File(b"<html></html>", "text/html", "a\r\nb.html"),
+        File(b"<svg xmlns='http://www.w3.org/2000/svg'/>", "image/svg+xml"),
+    ]
+    form = {odd: {"type": "string", "title": odd, "description": odd, "choices": [odd], "default": odd}}
+    show = {odd: [{odd: odd}], "Files": "{{ inputs.files }}"}
+    waiting = asking(
+        client, inputs={"files": files}, title=odd, text=odd, show=show, form=form, choices=[odd]
+    )
+    page = page_of(process, waiting.address).text
+    assert "<i>" not in page + send(process, waiting.address, b"<i>=1", **FORM, **BROWSER).text
+    assert re.findall(r'<img src="([^"]+)"', page) == ["?file=1.0", "?file=1.2"]
+    for place, kind in enumerate(("image/png", "application/octet-stream", "image/svg+xml")):
+        status, content, headers = fetched(process, f"{waiting.address}?file=1.{place}")
+        assert (status, content == files[place], headers["Content-Type"]) == (200, True, kind)
+        assert headers["Content-Disposition"].startswith("attachment")
+        assert headers["Content-Security-Policy"].startswith("sandbox")
+    assert {fetched(process, f"{waiting.address}?file={at}")[0] for at in ("1.3", "2.0", "-1.0", "")} == {404}
+    answer = send(process, waiting.address, json.dumps({"choice": odd}).encode(), **JSON, **BROWSER)
+    assert (answer.status, "<i>" in answer.text + page_of(process, waiting.address).text) == (200, False)
+    assert fetched(process, f"{waiting.address}?file=1.0")[0] == 410
+
+
+def test_before_its_step_waits_it_says_so_and_takes_nothing(process: NodeProcess, client: SyncClient) -> None:
+    waiting, never = (asking(client, 'link("boss")', wait_signal("first")) for _ in range(2))
+    assert "not asked yet" in page_of(process, waiting.address).text
+    early = send(process, waiting.address, b'{"choice": "refund"}', **JSON)
+    assert (early.status, early.headers["Retry-After"]) == (503, "5")
+    client.signal(waiting.id, "first")
+    eventually(lambda: "Refund 120?" in page_of(process, waiting.address).text, timeout_s=20, what="it asks")
+    assert send(process, waiting.address, b'{"choice": "refund"}', **JSON).status == 200
+    assert result_of(client, waiting)["by"] == "link"
+    client.cancel(never.id)
+    assert page_of(process, never.address).status == 410
+
+
+def test_it_ends_with_its_question(process: NodeProcess, client: SyncClient) -> None:
+    waiting = asking(client, timeout="50ms")
+    client.wait(waiting.id, timeout_s=20)
+    page = send(process, waiting.address, b"choice=refund", **FORM, **BROWSER)
+    assert (page.status, "Nobody decided in time." in page.text) == (410, True)
+
+
+def test_a_question_that_does_not_say_link_shows_nothing_and_takes_nothing(
+    process: NodeProcess, client: SyncClient
+) -> None:
+    waiting = asking(client, 'link("approval:boss")', link=None, approvers=None)
+    page = page_of(process, waiting.address).text
+    assert ("Please log in" in page, "Refund" in page) == (True, False)
+    assert send(process, waiting.address, b'{"choice": "refund"}', **JSON).status == 403
+
+
+def test_in_a_loop_it_answers_the_question_of_its_own_item(process: NodeProcess, client: SyncClient) -> None:
+    steps = [
+        {"id": "names", "type": "expression", "data": {"expression": '["ann", "bob"]'}},
+        {"id": "each", "type": "for_each", "data": {"max_concurrency": 2}},
+        made('link("boss", item)'),
+        {"id": "boss", "type": "approval", "data": BOSS | {"title": "{{ item }}?", "text": "{{ input }}"}},
+    ]
+    edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(steps)]
+    edges[1]["sourceHandle"] = "item"
+    id = client.start({"language": 2, "nodes": steps, "edges": edges}).id
+    eventually(
+        lambda: sum(each["code"] == "signal" for each in client.why(id)["reasons"]) == 2,
+        timeout_s=20,
+        what="both ask",
+    )
+    ann, bob = (str(client.decisions.question(f"{id}/boss@{item}").text) for item in range(2))
+    assert "<title>bob?</title>" in page_of(process, bob).text
+    assert [send(process, bob, b'{"choice": "refund"}', **JSON).status for _ in range(2)] == [200, 410]
+    assert client.decisions.question(f"{id}/boss@0").status == "waiting"
+    assert send(process, ann, b'{"choice": "refund"}', **JSON).status == 200
+    results = client.wait(id, timeout_s=20).node_results["each"]["results"]
+    assert [each["by"] for each in results] == ["link (ann)", "link (bob)"]
