@@ -2,17 +2,17 @@
  * learns of it when it is put down. */
 
 import {
-  Background,
   Controls,
   type Edge,
   type NodeChange,
   ReactFlow,
   type ReactFlowProps,
   useReactFlow,
+  useReactFlowStoreApi,
 } from "@xyflow/react"
-import { memo, type RefObject, useMemo, useRef, useState } from "react"
+import { memo, type RefObject, useEffect, useMemo, useRef, useState } from "react"
 import { EDGE_TYPES } from "../../../graph/FlowEdge"
-import { ALL_DRAWN_MAX, FAR, FIT } from "../../../graph/fitting"
+import { FAR, FIT } from "../../../graph/fitting"
 import { type Box, HEIGHT, levelOf, nextPortOf, PLAIN, type Point, WIDTH } from "../../../graph/layout"
 import { say } from "../../../parts/basics"
 import type { Drawing } from "../drawing"
@@ -20,6 +20,7 @@ import type { Editing } from "../editing"
 import { barredOf, joined, leavingOf, type Port, putInto } from "./adding"
 import { movedTo, type Places } from "./arranging"
 import { type Choice, choiceOf, chosen } from "./choosing"
+import { areaFor, culled, CULLED_MIN } from "./culling"
 import { focusFirstField } from "./focus"
 import { withFold } from "./folding"
 import { Folding, NODE_TYPES } from "./nodes"
@@ -42,12 +43,7 @@ type Held = Map<string, Partial<Box>>
 const NOTHING_HELD: Held = new Map()
 const NO_ATTRIBUTION = { hideAttribution: true }
 const SEVERAL = ["Control", "Meta"]
-const AROUND = (
-  <>
-    <Background gap={20} size={1} />
-    <Controls showInteractive={false} fitViewOptions={FIT} />
-  </>
-)
+const CONTROLS = <Controls showInteractive={false} fitViewOptions={FIT} />
 
 let aimed: Element | undefined
 
@@ -94,6 +90,16 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
   const { screenToFlowPosition } = useReactFlow()
   const [held, setHeld] = useState(NOTHING_HELD)
   const holding = useRef(held)
+  const store = useReactFlowStoreApi().viewportStore
+  const [area, setArea] = useState<Box>()
+  useEffect(() => {
+    let last: Box | undefined
+    return store.subscribe(({ transform: [x, y, zoom], width, height }) => {
+      latest.current.steps.canvas.current?.toggleAttribute("data-far", zoom < FAR)
+      const next = areaFor({ x: -x / zoom, y: -y / zoom, width: width / zoom, height: height / zoom }, last)
+      if (next !== last) setArea((last = next))
+    })
+  }, [])
   const { fold, ...handlers } = useMemo(() => {
     const { setDrawing, change } = latest.current.editing
     const hold = (next: Held) => setHeld((holding.current = next))
@@ -181,27 +187,32 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
           join({ step: other, port }, fromHandle.nodeId)
         }
       },
-      onMove: (_, { zoom }) =>
-        void latest.current.steps.canvas.current?.toggleAttribute("data-far", zoom < FAR),
+      onMoveStart: () => void latest.current.steps.canvas.current?.setAttribute("data-moving", ""),
+      onMoveEnd: () => void latest.current.steps.canvas.current?.removeAttribute("data-moving"),
     }
     const fold = (loop: string, isFolded: boolean) =>
       setDrawing((before) => withFold(chosen(before, { steps: [loop] }), loop, isFolded))
     return { ...props, fold }
   }, [])
+  const isCulled = nodes.length >= CULLED_MIN && held.size < 2 // several that are dragged may come into view
+  const seen = useMemo(
+    () => (area && isCulled ? culled({ nodes, edges }, area) : { nodes, edges }),
+    [nodes, edges, area, isCulled],
+  )
   const moved = useMemo(() => {
-    if (!held.size) return nodes
-    return nodes.map((node) => {
+    if (!held.size) return seen.nodes
+    return seen.nodes.map((node) => {
       if (!held.has(node.id)) return node
       const { x, y, width, height } = { ...node.measured, ...node.position, ...held.get(node.id) }
       return { ...node, position: { x, y }, width, height, measured: { width, height } }
     })
-  }, [nodes, held])
+  }, [seen, held])
   return (
     <Folding value={fold}>
       <ReactFlow
         {...handlers}
         nodes={moved}
-        edges={edges}
+        edges={seen.edges}
         nodeTypes={NODE_TYPES}
         edgeTypes={EDGE_TYPES}
         minZoom={ZOOM_MIN}
@@ -211,10 +222,9 @@ export const Flow = memo(function Flow({ nodes, edges, latest, isByHand }: FlowP
         edgesFocusable={false}
         elevateNodesOnSelect={false}
         zoomOnDoubleClick={false}
-        onlyRenderVisibleElements={nodes.length > ALL_DRAWN_MAX}
         proOptions={NO_ATTRIBUTION}
       >
-        {AROUND}
+        {CONTROLS}
       </ReactFlow>
     </Folding>
   )

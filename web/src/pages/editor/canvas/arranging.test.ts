@@ -3,6 +3,7 @@ import { definitionOf, type Drawing, drawingOf, withStep } from "../drawing"
 import { withoutChosen } from "./adding"
 import { aligned, distributed, movedBy } from "./arranging"
 import { beside, chosen, everything } from "./choosing"
+import { areaFor, culled } from "./culling"
 import { hiddenOf, withFold } from "./folding"
 import { notesOf, withNote } from "./notes"
 import { partOf, withPart } from "./pasting"
@@ -103,4 +104,30 @@ test("in a picture texts stay texts", () => {
   expect(picture).not.toMatch(/<script|\u0000/)
   expect(picture.match(/&#60;script&#62;/g)).toHaveLength(4)
   expect(picture.match(/marker-end/g)).toHaveLength(3)
+})
+
+test("what is far out of view is left out, but for an edge that crosses the view and the step that Tab comes to", () => {
+  const drawing = drawingOf({
+    nodes: [
+      at("first", -9000, 0),
+      at("left", -5000, 0),
+      at("here", 0, 0),
+      at("right", 5000, 0),
+      at("last", 6000, 0),
+    ],
+    edges: [
+      { source: "left", target: "right" },
+      { source: "right", target: "last" },
+    ],
+  })
+  const view = { x: 0, y: 0, width: 800, height: 600 }
+  const area = areaFor(view, undefined)
+  const { nodes, edges } = culled(
+    shownOf(drawing, () => undefined, new Map(), { nodes: [], edges: [] }),
+    area,
+  )
+  expect(nodes.filter(({ className }) => !className).map(({ id }) => id)).toEqual(["first", "here"])
+  expect(edges.map(({ hidden }) => !!hidden)).toEqual([false, true])
+  expect(areaFor({ ...view, x: 100 }, area)).toBe(area)
+  expect(areaFor({ ...view, x: 300 }, area)).not.toBe(area)
 })

@@ -49,3 +49,17 @@ export const focusCanvas = () =>
       document.querySelector<HTMLElement>('.editor .react-flow__node[tabindex="0"].selected') ??
       document.querySelector<HTMLElement>('.editor .react-flow__node[tabindex="0"]'),
   )
+
+/** At once where it can be, for the next key; one that is far out of view is not laid out yet. */
+export function focusDrawn(id: string) {
+  const find = () => {
+    const found = document.querySelector<HTMLElement>(
+      `.editor .react-flow__node[data-id="${CSS.escape(id)}"]`,
+    )
+    return found?.checkVisibility() ? found : undefined
+  }
+  const found = find()
+  if (!found) return focusSoon(find)
+  wanted++
+  found.focus({ preventScroll: true })
+}

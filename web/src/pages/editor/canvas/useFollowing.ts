@@ -2,7 +2,7 @@
 
 import { getViewportForBounds, useReactFlow, type Viewport } from "@xyflow/react"
 import { type RefObject, useEffect, useEffectEvent, useRef } from "react"
-import { FAR, FIT } from "../../../graph/fitting"
+import { FIT } from "../../../graph/fitting"
 import { around, type Box, gapBehind } from "../../../graph/layout"
 import type { ShownNode } from "./shown"
 
@@ -48,7 +48,6 @@ export function useFollowing(frame: RefObject<HTMLElement | null>, nodes: ShownN
     const { clientWidth, clientHeight } = frame.current!
     const all = around(nodes.map(boxOf))
     const view = getViewportForBounds(all, clientWidth, clientHeight, ZOOM_MIN, FIT.maxZoom, `${MARGIN}px`)
-    frame.current!.toggleAttribute("data-far", view.zoom < FAR)
     void setViewport(view)
   }
   useEffect(() => {

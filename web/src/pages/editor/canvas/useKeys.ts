@@ -4,7 +4,7 @@ import { type KeyboardEvent as ReactKeyboardEvent, useEffect, useEffectEvent, us
 import type { Editing } from "../editing"
 import { movedBy } from "./arranging"
 import { beside, choiceOf, chosen, everything, type Thing, type Way } from "./choosing"
-import { focusCanvas, focusFirstField } from "./focus"
+import { focusCanvas, focusDrawn, focusFirstField } from "./focus"
 import { NOTE } from "./shown"
 import { isElsewhere } from "./useClipboard"
 import type { Steps } from "./useSteps"
@@ -65,9 +65,7 @@ export function useKeys({ drawing, change, setDrawing, undo, redo }: Editing, st
       if (next && event.shiftKey)
         setDrawing((before) => chosen(before, { ...choice, [next.kind]: [...choice[next.kind], next.id] }))
       else if (next) alone(next)
-      const id = next && CSS.escape(next.kind === "notes" ? NOTE + next.id : next.id)
-      const element = event.currentTarget.querySelector<HTMLElement>(`.react-flow__node[data-id="${id}"]`)
-      if (next) element ? element.focus({ preventScroll: true }) : focusCanvas()
+      if (next) focusDrawn(next.kind === "notes" ? NOTE + next.id : next.id)
     } else if ((event.key === "Enter" || event.key === " ") && !hasCtrl) {
       if (!isChosen) alone(here)
       if (event.key === "Enter") focusFirstField()

@@ -1,7 +1,7 @@
 /** What is done with steps and notes on the canvas: add, remove, rename, paste, tidy up, open a file. */
 
 import { useReactFlow } from "@xyflow/react"
-import { useEffect, useRef, useState } from "react"
+import { useCallback, useEffect, useRef, useState } from "react"
 import type { Definition, Problem } from "../../../api"
 import { type Box, freePlace, layered, type Point } from "../../../graph/layout"
 import { say } from "../../../parts/basics"
@@ -47,12 +47,16 @@ export function useSteps({ drawing, level, types, change }: Editing) {
     const { x, y, width, height } = seen()
     return { x: x + width / 2, y: y + height / 2 }
   }
-  const add = (type: string, where: Where = {}) => {
-    const [data, at] = [beginningOf(types, type), middle()]
-    setOffered(undefined)
-    change("", (before) => withNewStep(before, type, data, where, at))
-    focusFirstField()
-  }
+  /** The same function while one types: the palette is not drawn again for each key. */
+  const add = useCallback(
+    (type: string, where: Where = {}) => {
+      const [data, at] = [beginningOf(types, type), middle()]
+      setOffered(undefined)
+      change("", (before) => withNewStep(before, type, data, where, at))
+      focusFirstField()
+    },
+    [types, change, screenToFlowPosition],
+  )
   const offer = (where: Where, at?: Point) => {
     const beside = canvas.current!.querySelector(".react-flow__node.selected")
     setOffered({ where, at: at ?? below(beside ?? canvas.current!.querySelector(".adding")!) })

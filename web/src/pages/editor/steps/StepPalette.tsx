@@ -1,6 +1,6 @@
 /** Every type of step that this node runs, to be found by what it is for: drag one onto the canvas, or choose it. */
 
-import { type KeyboardEvent, useEffect, useId, useMemo, useRef, useState } from "react"
+import { type KeyboardEvent, memo, useEffect, useId, useMemo, useRef, useState } from "react"
 import { words } from "../../../format"
 import { iconOf } from "../../../graph/StepNode"
 import { coded } from "../../../parts/basics"
@@ -18,7 +18,9 @@ interface PaletteProps {
   isPopover?: boolean
 }
 
-export function StepPalette({ types, onAdd, isPopover }: PaletteProps) {
+export const StepPalette = memo(Palette)
+
+function Palette({ types, onAdd, isPopover }: PaletteProps) {
   const id = useId()
   const list = useRef<HTMLDivElement>(null)
   const [text, setText] = useState("")
