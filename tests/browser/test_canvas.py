@@ -241,6 +241,5 @@ def test_two_thousand_steps_open_and_one_more_is_seen(editor: Page) -> None:
     open_file(editor, {"language": 2, "nodes": nodes, "edges": lines})
     expect(editor.locator(".react-flow__node")).to_have_count(2000)
     editor.keyboard.press("+")
-    editor.locator("dialog .palette input").fill("log")
-    editor.keyboard.press("Enter")
+    pick(editor, "log")
     expect_readable(editor, "log")

@@ -41,8 +41,9 @@ def saved(page: Page) -> dict[str, Any]:
     return dict(workflow)
 
 
-def test_a_step_is_renamed_in_all_that_name_it_and_undo_takes_it_back(page: Page, scene: Scene) -> None:
-    with scene.cluster.client() as client:
+def test_a_step_is_renamed_in_all_that_name_it_and_undo_takes_it_back(editor: Page, studio: Scene) -> None:
+    page = editor
+    with studio.cluster.client() as client:
         client.register_workflow(READERS, workflow_id="readers")
     page.goto("/#/editor/readers")
     page.locator(".react-flow__node", has_text="order").first.click()
@@ -69,8 +70,11 @@ def test_a_step_is_renamed_in_all_that_name_it_and_undo_takes_it_back(page: Page
     assert found["nodes"][3]["data"] == {"condition": "node['the order'].total > 1"}
 
 
-def test_an_expression_that_cannot_be_read_is_named_when_a_step_is_renamed(page: Page, scene: Scene) -> None:
-    with scene.cluster.client() as client:
+def test_an_expression_that_cannot_be_read_is_named_when_a_step_is_renamed(
+    editor: Page, studio: Scene
+) -> None:
+    page = editor
+    with studio.cluster.client() as client:
         client.register_workflow(READERS, workflow_id="unread")
     page.goto("/#/editor/unread")
     page.locator(".react-flow__node", has_text="big").click()
@@ -79,7 +83,7 @@ def test_an_expression_that_cannot_be_read_is_named_when_a_step_is_renamed(page:
     page.get_by_label("Id", exact=True).fill("first")
     page.locator(".react-flow__node", has_text="both").click()  # leaving the field is enough
     expect(page.locator(".verdict")).to_contain_text(
-        "big may still have an old id in it, as it cannot be read"
+        "big condition: may still have an old id in it, as it cannot be read"
     )
 
 
@@ -99,14 +103,15 @@ def choose(page: Page, *steps: str) -> None:
 
 
 def test_steps_are_copied_cut_and_pasted_with_their_edges_and_all_that_names_them(
-    page: Page, scene: Scene
+    editor: Page, studio: Scene
 ) -> None:
+    page = editor
     nodes = [
         *READERS["nodes"],
         {"id": "last", "type": "expression", "data": {"expression": "node.both.a[0]"}},
     ]
     edges = [*READERS["edges"], {"source": "both", "target": "last"}]
-    with scene.cluster.client() as client:
+    with studio.cluster.client() as client:
         client.register_workflow(READERS | {"nodes": nodes, "edges": edges}, workflow_id="copied")
     page.goto("/#/editor/copied")
     expect(page.locator(".react-flow__node")).to_have_count(5)
@@ -135,9 +140,10 @@ def test_steps_are_copied_cut_and_pasted_with_their_edges_and_all_that_names_the
 
 
 def test_steps_are_pasted_into_other_windows_and_out_of_files_and_fields_keep_their_own(
-    page: Page, scene: Scene
+    editor: Page, studio: Scene
 ) -> None:
-    with scene.cluster.client() as client:
+    page = editor
+    with studio.cluster.client() as client:
         client.register_workflow(READERS, workflow_id="windows")
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.goto("/#/editor/windows")
@@ -148,7 +154,7 @@ def test_steps_are_pasted_into_other_windows_and_out_of_files_and_fields_keep_th
     assert [node["id"] for node in json.loads(text)["nodes"]] == ["big"]
 
     other = page.context.new_page()
-    other.goto(login(scene.address))
+    other.goto(login(studio.address))
     other.goto("/#/editor")
     menu(other, "Paste")
     expect(other.locator(".react-flow__node")).to_have_count(1)
