@@ -7,6 +7,7 @@ Keywords for forms, on the fields of a step's data:
 - `x-takes`: `expression`, `template` (a value, in which `{{ }}` may stand) or `plain`.
 - `x-choices`: the values that work, of a field that loads with others too.
 - `x-rare`: few need it. `x-file`: it takes a file. `x-input`: an edge fills it, where there is one.
+- `x-open`, on the data of a step in Python: whether the function may read fields of any name.
 """
 
 from __future__ import annotations

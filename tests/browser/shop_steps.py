@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import Any
+from typing import Any, Literal
 
 from thaiyyal import StepContext, StepFailed, step_type
 
@@ -36,6 +36,17 @@ async def send_mail(about: Any = None, *, template: str, seconds: float = 0.05) 
     """Says that it was sent."""
     await asyncio.sleep(seconds)
     return {"template": template, "sent": True}
+
+
+@step_type("print_label", effect="pure")
+def print_label(name: str, copies: int, size: Literal["A6", "A7"] = "A6", **more: Any) -> str:
+    """Writes the label of a parcel.
+
+    Args:
+        name: Who gets it.
+        copies: One for each box.
+    """
+    return f"{copies} of {size} for {name}{more.get('note', '')}"
 
 
 @step_type("render_video", effect="read")

@@ -64,6 +64,28 @@ def test_steps_are_found_by_what_is_wanted_and_say_what_they_do(editor: Page) ->
     expect(editor.get_by_role("region", name="Last run")).to_contain_text(re.compile(r"\[1, ?2, ?3\]"))
 
 
+def test_a_python_step_has_a_form_also_as_a_task(editor: Page) -> None:
+    finder(editor).fill("label")
+    editor.keyboard.press("Enter")
+    panel = editor.locator(".panel")
+    expect(panel).to_contain_text("Writes the label of a parcel.")
+    expect(panel).to_contain_text("One for each box.")
+    for result in "2 of A7 for Ann!", "2 of A7 for Bob!":
+        if "Bob" in result:
+            panel.get_by_role("button", name="Remove").first.click()
+            finder(editor).fill("task")
+            editor.keyboard.press("Enter")
+            panel.get_by_label("step *").select_option("print_label")
+        panel.get_by_label("name", exact=True).fill(result[-4:-1])
+        panel.get_by_label("copies *").fill("{{ 1 + 1 }}")
+        panel.get_by_label("size", exact=True).select_option("A7")
+        panel.get_by_text("Other fields", exact=True).click()
+        panel.get_by_label("Name 1 in other fields").fill("note")
+        panel.get_by_label("Value of note").fill("!")
+        editor.get_by_role("button", name="Run", exact=True).click()
+        expect(editor.get_by_role("region", name="Last run")).to_contain_text(result)
+
+
 def test_a_node_without_options_begins_with_examples_that_run_by_one_click(
     browser: Browser, tmp_path: Path
 ) -> None:

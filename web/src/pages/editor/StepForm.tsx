@@ -10,6 +10,7 @@ import { isAtField, StepFields } from "./fields/StepFields"
 import { Panel } from "./Panel"
 import { StepResult } from "./running/StepResult"
 import { About } from "./steps/About"
+import { schemaOfStep } from "./steps/schemas"
 
 interface StepFormProps {
   node: WorkflowNode
@@ -29,7 +30,8 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
     setKnown(node.id)
     setId(node.id)
   }
-  const schema = schemas[`level${level}.${node.type}`]
+  const hasInput = drawing.edges.some(({ target }) => target === node.id)
+  const schema = schemaOfStep(schemas, level, node, hasInput)
   const wanted = id.trim()
   const isFree = wanted === node.id || (!!wanted && !isTaken(wanted))
   const rename = async () => {

@@ -40,6 +40,10 @@ export interface Schema {
   "x-choices"?: Json[]
   /** The only names that its expression sees. */
   "x-names"?: string[]
+  /** Of a Python function: it takes a file; an edge may bring it; it takes fields of any name. */
+  "x-file"?: boolean
+  "x-input"?: boolean
+  "x-open"?: boolean
   /** An object that is switched on and off, and what it begins with. */
   "x-begins"?: Record<string, Json>
   /** Declared fields, of a step that has these ports. */

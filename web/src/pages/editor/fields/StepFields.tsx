@@ -6,6 +6,7 @@ import { Fold } from "../../../parts/basics"
 import { JsonField } from "../../../parts/Fields"
 import type { Fault } from "../../../parts/useValidation"
 import { useEditing } from "../editing"
+import { OtherFields } from "../steps/OtherFields"
 import { PolicyForm } from "./PolicyForm"
 import { type Schema, SchemaForm } from "./SchemaForm"
 import { Sees } from "./Sees"
@@ -75,6 +76,7 @@ export function StepFields({ node, schema, faults, onChange, actions }: StepFiel
           hint="the fields of this type, in JSON"
         />
       )}
+      <OtherFields key={`others ${node.type}`} node={node} onChange={onChange} />
       <Fold
         title={<>Retries, limits, queue {ofPolicy.length > 0 && <small className="bad">look here</small>}</>}
         open={!!node.policy}

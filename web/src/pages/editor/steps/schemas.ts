@@ -1,0 +1,42 @@
+/** The form of one step. That of a function in Python depends on which it is, and on whether an edge leads to it. */
+
+import type { WorkflowNode } from "../../../api"
+import type { Schema } from "../fields/SchemaForm"
+
+type Schemas = Record<string, Schema>
+
+/** The schema of the Python function that a step calls, under its own type or as a task. */
+export function functionOf(
+  schemas: Schemas,
+  level: number,
+  { type, data }: WorkflowNode,
+): Schema | undefined {
+  const name = type === "task" && level === 2 ? data?.step : type
+  const schema = typeof name === "string" ? schemas[`level${level}.${name}`] : undefined
+  return schema && "x-open" in schema ? schema : undefined
+}
+
+export function schemaOfStep(schemas: Schemas, level: number, node: WorkflowNode, hasInput: boolean) {
+  const [own, called] = [schemas[`level${level}.${node.type}`], functionOf(schemas, level, node)]
+  if (!called) return own
+  if (called === own) return withInput(called, hasInput, node.data)
+  const args = node.data?.args
+  if (typeof args === "string") return own // a template gives all of them
+  const { description: _, ...form } = withInput(called, hasInput, args)
+  return { ...own, properties: { ...own.properties, args: { ...form, "x-takes": "template" as const } } }
+}
+
+/** The first parameter is a field where no edge brings its value, or while something stands in it. */
+function withInput(schema: Schema, hasInput: boolean, given: unknown): Schema {
+  const fields = Object.entries(schema.properties ?? {}).flatMap(([name, field]): [string, Schema][] => {
+    const isGiven = !!given && Object.hasOwn(given, name)
+    if (field["x-input"] && hasInput && !isGiven) return []
+    const told = [
+      field.description,
+      field["x-file"] && "A file.",
+      field["x-input"] && (hasInput ? "Not used: an edge brings it." : "Or let an edge bring it."),
+    ]
+    return [[name, { ...field, description: told.filter(Boolean).join(" ") }]]
+  })
+  return { ...schema, properties: Object.fromEntries(fields) }
+}
