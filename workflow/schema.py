@@ -17,16 +17,15 @@ from copy import deepcopy
 from functools import cache
 from typing import Any, Final
 
-from workflow import inputs, policy
+from workflow import inputs
+from workflow.catalogue import structure
 from workflow.catalogue.entry import Note
-from workflow.catalogue.policies import POLICY, WORKFLOW_POLICY
 from workflow.catalogue.steps import ENTRIES, note_of
 from workflow.level2.load import ID_LENGTH_MAX
 from workflow.level2.shapes import COLUMN_TYPES, DataField, Shape
 from workflow.level2.types import SHAPES
-from workflow.messages import RetryPolicy
 from workflow.payload import edges_max, steps_max
-from workflow.policy import WorkflowPolicy
+from workflow.policy_schema import limits_schema, policy_schema
 from workflow.steps.base import Field, StepType
 from workflow.steps.registry import LEVEL1
 
@@ -121,8 +120,8 @@ def workflow_schema() -> Json:
         "then": _level2(),
         "else": _level1(),
         "$defs": {
-            "policy": _policy(),
-            "workflow_policy": _limits(),
+            "policy": policy_schema(),
+            "workflow_policy": limits_schema(),
             "inputs": _inputs(),
             "template": {
                 "type": "string",
@@ -171,15 +170,10 @@ def _with_templates(record: Json) -> Json:
     return {**record, "properties": fields}
 
 
-def _noted(schema: Json, note: Note, takes: str, *, has_choices: bool = False) -> Json:
-    more = {
-        "default": note.default,
-        "examples": None if note.example is None else [note.example],
-        "x-choices": None if has_choices else list(note.choices) or None,
-        "x-rare": note.rare or None,
-    }
-    told = {key: value for key, value in more.items() if value is not None}
-    return {**schema, "description": note.text, "x-takes": takes, **told}
+def _told(record: Json, texts: Mapping[str, str]) -> Json:
+    """The schema of an object, with a description of each field."""
+    fields = {name: {**field, "description": texts[name]} for name, field in record["properties"].items()}
+    return {**record, "properties": fields}
 
 
 def _nullable(schema: Json) -> Json:
@@ -211,14 +205,15 @@ def _level1() -> Json:
             for key in ("id", "source", "target", "sourceHandle", "condition", "targetHandle")
         },
     }
-    return {
+    payload = {
         "properties": {
             "language": {"enum": [1, None]},
             "workflow_id": {"type": ["string", "null"]},
-            "nodes": {"type": ["array", "null"], "items": node, "maxItems": steps_max},
-            "edges": {"type": ["array", "null"], "items": edge, "maxItems": edges_max},
+            "nodes": {"type": ["array", "null"], "items": _told(node, structure.STEP), "maxItems": steps_max},
+            "edges": {"type": ["array", "null"], "items": _told(edge, structure.EDGE), "maxItems": edges_max},
         }
     }
+    return _told(payload, structure.WORKFLOW)
 
 
 def _by_type(level: str, name: str, *, otherwise: Json | None) -> Json:
@@ -240,7 +235,7 @@ def _level1_data(step_type: StepType) -> Json:
 def _level1_field(name: str, field: Field) -> Json:
     schema = _LEVEL1_KINDS[field.kind]
     takes = "expression" if field.name in ("expression", "condition") else "plain"
-    return _noted(schema if field.required else _nullable(schema), note_of(name, field.name, 1), takes)
+    return (schema if field.required else _nullable(schema)) | note_of(name, field.name, 1).keywords(takes)
 
 
 # --- level 2 --------------------------------------------------------------------------------------------------
@@ -254,7 +249,6 @@ def _level2() -> Json:
             "id": {"type": "string", "minLength": 1, "maxLength": ID_LENGTH_MAX},
             "type": {
                 "type": ["string", "null"],
-                "description": "A built-in type or one of the node's own (GET /v1/step-types); without it, inferred.",
                 "examples": sorted(SHAPES),
             },
             "data": {"type": ["object", "null"]},
@@ -271,24 +265,22 @@ def _level2() -> Json:
         "properties": {
             "source": _TEXT,
             "target": _TEXT,
-            "sourceHandle": {
-                "type": ["string", "null"],
-                "description": "The port; `error` on every step.",
-            },
+            "sourceHandle": {"type": ["string", "null"]},
             "condition": {"type": ["string", "null"], "deprecated": True},
         },
         "required": ["source", "target"],
     }
-    return {
+    payload = {
         "properties": {
-            "policy": _limits(),
+            "policy": limits_schema(),
             "language": {"const": 2},
             "workflow_id": {"type": ["string", "null"]},
             "inputs": {"anyOf": [{"$ref": "#/$defs/inputs"}, {"type": "null"}]},
-            "nodes": {"type": ["array", "null"], "items": node, "maxItems": steps_max},
-            "edges": {"type": ["array", "null"], "items": edge, "maxItems": edges_max},
+            "nodes": {"type": ["array", "null"], "items": _told(node, structure.STEP), "maxItems": steps_max},
+            "edges": {"type": ["array", "null"], "items": _told(edge, structure.EDGE), "maxItems": edges_max},
         }
     }
+    return _told(payload, structure.WORKFLOW)
 
 
 def _has_required(shape: Shape) -> bool:
@@ -317,6 +309,10 @@ def _level2_data(name: str, shape: Shape) -> Json:
 
 def _level2_field(field: DataField, note: Note) -> Json:
     schema = dict(_KINDS[field.kind])
+    if note.parts:
+        schema["properties"] = {
+            name: _level2_field(DataField(name, kind), part) for name, kind, part in note.parts
+        }
     if field.choices:
         schema["enum"] = [*field.choices] if field.required else [*field.choices, None]
     if field.least is not None:
@@ -329,109 +325,10 @@ def _level2_field(field: DataField, note: Note) -> Json:
         schema = {"anyOf": [schema, _TEMPLATE]}
     is_plain = field.fixed or field.kind == "cases"
     takes = "expression" if field.kind == "expression" else "plain" if is_plain else "template"
-    return _noted(schema, note, takes, has_choices=bool(field.choices))
+    return schema | (note._replace(choices=()) if field.choices else note).keywords(takes)
 
 
 # --- both -----------------------------------------------------------------------------------------------------
-
-
-def _policy() -> Json:
-    seconds: Json = {"type": ["number", "null"], "minimum": 0, "maximum": policy.seconds_max}
-    defaults = RetryPolicy()
-    retry: Json = {
-        "type": ["object", "null"],
-        "properties": {
-            "max_attempts": {
-                "type": ["integer", "null"],
-                "minimum": 1,
-                "maximum": policy.attempts_max,
-                "default": 3,
-            },
-            "initial_interval_s": {**seconds, "default": defaults.initial_interval_s},
-            "max_interval_s": {**seconds, "default": defaults.max_interval_s},
-            "multiplier": {
-                "type": ["number", "null"],
-                "minimum": 1,
-                "maximum": 1000,
-                "default": defaults.multiplier,
-            },
-            "jitter": {"type": ["number", "null"], "minimum": 0, "maximum": 1, "default": defaults.jitter},
-            "non_retryable": {"type": "array", "items": _TEXT},
-        },
-        "additionalProperties": False,
-    }
-    schema = {
-        "type": "object",
-        "properties": {
-            "retry": retry,
-            "timeout_s": seconds,
-            "schedule_to_start_s": seconds,
-            "heartbeat_s": seconds,
-            "queue": {"type": ["string", "null"], "minLength": 1, "maxLength": 200},
-            "labels": {
-                "type": ["object", "null"],
-                "additionalProperties": _TEXT,
-                "maxProperties": policy.labels_max,
-            },
-            "priority": {"type": ["integer", "null"], "minimum": 0, "maximum": 9},
-            "effect": {"enum": ["pure", "read", "write", None]},
-            "on_exhausted": {"enum": ["fail", "pause", "dead_letter"], "default": "fail"},
-            **_flow(),
-        },
-        "additionalProperties": False,
-    }
-    return _described(schema, POLICY)
-
-
-def _described(record: Json, notes: Mapping[str, Note], above: str = "") -> Json:
-    """The schema of an object with the notes of its fields, which go by their dotted paths."""
-    fields = {}
-    for name, field in record["properties"].items():
-        note = notes[above + name]
-        inner = _described(field, notes, f"{above}{name}.") if "properties" in field else field
-        fields[name] = _noted(inner, note, "expression" if name == "key" else "plain")
-    return {**record, "properties": fields}
-
-
-def _limits() -> Json:
-    """Of a whole workflow."""
-    flow = _flow()
-    schema = {
-        "type": ["object", "null"],
-        "description": "How many executions run at once, and how often one begins.",
-        "properties": {name: flow[name] for name in WorkflowPolicy._fields},
-        "additionalProperties": False,
-    }
-    return _described(schema, WORKFLOW_POLICY)
-
-
-def _flow() -> Json:
-    """Of language level 2."""
-    key: Json = {
-        "type": ["string", "null"],
-        "minLength": 1,
-        "maxLength": policy.key_chars_max,
-    }
-
-    def part(required: list[str], **properties: Json) -> Json:
-        return {
-            "type": ["object", "null"],
-            "properties": {"key": key, **properties},
-            "required": required,
-            "additionalProperties": False,
-        }
-
-    weight = {"type": ["number", "null"], "minimum": policy.weight_min, "maximum": policy.weight_max}
-    most = {"type": "integer", "minimum": 1, "maximum": policy.concurrency_max}
-    on_full = {"enum": ["queue", "cancel_oldest", "reject"], "default": "queue"}
-    per_second = {"type": "number", "minimum": 1e-6, "maximum": policy.per_second_max}
-    burst = {"type": ["integer", "null"], "minimum": 1, "maximum": policy.burst_max, "default": 1}
-    return {
-        "hedge": {"type": "boolean", "default": False},
-        "fairness": part([], weight=weight),
-        "concurrency": part(["max"], max=most, on_full=on_full),
-        "rate": part(["per_second"], per_second=per_second, burst=burst),
-    }
 
 
 def _inputs() -> Json:
@@ -445,7 +342,7 @@ def _inputs() -> Json:
 def field_schema() -> Json:
     """Of one declared field."""
     short: Json = {"maxLength": inputs.title_chars_max}
-    return {
+    declared = {
         "type": "object",
         "properties": {
             "type": {"enum": [*inputs.TYPES, None]},
@@ -465,3 +362,4 @@ def field_schema() -> Json:
         },
         "additionalProperties": False,
     }
+    return _told(declared, structure.DECLARED_FIELD)

@@ -80,6 +80,7 @@ def test_a_python_step_has_a_form_also_as_a_task(editor: Page) -> None:
         panel.get_by_label("copies *").fill("{{ 1 + 1 }}")
         panel.get_by_label("size", exact=True).select_option("A7")
         panel.get_by_text("Other fields", exact=True).click()
+        panel.get_by_role("button", name="Add to other fields").click()
         panel.get_by_label("Name 1 in other fields").fill("note")
         panel.get_by_label("Value of note").fill("!")
         editor.get_by_role("button", name="Run", exact=True).click()
@@ -100,8 +101,7 @@ def test_a_node_without_options_begins_with_examples_that_run_by_one_click(
         expect(page.get_by_role("region", name="Last run")).to_contain_text("112.5")
         for place, example, result in (
             ("workflows", "Report from a CSV", "Chennai,165"),
-            ("editor", "Go through a list", "A-2"),
-            ("editor", "Ask a person", "ask"),
+            ("editor?draft=new", "Ask a person", "ask"),
         ):
             page.goto(f"{address}/#/{place}")
             examples.filter(has_text=example).click()

@@ -11,7 +11,7 @@ NOTHING_OUTSIDE: Final = "Nothing: it only computes."
 
 class Note(NamedTuple):
     """Of a field. `default`: what counts without it. `choices`: all values that work, of a field that loads with any
-    text. `rare`: a form folds it away.
+    text. `rare`: a form folds it away. `parts`: name, kind and note of each field of an object.
     """
 
     text: str
@@ -19,6 +19,18 @@ class Note(NamedTuple):
     example: Any = None
     choices: tuple[str, ...] = ()
     rare: bool = False
+    parts: tuple[tuple[str, str, Note], ...] = ()
+
+    def keywords(self, takes: str) -> dict[str, Any]:
+        """For the field's JSON Schema; workflow/schema.py explains them."""
+        more = {
+            "default": self.default,
+            "examples": None if self.example is None else [self.example],
+            "x-choices": list(self.choices) or None,
+            "x-rare": self.rare or None,
+        }
+        told = {key: value for key, value in more.items() if value is not None}
+        return {"description": self.text, "x-takes": takes, **told}
 
 
 class Example(NamedTuple):

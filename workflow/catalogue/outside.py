@@ -139,7 +139,16 @@ WAITING: Final[Mapping[str, Entry]] = {
                 "The steps behind the port `remind` run so often while the question is open.", example="24h"
             ),
             "escalate": Note(
-                'Who may answer too after some time: `{"after": "48h", "to": ["ann"]}`.', rare=True
+                "Who may answer too (`to`), when nobody has for some time (`after`).",
+                rare=True,
+                parts=(
+                    (
+                        "after",
+                        "duration",
+                        Note("How long the question stays with its approvers alone.", example="48h"),
+                    ),
+                    ("to", "texts", Note("Logins, or groups as `group:NAME`.")),
+                ),
             ),
             "needed": Note("How many people have to agree.", 1, rare=True),
             "not_starter": Note(

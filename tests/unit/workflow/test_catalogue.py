@@ -138,6 +138,14 @@ def test_every_field_of_a_step_says_what_it_is_and_what_it_takes() -> None:
             assert field == "label" or schema["x-takes"] in ("expression", "template", "plain")
 
 
+def test_the_keys_around_the_data_are_described_too() -> None:
+    schema = workflow_schema()
+    records = [schema["$defs"]["policy"], schema["$defs"]["inputs"]["additionalProperties"]]
+    for level in schema["then"], schema["else"]:
+        records += [level, *(level["properties"][name]["items"] for name in ("nodes", "edges"))]
+    assert all(field["description"] for record in records for field in record["properties"].values())
+
+
 async def test_every_choice_that_is_offered_is_known_to_its_step_and_others_still_load() -> None:
     for name, level in AT_LEVELS:
         for field, schema in workflow_schema()["$defs"][f"level{level}.{name}"]["properties"].items():

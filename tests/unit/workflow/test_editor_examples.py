@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from node.caller import Caller, acting_as
+from node.coordinator.checking import check_payload
 from tests.level2_rig import level2, output
 from workflow import codec
 from workflow.values import from_json
@@ -25,8 +26,10 @@ ANSWER = {"approved": True, "share": 50}
 
 
 @pytest.mark.parametrize("path", sorted(FOLDER.glob("*.json")), ids=lambda path: path.stem)
-async def test_an_example_runs_with_its_samples(path: Path) -> None:
+async def test_an_example_has_no_warning_and_runs_with_its_samples(path: Path) -> None:
     workflow: dict[str, Any] = json.loads(path.read_text())
+    report = check_payload(path.read_text())
+    assert (report.problems, report.warnings) == ((), ())
     inputs = workflow["_samples"]["inputs"] | ({"patience": "1ms"} if path.stem == "waiting" else {})
     async with level2() as node:
         view = await node.start(workflow, inputs)

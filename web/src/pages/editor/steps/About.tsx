@@ -18,7 +18,8 @@ export function About({ node, onChange }: AboutProps) {
   if (!own) return null
   const called = own.name === "task" ? typeNamed(types, node.data?.step) : undefined
   const type = called?.user ? called : own
-  const ports = own.ports?.length === 0 ? [] : portsOf(node, [], level).filter((port) => port !== "error")
+  const ports =
+    own.ports?.length === 0 ? [] : portsOf(node, [], level).filter((port) => port && port !== "error")
   const reachesOut = !type.outside.startsWith("Nothing")
   const canTake = !type.user && own.name !== "task" && Object.keys(type.example).length > 0
   const take = () => {

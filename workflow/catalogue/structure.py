@@ -1,0 +1,39 @@
+"""The keys of a payload around the data of its steps."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+WORKFLOW: Final[Mapping[str, str]] = {
+    "language": "The level of the language. Write new workflows at level 2.",
+    "workflow_id": "A name of your own, which its executions carry.",
+    "inputs": "What a start is asked for, by name. Steps read it as `inputs.NAME`.",
+    "policy": "How many executions run at once, and how often one begins.",
+    "nodes": "The steps.",
+    "edges": "What leads from one step to the next.",
+}
+STEP: Final[Mapping[str, str]] = {
+    "id": "Its name, which no other step has. Expressions read its result as `node.ID`.",
+    "type": "A built-in type or one of the node's own (GET /v1/step-types). Without it the data tells.",
+    "data": "The fields of its type.",
+    "policy": "Its retries, limits and queue.",
+}
+EDGE: Final[Mapping[str, str]] = {
+    "id": "An editor's own.",
+    "source": "The id of the step that it leaves.",
+    "target": "The id of the step that it leads to.",
+    "sourceHandle": "The port at which it leaves. At level 2 every step has the port `error`.",
+    "condition": "An old name of `sourceHandle`.",
+    "targetHandle": "An editor's own.",
+}
+DECLARED_FIELD: Final[Mapping[str, str]] = {
+    "type": "The kind of its value; `bytes` is a file.",
+    "required": "Whether it has to be given, unless it has a default.",
+    "default": "Its value when none is given.",
+    "title": "What forms show in place of its name.",
+    "description": "What forms show below it.",
+    "label": "An old name of `title`.",
+    "choices": "The values that it may have.",
+    "format": "Of a text: several lines, a date, or a date with a time.",
+}

@@ -1,0 +1,113 @@
+"""The JSON Schema of policies, of a step and of a whole workflow: a part of workflow/schema.py."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from workflow import policy
+from workflow.catalogue.entry import Note
+from workflow.catalogue.policies import POLICY, WORKFLOW_POLICY
+from workflow.messages import RetryPolicy
+from workflow.policy import WorkflowPolicy
+
+Json = dict[str, Any]
+
+
+def policy_schema() -> Json:
+    """Of a step."""
+    seconds: Json = {"type": ["number", "null"], "minimum": 0, "maximum": policy.seconds_max}
+    defaults = RetryPolicy()
+    retry: Json = {
+        "type": ["object", "null"],
+        "properties": {
+            "max_attempts": {
+                "type": ["integer", "null"],
+                "minimum": 1,
+                "maximum": policy.attempts_max,
+                "default": 3,
+            },
+            "initial_interval_s": {**seconds, "default": defaults.initial_interval_s},
+            "max_interval_s": {**seconds, "default": defaults.max_interval_s},
+            "multiplier": {
+                "type": ["number", "null"],
+                "minimum": 1,
+                "maximum": 1000,
+                "default": defaults.multiplier,
+            },
+            "jitter": {"type": ["number", "null"], "minimum": 0, "maximum": 1, "default": defaults.jitter},
+            "non_retryable": {"type": "array", "items": {"type": "string"}},
+        },
+        "additionalProperties": False,
+    }
+    schema = {
+        "type": "object",
+        "properties": {
+            "retry": retry,
+            "timeout_s": seconds,
+            "schedule_to_start_s": seconds,
+            "heartbeat_s": seconds,
+            "queue": {"type": ["string", "null"], "minLength": 1, "maxLength": 200},
+            "labels": {
+                "type": ["object", "null"],
+                "additionalProperties": {"type": "string"},
+                "maxProperties": policy.labels_max,
+            },
+            "priority": {"type": ["integer", "null"], "minimum": 0, "maximum": 9},
+            "effect": {"enum": ["pure", "read", "write", None]},
+            "on_exhausted": {"enum": ["fail", "pause", "dead_letter"], "default": "fail"},
+            **_flow(),
+        },
+        "additionalProperties": False,
+    }
+    return _described(schema, POLICY)
+
+
+def _described(record: Json, notes: Mapping[str, Note], above: str = "") -> Json:
+    """The schema of an object with the notes of its fields, which go by their dotted paths."""
+    fields = {}
+    for name, field in record["properties"].items():
+        note = notes[above + name]
+        inner = _described(field, notes, f"{above}{name}.") if "properties" in field else field
+        fields[name] = inner | note.keywords("expression" if name == "key" else "plain")
+    return {**record, "properties": fields}
+
+
+def limits_schema() -> Json:
+    """Of a whole workflow."""
+    flow = _flow()
+    schema = {
+        "type": ["object", "null"],
+        "properties": {name: flow[name] for name in WorkflowPolicy._fields},
+        "additionalProperties": False,
+    }
+    return _described(schema, WORKFLOW_POLICY)
+
+
+def _flow() -> Json:
+    """Of language level 2."""
+    key: Json = {
+        "type": ["string", "null"],
+        "minLength": 1,
+        "maxLength": policy.key_chars_max,
+    }
+
+    def part(required: list[str], **properties: Json) -> Json:
+        return {
+            "type": ["object", "null"],
+            "properties": {"key": key, **properties},
+            "required": required,
+            "additionalProperties": False,
+        }
+
+    weight = {"type": ["number", "null"], "minimum": policy.weight_min, "maximum": policy.weight_max}
+    most = {"type": "integer", "minimum": 1, "maximum": policy.concurrency_max}
+    on_full = {"enum": ["queue", "cancel_oldest", "reject"], "default": "queue"}
+    per_second = {"type": "number", "minimum": 1e-6, "maximum": policy.per_second_max}
+    burst = {"type": ["integer", "null"], "minimum": 1, "maximum": policy.burst_max, "default": 1}
+    return {
+        "hedge": {"type": "boolean", "default": False},
+        "fairness": part([], weight=weight),
+        "concurrency": part(["max"], max=most, on_full=on_full),
+        "rate": part(["per_second"], per_second=per_second, burst=burst),
+    }
