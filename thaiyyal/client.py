@@ -512,11 +512,13 @@ class Client:
         answer = await self._connection.call("GET", "/v1/workflows", query=query)
         return tuple(workflow_of(item) for item in answer["workflows"]), answer["cursor"]
 
-    async def validate(self, workflow: Mapping[str, Any] | str | bytes) -> Mapping[str, Any]:
-        """`{"valid", "error", "problems": [{"path", "message", "code"}], "steps_total"}`."""
-        answer = await self._connection.call(
-            "POST", "/v1/workflows:validate", body={"workflow": payload_of(workflow)}
-        )
+    async def validate(
+        self, workflow: Mapping[str, Any] | str | bytes, *, cluster: bool = False
+    ) -> Mapping[str, Any]:
+        """`{"valid", "error", "problems": [{"path", "message", "code"}], "steps_total"}`. With `cluster` also `runs`
+        and `obstacles`: what keeps this cluster from running it at present."""
+        body = {"workflow": payload_of(workflow), **({"cluster": True} if cluster else {})}
+        answer = await self._connection.call("POST", "/v1/workflows:validate", body=body)
         return _mapping(answer)
 
     async def status(self) -> Mapping[str, Any]:
@@ -824,9 +826,11 @@ class SyncClient:
         """See Client.list_workflows."""
         return self._wait(self._client.list_workflows(**filters))
 
-    def validate(self, workflow: Mapping[str, Any] | str | bytes) -> Mapping[str, Any]:
+    def validate(
+        self, workflow: Mapping[str, Any] | str | bytes, *, cluster: bool = False
+    ) -> Mapping[str, Any]:
         """See Client.validate."""
-        return self._wait(self._client.validate(workflow))
+        return self._wait(self._client.validate(workflow, cluster=cluster))
 
     def status(self) -> Mapping[str, Any]:
         """See Client.status."""

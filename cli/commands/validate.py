@@ -1,19 +1,26 @@
 """Check workflow files without running them: every problem with its line.
 
-Needs no node. Exit status 1 when a file has a problem; warnings do not count.
+Needs no node, unless --cluster asks one whether it would run them at present.
+Exit status 1 when a file has a problem; warnings do not count.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable, Mapping
+from dataclasses import asdict
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from cli import exits
 from cli.files import NoDocument, read_workflow_file
-from cli.options import json_option, workflow_files
+from cli.options import json_option, node_option, workflow_files
 from cli.output import err_console, out_console, print_json
 from workflow.places import Place
+
+if TYPE_CHECKING:
+    from workflow.source import Source
 
 SECTION = "Run workflows"
 ORDER = 30
@@ -24,12 +31,21 @@ ORDER = 30
 @click.option(
     "--load", "modules", metavar="MODULE", multiple=True, help="A Python module with step types of your own."
 )
+@click.option(
+    "--cluster",
+    is_flag=True,
+    help="Check as the cluster would start it: with its modules, secrets, queues and rules.",
+)
+@node_option
 @json_option
-def command(files: tuple[str, ...], modules: tuple[str, ...], as_json: bool) -> None:
-    from cli.local import load_user_types
-    from node.coordinator.checking import check_payload
-
-    user_types = load_user_types(modules)
+def command(
+    files: tuple[str, ...], modules: tuple[str, ...], cluster: bool, addresses: list[str], as_json: bool
+) -> None:
+    if cluster and modules:
+        raise click.UsageError(
+            "--cluster checks with the modules that the nodes have loaded: leave out --load"
+        )
+    check = partial(_at_cluster, addresses) if cluster else _checker(modules)
     reports: list[dict[str, Any]] = []
     for file in files:
         try:
@@ -39,59 +55,77 @@ def command(files: tuple[str, ...], modules: tuple[str, ...], as_json: bool) -> 
             if not as_json:
                 out_console().print(error.message)
             continue
-        report = check_payload(source.json, user_types)
-        problems = [(problem, source.place_of(problem.path)) for problem in report.problems]
-        warnings: list[tuple[str, str, Place | None]] = [
-            (warning.path, warning.message, warning.place) for warning in source.warnings
-        ]
-        warnings += [(found.path, found.message, source.place_of(found.path)) for found in report.warnings]
-        reports.append(
-            {
-                "file": file,
-                "valid": report.valid,
-                "steps_total": report.steps_total,
-                "problems": [
-                    {
-                        "path": problem.path,
-                        "line": place.line if place else None,
-                        "column": place.column if place else None,
-                        "message": problem.message,
-                        "code": problem.code,
-                    }
-                    for problem, place in problems
-                ],
-                "warnings": [
-                    {
-                        "path": path,
-                        "line": place.line if place else None,
-                        "column": place.column if place else None,
-                        "message": message,
-                    }
-                    for path, message, place in warnings
-                ],
-            }
-        )
-        if as_json:
-            continue
-        if report.valid and "nodes" in source.value:
-            count = report.steps_total
-            out_console().print(f"{file}: valid, {count} step{'' if count == 1 else 's'}")
-        for problem, place in problems:
-            at = problem.path or "workflow"
-            out_console().print(f"{_position(file, place)}: {at}: {problem.message}")
-        for path, message, place in warnings:
-            at = f"{path}: " if path else ""
-            out_console().print(f"{_position(file, place)}: warning: {at}{message}")
+        reports.append(_placed(file, source, check(source.json)))
+        if not as_json:
+            _show(reports[-1], is_workflow="nodes" in source.value)
     if as_json:
         print_json(reports if len(reports) > 1 else reports[0])
-    wrong = sum(1 for report in reports if not report["valid"])
+    wrong = sum(1 for report in reports if not report.get("runs", report["valid"]))
     if wrong:
         if not as_json:
-            count = sum(len(report["problems"]) for report in reports)
+            count = sum(len(report["problems"]) + len(report.get("obstacles", ())) for report in reports)
             err_console().print(
                 f"{count} problem{'s' if count != 1 else ''} in {wrong} of {len(files)} files"
             )
         raise SystemExit(exits.NOT_OK)
+
+
+def _checker(modules: tuple[str, ...]) -> Callable[[str], Mapping[str, Any]]:
+    """What answers as a node does, in this process."""
+    from cli.local import load_user_types
+    from node.coordinator.checking import check_payload
+
+    user_types = load_user_types(modules)
+
+    def check(payload: str) -> Mapping[str, Any]:
+        report = check_payload(payload, user_types)
+        return {
+            "valid": report.valid,
+            "steps_total": report.steps_total,
+            "problems": [asdict(problem) for problem in report.problems],
+            "warnings": [{"path": found.path, "message": found.message} for found in report.warnings],
+        }
+
+    return check
+
+
+def _at_cluster(addresses: list[str], payload: str) -> Mapping[str, Any]:
+    from cli.questions import PATIENT_ONCE, ask
+
+    return ask(addresses, lambda client: client.validate(payload, cluster=True), retry=PATIENT_ONCE)
+
+
+def _placed(file: str, source: Source, answer: Mapping[str, Any]) -> dict[str, Any]:
+    """The report of a file: an answer with the lines and columns of its findings."""
+
+    def at(found: Mapping[str, Any], place: Place | None) -> dict[str, Any]:
+        line, column = (place.line, place.column) if place else (None, None)
+        return {"path": found["path"], "line": line, "column": column, **found}
+
+    report = {"file": file, **{key: answer[key] for key in ("valid", "runs", "steps_total") if key in answer}}
+    for key in ("problems", "obstacles", "warnings", "unchecked"):
+        if key in answer:
+            report[key] = [at(found, source.place_of(found["path"])) for found in answer[key]]
+    report["warnings"][:0] = [
+        at({"path": found.path, "message": found.message}, found.place) for found in source.warnings
+    ]
+    return report
+
+
+def _show(report: Mapping[str, Any], *, is_workflow: bool) -> None:
+    def line(found: Mapping[str, Any], what: str) -> None:
+        where = report["file"] + (f":{found['line']}:{found['column']}" if found["line"] is not None else "")
+        advice = f". {found['advice']}" if "advice" in found else ""
+        out_console().print(f"{where}: {what}{found['message']}{advice}")
+
+    if report["valid"] and is_workflow:
+        count = report["steps_total"]
+        runs = {None: "", True: "; it runs", False: "; it would not run at present"}[report.get("runs")]
+        out_console().print(f"{report['file']}: valid, {count} step{'' if count == 1 else 's'}{runs}")
+    for found in (*report["problems"], *report.get("obstacles", ())):
+        line(found, f"{found['path'] or 'workflow'}: ")
+    for found in (*report["warnings"], *report.get("unchecked", ())):
+        line(found, f"warning: {found['path']}: " if found["path"] else "warning: ")
 
 
 def _of_no_document(file: str, error: NoDocument) -> dict[str, Any]:
@@ -104,7 +138,3 @@ def _of_no_document(file: str, error: NoDocument) -> dict[str, Any]:
         "code": "workflow_invalid",
     }
     return {"file": file, "valid": False, "steps_total": 0, "problems": [problem], "warnings": []}
-
-
-def _position(file: str, place: Place | None) -> str:
-    return file if place is None else f"{file}:{place.line}:{place.column}"

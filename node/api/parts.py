@@ -13,7 +13,7 @@ from node.cluster.payloads.opening import Opening
 from node.cluster.payloads.service import PayloadService
 from node.cluster.questions import Ask
 from node.cluster.vault_keeper import VaultKeeper
-from node.coordinator.checking import CheckReport
+from node.coordinator.checking import Check
 from node.coordinator.engine import Engine
 from node.coordinator.state.audit_records import Reported
 from node.errors import Unavailable
@@ -36,7 +36,7 @@ class ApiParts:
     settings: ApiSettings
     authenticator: Authenticator  # who gets in
     trusted: Callable[[], str]  # the certificate (PEM) that clients of the API can trust; "" without one
-    check: Callable[[bytes], CheckReport]  # a payload's problems, by the rules that a start applies
+    check: Check  # a payload's problems, by the rules that a start applies
     step_types: Callable[[], Sequence[Mapping[str, Any]]]
     facts: Callable[[], Mapping[str, Any]]  # at least `version`; goes into /v1/status
     figures: Callable[[], Mapping[str, Any]]  # for /metrics alone, by the paths of its table

@@ -10,13 +10,14 @@ from __future__ import annotations
 import difflib
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import Protocol
 
 from node.errors import Problem
 from workflow import payload
 from workflow.definition import Definition, LoadError
 from workflow.findings import findings
-from workflow.plan import compile_plan
+from workflow.plan import Plan, compile_plan
 from workflow.steps.base import StepType
 from workflow.steps.registry import LEVEL1
 
@@ -34,16 +35,31 @@ class CheckReport:
     steps_total: int = 0
     loads: bool = True  # False: the original's decoder refuses it
     warnings: tuple[Problem, ...] = ()  # what runs, and hardly does what was meant
+    plan: Plan | None = field(default=None, compare=False, repr=False)
 
 
-def check_payload(raw: bytes | str, user_types: Mapping[str, StepType] | None = None) -> CheckReport:
-    """Check a payload against the built-in step types and `user_types`. Never raises for what is in it."""
-    registry = {**LEVEL1, **(user_types or {})}
+class Check(Protocol):
+    """`check_payload` with the step types of a node."""
+
+    def __call__(self, raw: bytes, /, *, elsewhere: Mapping[str, StepType] | None = None) -> CheckReport: ...
+
+
+def check_payload(
+    raw: bytes | str,
+    user_types: Mapping[str, StepType] | None = None,
+    *,
+    elsewhere: Mapping[str, StepType] | None = None,
+) -> CheckReport:
+    """Check a payload against the built-in step types and `user_types`. Never raises for what is in it.
+
+    `elsewhere`: stand-ins for types that only other nodes have."""
+    registry = {**(elsewhere or {}), **LEVEL1, **(user_types or {})}
     try:
         definition = payload.load(raw, registry=registry)
     except LoadError as error:
         return CheckReport(False, error.text, _problems(error), loads=False)
     problems: list[Problem] = []
+    plan = None
     warnings: tuple[Problem, ...] = ()
     try:
         plan = compile_plan(definition)
@@ -58,7 +74,7 @@ def check_payload(raw: bytes | str, user_types: Mapping[str, StepType] | None = 
         warnings += _no_workflow(raw)
     if problems:
         return CheckReport(False, problems[0].message, tuple(problems), steps_total, warnings=warnings)
-    return CheckReport(True, "", (), steps_total, warnings=warnings)
+    return CheckReport(True, "", (), steps_total, warnings=warnings, plan=plan)
 
 
 def _no_workflow(raw: bytes | str) -> tuple[Problem, ...]:

@@ -137,6 +137,7 @@ class Assembly:
             coordinator=coordinator,
             payloads=self.payloads,
             vault=self.vault,
+            user_types=user_types,
             api_url=lambda: self.place.for_everybody(links.address),
             tracer=self.tracer,
             on_lines=self._take_lines,

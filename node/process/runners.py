@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -25,10 +25,12 @@ from node.process.settings import NodeSettings
 from node.process.spans import tell_task
 from node.telemetry.tracing import Tracer
 from node.worker.agent import WorkerAgent
+from node.worker.means import means_of
 from node.worker.messages import LogLine
 from node.worker.pool import WorkerPool
 from node.worker.resizing import follow_load, slot_bounds
 from node.worker.session import WorkerInfo
+from workflow.steps.base import StepType
 
 log = logging.getLogger(__name__)
 
@@ -47,6 +49,7 @@ class Runners:
         coordinator: Coordinator | None,
         payloads: PayloadService,
         vault: VaultKeeper,
+        user_types: Mapping[str, StepType],
         api_url: Callable[[], str],
         tracer: Tracer | None,
         on_lines: Callable[[list[LogLine]], None],
@@ -58,6 +61,7 @@ class Runners:
         self._coordinator = coordinator
         self._vault = vault
         self._signal_links = LinkSource(vault, api_url)
+        masters = settings.master_keys
         self.agent = agent = WorkerAgent(
             links.tasks,
             WorkerInfo(
@@ -69,6 +73,7 @@ class Runners:
                 queues=list(settings.cluster.queues) or None,
                 labels=dict(settings.cluster.labels),
                 level=schema().level,
+                means=means_of(settings.worker, user_types, masters.ids() if masters is not None else ()),
             ),
             on_leader=links.watch.set,
             on_time=coordinator.leader.observe_time if coordinator is not None else None,

@@ -22,6 +22,7 @@ import msgspec
 from msgspec import Struct
 
 from node.identity.node_roles import NodeRole, may_send
+from node.worker.means import Means
 from node.worker.messages import TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
 
 log = logging.getLogger(__name__)
@@ -43,6 +44,7 @@ class WorkerInfo(Struct, frozen=True, array_like=True, kw_only=True):
     queues: list[str] | None = None  # None: every queue
     labels: dict[str, str] = {}
     level: int = 1  # the highest feature level that it speaks
+    means: Means | None = None  # no part of its record; earlier releases tell none
 
 
 class Lead(Struct, frozen=True, array_like=True, tag=1):

@@ -105,7 +105,7 @@ def _request(step: Step, data: Mapping[str, Any], state: RunState, services: Ser
     settings = services.settings
     method = method_of(data)
     named = _named_client(data, services)
-    url = _url(data, named)
+    url = address_of(data, named)
     try:
         check_url(url, settings)
     except UrlRefused as error:
@@ -168,7 +168,7 @@ def client_secrets(name: Any, clients: Mapping[str, NamedClient]) -> frozenset[s
     return frozenset().union(*found)
 
 
-def _url(data: Mapping[str, Any], named: NamedClient | None) -> str:
+def address_of(data: Mapping[str, Any], named: NamedClient | None) -> str:
     """The address asked for, as it is written but for dots that lead up. Under a named client it stays below the base
     URL, whose host gets the client's headers."""
     url = _PASSED_OVER.sub("", str(data["url"]))

@@ -37,8 +37,10 @@ _SCHEMAS: Final[dict[str, Json]] = {
             "code": TEXT,
             "line": {"type": ["integer", "null"], "description": "In a text of YAML; from 1, as `column`."},
             "column": {"type": ["integer", "null"]},
+            "position": {"type": "integer", "description": "In the text at `path`: code points, from 0."},
+            "advice": {"type": "string", "description": "What to do."},
         },
-        optional=("line", "column"),
+        optional=("line", "column", "position", "advice"),
     ),
 }
 

@@ -324,6 +324,7 @@ class RemoteWorkers:
         )
         worker = self._leader.scheduler.workers[remote.peer]
         worker.slots, worker.votes = info.slots, info.role == "voter"
+        worker.means = info.means
         worker.is_near = remote.peer == self._node_id
         remote.is_attached = True
         self.adopted_sessions_total += bool(remote.report.running or remote.report.ended)

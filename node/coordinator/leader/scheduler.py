@@ -41,6 +41,7 @@ from node.coordinator.leader.lanes import (
 )
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import Attempt, AttemptKey, Stage
+from node.worker.means import Means
 from node.worker.messages import TaskFrame
 
 SHORT_S: Final = 0.0002
@@ -135,6 +136,7 @@ class Worker:
         "is_near",
         "labels",
         "left",
+        "means",
         "queues",
         "reserved",
         "running",
@@ -160,6 +162,7 @@ class Worker:
         self.capacity = capacity
         self.queues = queues  # None: all
         self.labels = dict(labels or {})
+        self.means: Means | None = None
         self.running: dict[AttemptKey, Ready] = {}
         self.reserved: dict[AttemptKey, None] = {}  # grants asked for: they will need a slot
         self.window = window  # None: all that it takes

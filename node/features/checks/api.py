@@ -16,6 +16,8 @@ from node.api.router import Route
 from node.api.server import Call
 from node.coordinator.checking import CheckReport
 from node.errors import Problem
+from node.features.checks.places import Finding
+from node.features.checks.starting import Outlook, outlook_of
 from node.rights.permissions import Permission
 from workflow.places import Place
 from workflow.source import SourceInvalid, decode_text, read_source
@@ -30,6 +32,7 @@ class ValidateBody(Struct, frozen=True, forbid_unknown_fields=True):
     """`POST /v1/workflows:validate`."""
 
     workflow: WorkflowObject
+    cluster: bool = False
 
 
 @Route(
@@ -44,15 +47,33 @@ class ValidateBody(Struct, frozen=True, forbid_unknown_fields=True):
 async def validate(call: Call) -> AnyReply:
     """Every problem of a payload, with its place.
 
-    A body of YAML is the workflow itself: the answer has it as JSON too.
+    A body of YAML is the workflow itself: the answer has it as JSON too. With `cluster` it also says what keeps this
+    cluster from running it at present, for this caller.
     """
     kind = call.request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
     if kind in _YAML_TYPES:
         answer = await asyncio.to_thread(_checked_text, await call.any_body(), call.node.check)
         return Reply(as_json(answer))
     fields = await call.read(ValidateBody)
+    if fields.cluster:
+        return Reply(as_json(_outlook_object(await outlook_of(call, bytes(fields.workflow)))))
     report = await asyncio.to_thread(call.node.check, bytes(fields.workflow))
     return Reply(as_json(report_object(report)))
+
+
+def _outlook_object(outlook: Outlook) -> dict[str, Any]:
+    return report_object(outlook.report) | {
+        "runs": outlook.report.valid and not outlook.obstacles,
+        "problems": [_finding_object(found) for found in outlook.faults],
+        "obstacles": [_finding_object(found) for found in outlook.obstacles],
+        "unchecked": [_finding_object(found) for found in outlook.unchecked],
+    }
+
+
+def _finding_object(found: Finding) -> dict[str, Any]:
+    shown = {"path": found.path, "message": found.message, "code": found.code or "workflow_invalid"}
+    advice = {"advice": found.advice} if found.advice else {}
+    return {**shown, **advice, **({} if found.position is None else {"position": found.position})}
 
 
 def _checked_text(body: bytes, check: Callable[[bytes], CheckReport]) -> dict[str, Any]:
@@ -109,10 +130,21 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "description": "What runs, and hardly does what was meant.",
             },
             "steps_total": COUNT,
+            "runs": {"type": "boolean", "description": "With `cluster`: it is valid, and has no obstacle."},
+            "obstacles": {
+                "type": "array",
+                "items": ref("ProblemItem"),
+                "description": "With `cluster`: what keeps it from running at present.",
+            },
+            "unchecked": {
+                "type": "array",
+                "items": ref("ProblemItem"),
+                "description": "With `cluster`: what could not be told.",
+            },
             "workflow": {
                 "description": "Of a text of YAML: the JSON that it means; null when it cannot be read."
             },
         },
-        optional=("workflow",),
+        optional=("workflow", "runs", "obstacles", "unchecked"),
     ),
 }

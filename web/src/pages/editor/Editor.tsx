@@ -51,7 +51,7 @@ export function Editor(start: Opened) {
     live: false,
   })
   const definition = useMemo(() => definitionOf(drawing), [drawing])
-  const checked = useValidation(definition)
+  const checked = useValidation(definition, true)
   const verdict = useMemo(
     () => checked && { ...checked, warnings: [...(doubts ?? []), ...checked.warnings] },
     [checked, doubts],

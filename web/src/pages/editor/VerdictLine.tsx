@@ -7,7 +7,7 @@ import { useEditing } from "./editing"
 function headOf(verdict: Verdict | undefined): [look: string, text: string] {
   if (!verdict?.isCurrent) return ["is-pending", "Checking…"]
   if (verdict.faults.length) return ["is-failed", "To be mended:"]
-  if (verdict.obstacles.length) return ["is-waiting", "It can be saved, but would not run here at present:"]
+  if (verdict.obstacles.length) return ["is-waiting", "It would not run here at present:"]
   return ["is-completed", verdict.warnings.length ? "It runs, but look at this:" : "It runs"]
 }
 

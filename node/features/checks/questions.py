@@ -1,0 +1,78 @@
+"""What the leader knows of how a start would go at present."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from node.cluster.questions import Question
+from node.identity.master_keys import ID_BYTES
+from node.tenants import own_tenant
+from node.worker.means import Means
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class Taker(Struct, frozen=True, array_like=True):
+    """A node that is given steps. `means`: where `Situation.means` has its own; earlier releases tell none."""
+
+    id: str
+    queues: list[str] | None  # None: all
+    labels: dict[str, str]
+    means: int | None
+    rests: bool = False  # it lives, and is paused or draining
+
+
+class Situation(Struct, frozen=True, array_like=True, kw_only=True):
+    """For one tenant. It names nodes: not all of it is for every caller."""
+
+    takers: list[Taker]
+    means: list[Means]  # each once: most nodes are started alike
+    leader: Taker | None
+    level: int
+    levels: dict[str, int]  # what the members speak
+    paused_queues: list[str]
+    secrets: dict[str, str]  # each with the id of the master key that opens it
+    sealed_by: list[str]  # master keys that open the tenant's values
+    is_full: bool  # the leader's store cannot be written
+
+
+class GetSituation(Question[Situation], frozen=True):
+    """For the caller's tenant."""
+
+    method = "engine.situation"
+    asked_by = "any node"
+
+    async def answer(self, leader: Coordinator) -> Situation:
+        state, members = leader.state, leader.state.membership.members
+        means: list[Means] = []
+        takers: list[Taker] = []
+        own = None
+        for worker in leader.leader.scheduler.workers.values():
+            member = members.get(worker.id)
+            if worker.means is not None and worker.means not in means:
+                means.append(worker.means)
+            taker = Taker(
+                worker.id,
+                None if worker.queues is None else sorted(worker.queues),
+                worker.labels,
+                None if worker.means is None else means.index(worker.means),
+                member is not None and (member.draining or member.paused is not None),
+            )
+            own = taker if worker.is_near else own
+            if worker.slots > 0:
+                takers.append(taker)
+        rows = {key: row.value[:ID_BYTES].hex() for key, row in state.vault.of_tenant(own_tenant()).items()}
+        return Situation(
+            takers=takers,
+            means=means,
+            leader=own,
+            level=leader.cluster_level(),
+            levels={id: member.level for id, member in members.items()},
+            paused_queues=list(state.paused_queues),
+            secrets={name: master for (kind, name), master in rows.items() if kind == "secret"},
+            sealed_by=sorted({master for (kind, _), master in rows.items() if kind == "key"}),
+            is_full=leader.storage_problem is not None,
+        )

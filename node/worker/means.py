@@ -1,0 +1,61 @@
+"""What the steps on a node can reach and use, as it tells each leader: for checks of a workflow before its start.
+
+It holds for as long as the node's process lives, is no part of the replicated state, and decides nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from importlib.util import find_spec
+
+from msgspec import Struct
+
+from node.worker.settings import WorkerSettings
+from workflow.level2.http import client_secrets
+from workflow.steps import uris
+from workflow.steps.base import Settings, StepType
+
+
+class ClientMeans(Struct, frozen=True, array_like=True):
+    """A named client without its credentials."""
+
+    base_url: str
+    secrets: tuple[str, ...] = ()  # that its headers read
+
+
+class Means(Struct, frozen=True, array_like=True, kw_only=True):
+    """Of one node."""
+
+    allowed: tuple[str, ...] = ()  # the settings `allow_…` that are on
+    allowed_domains: tuple[str, ...] = ()
+    clients: dict[str, ClientMeans] = {}
+    step_types: dict[str, str] = {}  # those in Python, with their effects
+    extras: tuple[str, ...] = ()
+    masters: tuple[str, ...] = ()  # ids of its master keys
+
+    def address_rules(self) -> Settings:
+        """As `http` steps there have them."""
+        return Settings.from_config(
+            {name: name in self.allowed for name in _RULES} | {"allowed_domains": list(self.allowed_domains)}
+        )
+
+
+_RULES = ("allow_http", "allow_localhost", "allow_private_ips", "allow_link_local", "allow_cloud_metadata")
+
+
+def means_of(settings: WorkerSettings, user_types: Mapping[str, StepType], masters: Sequence[str]) -> Means:
+    """Of this node."""
+    clients = settings.http_clients
+    return Means(
+        allowed=tuple(name for name in _RULES if getattr(settings.language, name)),
+        allowed_domains=settings.language.allowed_domains,
+        clients={
+            name: ClientMeans(
+                uris.shown(client.base_url, strict=True), tuple(sorted(client_secrets(name, clients)))
+            )
+            for name, client in clients.items()
+        },
+        step_types={name: step_type.effect for name, step_type in user_types.items()},
+        extras=("excel",) if find_spec("openpyxl") is not None else (),
+        masters=tuple(masters),
+    )

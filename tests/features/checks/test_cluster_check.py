@@ -1,0 +1,286 @@
+"""What the check says of a workflow is what a real start of it then does, on nodes that were started differently.
+
+v0 leads and takes `default`, without --allow-http. w0 takes `net` and `both`: it may call public addresses, and has
+neither the master key nor openpyxl. w1 takes `near` and `both`: it may call this machine, and alone has the step `rare`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cluster_process import Cluster, eventually
+from thaiyyal.answers import ExecutionFailed
+from thaiyyal.client import SyncClient
+from thaiyyal.errors import ApiError
+
+STEP = 'from thaiyyal import step_type\n\n@step_type("{}", effect="read")\ndef step():\n    return 1\n'
+Json = dict[str, Any]
+
+
+def command(arguments: list[str]) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [sys.executable, "-m", "cli.main", *arguments], capture_output=True, text=True, check=False
+    )
+
+
+class Counting(BaseHTTPRequestHandler):
+    asked = 0
+
+    def do_GET(self) -> None:
+        Counting.asked += 1
+        self.send_response(204)
+        self.end_headers()
+
+    def log_message(self, *_: Any) -> None:
+        pass
+
+
+@pytest.fixture(scope="module")
+def url() -> Iterator[str]:
+    with ThreadingHTTPServer(("127.0.0.1", 0), Counting) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory, url: str) -> Iterator[Cluster]:
+    folder = tmp_path_factory.mktemp("checks")
+    (folder / "common_steps.py").write_text(STEP.format("common"))
+    (folder / "rare_steps.py").write_text(STEP.format("rare"))
+    (folder / "no_excel.py").write_text('import sys\nsys.modules["openpyxl"] = None\n')
+    shop = {"base_url": f"{url}/v1", "headers": {"X-Key": "{{ secrets.KEPT }}"}}
+    lost = {"base_url": url, "headers": {"X-Key": "{{ secrets.LOST }}"}}
+    (folder / "clients.json").write_text(json.dumps({"shop": shop, "lost": lost}))
+    key = folder / "key"
+    key.write_text(command(["encryption", "new-key"]).stdout)
+    key.chmod(0o600)
+    path = os.pathsep.join([str(folder), os.environ.get("PYTHONPATH", "")])
+    nodes = Cluster(folder, options=("--slots", "1"), env={"PYTHONPATH": path})
+    with_key, common = f"--master-key-file {key}", "--load common_steps"
+    try:
+        nodes.add("v0", options=f"--queues default {with_key} {common}".split())
+        nodes.add("w0", options="--queues net,both --allow-http --load no_excel".split())
+        near = f"--allow-http --allow-localhost --http-clients {folder / 'clients.json'} --labels gpu=yes"
+        nodes.add("w1", options=f"--queues near,both {near} {with_key} {common} --load rare_steps".split())
+        nodes.wait_formed(voters=1, up=3)
+        with nodes.client() as client:
+            client.set_secret("KEPT", "very-secret")
+            child = of("number", value=1) | {"inputs": {"size": {"required": True, "choices": ["S"]}}}
+            client.register_workflow(child, workflow_id="child")
+            client.register_workflow(of("http", url=url), workflow_id="caller")
+        yield nodes
+    finally:
+        nodes.close()
+
+
+@pytest.fixture
+def client(cluster: Cluster) -> Iterator[SyncClient]:
+    with cluster.nodes["v0"].client() as made:
+        yield made
+
+
+def of(type: str, queue: str | None = None, labels: Json | None = None, **data: Any) -> Json:
+    policy = {"queue": queue, "labels": labels, "retry": {"max_attempts": 1}}
+    return {"language": 2, "nodes": [{"id": "a", "type": type, "data": data, "policy": policy}]}
+
+
+def after(first: Json, second: Json) -> Json:
+    nodes = [first["nodes"][0], second["nodes"][0] | {"id": "b"}]
+    return {"language": 2, "nodes": nodes, "edges": [{"source": "a", "target": "b"}]}
+
+
+def obstacles(client: SyncClient, workflow: Json) -> list[tuple[str, str]]:
+    answer = client.validate(workflow, cluster=True)
+    assert answer["valid"], answer
+    assert answer["runs"] == (not answer["obstacles"])
+    return [(found["path"].removeprefix("nodes[0]."), found["code"]) for found in answer["obstacles"]]
+
+
+SECRET = {"X-Key": "is {{ secrets.KEPT }}"}
+ROWS = of("expression", expression="[{a: 1}]")
+
+
+@pytest.mark.parametrize(
+    "workflow",
+    [
+        of("http", "near", {"gpu": "yes", "prefer:ssd": "yes"}, url="URL/a", headers=SECRET),
+        of("http", "near", client="shop", url="/orders/{{ 1 }}"),
+        of("http", "near", url="{{ 'URL' }}/a"),
+        of("common", "near"),
+        of("rare", "near") | {"language": 1},
+        of("sub_workflow", workflow_id="child", inputs={"size": "S"}),
+        after(ROWS, of("format", output_type="EXCEL")),
+    ],
+)
+def test_what_is_said_to_run_does(client: SyncClient, url: str, workflow: Json) -> None:
+    workflow = json.loads(json.dumps(workflow).replace("URL", url))
+    asked = Counting.asked
+    assert obstacles(client, workflow) == []
+    assert Counting.asked == asked
+    assert client.run(workflow, timeout_s=30).error is None
+
+
+@pytest.mark.parametrize(
+    ("workflow", "path", "code", "failure"),
+    [
+        (of("http", url="{{ 'URL' }}"), "data.url", "http_not_allowed", "not allowed"),
+        (of("http", "net", url="URL"), "data.url", "url_refused", "localhost"),
+        (of("http", "net", url="URL") | {"language": 1}, "data.url", "url_refused", "localhost"),
+        (of("http", "net", url="URL/{{ 1 }}"), "data.url", "url_refused", "localhost"),
+        (of("http", "near", url="orders"), "data.url", "url_refused", "scheme"),
+        (of("http", "near", client="shop", url="../x"), "data.url", "url_refused", "leaves the base"),
+        (of("http", "near", client="shpo", url="/"), "data.client", "http_client_unknown", "no HTTP client"),
+        (of("http", "near", client="lost", url="/"), "data.client", "secret_missing", "no secret"),
+        (of("http", "near", url="URL", query={"k": "{{ secrets.X }}"}), "data.query.k", "secret_missing", "no secret"),
+        (of("http", "net", url="{{ 'URL' }}", headers=SECRET), "data.headers.X-Key", "key_missing", "master key"),
+        (of("common", "net"), "type", "module_missing", "common"),
+        (of("task", "net", step="common"), "data.step", "module_missing", "common"),
+        (after(of("common"), of("number", "net", value=1)), "type", "module_missing", "common"),
+        (after(ROWS, of("format", "net", output_type="excel")), "nodes[1].data.output_type", "extra_missing", "openpyxl"),
+        (of("sub_workflow", workflow_id="nobody"), "data.workflow_id", "workflow_missing", "is registered"),
+        (of("sub_workflow", workflow_id="child", version=2), "data.version", "workflow_missing", "no version 2"),
+        (of("sub_workflow", workflow_id="child", inputs={}), "data.inputs", "inputs_invalid", "is required"),
+        (of("sub_workflow", workflow_id="child", inputs={"size": "M"}), "data.inputs.size", "inputs_invalid", "one of"),
+        (of("sub_workflow", workflow_id="caller"), "data.workflow_id", "http_not_allowed", "not allowed"),
+    ],
+)  # fmt: skip
+def test_an_obstacle_is_what_a_run_fails_of(
+    client: SyncClient, url: str, workflow: Json, path: str, code: str, failure: str
+) -> None:
+    workflow = json.loads(json.dumps(workflow).replace("URL", url))
+    assert obstacles(client, workflow) == [(path, code)]
+    assert "obstacles" not in client.validate(workflow)
+    with pytest.raises(ExecutionFailed, match=failure):
+        client.run(workflow, timeout_s=30)
+
+
+def waits_for(client: SyncClient, workflow: Json, code: str) -> None:
+    id = client.start(workflow).id
+
+    def waits() -> bool:
+        why = client.why(id)
+        assert code in [each["code"] for each in why["reasons"]], why
+        return True
+
+    eventually(waits, timeout_s=20, what=code)
+    client.cancel(id)
+
+
+@pytest.mark.parametrize(
+    ("workflow", "path"),
+    [
+        (of("number", "gpu", value=1), "policy.queue"),
+        (of("number", "net", {"gpu": "yes"}, value=1), "policy.labels"),
+    ],
+)
+def test_a_step_that_no_worker_takes_waits(client: SyncClient, workflow: Json, path: str) -> None:
+    assert obstacles(client, workflow) == [(path, "no_worker")]
+    waits_for(client, workflow, "no_worker")
+
+
+def test_a_paused_queue_or_worker_is_an_obstacle_until_it_goes_on(
+    cluster: Cluster, client: SyncClient
+) -> None:
+    workflow = of("number", "net", value=1)
+    client.pause_queue("net")
+    assert obstacles(client, workflow) == [("policy.queue", "queue_paused")]
+    waits_for(client, workflow, "queue_paused")
+    client.pause_queue("net", on=False)
+    pause = f"/v1/cluster/members/{cluster.ids['w0']}/pause"
+    cluster.nodes["v0"].request("POST", pause, {})
+    assert obstacles(client, workflow) == [("policy.queue", "workers_paused")]
+    waits_for(client, workflow, "workers_paused")
+    cluster.nodes["v0"].request("POST", pause, {"on": False})
+    assert obstacles(client, workflow) == []
+
+
+def test_modules_count_where_it_runs_whichever_node_is_asked(cluster: Cluster) -> None:
+    with cluster.nodes["w0"].client() as lacking, cluster.nodes["w1"].client() as having:
+        assert not lacking.validate(of("common"))["valid"]
+        assert obstacles(lacking, of("common")) == []
+        assert lacking.run(of("common"), timeout_s=30).error is None
+        assert having.validate(of("rare", "near"))["valid"]
+        assert obstacles(having, of("rare", "near")) == [
+            ("type", "module_missing")
+        ]  # the leader has to load it
+        with pytest.raises(ApiError, match="rare"):
+            having.start(of("rare", "near"))
+
+
+def test_a_tenant_is_told_of_its_own_things_and_of_no_node_by_name(
+    cluster: Cluster, client: SyncClient, url: str
+) -> None:
+    workflow = after(of("http", "both", url=url, headers=SECRET), of("sub_workflow", workflow_id="child"))
+    told = client.validate(workflow, cluster=True)["obstacles"][0]
+    assert f"node {cluster.ids['w0']} (of 2 that may get it)" in told["message"]
+    assert "--allow-localhost" in told["advice"]
+    token = client.access.create_token("viewer", role="viewer", tenant="other").text
+    with SyncClient(cluster.nodes["w1"].address, token=token) as other:
+        answer = other.validate(workflow, cluster=True)
+        codes = [found["code"] for found in answer["obstacles"]]
+        assert codes == ["forbidden", "url_refused", "secret_missing", "workflow_missing"]
+        assert not [id for id in cluster.ids.values() if id in json.dumps(answer)]
+        with pytest.raises(ApiError, match="may not|needs"):
+            other.start(workflow)
+
+
+def test_a_rule_that_refuses_the_start_is_an_obstacle(cluster: Cluster, client: SyncClient) -> None:
+    token = client.access.create_token("ruled", role="admin", tenant="ruled").text
+    workflow = of("sub_workflow", workflow_id="payout")
+    with SyncClient(cluster.nodes["v0"].address, token=token) as ruled:
+        ruled.register_workflow(of("number", value=1), workflow_id="payout")
+        assert obstacles(ruled, workflow) == []
+        ruled.access.put_rules(
+            '@id("no") forbid (principal, action == Action::"executions:start", resource == Workflow::"payout");'
+        )
+        assert obstacles(ruled, workflow) == [("data.workflow_id", "forbidden")]
+        with pytest.raises(ApiError, match="rule no forbids"):
+            ruled.start(workflow)
+
+
+def test_all_faults_are_named_at_once_at_their_fields_and_characters(client: SyncClient) -> None:
+    cases = [{"when": "true", "output_path": "x"}, {"when": "1 + * 2", "output_path": "y"}]
+    steps = [
+        of("set", values={"fine": "{{ 1 }}", "total": "ä {{  1 + * }}", "list": ["{{ 1"]}),
+        of("switch", cases=cases),
+        of("set", values={"x": "{{ 1 + node.nobody }}"}),
+    ]
+    nodes = [step["nodes"][0] | {"id": id} for step, id in zip(steps, "abc", strict=True)]
+    edges = [{"source": "a", "target": "z"}, {"source": "b", "target": "c", "sourceHandle": "x"}]
+    workflow = {"language": 2, "nodes": nodes, "edges": edges}
+    problems = client.validate(workflow, cluster=True)["problems"]
+    assert [(found["path"], found.get("position")) for found in problems] == [
+        ("nodes[0].data.values.total", 10),
+        ("nodes[0].data.values.list[0]", 0),
+        ("nodes[1].data.cases[1].when", 4),
+        ("edges[0].target", None),
+        ("nodes[2].data.values.x", 7),
+    ]
+    plain = [found["path"] for found in client.validate(workflow)["problems"]]
+    assert plain == ["nodes[0].data.values", "nodes[1].data.cases", "edges[0].target"]
+    assert obstacles(client, {"language": 2}) == []
+    half = client.validate(after(of("set"), of("number", "gpu", value=1)), cluster=True)
+    assert (len(half["problems"]), len(half["obstacles"])) == (1, 1)
+
+
+def test_the_command_says_each_obstacle_with_its_line(cluster: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "flow.yaml"
+    file.write_text(
+        "language: 2\nnodes:\n- id: a\n  type: number\n  data: {value: 1}\n  policy: {queue: gpu}\n"
+    )
+    assert command(["validate", str(file)]).returncode == 0
+    result = command(["validate", "--cluster", "-n", cluster.nodes["v0"].address, str(file)])
+    assert result.returncode == 1
+    told = " ".join(result.stdout.split())
+    assert ":6:19: nodes[0].policy.queue: no live worker takes the queue gpu. Start one with" in told

@@ -1,0 +1,33 @@
+"""While members of an earlier release are there, the check says what a start is refused for."""
+
+from __future__ import annotations
+
+import pytest
+
+from node.errors import Conflict, Unavailable
+from node.features.checks.obstacles import Obstacles
+from node.features.checks.questions import Situation, Taker
+from tests.level2_rig import level2
+from workflow.payload import load
+from workflow.plan import compile_plan
+
+TITLED = {
+    "language": 2,
+    "inputs": {"n": {"title": "N"}},
+    "nodes": [{"id": "a", "type": "number", "data": {"value": 1}}],
+}
+
+
+async def test_a_title_of_an_input_waits_for_the_feature_level() -> None:
+    old = Taker("old", None, {}, None)
+    situation = Situation(
+        takers=[old], means=[], leader=old, level=5, levels={"old": 5, "new": 6},
+        paused_queues=[], secrets={}, sealed_by=[], is_full=False,
+    )  # fmt: skip
+    said = Obstacles(compile_plan(load(TITLED)), situation, names_nodes=True)
+    assert [(found.path, found.advice) for found in said.found] == [("inputs.n.title", "Upgrade node old.")]
+    assert [found.code for found in said.unchecked] == ["earlier_release"]
+    async with level2(level=5) as it:
+        for attempt in (it.start(TITLED), it.register("titled", TITLED)):
+            with pytest.raises((Conflict, Unavailable), match=r"an input has `title`; .* feature level 6"):
+                await attempt
