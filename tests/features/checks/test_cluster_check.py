@@ -1,7 +1,7 @@
 """What the check says of a workflow is what a real start of it then does, on nodes that were started differently.
 
 v0 leads and takes `default`, without --allow-http. w0 takes `net` and `both`: it may call public addresses, and has
-neither the master key nor openpyxl. w1 takes `near` and `both`: it may call this machine, and alone has the step `rare`.
+neither the master key nor openpyxl. w1 takes `near` and `both`: it may call this machine, and alone has `rare`.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, url: str) -> Iterator[Clus
     with_key, common = f"--master-key-file {key}", "--load common_steps"
     try:
         nodes.add("v0", options=f"--queues default {with_key} {common}".split())
-        nodes.add("w0", options="--queues net,both --allow-http --load no_excel".split())
+        nodes.add("w0", options=["--queues", "net,both", "--allow-http", "--load", "no_excel"])
         near = f"--allow-http --allow-localhost --http-clients {folder / 'clients.json'} --labels gpu=yes"
         nodes.add("w1", options=f"--queues near,both {near} {with_key} {common} --load rare_steps".split())
         nodes.wait_formed(voters=1, up=3)
@@ -147,7 +147,7 @@ def test_what_is_said_to_run_does(client: SyncClient, url: str, workflow: Json) 
         (of("common", "net"), "type", "module_missing", "common"),
         (of("task", "net", step="common"), "data.step", "module_missing", "common"),
         (after(of("common"), of("number", "net", value=1)), "type", "module_missing", "common"),
-        (after(ROWS, of("format", "net", output_type="excel")), "nodes[1].data.output_type", "extra_missing", "openpyxl"),
+        (after(ROWS, of("format", "net", output_type="excel")), "nodes[1].data.output_type", "extra_missing", "Excel"),
         (of("sub_workflow", workflow_id="nobody"), "data.workflow_id", "workflow_missing", "is registered"),
         (of("sub_workflow", workflow_id="child", version=2), "data.version", "workflow_missing", "no version 2"),
         (of("sub_workflow", workflow_id="child", inputs={}), "data.inputs", "inputs_invalid", "is required"),
@@ -200,6 +200,11 @@ def test_a_paused_queue_or_worker_is_an_obstacle_until_it_goes_on(
     pause = f"/v1/cluster/members/{cluster.ids['w0']}/pause"
     cluster.nodes["v0"].request("POST", pause, {})
     assert obstacles(client, workflow) == [("policy.queue", "workers_paused")]
+    eventually(
+        lambda: ("net", 0) in [(q["name"], q["slots"]) for q in client.queues()],
+        timeout_s=20,
+        what="no slots",
+    )
     waits_for(client, workflow, "workers_paused")
     cluster.nodes["v0"].request("POST", pause, {"on": False})
     assert obstacles(client, workflow) == []
@@ -231,7 +236,7 @@ def test_a_tenant_is_told_of_its_own_things_and_of_no_node_by_name(
         codes = [found["code"] for found in answer["obstacles"]]
         assert codes == ["forbidden", "url_refused", "secret_missing", "workflow_missing"]
         assert not [id for id in cluster.ids.values() if id in json.dumps(answer)]
-        with pytest.raises(ApiError, match="may not|needs"):
+        with pytest.raises(ApiError, match="needs"):
             other.start(workflow)
 
 

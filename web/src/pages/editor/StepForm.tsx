@@ -40,7 +40,9 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
       say(`${node.id} keeps its id: ${wanted ? `another step is called ${wanted}` : "it needs one"}.`)
     if (!isFree || !(await onRename(wanted))) setId(node.id)
   }
-  const faults = verdict?.faults.filter(({ step }) => step === node.id) ?? []
+  const faults = [...(verdict?.faults ?? []), ...(verdict?.obstacles ?? [])].filter(
+    ({ step }) => step === node.id,
+  )
   const told = {
     faults: faults.filter((fault) => !isAtField(fault, schema, schemas.policy)),
     warnings: verdict?.warnings ?? [],

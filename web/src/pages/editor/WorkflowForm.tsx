@@ -9,6 +9,7 @@ import { SelectField } from "../../parts/SimpleFields"
 import { TextArea } from "../../parts/TextArea"
 import { useEditing } from "./editing"
 import { PolicyForm } from "./fields/PolicyForm"
+import { flawsOf } from "./fields/typed"
 import { Declarations, type Move } from "./inputs/Declarations"
 import { type Declared, withSampleOf } from "./inputs/declaring"
 import { useRenaming } from "./inputs/useRenaming"
@@ -37,7 +38,10 @@ export function WorkflowForm() {
     .find((key) => !LEVEL1_KEYS.includes(key))
   return (
     <Panel title="Workflow">
-      <StepFindings verdict={{ faults: own.filter((one) => !ofInputs.includes(one)) }} step="" />
+      <StepFindings
+        verdict={{ faults: own.filter(({ path }) => !/^(inputs\.|policy\.\w+\.)/.test(path)) }}
+        step=""
+      />
       <TextArea
         label="Title"
         isLine
@@ -77,7 +81,7 @@ export function WorkflowForm() {
         <Fold title="How many run at once, and how often" open={!!rest.policy}>
           <PolicyForm
             isOfWorkflow
-            flaws={[]}
+            flaws={flawsOf(own, "policy")}
             value={(rest.policy ?? {}) as Record<string, Json>}
             onChange={(policy) => set("policy", Object.keys(policy).length ? policy : undefined)}
           />

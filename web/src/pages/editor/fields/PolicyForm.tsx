@@ -70,6 +70,21 @@ const WORDS: Record<string, Schema> = {
   hedge: rare("Hedge", "A second worker may run it when it takes longer than 95 of 100 did. Not for writes."),
 }
 
+const OF_WORKFLOW: Record<string, Schema> = {
+  concurrency: {
+    ...WORDS.concurrency,
+    properties: { ...WORDS.concurrency.properties, max: { title: "Executions at once" } },
+  },
+  rate: {
+    ...WORDS.rate,
+    properties: {
+      ...WORDS.rate.properties,
+      per_second: { title: "Starts in a second" },
+      burst: rare("Starts in a burst"),
+    },
+  },
+}
+
 const OF_LEVEL_2 = ["concurrency", "rate", "fairness", "hedge"]
 
 function worded(schema: Schema, words: Schema = { "x-rare": true }): Schema {
@@ -94,7 +109,8 @@ const WITHIN = { field: "policy", hasTemplates: false }
 export function PolicyForm({ isOfWorkflow, ...props }: PolicyFormProps) {
   const { schemas, level } = useEditing()
   const given = isOfWorkflow ? schemas.workflow_policy : schemas.policy
-  const schema = useMemo(() => worded(given ?? {}, { properties: WORDS }), [given])
+  const properties = isOfWorkflow ? OF_WORKFLOW : WORDS
+  const schema = useMemo(() => worded(given ?? {}, { properties }), [given, properties])
   const skip = level === 1 ? OF_LEVEL_2.filter((name) => !(name in props.value)) : []
   return <SchemaForm {...props} schema={schema} skip={skip} within={WITHIN} />
 }
