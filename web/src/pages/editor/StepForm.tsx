@@ -51,38 +51,37 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
     <Panel title={node.id} onRemove={onRemove}>
       <StepFindings verdict={told} step={node.id} />
       <About node={node} onChange={onChange} />
-      <div className="field">
-        <label htmlFor="step-id">Id</label>
-        <input
-          id="step-id"
-          value={id}
-          aria-invalid={!isFree}
-          onChange={(event) => setId(event.target.value)}
-          onKeyDown={(event) => event.key === "Enter" && event.currentTarget.blur()}
-          onBlur={() => void rename()}
-        />
-        <small className={isFree ? "" : "bad"}>
-          {isFree
-            ? "Expressions that name it follow: node.<id>"
-            : wanted
-              ? "Another step has this id."
-              : "A step needs an id."}
-        </small>
-      </div>
-      <div className="field">
-        <label htmlFor="step-type">Type</label>
-        <select
-          id="step-type"
-          value={node.type ?? ""}
-          onChange={({ target }) => onChange({ ...node, type: target.value })}
-        >
-          {!types.some(({ name }) => name === node.type) && (
-            <option value={node.type ?? ""}>{node.type || "not given"}</option>
+      <div className="named">
+        <div className="field">
+          <label htmlFor="step-id">Id</label>
+          <input
+            id="step-id"
+            title="Expressions that name it follow: node.<id>"
+            value={id}
+            aria-invalid={!isFree}
+            onChange={(event) => setId(event.target.value)}
+            onKeyDown={(event) => event.key === "Enter" && event.currentTarget.blur()}
+            onBlur={() => void rename()}
+          />
+          {!isFree && (
+            <small className="bad">{wanted ? "Another step has this id." : "A step needs an id."}</small>
           )}
-          {types.map(({ name }) => (
-            <option key={name}>{name}</option>
-          ))}
-        </select>
+        </div>
+        <div className="field">
+          <label htmlFor="step-type">Type</label>
+          <select
+            id="step-type"
+            value={node.type ?? ""}
+            onChange={({ target }) => onChange({ ...node, type: target.value })}
+          >
+            {!types.some(({ name }) => name === node.type) && (
+              <option value={node.type ?? ""}>{node.type || "not given"}</option>
+            )}
+            {types.map(({ name }) => (
+              <option key={name}>{name}</option>
+            ))}
+          </select>
+        </div>
       </div>
       <StepFields node={node} schema={schema} faults={faults} onChange={onChange} />
       {edges}

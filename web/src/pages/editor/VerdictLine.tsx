@@ -12,8 +12,9 @@ function headOf(verdict: Verdict | undefined): [look: string, text: string] {
 }
 
 export function VerdictLine() {
-  const { verdict, choose } = useEditing()
-  const [look, text] = headOf(verdict)
+  const { verdict, choose, drawing } = useEditing()
+  const isEmpty = !drawing.steps.length && !verdict?.faults.length
+  const [look, text] = isEmpty ? ["is-pending", "No steps yet"] : headOf(verdict)
   return (
     <div className="verdict" role="status" aria-busy={!verdict?.isCurrent} tabIndex={0}>
       <span className={`status ${look}`}>

@@ -121,9 +121,7 @@ function WritesDialog({ wish, steps, onClose }: WishProps & { steps: Place[] }) 
               <button
                 type="button"
                 aria-label={`Give ${path} its answer instead`}
-                onClick={() =>
-                  setAsking({ about: "pin", step: path, then: isOf(wish, path) ? undefined : wish })
-                }
+                onClick={() => setAsking({ about: "pin", step: path, then: wish })}
               >
                 Give its answer instead…
               </button>
@@ -140,10 +138,6 @@ function WritesDialog({ wish, steps, onClose }: WishProps & { steps: Place[] }) 
     </Dialog>
   )
 }
-
-/** A step that is tried itself runs, pinned or not: once it has its answer, nothing is left to try. */
-const isOf = (wish: Wish, step: string) =>
-  (wish.kind === "try" || wish.kind === "up to") && wish.step === step
 
 function ValuesDialog({ wish, steps, onClose }: WishProps & { steps: Place[] }) {
   const { definition } = useEditing()

@@ -12,10 +12,25 @@ import { triedStep } from "./outcomes"
 import { useRun } from "./useRunning"
 
 export function RunLine() {
-  const { choose } = useEditing()
+  const { choose, story } = useEditing()
   const { runs, isLive, stop, setAsking } = useRun()
   const [run] = runs
-  if (!run) return null
+  const others = (
+    <button className="quiet" onClick={() => setAsking({ about: "source" })}>
+      Values of another run…
+    </button>
+  )
+  if (!run)
+    return (
+      story.base && (
+        <section className="run-line" aria-label="Last run">
+          <p className="line">
+            <span className="hint">Not run here yet</span>
+            <span className="end">{others}</span>
+          </p>
+        </section>
+      )
+    )
   const { execution, tried } = run
   const { id, status, created_at, finished_at, final_output, tags } = execution
   const step = triedStep(run)
@@ -41,9 +56,7 @@ export function RunLine() {
               </button>
             </If>
           )}
-          <button className="quiet" onClick={() => setAsking({ about: "source" })}>
-            Values of another run…
-          </button>
+          {others}
         </span>
       </p>
       <Why execution={execution} onChoose={choose} />

@@ -63,7 +63,7 @@ export function StepResult({ step }: { step: string }) {
             {stale.has(step) && <span className="hint">before the last change</span>}
           </span>
         ) : (
-          <span className="hint">It has not run yet.</span>
+          <span className="hint">Not run yet</span>
         )}
         <span className="end">
           {!isPinned && outcome?.value !== undefined && (
@@ -100,9 +100,7 @@ export function StepResult({ step }: { step: string }) {
         )}
         {isPinned && (
           <>
-            <p className="hint">
-              Pinned: in the editor it gives this, and runs only when it is tried itself.
-            </p>
+            <p className="hint">Pinned: in the editor the steps behind it get this.</p>
             <JsonView value={results[step]} name={`pinned value of ${step}`} />
           </>
         )}

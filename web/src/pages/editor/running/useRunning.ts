@@ -104,8 +104,10 @@ export function useRunning(draft: string, definition: Definition, first: string 
     } catch (error) {
       if (!(error instanceof Problem)) throw error
       const { code, places: steps } = error
-      if (code === "values_missing") setAsking({ about: "values", wish, steps })
-      else if (code === "inputs_invalid" && !wish.inputs) setAsking({ about: "inputs", wish })
+      const isOfInputs = steps.every(({ path }) => /^inputs\b/.test(path))
+      const wantsInputs = code === "inputs_invalid" || (code === "values_missing" && isOfInputs)
+      if (wantsInputs && !wish.inputs) setAsking({ about: "inputs", wish })
+      else if (code === "values_missing" && !wantsInputs) setAsking({ about: "values", wish, steps })
       else if (code !== "would_write") throw error
       else if (steps.some(({ path }) => isAsked(wish, path))) setAsking({ about: "writes", wish, steps })
       else {
@@ -145,7 +147,7 @@ export function useRunning(draft: string, definition: Definition, first: string 
         note: waitsFor,
         runs: rounds?.join("/"),
         value: value === undefined ? undefined : brief(value),
-        error: error?.message,
+        error: error?.message.replace(/^(error executing node \S+|\w+\.\S+): /, ""), // where, the canvas says itself
         port: portTaken(value),
         isStale: stale.has(id),
       })
