@@ -1,0 +1,127 @@
+"""Run, try and correct in the editor, against a server that counts what reaches it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from tests.browser.conftest import Scene
+from tests.browser.drawing import choose, last_run, open_drawing, press, result_of, step_on
+from tests.browser.test_editing import menu
+from tests.ledger import Ledger, ledger
+
+
+@pytest.fixture
+def bank() -> Iterator[Ledger]:
+    with ledger() as counting:
+        yield counting
+
+
+def refund(bank: Ledger, *, receipt: str = "input.receipt") -> dict[str, Any]:
+    pay = {"method": "POST", "url": bank.url("pay"), "body": {"amount": "{{ input.amount }}"}}
+    return {
+        "language": 2,
+        "workflow_id": "refund",
+        "inputs": {"price": {"type": "number", "required": True}},
+        "nodes": [
+            {"id": "order", "type": "set", "data": {"values": {"amount": "{{ inputs.price * 2 }}"}}},
+            {"id": "pay", "type": "http", "data": pay},
+            {"id": "told", "type": "expression", "data": {"expression": f'"receipt " + {receipt}'}},
+        ],
+        "edges": [{"source": "order", "target": "pay"}, {"source": "pay", "target": "told"}],
+    }
+
+
+def dialog(page: Page) -> Locator:
+    return page.get_by_role("dialog")
+
+
+def run_with_price(page: Page, price: str) -> None:
+    page.keyboard.press("Control+Enter")
+    dialog(page).get_by_label("price").fill(price)
+    press(dialog(page), "Run")
+
+
+def test_a_step_is_tried_with_pinned_values_and_writes_only_when_that_is_confirmed(
+    editor: Page, bank: Ledger
+) -> None:
+    open_drawing(editor, refund(bank))
+    choose(editor, "order")
+    press(editor, "Type a result…")
+    dialog(editor).get_by_label("Result").fill('{"amount": 77}')
+    press(dialog(editor), "Pin it")
+    choose(editor, "told")
+    press(editor, "Try")
+    expect(dialog(editor).get_by_role("button", name="Type the value of pay")).to_be_visible()
+    press(dialog(editor), "Run up to here")
+    dialog(editor).get_by_label("price").fill("1")
+    press(dialog(editor), "Go on")
+    expect(dialog(editor)).to_contain_text(f"POST {bank.url('pay')}")
+    press(dialog(editor), "Give pay its answer instead")
+    dialog(editor).get_by_label("Result").fill('{"receipt": 5}')
+    press(dialog(editor), "Pin it")
+    expect(result_of(editor, "told")).to_contain_text("receipt 5")
+    assert bank.attempts == []
+
+    choose(editor, "pay")
+    press(editor, "Unpin")
+    press(editor, "Try")
+    press(dialog(editor), "Send nothing")
+    press(editor, "Try")
+    expect(dialog(editor)).to_contain_text("Nothing has been sent yet")
+    assert bank.attempts == []
+    press(dialog(editor), "Send it")
+    expect(result_of(editor, "pay")).to_contain_text("receipt")
+    assert [attempt.body for attempt in bank.attempts] == [{"amount": 77}]
+
+    with editor.expect_download() as saved:
+        menu(editor, "Download as a file")
+    assert json.loads(saved.value.path().read_text())["_samples"] == {"results": {"order": {"amount": 77}}}
+
+
+def test_a_failed_step_is_corrected_and_the_payment_before_it_is_not_made_again(
+    editor: Page, bank: Ledger
+) -> None:
+    open_drawing(editor, refund(bank, receipt="input.reciept"))
+    run_with_price(editor, "21")
+    expect(last_run(editor)).to_have_text("failed")
+    assert "#/editor" in editor.url
+    expect(step_on(editor, "order")).to_contain_text('{"amount":42}')
+    expect(step_on(editor, "told")).to_contain_text("no field 'reciept'")
+
+    choose(editor, "told")
+    editor.get_by_label("expression *").fill('"receipt " + input.receipt')
+    press(editor, "Correct")
+    expect(last_run(editor)).to_have_text("completed")
+    expect(result_of(editor, "told")).to_contain_text("receipt 1")
+    assert len(bank.attempts) == 1
+
+    editor.reload()
+    expect(step_on(editor, "told")).to_contain_text("receipt 1")
+    choose(editor, "order")
+    press(editor, "Correct")
+    expect(dialog(editor)).to_contain_text("Send it again?")
+    assert len(bank.attempts) == 1
+
+
+def test_an_execution_opens_as_it_was_drawn_and_is_not_run_again_without_a_look(
+    editor: Page, studio: Scene, bank: Ledger
+) -> None:
+    with studio.cluster.client() as client:
+        ran = client.run(refund(bank), inputs={"price": 4})
+        other = client.run(refund(bank), inputs={"price": 500})
+    editor.goto(f"/#/executions/{ran.id}")
+    editor.get_by_role("link", name="Edit").click()
+    expect(step_on(editor, "order")).to_contain_text('{"amount":8}')
+
+    press(editor, "Values of another run…")
+    dialog(editor).get_by_role("button", name=other.id[-10:]).click()
+    expect(step_on(editor, "order")).to_contain_text('{"amount":1000}')
+    press(editor, "Run")
+    expect(dialog(editor)).to_contain_text("started elsewhere")
+    expect(dialog(editor).get_by_label("price")).to_have_value("500")
+    assert len(bank.attempts) == 2
