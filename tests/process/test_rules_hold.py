@@ -80,9 +80,11 @@ class Things(NamedTuple):
     def path(self, route: Route, *, ended: bool = False) -> str:
         """Of a route, about these."""
         area = route.path.split("/")[2] if route.path.count("/") > 2 else ""
-        id = {"executions": self.ended if ended else self.waiting, "dead-letters": self.letter}.get(
-            area, self.name
-        )
+        id = {
+            "executions": self.ended if ended else self.waiting,
+            "trials": self.ended,
+            "dead-letters": self.letter,
+        }.get(area, self.name)
         if "/backfills/" in route.path:
             id = self.backfill
         path = route.path.replace("{id}", quote(id))
@@ -170,7 +172,12 @@ def body_of(route: Route, about: Things) -> Any:
     """One with which the route does something, to these things."""
     workflow = {"language": 2, "nodes": [], "edges": []}
     start = {"workflow_id": about.name}
+    nodes = [{"id": "s", "type": "expression", "data": {"expression": "inputs"}}]
+    tried = {"workflow": {**workflow, "nodes": nodes}, "step": "s", "execution": about.ended}
     return {
+        "lookAtStep": tried,
+        "evaluateText": {**tried, "text": "inputs"},
+        "startTrial": tried,
         "startExecution": start,
         "startExecutions": {"executions": [start]},
         "forkExecution": {"from_step": f"{about.name}-waits"},

@@ -14,9 +14,10 @@ from typing import Any, Final, Literal, NamedTuple
 from workflow import payload
 from workflow.definition import LoadError, Problem
 from workflow.inputs import bind_inputs
+from workflow.trials.asked import Asked, Fed, Lacks
 from workflow.trials.drawing import Link, reach
 from workflow.trials.given import GIVEN, INDEXES, KEPT, PICK, PREFIX, STATE, TRIAL, state_value
-from workflow.trials.known import Asked, Fed, Known, Lacks, is_failure
+from workflow.trials.known import Known, is_failure
 from workflow.trials.runs import Path, Run, as_input, is_apart, loop_id
 from workflow.trials.standing import is_same_value, standing
 from workflow.trials.writes import what_it_does, writes
@@ -94,7 +95,7 @@ class _Deriving:
             lacks |= missing
             for name in uses.steps:
                 self._hand(known, name, has_value=name in state.results)
-            if uses.state:
+            if uses.state and (step_id == self.step or not drawing.touches_state(self.step)):
                 self.given[STATE] = state_value(state)
         scope: Known | None = known
         while scope is not None and scope.loop:
@@ -164,6 +165,8 @@ class _Deriving:
     def _to_end(self) -> str | None:
         """All of it, but for what is pinned and what stands of the execution that is corrected."""
         drawing, runs, self.is_whole = self.drawing, self.asked.runs, True
+        if drawing.passed_over:
+            raise _refusal("workflow_graph_invalid", drawing.passed_over[:told_max])
         run = next((each for each in runs if each.is_whole), runs[0] if runs else None)
         inputs = Known(replace(self.asked, runs=())).inputs
         if run is not None and self.asked.inputs is None:
@@ -311,7 +314,7 @@ class _Deriving:
             self.edges += [Link(loop, name, None, -1), Link(name, f"{name}:end", "item", -1)]
             inner = [name]
         if self.around:
-            self.given[INDEXES] = [float(index) for index in self._path(self.around[-1])]
+            self.given[INDEXES] = [self.drawing.index_in(loop, self._path(loop)[-1]) for loop in self.around]
 
     # --- the whole
 

@@ -62,6 +62,8 @@ class Drawing:
         self.steps: dict[str, Drawn] = {}
         self.into: dict[str, list[Link]] = {}
         self.out_of: dict[str, list[Link]] = {}
+        self.passed_over: list[Problem] = []
+        """Steps and edges that have no place in the graph."""
         self._loaded: dict[str, Step | LoadError] = {}
         self._uses: dict[str, Uses] = {}
         for index, node in enumerate(self._array("nodes", payload.steps_max)):
@@ -76,10 +78,10 @@ class Drawing:
         self._find_scopes()
 
     def field(self, found: Mapping[str, Any], name: str) -> Any:
-        """At level 1 keys match in any case."""
-        if name in found or self.level == 2:
+        """At level 1 keys match in any case, and the last one counts."""
+        if self.level == 2:
             return found.get(name)
-        return next((value for key, value in found.items() if fold(key) == fold(name)), None)
+        return next((value for key, value in reversed(list(found.items())) if fold(key) == fold(name)), None)
 
     def _array(self, name: str, most: int) -> list[Any]:
         found = self.field(self.tree, name)
@@ -91,6 +93,7 @@ class Drawing:
     def _add_step(self, index: int, node: Any) -> None:
         step_id = self.field(node, "id") if isinstance(node, dict) else None
         if type(step_id) is not str or not step_id or step_id in self.steps:
+            self.passed_over.append(Problem(f"nodes[{index}].id", "must be a text that no other step has"))
             return
         data, kind = self.field(node, "data"), self.field(node, "type")
         data = data if isinstance(data, dict) else {}
@@ -102,7 +105,11 @@ class Drawing:
         if not isinstance(edge, dict):
             return
         source, target, handle = (self.field(edge, name) for name in ("source", "target", "sourceHandle"))
-        if not all(type(end) is str and end in self.steps for end in (source, target)):
+        there = [type(end) is str and end in self.steps for end in (source, target)]
+        if not all(there):
+            if any(there):
+                end = "target" if there[0] else "source"
+                self.passed_over.append(Problem(f"edges[{index}].{end}", "must be the id of a step"))
             return
         handle = handle if handle is not None else self.field(edge, "condition")
         handle = handle if type(handle) is str else None
@@ -156,6 +163,10 @@ class Drawing:
         """Whether the edge is taken by this result of its source."""
         rule = inputs_of if self.level == 1 else gather_guarded if self.is_guard(link.target) else gather
         return rule([(link.source, link.handle)], {link.source: value}) is not None
+
+    def index_in(self, loop: str, number: int) -> float:
+        """`index` in its body, for this item: each round of a `while_loop` is the only item that it has."""
+        return 0.0 if self.steps[loop].type == "while_loop" else float(number)
 
     def loops_around(self, step_id: str) -> list[str]:
         """Outermost first."""

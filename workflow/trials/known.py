@@ -7,85 +7,31 @@ were taken: whoever works on that branch wants to see it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
 from functools import cached_property
-from types import MappingProxyType
-from typing import Any, Final, NamedTuple
-from urllib.parse import quote
+from typing import Any, Final
 
 from workflow.definition import LoadError
 from workflow.errors import WorkflowError
 from workflow.level2.control import caught_error, error_value
 from workflow.level2.plan import ERROR_PORT
 from workflow.steps.base import RunState, Services, Step, StepFailed, StepType, Suspend
-from workflow.trials.drawing import SAMPLES, Drawing, Link, reach
+from workflow.trials.asked import Asked, Fed, Feed, Lacks, Outcome, TooMuchWork
+from workflow.trials.drawing import SAMPLES, Link, reach
 from workflow.trials.given import no_such_item
 from workflow.trials.runs import Path, Run, is_apart
+from workflow.trials.stand_ins import SAMPLE_ID, harmless_services, notice
 from workflow.trials.uses import Uses
-from workflow.values import Value
+from workflow.values import Value, with_floats
 
 steps_computed_max: Final = 5000
 """For one question, each round of a loop counted: a tenth of a second for usual steps."""
 NO_VALUE: Final[Any] = object()
-SAMPLE_ID: Final = "0" * 26
 _ONLY_WAIT: Final = frozenset({"delay", "rate_limiter", "throttle", "for_each", "while_loop"})
 _ALL_INPUTS: Final = frozenset({"operation", "text_operation", "join", "parallel", "zip", "transform"})
 _TOO_MUCH: Final = "it is too much work to be computed beside the editor; try it, or pin a value"
 _TOO_BIG: Final = "its value is too big to be computed with beside the editor; try the step"
-
-Lacks = Mapping[str, str]
-"""Why there is no value: a step, or `inputs.NAME` -> what is the matter with it."""
-
-
-class TooMuchWork(BaseException):
-    """What `Asked.bounded` raises. No Exception: steps must not take it for their own failure."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class Asked:
-    """Where values come from. `runs`: the first that has one counts; `item`: in each loop, outermost first; `inputs`
-    go before the pinned ones, and `bound_inputs` take the place of all; `bounded` stands around all that computes."""
-
-    drawing: Drawing
-    now: Callable[[], datetime]
-    runs: Sequence[Run] = ()
-    item: Path = ()
-    inputs: Mapping[str, Any] | None = None
-    bound_inputs: dict[str, Value] | None = None
-    bounded: Callable[[], AbstractContextManager[None]] = nullcontext
-
-
-class Outcome(NamedTuple):
-    """Of one step. `is_reached` None: that depends on a value that lacks. `is_recorded`: a run has given it."""
-
-    value: Value
-    is_reached: bool | None
-    lacks: Lacks = MappingProxyType({})
-    is_recorded: bool = False
-
-
-class Feed(NamedTuple):
-    """One input of a step. `is_result`: of `source`, and neither a loop's item nor an example of a failure."""
-
-    source: str
-    value: Value
-    is_result: bool = True
-
-
-class Fed(NamedTuple):
-    """What the edges bring. With `lacks` the inputs are not all there."""
-
-    feeds: list[Feed]
-    is_reached: bool | None
-    lacks: Lacks
-
-    @property
-    def inputs(self) -> list[Value]:
-        """As a step gets them."""
-        return [feed.value for feed in self.feeds]
 
 
 @dataclass
@@ -102,6 +48,7 @@ class _Shared:
         if self.asked.bound_inputs is not None:
             return self.asked.bound_inputs
         found = drawing.defaults | next((run.inputs for run in self.asked.runs if run.inputs), {})
+        found = found if drawing.level == 2 else with_floats(found)
         found |= drawing.value_of(dict(drawing.samples("inputs")), f"{SAMPLES}.inputs")
         return found | drawing.value_of(dict(self.asked.inputs or {}), "inputs")  # type: ignore[no-any-return]
 
@@ -135,7 +82,7 @@ class Known:
     @cached_property
     def services(self) -> Services:
         """A clock, and samples in the place of secrets and links."""
-        return Services(now=self.asked.now, sleep=_no_sleep, secrets=_Placeholders(), link=_sample_link)
+        return harmless_services(self.asked.now)
 
     def around(self, step_id: str) -> Known:
         """The scope in which a step stands, for the items that were asked for."""
@@ -236,11 +183,14 @@ class Known:
 
     # --- running a step here
 
-    def _call(self, function: Callable[..., Any], step: Step, inputs: list[Value], state: RunState) -> Any:
-        """Raises StepFailed, _Lacking."""
+    def _count(self, step_id: str) -> None:
         self._shared.computed += 1
         if self._shared.computed > steps_computed_max:
-            raise _Lacking({step.id: _TOO_MUCH})
+            raise _Lacking({step_id: _TOO_MUCH})
+
+    def _call(self, function: Callable[..., Any], step: Step, inputs: list[Value], state: RunState) -> Any:
+        """Raises StepFailed, _Lacking."""
+        self._count(step.id)
         try:
             with self.asked.bounded():
                 found = function(step, inputs, state, self.services)
@@ -273,6 +223,7 @@ class Known:
 
     def _round(self, loop: str, index: int, item: Value) -> Value:
         """What the body gives for one item. Raises _Lacking."""
+        self._count(loop)
         drawing, body = self.drawing, self._body(loop, index, Outcome(item, True))
         inside = [each for each in drawing.body_of(loop) if drawing.scope[each] == loop]
         named = {name for each in drawing.body_of(loop) for name in drawing.references(each)}
@@ -288,12 +239,12 @@ class Known:
     def _item_of(self, loop: str, index: int) -> Outcome:
         fed = self.fed(loop)
         if not self.drawing.is_loop(loop):
-            return Outcome(_notice(self.drawing, loop, index), fed.is_reached)
+            return Outcome(notice(self.drawing, loop, index), fed.is_reached)
 
         def run(step: Step, inputs: list[Value], state: RunState) -> Value:
             if step.type == "while_loop":
                 item = inputs[0] if inputs else None
-                for _ in range(min(index, steps_computed_max)):
+                for _ in range(index):
                     item = self._round(loop, 0, item)
                 return item
             wait = self._type_of(step).wait
@@ -392,7 +343,8 @@ class Known:
         if self.outer is None:
             return None
         item = None if self.item.lacks else self.item.value
-        return {"item": item, "index": float(self.path[-1]), "outer": self.outer.frame()}
+        index = self.drawing.index_in(self.loop, self.path[-1])
+        return {"item": item, "index": index, "outer": self.outer.frame()}
 
     def _replay(self, ids: Sequence[str], state: RunState) -> Lacks:
         """Run the steps that share state, as far as they were reached."""
@@ -437,40 +389,6 @@ def is_failure(step_id: str, value: Value) -> bool:
 class _Lacking(Exception):
     def __init__(self, lacks: Lacks) -> None:
         self.lacks = lacks
-
-
-class _Placeholders(dict[str, str]):
-    """Every secret is there, and is three stars."""
-
-    def __contains__(self, name: object) -> bool:
-        return True
-
-    def __missing__(self, name: str) -> str:
-        return "***"
-
-
-def _sample_link(name: str, *_: Any) -> str:
-    return f"https://example.invalid/v1/links/{SAMPLE_ID}/{quote(name, errors='replace')}/sample"
-
-
-def _notice(drawing: Drawing, approval: str, index: int) -> dict[str, Value]:
-    """An example of what the steps behind an approval's port `remind` get."""
-    data = drawing.steps[approval].data
-    approvers = data.get("approvers")
-    return {
-        "kind": "reminded",
-        "count": float(index + 1),
-        "title": str(data.get("title") or approval),
-        "to": [str(each) for each in approvers] if isinstance(approvers, list) else [],
-        "by": None,
-        "text": None,
-        "step": approval,
-        "until": None,
-    }
-
-
-async def _no_sleep(seconds: float) -> None:
-    """What only waits is over at once."""
 
 
 def _awaited(work: Coroutine[Any, Any, Value]) -> Value:

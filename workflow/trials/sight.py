@@ -18,9 +18,10 @@ from workflow.steps.arrays import ElementContext, array_in
 from workflow.steps.base import RunState, Step, StepFailed
 from workflow.steps.control import run_condition
 from workflow.steps.operations import run_expression
+from workflow.trials.asked import Asked, Lacks, TooMuchWork
 from workflow.trials.cutting import Cutter
 from workflow.trials.drawing import Drawing, Drawn, reach
-from workflow.trials.known import Asked, Known, Lacks, TooMuchWork
+from workflow.trials.known import Known
 from workflow.trials.uses import Uses, uses_at_level1, uses_at_level2
 from workflow.values import Value
 

@@ -36,10 +36,10 @@ from node.worker.limits import confine
 from workflow import codec
 from workflow.definition import LoadError, Problem
 from workflow.trials import sight
+from workflow.trials.asked import Asked, TooMuchWork
 from workflow.trials.derive import derive
 from workflow.trials.drawing import Drawing
 from workflow.trials.given import TRIAL
-from workflow.trials.known import Asked, TooMuchWork
 from workflow.trials.runs import Fetched, Run, Wanted
 
 T = TypeVar("T")

@@ -15,7 +15,7 @@ from workflow.trials.given import GIVEN, KEPT, PICK
 from workflow.trials.runs import Path, path_of, results_in_loops
 
 _OWN: Final = re.compile(r"\$(?:input|past|loop):")
-_IN_PLACE: Final = re.compile(r"\$loop:[0-9,]+\[0\]\.")
+_NUMBER: Final = re.compile(r"\[\d+\](?:\.|$)")
 
 
 def trial_object(view: ExecutionView) -> dict[str, Any]:
@@ -23,8 +23,8 @@ def trial_object(view: ExecutionView) -> dict[str, Any]:
     tried, steps = view.tags[TRIAL_TAG], view.steps or []
     item = max([path_of(step.id) or () for step in steps], key=len, default=())
     given = [s.id for s in steps if s.type in (GIVEN, KEPT) and s.status in ("completed", "failed")]
-    around = {step.id for step in steps if step.type == PICK}
-    hidden = {*given, *around} - {tried}
+    around = {len(step.path): step.id for step in steps if step.type == PICK}
+    hidden = {*given, *around.values()} - {tried}
     outside = {name: value for name, value in view.node_results.items() if name not in hidden}
     inside = results_in_loops({name: codec.decode(value) for name, value in outside.items() if path_of(name)})
     results: dict[str, Any] = {
@@ -42,16 +42,18 @@ def trial_object(view: ExecutionView) -> dict[str, Any]:
         "status": view.status,
         "results": results,
         "given": [name for name in dict.fromkeys(given) if not _OWN.match(name)],
-        "error": None if view.error is None else _error(view.error, item),
+        "error": None if view.error is None else _error(view.error, item, around),
         "took": took,
     }
 
 
-def _error(error: StepError, item: Path) -> dict[str, Any]:
-    """With the numbers that the items have in the drawing's loops."""
+def _error(error: StepError, item: Path, loops: dict[int, str]) -> dict[str, Any]:
+    """With the loops and the numbers of items that the drawing has. `loops`: those around the step, by their depth."""
     found = error_object(error)
     if item and error.path:
         path = [*item[: len(error.path)], *error.path[len(item) :]]
-        place = _IN_PLACE.sub("", error.place).rpartition("[")[0]
-        found |= {"path": path, "place": f"{place}[{path[-1]}]"}
+        names = _NUMBER.split(error.place)[: len(path)]
+        names = [loops.get(at + 1, name) if path_of(name) else name for at, name in enumerate(names)]
+        place = ".".join(f"{name}[{number}]" for name, number in zip(names, path, strict=False))
+        found |= {"path": path, "place": place}
     return found

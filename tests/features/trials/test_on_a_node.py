@@ -199,7 +199,7 @@ def test_a_step_in_loops_runs_for_the_one_item(bench: Bench) -> None:
     through = bench.trial(flow, "share", item=[1, 2], up_to=True)
     assert through["results"] == {"rows": [[1, 2], [3, 0, 5]], "rate": 10, "times": 50, "share": [2, 2, 1]}
     error = bench.trial(flow, "share", item=[1, 1])["error"]
-    assert (error["node"], error["path"], error["place"]) == ("share", [1, 1], "share[1]")
+    assert (error["node"], error["path"], error["place"]) == ("share", [1, 1], "inner[1].share[1]")
     assert "has no item 7" in problems(bench.trial(flow, "share", item=[1, 7]))["inner"]
     assert "has no item 7" in bench.trial(flow, "share", item=[1, 7], up_to=True)["error"]["message"]
     assert bench.trial(flow, "inner")["results"]["inner"]["results"] == [[10, 0, 0], [5, 1, 0]]
@@ -290,6 +290,41 @@ def test_a_whole_trial_checks_its_inputs_as_a_start_does(bench: Bench) -> None:
     )
     assert bench.trial(flow, None, to_end=True, inputs={"n": "x"})["code"] == "inputs_invalid"
     assert bench.trial(flow, None, to_end=True, inputs={"n": 2})["results"] == {"a": 3}
+    flow["edges"].append({"source": "gone", "target": "a"})
+    assert list(problems(bench.trial(flow, None, to_end=True))) == ["edges[1].source"]
+
+
+def test_an_answer_and_a_failure_that_was_taken_stand_too(bench: Bench, sink: Ledger) -> None:
+    sink.behave = lambda _: Behaviour(status=503)
+    boss = ("approval", {"remind": "1h"})
+    steps = {"pay": post(sink.url("pay")), "boss": boss, "nag": post(sink.url("nag")), "end": "1 / 0"}
+    edges = "pay.error>boss boss.approved>end boss.remind>nag"
+    started = bench.post("executions", workflow=drawing(steps, edges))["id"]
+    assert "code" not in bench.post(f"executions/{started}/signals/approval:boss", payload={"approved": True})
+    assert bench.node.request("GET", f"/v1/executions/{started}?wait_s=30")["status"] == "failed"
+    flow = drawing(steps | {"end": "[approved, value.error.code]"}, edges)
+    assert bench.trial(flow, "end", execution=started, to_end=True)["results"] == {
+        "end": [True, "http_status"]
+    }
+    assert len(sink.attempts) == 1
+
+
+def test_a_trial_has_real_secrets_and_links_and_a_reminder_is_tried_on_an_example(
+    bench: Bench, sink: Ledger
+) -> None:
+    bench.node.request("PUT", "/v1/secrets/KEY", {"value": "very-secret"})
+    body = {"key": "{{ secrets.KEY }}", "kind": "{{ input.kind }}", "link": "{{ link('boss') }}"}
+    boss = ("approval", {"remind": "1h", "link": True})
+    flow = drawing(
+        {"boss": boss, "nag": post(sink.url("nag?key={{ secrets.KEY }}"), body)}, "boss.remind>nag"
+    )
+    assert "very-secret" not in json.dumps([bench.trial(flow, "nag"), bench.look(flow, "nag")])
+    for up_to in (False, True):
+        tried = bench.trial(flow, "nag", send=["nag"], up_to=up_to)
+        assert (tried["status"], list(tried["results"])) == ("completed", ["nag"]), tried
+    assert [(each.body["key"], each.body["kind"]) for each in sink.attempts] == [
+        ("very-secret", "reminded")
+    ] * 2
 
 
 # --- the client and the command

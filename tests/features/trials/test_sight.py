@@ -9,8 +9,8 @@ import pytest
 
 from tests.features.trials.drawings import drawing
 from workflow.trials import sight
+from workflow.trials.asked import Asked
 from workflow.trials.drawing import Drawing
-from workflow.trials.known import Asked
 from workflow.trials.sight import NoValue
 
 GET = ("http", {"url": "https://example.org/"})
@@ -71,7 +71,7 @@ def test_array_steps_see_their_first_element_and_loops_their_item() -> None:
 
 def test_a_later_round_of_a_while_loop_has_what_those_before_it_gave() -> None:
     flow = drawing({"a": "1", "w": ("while_loop", {"condition": "< 99"}), "b": "input * 3"}, "a>w.body>b")
-    assert value(flow, "b", "[input, index]", item=(2,)) == [9, 2]
+    assert value(flow, "b", "[input, index]", item=(2,)) == [9, 0]
 
 
 @pytest.mark.parametrize(

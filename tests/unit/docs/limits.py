@@ -40,6 +40,7 @@ from node.features.decisions import questions as decisions
 from node.features.drafts import api as drafts
 from node.features.login import api as login
 from node.features.step_logs.store import StepLogSettings
+from node.features.trials import background as trials
 from node.identity import authority, join_client
 from node.links import calls, door
 from node.links.settings import ClassLimits, LinkSettings
@@ -162,6 +163,11 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("KEPT_BYTES_MAX", holding.KEPT_BYTES_MAX, "of the body of a call that waits for others to agree"),
     ("ROLES_ASKED_MAX", decisions.ROLES_ASKED_MAX, "requests of one person for a role that wait at a time"),
     ("draft_bytes_max", drafts.draft_bytes_max, "of a draft at the cluster, with its way back and forth"),
+    ("processes_max", trials.processes_max, "that compute expressions for editors, at one node"),
+    ("jobs_max", trials.jobs_max, "requests that they compute or that wait for them; more are refused"),
+    ("jobs_of_caller_max", trials.jobs_of_caller_max, "the same of one caller"),
+    ("answer_s_max", trials.answer_s_max, "such a process that says nothing for so long is ended"),
+    ("fetched_bytes_max", trials.fetched_bytes_max, "of executions' values, for one such request"),
     ("KEPT_MAX", snapshots.KEPT_MAX, "snapshots kept"),
     ("WINDOW_CHUNKS", calls.WINDOW_CHUNKS, "chunks under way in one stream between nodes"),
     ("SERVED_MAX", calls.SERVED_MAX, "calls of other nodes carried out at once; more are refused"),

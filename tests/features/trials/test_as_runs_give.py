@@ -1,0 +1,113 @@
+"""What is shown beside a step, and what a trial of it gives, is what a run has: for the workflows that were recorded
+from the original, read at both levels, and those of the manual."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import Any
+
+from node.coordinator.engine import ExecutionView
+from tests.conformance.cases import load_family
+from tests.level2_rig import Level2, level2
+from tests.unit.docs.test_language import _MARKER, SNIPPETS
+from workflow import codec
+from workflow.definition import LoadError
+from workflow.payload import load
+from workflow.plan import compile_plan
+from workflow.trials.asked import Asked
+from workflow.trials.derive import derive
+from workflow.trials.drawing import Drawing
+from workflow.trials.known import Known
+from workflow.trials.runs import Fetched, Run
+from workflow.trials.sight import evaluate
+from workflow.values import from_json
+
+_OUTSIDE = (
+    "http",
+    "delay",
+    "sample",
+    "retry",
+    "cache",
+    "throttle",
+    "rate_limiter",
+    "approval",
+    "wait_signal",
+)
+_OTHERS = ("_samples", "sub_workflow", "task", "now(", "execution.id", "link(")
+
+
+def corpus() -> Iterator[tuple[Any, Any]]:
+    """Workflows that need nobody else and take no time, with their inputs."""
+    for snippet in SNIPPETS:
+        found = _MARKER.match(snippet.marker)
+        if found is not None and found["how"] == "gives":
+            yield snippet.payload, json.loads(found["inputs"] or "{}")
+    for family in ("expressions", "control", "arrays", "state", "workflows", "data"):
+        for case in load_family(family)[::8]:
+            if isinstance(case.workflow, dict) and case.expect["ok"] and not case.config:
+                yield case.workflow, {}
+                yield case.workflow | {"language": 2}, {}
+
+
+def is_plain(flow: Any) -> bool:
+    try:
+        plan = compile_plan(load(flow))
+    except LoadError:
+        return False
+    return not any(step.type in _OUTSIDE or not step.id for step in plan.steps) and not any(
+        word in json.dumps(flow) for word in _OTHERS
+    )
+
+
+async def ran(engine: Level2, flow: Any, inputs: Any) -> ExecutionView:
+    request = engine.rig.request(json.dumps(flow), inputs=codec.encode(inputs))
+    [view] = await engine.engine.start([request], wait_s=20)
+    assert isinstance(view, ExecutionView), (view, flow)
+    return view
+
+
+async def test_values_and_trials_are_those_of_a_run() -> None:
+    compared = {"computed": 0, "evaluated": 0, "tried": 0}
+    differences: list[str] = []
+
+    def same(found: Any, wanted: Any, *about: Any) -> None:
+        if found != wanted:
+            differences.append(repr((found, wanted, *about)))
+
+    async with level2() as engine:
+        for flow, inputs in corpus():
+            view = await ran(engine, flow, from_json(inputs)) if is_plain(flow) else None
+            if view is None or view.status != "completed":
+                continue
+            drawing, recorded = Drawing(flow, {}), view.node_results
+            results = {step: codec.decode(value) for step, value in recorded.items()}
+            fetched = Fetched(results, from_json(inputs), flow)
+            run = Run(view.id, dict.fromkeys(results, ""), True, lambda _, found=fetched: found)
+            new = Asked(drawing=drawing, now=lambda: datetime.now(UTC), inputs=inputs)
+            after = Asked(drawing=drawing, now=new.now, runs=[run])
+            known = Known(new)
+            for step in results:
+                if "failed_step" in repr(results[step]):
+                    continue
+                found = known.outcome(step)
+                if found.lacks:  # a loop whose items may fail is not computed
+                    same("tolerated_failures" in json.dumps(flow), True, found.lacks, flow)
+                else:
+                    same(codec.encode(found.value), recorded[step], step, flow)
+                compared["computed"] += 1
+                drawn = drawing.steps[step]
+                if drawn.type in ("expression", "condition") and drawn.data.get(drawn.type):
+                    shown = evaluate(after, step, drawn.data[drawn.type], is_template=False, field=drawn.type)
+                    wanted = results[step] if drawn.type == "expression" else results[step]["condition_met"]
+                    same(shown.is_cut or repr(shown.value) == repr(wanted), True, shown, wanted, flow)
+                    compared["evaluated"] += 1
+            for step in [each for each in results if "failed_step" not in repr(results[each])][-1:]:
+                for extent in ("step", "up_to", "to_end"):
+                    trial = derive(after, step, extent)
+                    tried = await ran(engine, trial.definition, trial.inputs)
+                    same(tried.node_results.get(step), recorded[step], extent, step, tried.error, flow)
+                    compared["tried"] += 1
+    assert not differences, "\n".join(differences[:10])
+    assert min(compared.values()) > 100, compared
