@@ -1,5 +1,6 @@
 /** What others are drawing of the same workflow. */
 
+import { ReactFlowProvider } from "@xyflow/react"
 import { useMemo, useState } from "react"
 import { at, type Definition, type Workflow } from "../../../api"
 import type { Listed } from "../../../drafts/courier"
@@ -62,11 +63,14 @@ function Look({ id, draft }: { id: string; draft: Listed }) {
   return (
     <>
       <div className="canvas draft-picture">
-        <Canvas
-          definition={shown.union}
-          look={(step) => ({ mark: shown.steps.get(step) })}
-          edgeClass={(edge) => shown.edges.get(edgeKey(edge)) ?? ""}
-        />
+        {/* Of its own, or it would be drawn on the editor's canvas. */}
+        <ReactFlowProvider>
+          <Canvas
+            definition={shown.union}
+            look={(step) => ({ mark: shown.steps.get(step) })}
+            edgeClass={(edge) => shown.edges.get(edgeKey(edge)) ?? ""}
+          />
+        </ReactFlowProvider>
       </div>
       <Changed title={`What ${nameOf(draft.by)} has changed`} before={shown.before} after={shown.after} />
     </>
