@@ -92,9 +92,17 @@ def login(address: str) -> str:
     return f"{address}/#/login?token={access.token}"
 
 
+def discard_drafts(scene: Scene) -> None:
+    """Tests of the scene share a login, and the editor would go on with what an earlier one has drawn."""
+    with scene.cluster.client() as client:
+        for draft in client.drafts.list():
+            client.drafts.discard(draft.id)
+
+
 @pytest.fixture
 def stranger(browser: playwright.Browser, scene: Scene) -> Iterator[playwright.Page]:
     """A page of somebody who has not logged in."""
+    discard_drafts(scene)
     context = browser.new_context(base_url=scene.address)
     context.set_default_timeout(WAIT_MS)
     yield context.new_page()
@@ -104,6 +112,7 @@ def stranger(browser: playwright.Browser, scene: Scene) -> Iterator[playwright.P
 @pytest.fixture
 def page(browser: playwright.Browser, scene: Scene) -> Iterator[playwright.Page]:
     """A page of its own, logged in. At its end: no error on its console, no request that failed."""
+    discard_drafts(scene)
     context = browser.new_context(base_url=scene.address, viewport={"width": 1400, "height": 900})
     context.set_default_timeout(WAIT_MS)
     found: list[str] = []

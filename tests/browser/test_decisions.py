@@ -55,6 +55,7 @@ def test_a_new_version_waits_for_somebody_else_who_sees_what_it_changes(people: 
     art.get_by_role("button", name="Save", exact=True).click()
     expect(art.get_by_role("dialog")).to_contain_text(NOT_YET)
     expect(art.get_by_text("Saved as version")).to_have_count(0)
+    expect(art.get_by_text("kept at the cluster")).to_be_visible()  # its draft stays, and waits for nobody
     art.get_by_role("link", name="Request rq-1").click()
     state(art, "waiting")
     expect(art.get_by_role("button", name="Agree…")).to_have_count(0)
