@@ -28,6 +28,7 @@ CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shuti
 ARGUMENTS = ["--no-sandbox", f"--host-resolver-rules=MAP {HOST} 127.0.0.1"]
 WAIT_MS = 30_000.0  # for what the cluster has to do first; a busy machine takes its time
 playwright.expect.set_options(timeout=WAIT_MS)
+PACKAGED = "tests.browser.package_steps"
 _AUTHORS = itertools.count(1)
 
 
@@ -70,7 +71,7 @@ def studio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
     """One node without a scene, for what is drawn in the editor."""
     if CHROMIUM is None:
         pytest.skip("no browser: install chromium")
-    options = ("--slots", "2", "--load", STEPS, "--allow-http", "--allow-localhost")
+    options = ("--slots", "2", "--load", STEPS, "--load", PACKAGED, "--allow-http", "--allow-localhost")
     with running_cluster(tmp_path_factory.mktemp("studio"), voters=1, options=options) as cluster:
         yield Scene(cluster)
 
