@@ -7,6 +7,10 @@ from playwright.sync_api import Locator, Page, expect
 from tests.browser.drawing import panel, step_on
 
 TABS_MAX = 120
+KEY_TOWARDS = """(one) => {
+    const isBehind = one.compareDocumentPosition(document.activeElement) & Node.DOCUMENT_POSITION_FOLLOWING
+    return one === document.activeElement ? "" : isBehind ? "Shift+Tab" : "Tab"
+}"""
 
 
 class Mouse:
@@ -81,10 +85,8 @@ class Keys(Mouse):
 
     def enter(self, field: Locator) -> None:
         expect(field).to_be_enabled()
-        where = """(one) => one === document.activeElement ? ""
-            : one.compareDocumentPosition(document.activeElement) & Node.DOCUMENT_POSITION_FOLLOWING ? "Shift+Tab" : "Tab" """
         for _ in range(TABS_MAX):
-            key = field.evaluate(where)
+            key = field.evaluate(KEY_TOWARDS)
             if not key:
                 expect(field).to_be_in_viewport()
                 return

@@ -121,7 +121,7 @@ def test_a_shops_web_hook_with_a_check_and_an_approval(editor: Page, service: Le
     urllib.request.urlopen(request, timeout=30).close()
 
     answer(hand, "Refund 450 to Bob?")
-    hand.write("paid", "400")
+    hand.write("Paid", "400")
     hand.press("Approve")
     eventually(lambda: len(service.attempts) == 2, timeout_s=30, what="the refund")
     assert [one.body for one in service.attempts] == [
@@ -245,3 +245,29 @@ def test_a_python_step_with_a_package(editor: Page, using: type[Mouse], width: i
     expect(result_of(editor, "newest")).to_contain_text("2.0rc1")
     expect(editor.get_by_role("region", name="Last run")).to_contain_text("install 2.0rc1")
     save(hand, f"newest-{using.__name__}-{width}")
+
+
+def test_a_reader_of_the_tutorials_last_part_sees_what_it_says(editor: Page) -> None:
+    hand = Mouse(editor)
+    hand.declare("amount", "number")
+    hand.use(hand.field("amount is required"))
+    hand.add("ask", "approval", "boss")
+    hand.write("title", "Refund {{ inputs.amount }} baht?")
+    hand.declare("paid", "number", adding="Add a question")
+    run(hand, amount="450")
+    answer(hand, "Refund 450 baht?")
+    hand.write("Paid", "400")
+    hand.press("Approve")
+    expect(editor.get_by_role("button", name="Approve")).to_have_count(0)
+    editor.go_back()
+    editor.go_back()
+    expect(step_on(editor, "boss").locator(".is-completed")).to_be_visible()
+
+    hand.use(step_on(editor, "boss"))
+    hand.add("formula", "expression", "rest")
+    hand.write("expression *", "inputs.amount - ")
+    editor.get_by_role("tree").get_by_title("input.paid", exact=True).drag_to(hand.field("expression *"))
+    expect(hand.field("expression *")).to_have_accessible_description(re.compile("^= 50"))
+    hand.press("Correct")
+    expect(result_of(editor, "rest")).to_have_text("50")
+    expect(editor.get_by_role("region", name="Last run")).to_contain_text("1 step did not run")
