@@ -30,7 +30,8 @@ PAGES = {
     "stuck": "executions/{breaker}?step=carrier",
     "workflow": "workflows/checkout?against=1",
     "workflows": "workflows",
-    "editor": "editor/checkout",
+    "editor": "editor/checkout?execution={done}",
+    "examples": "editor?draft=new",
     "schedules": "schedules",
     "schedule": "schedules/daily-report",
     "schedule-form": "schedules/daily-report?edit=1",
@@ -92,8 +93,8 @@ def main() -> None:
                         2500
                     )  # for graphs to be laid out; streams never leave the network idle
                     if name == "editor":
-                        page.locator(".react-flow__node", has_text="manager").click()
-                        page.wait_for_timeout(500)
+                        page.locator(".react-flow__node").nth(1).click()
+                        page.wait_for_timeout(3000)
                     take(page, folder / f"{name}-{theme}.webp")
                 page.goto(asking.link)
                 page.wait_for_load_state("networkidle")
