@@ -138,15 +138,16 @@ const labelsOf = (answer: Response): { name: string; type: string } | undefined 
     : undefined
 }
 
-const storedAt = (name: string) => `${at("payloads", name)}?format=plain`
+/** Where a big value is fetched, by its name. */
+export const storedAt = (name: string) => `${at("payloads", name)}?format=plain`
 
 /** What a big value in the node's store is called; undefined: it is no file. */
-export const storedLabels = async (name: string, signal: AbortSignal) =>
-  labelsOf(await ask(storedAt(name), { method: "HEAD", signal }))
+export const storedLabels = async (address: string, signal: AbortSignal) =>
+  labelsOf(await ask(address, { method: "HEAD", signal }))
 
 /** A big value out of the node's store. */
-export async function storedValue(name: string): Promise<{ value: Json } | { file: Held }> {
-  const answer = await ask(storedAt(name))
+export async function storedValue(address: string): Promise<{ value: Json } | { file: Held }> {
+  const answer = await ask(address)
   const labels = labelsOf(answer)
   if (!labels) {
     const text = await answer.text()

@@ -1,12 +1,15 @@
 /** A value as a tree. Branches are drawn when they are opened, and long ones in pieces: a value of megabytes is fine. */
 
-import { useEffect, useState } from "react"
+import { createContext, useContext, useEffect, useState } from "react"
 import type { Json } from "../api"
-import { type Held, partsIn, save, storedLabels, storedValue } from "../files"
+import { type Held, partsIn, save, storedAt, storedLabels, storedValue } from "../files"
 import { bytes, count, several } from "../format"
 import { isFile, isLongNumber, isStored } from "../json"
 import { CopyButton, say } from "./basics"
 import { FileView, HeldView, SaveButton } from "./FileView"
+
+/** Who may only answer a question gets its big values at an address of the question. */
+export const StoredAt = createContext(storedAt)
 
 const PIECE = 100
 const TEXT_PIECE = 2000
@@ -55,19 +58,20 @@ function Text({ text }: { text: string }) {
 
 /** A big value stays in the payload store until somebody wants it; of a file, its name is told before. */
 function Stored({ name, size }: { name: string; size: number }) {
+  const address = useContext(StoredAt)(name)
   const [found, setFound] = useState<{ value: Json } | { file: Held }>()
   const [labels, setLabels] = useState<{ name: string; type: string }>()
   const [isLoading, setLoading] = useState(false)
   useEffect(() => {
     const stop = new AbortController()
-    storedLabels(name, stop.signal).then(setLabels, () => {}) // it can be loaded all the same
+    storedLabels(address, stop.signal).then(setLabels, () => {}) // it can be loaded all the same
     return () => stop.abort()
-  }, [name])
+  }, [address])
   if (found) return "file" in found ? <HeldView held={found.file} /> : <Value value={found.value} open={1} />
   const load = async ({ isSaved = false } = {}) => {
     setLoading(true)
     try {
-      const next = await storedValue(name)
+      const next = await storedValue(address)
       setFound(next)
       if (isSaved && "file" in next) save(next.file)
     } catch (error) {

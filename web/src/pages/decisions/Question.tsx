@@ -6,6 +6,7 @@ import { ago, fullMoment, moment } from "../../format"
 import { isStored } from "../../json"
 import { useNow, useQuery } from "../../live"
 import { coded, Empty, ExecutionId, Fact, ProblemNote, StatusMark } from "../../parts/basics"
+import { StoredAt } from "../../parts/JsonView"
 import { go, href, useRoute } from "../../route"
 import { nameOf } from "../../session"
 import { AnswerForm } from "./AnswerForm"
@@ -34,6 +35,8 @@ export function QuestionPage({ execution, step }: { execution: string; step: str
       <ProblemNote problem={error} />
     )
   const isOpen = data.status === "waiting"
+  const storedAt = (name: string) =>
+    `${address}/payloads/${encodeURIComponent(name)}?${new URLSearchParams({ format: "plain", ...(path && { path }) })}`
   const changed = () => {
     reload()
     void renew()
@@ -43,24 +46,26 @@ export function QuestionPage({ execution, step }: { execution: string; step: str
     if (query.get("from") === "execution") go(["executions", data.execution])
   }
   return (
-    <div className="page asking" key={path}>
-      <Heading question={data} />
-      <ProblemNote problem={error} />
-      <Facts question={data} />
-      {!isOpen && <Outcome question={data} />}
-      {typeof data.text === "string" && data.text && <p className="prose">{data.text}</p>}
-      {isStored(data.text) && <Shown values={[{ name: "Text", value: data.text }]} />}
-      <Shown values={data.show} label="What it is about" />
-      <Talk question={data} onChange={changed} />
-      {isOpen && <Decisions question={data} />}
-      {!isOpen ? (
-        <Onward question={data} />
-      ) : data.may_answer ? (
-        <AnswerForm question={data} onDone={answered} />
-      ) : (
-        <p className="note">You cannot answer it: {coded(data.why_not ?? "others decide")}.</p>
-      )}
-    </div>
+    <StoredAt value={storedAt}>
+      <div className="page asking" key={path}>
+        <Heading question={data} />
+        <ProblemNote problem={error} />
+        <Facts question={data} />
+        {!isOpen && <Outcome question={data} />}
+        {typeof data.text === "string" && data.text && <p className="prose">{data.text}</p>}
+        {isStored(data.text) && <Shown values={[{ name: "Text", value: data.text }]} />}
+        <Shown values={data.show} label="What it is about" />
+        <Talk question={data} onChange={changed} />
+        {isOpen && <Decisions question={data} />}
+        {!isOpen ? (
+          <Onward question={data} />
+        ) : data.may_answer ? (
+          <AnswerForm question={data} onDone={answered} />
+        ) : (
+          <p className="note">You cannot answer it: {coded(data.why_not ?? "others decide")}.</p>
+        )}
+      </div>
+    </StoredAt>
   )
 }
 

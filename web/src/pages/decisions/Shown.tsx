@@ -1,11 +1,11 @@
 /** Values for somebody who is to judge them, and need not know JSON: texts as texts, records as tables, pictures in place. */
 
-import { useEffect, useState } from "react"
+import { useContext, useEffect, useState } from "react"
 import type { Json } from "../../api"
 import { type Held, storedValue } from "../../files"
 import { isFile, isLongNumber, isStored } from "../../json"
 import { FileView, HeldView } from "../../parts/FileView"
-import { JsonView } from "../../parts/JsonView"
+import { JsonView, StoredAt } from "../../parts/JsonView"
 
 /** What is bigger than these is shown as a tree, which opens piece by piece. */
 const ROWS_MAX = 50
@@ -13,7 +13,7 @@ const COLUMNS_MAX = 8
 const DEPTH_MAX = 3
 const TEXT_MAX = 20_000
 /** So much of a value in the node's store is fetched without being asked for: a photo. */
-const FETCHED_MAX = 8 * 2 ** 20
+const FETCHED_MAX = 16 * 2 ** 20
 
 type Fields = Record<string, Json>
 
@@ -128,7 +128,8 @@ function List({ name, items, depth }: { name: string; items: Json[]; depth: numb
 
 function Fetched({ name, value, payload, depth }: ValueProps & { payload: string }) {
   const [found, setFound] = useState<{ value: Json } | { file: Held } | "failed">()
-  useEffect(() => void storedValue(payload).then(setFound, () => setFound("failed")), [payload])
+  const address = useContext(StoredAt)(payload)
+  useEffect(() => void storedValue(address).then(setFound, () => setFound("failed")), [address])
   if (!found) return <em>loading</em>
   if (found === "failed") return <JsonView value={value} name={name} /> // it has a button that tries again
   return "file" in found ? (
