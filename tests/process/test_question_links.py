@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from node.identity.master_keys import new_key_text
 from node.values.references import PAYLOAD_BYTES_MAX
 from tests.cluster_process import eventually
 from tests.node_process import NodeProcess, node
@@ -34,9 +35,10 @@ MULTIPART = {"Content-Type": "multipart/form-data; boundary=between"}
 
 @pytest.fixture(scope="module")
 def process(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    with node(
-        tmp_path_factory.mktemp("questions") / "data", "--slots", "1", "--public-url", PUBLIC
-    ) as running:
+    """Its values are sealed, and are of another tenant than the usual one: a link says neither."""
+    folder = tmp_path_factory.mktemp("questions")
+    options = ("--slots", "1", "--public-url", PUBLIC, "--encrypt-payloads")
+    with node(folder / "data", *options, env={"THAIYYAL_MASTER_KEY": new_key_text(b"k" * 32)}) as running:
         yield running
         assert "Traceback" not in running.log_text()
 
@@ -272,3 +274,17 @@ def test_in_a_loop_it_answers_the_question_of_its_own_item(process: NodeProcess,
     assert send(process, ann, b'{"choice": "refund"}', **JSON).status == 200
     results = client.wait(id, timeout_s=20).node_results["each"]["results"]
     assert [each["by"] for each in results] == ["link (ann)", "link (bob)"]
+
+
+def test_a_reminder_has_the_link_of_its_question(process: NodeProcess, client: SyncClient) -> None:
+    mail = {"id": "mail", "type": "fail", "data": {"code": "no_mail", "message": "{{ link('boss') }}"}}
+    boss = {"id": "boss", "type": "approval", "data": BOSS | {"remind": "1s"}}
+    edges = [{"source": "boss", "sourceHandle": "remind", "target": "mail"}]
+    id = client.start({"language": 2, "nodes": [boss, mail], "edges": edges}).id
+    found = eventually(
+        lambda: re.search(rf"{PUBLIC}[\w/.-]+[0-9a-f]{{32}}", repr(client.history(id))),
+        timeout_s=20,
+        what="it reminds",
+    )
+    assert send(process, found[0], b'{"choice": "refund"}', **JSON).status == 200
+    assert client.wait(id, timeout_s=20).status == "completed"

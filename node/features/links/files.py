@@ -22,7 +22,6 @@ from workflow.values import Bytes, Value
 
 read_bytes_max: Final = 2 * PAYLOAD_BYTES_MAX
 """Out of the store for one request. Of what is beyond the page has the size alone."""
-_NAME: Final = re.compile("[0-9a-f]{64}", re.ASCII)
 _PLACE: Final = re.compile(r"([0-9]{1,3})\.([0-9]{1,3})", re.ASCII)
 
 
@@ -38,7 +37,8 @@ class Reader:
         return Shown(place, self._view.names[place], await self.value(self._view.values[place]))
 
     async def value(self, encoded: bytes) -> Value:
-        """With what it only names. Raises Overloaded, Unavailable."""
+        """With what it only names; what somebody has written to look like a name stays as it is. Raises
+        Overloaded, Unavailable."""
         encoded = with_names(encoded)
         value = await self._call.server.decode(len(encoded), lambda: codec.decode(encoded))
         return await self._filled(value) if has_names(encoded) else value
@@ -48,16 +48,14 @@ class Reader:
             return [await self._filled(item) for item in value]
         if not isinstance(value, dict):
             return value
-        if value.keys() == {"$payload", "bytes"} and _NAME.fullmatch(str(value["$payload"])):
-            return await self._stored(bytes.fromhex(value["$payload"]), value["bytes"])
+        if value.keys() == {"$payload", "bytes"} and value["$payload"] in self._view.payloads:
+            return await self._stored(bytes.fromhex(value["$payload"]))
         return {name: await self._filled(item) for name, item in value.items()}
 
-    async def _stored(self, name: bytes, size: Value) -> Value:
+    async def _stored(self, name: bytes) -> Value:
         node, tenant = self._call.node, self._view.tenant
         try:
             found = (await node.payloads.look(name, tenant)).view.size
-            if found != size:  # somebody has written what looks like a name
-                raise NotFound("no such payload")
             if found > self._left:
                 return f"({size_text(found)}: too much to be shown here)"
             self._left -= found
