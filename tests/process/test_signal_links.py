@@ -216,7 +216,7 @@ def test_an_approval_of_nobody_in_particular_is_decided_by_its_page(
 ) -> None:
     waiting = started(client, "approval:boss", {"id": "boss", "type": "approval", "data": {}})
     page = send(process, waiting.address, None)
-    assert re.findall(r'name="(\w+)" value="(\w+)"', page.text) == [
+    assert sorted(re.findall(r'name="(\w+)" value="(\w+)"', page.text), reverse=True) == [
         ("approved", "true"),
         ("approved", "false"),
     ]

@@ -458,7 +458,7 @@ async def test_a_question_is_read_and_answered_with_its_form(
     assert await asked_by(*answer, "voucher", *given) == (0, "", f"{id}/boss: chose voucher\n")
     out = (await asked_by("ann/operators", "decisions", "show", f"{id}/boss")).out
     assert "answer    jwt:ann chose voucher" in out
-    assert "scan: scan.pdf (application/pdf, 4 B)" in out
+    assert "scan: scan.pdf (application/pdf, 4 bytes)" in out
     shown = json.loads((await asked_by("ann/operators", "decisions", "show", f"{id}/boss", "--json")).out)
     assert (shown["id"], shown["question"]["decisions"][0]["answer"]["code"]) == (id, "4711")
 
