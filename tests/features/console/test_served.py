@@ -15,8 +15,9 @@ from node.features.console.files import STATIC, read_files
 from node.features.console.sources import RECORD, WEB, sources_hash
 from tests.api_server import Served, serve
 
-# What a page may weigh on its way to a browser.
+# What the first load may weigh on its way to a browser, and what the editor fetches when it is opened.
 COMPRESSED_BYTES_MAX = 400_000
+LATER_BYTES_MAX = 220_000
 BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
 
 
@@ -36,7 +37,10 @@ def test_everything_that_the_page_names_is_there_and_small_enough() -> None:
     files = read_files()
     named = set(re.findall(r'(?:src|href)="/assets/([^"]+)"', files[""].content.decode()))
     assert named <= set(files)
-    assert sum(len(file.compressed or file.content) for file in files.values()) <= COMPRESSED_BYTES_MAX
+    sizes = {name: len(file.compressed or file.content) for name, file in files.items()}
+    later = sum(size for name, size in sizes.items() if name.endswith((".js", ".css")) and name not in named)
+    assert sum(sizes.values()) - later <= COMPRESSED_BYTES_MAX
+    assert later <= LATER_BYTES_MAX
 
 
 def test_nothing_is_asked_of_other_hosts() -> None:
