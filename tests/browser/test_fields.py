@@ -43,6 +43,13 @@ def seen(page: Page, path: str) -> Locator:
     return page.get_by_role("tree").get_by_title(path, exact=True)
 
 
+def drag(page: Page, path: str, box: Locator) -> None:
+    """Both are brought into sight first: what scrolls under a pressed button drags something else."""
+    expect(seen(page, path)).to_be_visible()
+    page.get_by_role("tree").evaluate("(tree) => tree.scrollIntoView()")
+    seen(page, path).drag_to(box)
+
+
 def shows(box: Locator, value: str) -> None:
     expect(box).to_have_accessible_description(re.compile(f"^= {re.escape(value)}( |$)"))
 
@@ -66,19 +73,22 @@ def nobody_is_kept_out(page: Page) -> None:
 
 def test_a_value_is_dragged_into_a_field_shown_while_one_types_and_is_that_of_the_run(editor: Page) -> None:
     page = editor
-    order = {"id": "order", "type": "set", "data": {"values": ORDER}}
-    draw(page, order, {"id": "letter", "type": "set", "data": {"values": {"text": "Dear "}}})
+    ask = {"id": "ask", "type": "cache", "data": {"cache_op": "get", "cache_key": "k"}}  # only a run knows
+    order = {"id": "order", "type": "set", "data": {"values": ORDER | {"seen": "{{ input.found }}"}}}
+    draw(page, ask, order, {"id": "letter", "type": "set", "data": {"values": {"text": "Dear "}}})
     choose(page, "letter")
-    expect(page.get_by_text("No value yet of order")).to_be_visible()
+    expect(page.get_by_text(re.compile("No value yet of .*order"))).to_be_visible()
     text = field(page, "Value of text")
     text.press("Control+Enter")
+    result = page.get_by_role("region", name="value of letter", exact=True)
+    expect(result).to_contain_text('text: "Dear "')
 
-    seen(page, 'input.customer["first name"]').drag_to(text)
+    drag(page, 'input.customer["first name"]', text)
     expect(text).to_have_text('Dear {{ input.customer["first name"] }}')
     shows(text, '"Dear Ann"')
 
     page.keyboard.type(" 😀 {{ input.customer.a")
-    expect(page.get_by_role("option", name="age")).to_contain_text("30")
+    expect(page.get_by_role("listbox").get_by_role("option").first).to_have_text(re.compile("age ?30"))
     page.keyboard.press("Enter")
     page.keyboard.type(" # 2 }}")
     expect(text.locator(".is-fault")).to_have_text("#")
@@ -100,7 +110,6 @@ def test_a_value_is_dragged_into_a_field_shown_while_one_types_and_is_that_of_th
     nobody_is_kept_out(page)
 
     page.keyboard.press("Control+Enter")
-    result = page.get_by_role("region", name="value of letter", exact=True)
     expect(result).to_contain_text('text: "Dear Ann 😀 31"')
     expect(result).to_contain_text("price: 4")
 
@@ -112,10 +121,10 @@ def test_an_array_step_is_written_for_its_element(editor: Page) -> None:
     draw(page, lines, dear, _samples={"results": {"lines": ORDER["lines"]}})
     choose(page, "dear")
     condition = field(page, "condition *")
-    seen(page, "input[0].price").drag_to(condition)
+    drag(page, "input[0].price", condition)
     expect(condition).to_have_text("item.price")
     expect(condition).to_have_accessible_description(re.compile("true or false, this gives number"))
-    page.keyboard.type(" > 5")
+    page.keyboard.insert_text(" > 5")
     shows(condition, "false")
 
     page.keyboard.press("Control+z")  # the field's own way back: the canvas's would take the drop back, too

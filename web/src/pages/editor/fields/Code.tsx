@@ -1,5 +1,6 @@
 /** The box of a field that is edited by CodeMirror. Its text belongs to the caller. */
 
+import { isolateHistory } from "@codemirror/commands"
 import { Compartment, EditorState } from "@codemirror/state"
 import { EditorView } from "@codemirror/view"
 import { type Ref, useImperativeHandle, useLayoutEffect, useRef } from "react"
@@ -86,7 +87,13 @@ export function Code(props: CodeProps) {
       const { from, to } = place === undefined ? editor.state.selection.main : { from: place, to: place }
       const changes = what(editor.state.doc.toString(), from, to)
       const selection = { anchor: changes.from + changes.insert.length }
-      editor.dispatch({ changes, selection, userEvent: "input.drop", scrollIntoView: true })
+      editor.dispatch({
+        changes,
+        selection,
+        annotations: isolateHistory.of("full"),
+        userEvent: "input.drop",
+        scrollIntoView: true,
+      })
       editor.focus()
     },
   }))

@@ -63,7 +63,6 @@ interface SchemaFormProps {
 }
 
 export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], within }: SchemaFormProps) {
-  const level = use(Level)
   const fields = Object.entries(schema.properties ?? {}).filter(([name]) => !skip.includes(name))
   const isRequired = (name: string) => !!schema.required?.includes(name)
   const rank = (name: string) =>
@@ -91,7 +90,7 @@ export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], wit
   return (
     <>
       {fields.filter((one) => !rare.includes(one)).map(shown)}
-      <Others {...{ schema, value, onChange }} {...(within ?? { field: "", hasTemplates: level === 2 })} />
+      <Others {...{ schema, value, onChange }} />
       {rare.length > 0 && (
         <Fold
           title={
