@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn
 
+from node.api.bodies import without_lone_surrogates
 from node.api.questions import GetWorkflow
 from node.api.server import Call
 from node.coordinator.checking import CheckReport, problems_max
@@ -179,7 +180,7 @@ def _by_itself(call: Call, payload: bytes, elsewhere: Mapping[str, StepType]) ->
 
 def _of_level_2(payload: bytes) -> dict[str, Any] | None:
     try:
-        tree = json.loads(payload)
+        tree = json.loads(without_lone_surrogates(payload))
     except (ValueError, RecursionError):
         return None
     return (

@@ -275,6 +275,7 @@ def test_all_faults_are_named_at_once_at_their_fields_and_characters(client: Syn
     plain = [found["path"] for found in client.validate(workflow)["problems"]]
     assert plain == ["nodes[0].data.values", "nodes[1].data.cases", "edges[0].target"]
     assert obstacles(client, {"language": 2}) == []
+    assert not client.validate(json.dumps(of("set", values={"\ud800": "{{"})), cluster=True)["runs"]
     half = client.validate(after(of("set"), of("number", "gpu", value=1)), cluster=True)
     assert (len(half["problems"]), len(half["obstacles"])) == (1, 1)
 

@@ -1,6 +1,7 @@
 /** Fields of the form, each with its hint, or with what is wrong. */
 
 import { type InputHTMLAttributes, type ReactNode, useId } from "react"
+import { coded } from "./coded"
 
 export interface TextFieldProps extends Omit<InputHTMLAttributes<HTMLInputElement>, "value" | "onChange"> {
   label: string
@@ -35,7 +36,7 @@ export function TextField({ label, value, onText, hint, problem, options, ...inp
         </datalist>
       )}
       <small id={`${id}-hint`} className={problem ? "bad" : ""}>
-        {problem || hint}
+        {problem ? coded(problem) : hint}
       </small>
     </div>
   )
@@ -72,7 +73,7 @@ export function SelectField({ label, value, onText, options, hint, problem, requ
         ))}
       </select>
       <small id={`${id}-hint`} className={problem ? "bad" : ""}>
-        {problem || hint}
+        {problem ? coded(problem) : hint}
       </small>
     </div>
   )

@@ -5,6 +5,7 @@ import { type ChangeEvent, type ReactNode, useEffect, useId, useRef, useState } 
 import { type Json, upload } from "../api"
 import { checkSize, valueOf } from "../files"
 import { bytes, count } from "../format"
+import { coded } from "./coded"
 import { onDropped } from "./dropping"
 import { textIn, textOfBytes } from "./reading"
 
@@ -171,7 +172,7 @@ export function TextArea(props: TextAreaProps) {
         className={wrong ? "bad" : note || warning ? "wait" : ""}
         role={wrong || note ? "status" : undefined}
       >
-        {wrong || note || warning || props.hint}
+        {(wrong && coded(wrong)) || note || warning || props.hint}
       </small>
     </div>
   )

@@ -7,6 +7,7 @@ import { onFreshLogin, type Problem, Waiting } from "../api"
 import { count, shortId, words } from "../format"
 import { goToIssuer, inWords } from "../login"
 import { href } from "../route"
+import { coded } from "./coded"
 import { useSession } from "../session"
 
 export function StatusMark({ status, text = true }: { status: string; text?: boolean }) {
@@ -27,9 +28,7 @@ export function Empty({ title, children }: { title: string; children?: ReactNode
   )
 }
 
-/** A text of the node: what it has between backticks is to be typed, or is a name. */
-export const coded = (text: string) =>
-  text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? <code key={place}>{part}</code> : part))
+export { coded }
 
 /** The way to a change that others have to agree to. */
 const linkOf = ({ request }: Waiting): Link => ({

@@ -196,7 +196,6 @@ function NameInput({ label, name, isNew, isTaken, onRename }: NameProps) {
   return (
     <>
       <input
-        className="mono"
         aria-label={label}
         autoFocus={isNew}
         autoComplete="off"
