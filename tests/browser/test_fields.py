@@ -65,8 +65,9 @@ def saved(page: Page, name: str) -> dict[str, Any]:
 
 
 def nobody_is_kept_out(page: Page) -> None:
+    page.emulate_media(reduced_motion="reduce")
     for theme in ("dark", "light"):
-        page.emulate_media(color_scheme=theme, reduced_motion="reduce")
+        page.evaluate("(theme) => { document.documentElement.dataset.theme = theme }", theme)
         found = axe.Axe().run(page, context="aside.panel").response["violations"]
         assert [(one["id"], one["nodes"][0]["html"]) for one in found] == []
 
