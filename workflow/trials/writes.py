@@ -14,7 +14,8 @@ _TOLD_CHARS_MAX: Final = 300
 
 
 def writes(drawing: Drawing, step_id: str) -> bool:
-    """By its effect class; what is computed when the step runs may be anything."""
+    """By its effect class; what is computed when the step runs may be anything. A policy that lets a write be repeated
+    after a crash does not let it be sent unasked."""
     drawn = drawing.steps[step_id]
     if drawing.level == 2 and drawn.type in ("sub_workflow", "cache"):
         return drawn.type == "sub_workflow" or drawn.data.get("cache_op") != "get"
@@ -24,7 +25,7 @@ def writes(drawing: Drawing, step_id: str) -> bool:
         effect = "read" if method_of(drawn.data) in READ_METHODS else "write"
     policy = drawing.field(drawn.node, "policy")
     said = policy.get("effect") if isinstance(policy, dict) and effect != "wait" else None
-    return (said or effect) == "write"
+    return "write" in (said, effect)
 
 
 def what_it_does(known: Known, step_id: str) -> str:

@@ -124,6 +124,14 @@ def test_all_that_may_write_is_named_before_anything_runs(bench: Bench, sink: Le
     assert sink.attempts == []
 
 
+def test_a_post_that_may_be_repeated_after_a_crash_is_still_asked_about(bench: Bench, sink: Ledger) -> None:
+    flow = drawing({"pay": post(sink.url("pay")), "python": ("book", {}), "end": "1"}, "pay>python>end")
+    for node in flow["nodes"][:2]:
+        node["policy"] = {"effect": "read"}
+    assert list(problems(bench.trial(flow, "end", up_to=True))) == ["pay", "python"]
+    assert sink.attempts == []
+
+
 def test_a_step_is_tried_though_its_branch_was_not_taken_and_others_have_faults(bench: Bench) -> None:
     steps = {
         "n": "inputs.n",
