@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from workflow.level2.decisions import signal_name
+from workflow.level2.links import WAITING_TYPES
 from workflow.trials.drawing import Drawing, reach
 from workflow.trials.runs import Run, as_input
 from workflow.values import Value, to_json
@@ -26,6 +28,8 @@ def standing(drawing: Drawing, run: Run, corrected: str | None) -> set[str]:
     for step_id in drawing.steps:
         for needed in _needs(drawing, step_id):
             readers[needed].append(step_id)
+        for waiting in _linked(drawing, step_id):
+            readers[waiting].append(step_id)
     fallen = set(reach(changed, readers.__getitem__))
     open_ends = [each for each in drawing.order if not drawing.scope[each] and each not in run.types]
     passed = _passed_by(drawing, run, fallen)
@@ -44,6 +48,19 @@ def standing(drawing: Drawing, run: Run, corrected: str | None) -> set[str]:
 def _needs(drawing: Drawing, step_id: str) -> list[str]:
     state = drawing.state_before(step_id) if drawing.uses(step_id).state else []
     return drawing.needs(step_id) + state
+
+
+def _linked(drawing: Drawing, step_id: str) -> list[str]:
+    """The steps that its links answer. A link leads to the execution that made it: where one of these waits anew,
+    nobody could answer it by the old one."""
+    names = drawing.uses(step_id).links
+    return [
+        each.id
+        for each in (drawing.steps.values() if names else ())
+        if each.type in WAITING_TYPES
+        and not drawing.is_pinned(each.id)
+        and not names.isdisjoint((None, each.id, str(signal_name(each.id, each.type, each.data))))
+    ]
 
 
 def _passed_by(drawing: Drawing, run: Run, fallen: set[str]) -> set[str]:

@@ -28,7 +28,8 @@ _NAMED_INPUT: Final = re.compile(
 
 
 class Uses(NamedTuple):
-    """`inputs`: some of the execution's, among them `input_names`; `item`: the loop's; `state`: what steps share."""
+    """`inputs`: some of the execution's, among them `input_names`; `item`: the loop's; `state`: what steps share;
+    `links`: the names that `link(…)` is called with, None for one that is computed."""
 
     input: bool
     steps: frozenset[str]
@@ -36,6 +37,7 @@ class Uses(NamedTuple):
     input_names: frozenset[str]
     item: bool
     state: bool
+    links: frozenset[str | None] = frozenset()
 
 
 def uses_of(level: int, kind: str, data: Mapping[str, Any], finder: ReferenceFinder) -> Uses:
@@ -68,6 +70,9 @@ def uses_at_level2(expressions: Iterable[Compiled]) -> Uses:
         input_names=_input_names(each.text for each in expressions),
         item=not names.isdisjoint(("item", "loop")),
         state=not names.isdisjoint(("variables", "context")),
+        links=frozenset(
+            call.texts[0] for each in expressions for call in each.calls if call.name == "link" and call.texts
+        ),
     )
 
 

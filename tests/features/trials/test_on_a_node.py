@@ -317,6 +317,22 @@ def test_an_answer_and_a_failure_that_was_taken_stand_too(bench: Bench, sink: Le
     assert len(sink.attempts) == 1
 
 
+def test_a_link_does_not_stand_when_its_question_is_asked_anew(bench: Bench, sink: Ledger) -> None:
+    steps = {
+        "pay": post(sink.url("pay")),
+        "mail": post(sink.url("mail"), {"link": "{{ link('boss') }}"}),
+        "sum": "1 / 0",
+        "boss": ("approval", {"link": True}),
+    }
+    edges = "pay>mail>sum>boss"
+    ran = bench.run(drawing(steps, edges))["id"]
+    mended = steps | {"sum": "1"}
+    refused = bench.trial(drawing(mended, edges), "sum", execution=ran, to_end=True, wait_s=0)
+    assert list(problems(refused)) == ["mail"]
+    answered = drawing(mended, edges, pins={"boss": {"approved": True}})
+    assert bench.trial(answered, "sum", execution=ran, to_end=True)["given"] == ["pay", "mail", "boss"]
+
+
 def test_a_trial_has_real_secrets_and_links_and_a_reminder_is_tried_on_an_example(
     bench: Bench, sink: Ledger
 ) -> None:
