@@ -24,7 +24,7 @@ from node.api.server import Call
 from node.api.short_ids import execution_id_of, whole_id
 from node.caller import acting_as
 from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL, StartRequest
-from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid, ThaiyyalError
+from node.errors import AgreementNeeded, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
 from node.features.trials.background import Computers
 from node.features.trials.messages import Answered, Derived, Job, Refused, RunOutline, Want
 from node.features.trials.openapi import SCHEMAS as SCHEMAS
@@ -208,7 +208,7 @@ async def _computed(call: Call, kind: type[T], fields: LookBody | TrialBody, **t
         job = Job(
             workflow=bytes(fields.workflow),
             step=fields.step,
-            runs=[await _outline(call, each) for each in dict.fromkeys(named)],
+            runs=[await _outline(call, each, is_copied=kind is Derived) for each in dict.fromkeys(named)],
             item=(fields.item,) if isinstance(fields.item, int) else tuple(fields.item or ()),
             inputs=None
             if fields.inputs is UNSET or bytes(fields.inputs) == b"null"
@@ -233,9 +233,15 @@ def _reading(call: Call) -> Iterator[None]:
         yield
 
 
-async def _outline(call: Call, given: str) -> RunOutline:
+async def _outline(call: Call, given: str, *, is_copied: bool) -> RunOutline:
+    """`is_copied`: its values become those of a trial, which all see who see workflows that are sent along."""
     execution_id = await whole_id(call.ask, given)
     found = await call.ask(GetValues(execution_id))
+    if is_copied and found.kept_from_viewers:
+        raise Forbidden(
+            f"rules hide the executions of {found.kept_from_viewers} from viewers, and a trial would show them the "
+            f'values of {execution_id}: try with values of your own, or have Workflow::"inline" hidden likewise'
+        )
     return RunOutline(execution_id, found.types, found.tags.get(TRIAL_TAG, WHOLE_TRIAL) == WHOLE_TRIAL)
 
 

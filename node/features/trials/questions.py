@@ -5,8 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from node.caller import current_caller
 from node.cluster.questions import Question
+from node.coordinator.leader.rights import workflow_of
+from node.rights.judge import SENT_ALONG
+from node.rights.permissions import Permission
 from node.values.fields import BigValue, Plain
 from node.values.references import fields_of, object_of, text_of_element
 from workflow.trials.given import PREFIX
@@ -16,13 +21,15 @@ if TYPE_CHECKING:
 
 
 class Values(Struct, frozen=True, array_like=True):
-    """`types`: of the steps that have a result, if nothing else was asked for. The rest as far as it was."""
+    """`types`: of the steps that have a result, if nothing else was asked for. The rest as far as it was.
+    `kept_from_viewers`: its workflow, if rules hide that from viewers who would see a trial."""
 
     types: dict[str, str]
     tags: dict[str, str]
     results: dict[str, BigValue]
     inputs: BigValue | None
     definition: Plain
+    kept_from_viewers: str = ""
 
 
 class GetValues(Question[Values], frozen=True):
@@ -45,7 +52,21 @@ class GetValues(Question[Values], frozen=True):
             {plan.step_ids[step]: value for step, value in outputs if plan.step_ids[step] in wanted},
             _without_given(x.context) if self.inputs and x.context is not None else None,
             await leader.fetch_plan(x.plan) if self.definition else b"",
+            x.workflow_id if is_first and _is_kept_from_viewers(leader, x.workflow_id) else "",
         )
+
+
+def _is_kept_from_viewers(leader: Coordinator, workflow_id: str) -> bool:
+    """Asked of a viewer who is in no group and whom no rule names: not everybody who might come is known."""
+    caller = current_caller()
+    if caller is None or not caller.asks:
+        return False
+    viewer = replace(caller, subject="jwt:(any)", method="jwt", role="viewer", everywhere=False, groups=())
+    sees = [
+        leader.rights.verdict(viewer, Permission.READ, thing).answer == "yes"
+        for thing in (workflow_of(workflow_id), SENT_ALONG)
+    ]
+    return sees == [False, True]
 
 
 def _without_given(inputs: bytes) -> bytes:

@@ -250,6 +250,26 @@ def test_a_trial_keeps_its_drawing_and_is_no_run_of_the_workflow(bench: Bench) -
     assert "unseen" not in json.dumps(definition)
 
 
+def test_values_that_rules_hide_do_not_get_into_a_trial_that_they_do_not_hide(bench: Bench) -> None:
+    flow = drawing({"a": "inputs.salary", "b": "input * 2"}, "a>b", workflow_id="payroll")
+    hide = """@id("{0}") forbid (principal, action == Action::"executions:read", resource == Workflow::"{0}")
+        unless {{ principal in Role::"author" }};"""
+    with bench.node.client() as client:
+        client.register_workflow(flow)
+        ran = bench.post("executions", workflow_id="payroll", inputs={"salary": 7}, wait_s=30)["id"]
+        other = bench.run(flow | {"workflow_id": "open"}, salary=1)["id"]
+        try:
+            client.access.put_rules(hide.format("payroll"))
+            assert bench.look(flow, "b", execution=ran)["names"]["input"] == 7
+            for more in ({}, {"to_end": True}):
+                assert bench.trial(flow, "b", execution=ran, **more).get("code") == "forbidden"
+            assert bench.trial(flow, "b", execution=other)["results"] == {"b": 2}
+            client.access.put_rules(hide.format("payroll") + hide.format("inline"))
+            assert bench.trial(flow, "b", execution=ran)["results"] == {"b": 14}
+        finally:
+            client.access.put_rules("")
+
+
 # --- to the end
 
 
