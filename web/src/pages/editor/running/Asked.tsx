@@ -10,6 +10,7 @@ import { JsonField } from "../../../parts/Fields"
 import { Form } from "../../../parts/Form"
 import { InputFields } from "../../../parts/StartDialog"
 import { useEditing } from "../editing"
+import { hasRunAny } from "./outcomes"
 import { pinned, whyNotPinned, withPinned, withResult } from "./samples"
 import { useRun, type Wish } from "./useRunning"
 
@@ -68,8 +69,8 @@ function InputsDialog({ wish, onClose }: WishProps) {
       <Form work={work} onDone={onClose}>
         {foreign && wish.kind === "run" && (
           <p className="note wait">
-            These are the inputs of execution {shortId(foreign.execution.id)}, which was started elsewhere.
-            What steps write is sent for real, once more.
+            These are the inputs of execution {shortId(foreign)}, which was started elsewhere. What steps
+            write is sent for real, once more.
           </p>
         )}
         <InputFields definition={definition} values={given} onChange={setGiven} problems={refused} />
@@ -94,23 +95,25 @@ function InputsDialog({ wish, onClose }: WishProps) {
 }
 
 function WritesDialog({ wish, steps, onClose }: WishProps & { steps: Place[] }) {
-  const { started, setAsking, whole } = useRun()
+  const { started, setAsking, runs, whole } = useRun()
+  const paths = steps.map(({ path }) => path)
+  const isAgain = wish.kind === "correct" && hasRunAny(runs, paths)
   const send = async () => {
-    await started(
-      wish,
-      steps.map(({ path }) => path),
-    )
+    await started(wish, paths)
     onClose()
     return ""
   }
   return (
-    <Dialog title={wish.kind === "correct" ? "Send it again?" : "Send it for real?"} onClose={onClose}>
+    <Dialog title={isAgain ? "Send it again?" : "Send it for real?"} onClose={onClose}>
       <Form work={send} onDone={onClose}>
         <p>This may change something outside, which cannot be taken back here. Nothing has been sent yet.</p>
         {wish.kind === "correct" && whole && !ENDED.has(whole.execution.status) && (
           <p className="note wait">
             The run before has not ended, and may send the same. Cancel it first if it should not.
           </p>
+        )}
+        {wish.kind === "correct" && !isAgain && whole && ENDED.has(whole.execution.status) && (
+          <p className="note wait">An earlier run may have sent the same, also by a step of another name.</p>
         )}
         <ul className="asked">
           {steps.map(({ path, message }) => (

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest"
 import type { Definition, Execution, Json, StepStatus } from "../../../api"
-import { isInLoop, outcomesOf, type Run, staleIn } from "./outcomes"
+import { isFirstToSend, isInLoop, outcomesOf, type Run, staleIn, triedStep } from "./outcomes"
 import { pinned, whyNotPinned, withResult } from "./samples"
 
 const step = (id: string, data: Record<string, Json> = {}, type = "set") => ({ id, type, data })
@@ -95,4 +95,43 @@ test("what is too big for a draft, or lies in the store, is not pinned", () => {
   expect(whyNotPinned("x".repeat(1000))).toBe("")
   expect(whyNotPinned("x".repeat(300_000))).toMatch(/293.0 KiB.*256.0 KiB/)
   expect(whyNotPinned({ file: { $payload: "abc" } })).toMatch(/store/)
+})
+
+function failed(drawn: Definition, steps: [string, StepStatus][]): Run {
+  const found = run("1", drawn, steps, {})
+  found.execution.status = "failed"
+  for (const one of found.execution.steps!) if (["pending", "skipped"].includes(one.status)) one.attempt = 0
+  return found
+}
+const HALF = failed(CHAIN, [...done("a"), ["b", "failed"], ["c", "pending"]])
+
+test("a correction sends unasked only what its own run has not come to", () => {
+  expect(isFirstToSend([HALF], CHAIN, ["c"])).toBe(true)
+  expect(isFirstToSend([HALF], CHAIN, ["b", "c"])).toBe(false)
+  expect(isFirstToSend([trial("c", ["b"], { c: 1 }), HALF], CHAIN, ["c"])).toBe(false)
+  expect(isFirstToSend([{ ...HALF, foreign: "1" }], CHAIN, ["c"])).toBe(false)
+})
+
+test("a write that has run is asked about under another name, and after a trial has passed it by", () => {
+  expect(isFirstToSend([HALF], { nodes: [step("renamed"), step("b"), step("c")] }, ["renamed"])).toBe(false)
+  const passing = { ...failed(CHAIN, [["a", "skipped"]]), tried: { results: {}, given: [] } }
+  passing.execution.tags.trial = "c"
+  expect(isFirstToSend([passing, HALF], CHAIN, ["a"])).toBe(false)
+})
+
+test("a loop's body has run with its loop, and a correction does not know what was sent before it", () => {
+  expect(isFirstToSend([failed(LOOP, [...done("each"), ["sum", "failed"]])], LOOP, ["b"])).toBe(false)
+  expect(isFirstToSend([failed(LOOP, [["each", "pending"]])], LOOP, ["b"])).toBe(true)
+  const second = failed(CHAIN, [
+    ["a", "failed"],
+    ["b", "pending"],
+  ])
+  second.execution.tags = { trial: "*", corrects: "0" }
+  expect(isFirstToSend([second], CHAIN, ["b"])).toBe(false)
+})
+
+test("an execution with a tag of its own called trial is a whole run", () => {
+  const tagged = run("1", CHAIN, done("a"), {})
+  tagged.execution.tags.trial = "14 days"
+  expect(triedStep(tagged)).toBeUndefined()
 })

@@ -1,6 +1,15 @@
 /** What the last run, and the trials after it, say of each step; and which of that still fits the drawing. Pure. */
 
-import type { Definition, Execution, Json, Step, StepError, StepStatus, WorkflowNode } from "../../../api"
+import {
+  type Definition,
+  ENDED,
+  type Execution,
+  type Json,
+  type Step,
+  type StepError,
+  type StepStatus,
+  type WorkflowNode,
+} from "../../../api"
 import { isLongNumber } from "../../../json"
 
 /** What `GET /v1/trials/{id}` adds to the execution of a trial. */
@@ -16,6 +25,8 @@ export interface Run {
   drawn: Definition
   inputs: Record<string, Json>
   tried?: Tried
+  /** The execution whose inputs it has, if that was started elsewhere: itself, or one that it corrects. */
+  foreign?: string
 }
 
 export interface Outcome {
@@ -78,7 +89,42 @@ function outcomeOf(run: Run, id: string, rounds: Step[]): Outcome {
 }
 
 /** The step that a trial is of; none for a run of the whole drawing. */
-export const triedStep = ({ execution: { tags } }: Run) => (tags.trial === "*" ? undefined : tags.trial)
+export const triedStep = ({ execution: { tags }, tried }: Run) =>
+  !tried || tags.trial === "*" ? undefined : tags.trial
+
+const hasBegun = ({ status, attempt }: Step) => attempt > 0 || !["pending", "skipped"].includes(status)
+
+/** Steps that these runs have come to, with the bodies of such loops: not every round is told. */
+function begunIn(runs: Run[]): Set<string> {
+  const found = new Set<string>()
+  for (const { execution, drawn } of runs) {
+    const begun = new Set(execution.steps?.filter(hasBegun).map(({ id }) => id))
+    const leaving = grouped(drawn.edges ?? [], ({ source }) => source)
+    const entries = drawn.edges?.filter(
+      ({ source, sourceHandle }) => begun.has(source) && ["item", "body"].includes(sourceHandle ?? ""),
+    )
+    const bodies = new Set(entries?.map(({ target }) => target))
+    for (const step of bodies) for (const { target } of leaving.get(step) ?? []) bodies.add(target)
+    for (const { id } of drawn.nodes ?? []) if (begun.has(id) || bodies.has(id)) found.add(id)
+  }
+  return found
+}
+
+/** Whether one of these steps has run there. */
+export const hasRunAny = (runs: Run[], steps: string[]) => {
+  const begun = begunIn(runs)
+  return steps.some((step) => begun.has(step))
+}
+
+/** Whether it is certain that a correction would be the first to send what these steps write. It is not where a step
+ * that has run is gone, for it may have another name by now; nor where other executions may have sent it. */
+export function isFirstToSend(runs: Run[], definition: Definition, steps: string[]): boolean {
+  const whole = runs.find((run) => !triedStep(run))
+  if (!whole || whole.foreign || whole.execution.tags.corrects || !ENDED.has(whole.execution.status))
+    return false
+  const drawn = new Set(definition.nodes?.map(({ id }) => id))
+  return [...begunIn(runs)].every((step) => drawn.has(step) && !steps.includes(step))
+}
 
 /** `runs`: the newest first. A trial of one step says nothing of those that it has only given their results. */
 export function outcomesOf(runs: Run[], item: number): Map<string, Outcome> {

@@ -11,7 +11,7 @@ import { attempt } from "../../../parts/basics"
 import { inputsOf } from "../../../parts/Fields"
 import { useKey } from "../../../parts/Form"
 import type { Source } from "../editing"
-import { outcomesOf, staleIn, triedStep } from "./outcomes"
+import { isFirstToSend, outcomesOf, staleIn, triedStep } from "./outcomes"
 import { pinned, type Values } from "./samples"
 import { useRuns } from "./useRuns"
 
@@ -57,7 +57,7 @@ export function useRunning(draft: string, definition: Definition, first: string 
   /** Those that are pinned, and for the others those of the last run. */
   const inputs: Values = { ...(sendable(runs[0]?.inputs ?? {}) as Values), ...pinned(definition, "inputs") }
   /** Of a run that was started elsewhere: they may be a real order, which nobody runs again without a look. */
-  const foreign = whole && !whole.tried && whole.execution.tags.from !== "editor" ? whole : undefined
+  const foreign = whole?.foreign
   const declared = inputsOf(definition)
   const lacksInputs = declared.length
     ? declared.some(
@@ -88,11 +88,9 @@ export function useRunning(draft: string, definition: Definition, first: string 
     else addTrial(id, wish.step, wish.kind === "up to")
   }
 
-  /** A run sends what it has; a correction asks for what the run before has sent or may still send, a trial for all. */
-  const isAsked = (wish: Wish, step: string) =>
-    wish.kind === "correct" && whole && ENDED.has(whole.execution.status)
-      ? !["pending", "skipped", undefined].includes(outcomes.get(step)?.status)
-      : wish.kind !== "run"
+  /** A run sends what it has; a correction asks unless nothing of it can have been sent before, a trial always. */
+  const isAsked = (wish: Wish, steps: string[]) =>
+    wish.kind === "correct" ? !isFirstToSend(runs, definition, steps) : wish.kind !== "run"
 
   /** Starts it, or asks what has to be said before. Throws what else the node refuses. */
   const begin = async (wish: Wish) => {
@@ -104,17 +102,15 @@ export function useRunning(draft: string, definition: Definition, first: string 
     } catch (error) {
       if (!(error instanceof Problem)) throw error
       const { code, places: steps } = error
+      const paths = steps.map(({ path }) => path)
       const isOfInputs = steps.every(({ path }) => /^inputs\b/.test(path))
       const wantsInputs = code === "inputs_invalid" || (code === "values_missing" && isOfInputs)
       if (wantsInputs && !wish.inputs) setAsking({ about: "inputs", wish })
       else if (code === "values_missing" && !wantsInputs) setAsking({ about: "values", wish, steps })
       else if (code !== "would_write") throw error
-      else if (steps.some(({ path }) => isAsked(wish, path))) setAsking({ about: "writes", wish, steps })
+      else if (isAsked(wish, paths)) setAsking({ about: "writes", wish, steps })
       else {
-        await started(
-          wish,
-          steps.map(({ path }) => path),
-        )
+        await started(wish, paths)
         setAsking(undefined)
       }
     }

@@ -7,6 +7,7 @@ import { type Run, type Tried, triedStep } from "./outcomes"
 
 /** As many as the node looks through for a value. */
 const RUNS_MAX = 10
+const CORRECTIONS_MAX = 20
 const LOOK_S = 0.4
 const AGAIN_MS = 2000
 const REMEMBERED = "thaiyyal.runs"
@@ -46,18 +47,37 @@ function nextChange(signal: AbortSignal) {
   })
 }
 
+/** See `Run.foreign`. Where the first of a row of corrections is not found, it may have been started elsewhere. */
+async function foreignOf(execution: Execution, isTrial: boolean, signal: AbortSignal) {
+  let first = execution
+  for (let back = 0; isTrial && first.tags.trial && first.tags.corrects; back++) {
+    const id = first.tags.corrects
+    if (back === CORRECTIONS_MAX) return id
+    try {
+      first = await get<Execution>(at("executions", id), signal)
+    } catch (error) {
+      if (signal.aborted || (error as Problem).isPassing) throw error
+      return id
+    }
+  }
+  const isOwn = first.tags.from === "editor" || (first === execution ? isTrial : first.tags.trial === "*")
+  return isOwn && !first.origin ? undefined : first.id
+}
+
 /** Tells of it whenever it may have got further; of undefined, if it is not there for this login. */
 async function follow(id: string, signal: AbortSignal, tell: (run: Run | undefined) => void) {
   let begun: { workflow: Definition; inputs: Record<string, Json> | null } | undefined
+  let from: { foreign?: string } | undefined
   for (let wait_s = 0; !signal.aborted;) {
     try {
       begun ??= await get<NonNullable<typeof begun>>(at("executions", id, "definition"), signal)
       const execution = await get<Execution>(`${at("executions", id)}?steps=1&wait_s=${wait_s}`, signal)
       const tried = begun.workflow._trial ? await get<Tried>(at("trials", id), signal) : undefined
+      from ??= { foreign: await foreignOf(execution, !!tried, signal) }
       const inputs = Object.entries(begun.inputs ?? {}).filter(
         ([name]) => !(tried && name.startsWith("$given:")),
       )
-      tell({ execution, drawn: asDrawn(begun.workflow), inputs: Object.fromEntries(inputs), tried })
+      tell({ execution, drawn: asDrawn(begun.workflow), inputs: Object.fromEntries(inputs), tried, ...from })
       if (ENDED.has(execution.status)) return
       const rests = execution.status === "waiting" || execution.status === "paused"
       if (rests) await nextChange(signal)
