@@ -125,3 +125,27 @@ def test_an_execution_opens_as_it_was_drawn_and_is_not_run_again_without_a_look(
     expect(dialog(editor)).to_contain_text("started elsewhere")
     expect(dialog(editor).get_by_label("price")).to_have_value("500")
     assert len(bank.attempts) == 2
+
+
+def test_a_corrected_order_is_not_paid_again_by_a_key_or_by_an_address(
+    editor: Page, studio: Scene, bank: Ledger
+) -> None:
+    with studio.cluster.client() as client:
+        ran = client.run(refund(bank), inputs={"price": 4})
+        plain = refund(bank) | {"workflow_id": "payout", "_samples": {"inputs": {"price": 1}}}
+        client.register_workflow(plain)
+    editor.goto(f"/#/editor?execution={ran.id}")
+    choose(editor, "told")
+    editor.get_by_label("expression *").fill('"paid " + input.receipt')
+    press(editor, "Correct")
+    expect(step_on(editor, "told")).to_contain_text("paid 1")
+    editor.keyboard.press("Control+Enter")
+    expect(dialog(editor)).to_contain_text(f"{ran.id[-10:]}, which was started elsewhere")
+    editor.keyboard.press("Escape")
+
+    starts: list[str] = []
+    editor.on("request", lambda sent: starts.append(sent.url) if sent.url.endswith("/executions") else None)
+    editor.goto("/#/editor/payout?example=nothing")
+    expect(editor.get_by_role("heading", level=1)).to_contain_text("payout")
+    expect(editor.locator(".verdict")).to_contain_text("It runs")
+    assert (starts, len(bank.attempts)) == ([], 1)

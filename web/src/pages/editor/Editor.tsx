@@ -65,6 +65,8 @@ export function Editor(start: Opened) {
   )
   const schemas = schema?.$defs ?? NO_SCHEMAS
   const { query } = useRoute()
+  // An address may name any workflow beside `example`: only what is one runs by being opened.
+  const isExample = query.has("example") && !!start.beginning?.name.startsWith("example ")
   const opened = query.get("execution") ?? undefined
   const running = useRunning(`${draft.key} ${opened ?? ""}`, definition, opened)
   const editing: Editing = {
@@ -116,7 +118,7 @@ export function Editor(start: Opened) {
               <Tools steps={steps} />
               {mayWrite ? (
                 <>
-                  <RunButtons atOnce={query.has("example")} />
+                  <RunButtons atOnce={isExample} />
                   <button className="primary" onClick={() => setDialog("save")} disabled={!canRun}>
                     <Save size={14} aria-hidden="true" /> Save…
                   </button>
