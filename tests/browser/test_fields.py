@@ -91,6 +91,7 @@ def test_a_value_is_dragged_into_a_field_shown_while_one_types_and_is_that_of_th
     page.keyboard.type(" 😀 {{ input.customer.a")
     expect(page.get_by_role("listbox").get_by_role("option").first).to_have_text(re.compile("age ?30"))
     page.keyboard.press("Enter")
+    shows(text, '"Dear Ann 😀 30"')
     page.keyboard.type(" # 2 }}")
     expect(text.locator(".is-fault")).to_have_text("#")
     expect(text).to_have_attribute("aria-invalid", "true")

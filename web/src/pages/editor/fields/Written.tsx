@@ -8,7 +8,7 @@ import { Level } from "../../../parts/Fields"
 import { JsonView } from "../../../parts/JsonView"
 import { textOfBytes } from "../../../parts/reading"
 import { Code, type CodeHandle, PATH_TYPE } from "./Code"
-import { characterAt, fromElement, insertion, type Path, pathText, type Syntax } from "./paths"
+import { characterAt, expressionsIn, fromElement, insertion, type Path, pathText, type Syntax } from "./paths"
 import { type Evaluated, useEvaluated, useValues } from "./values"
 
 /** More characters than these are slow to type in. */
@@ -82,9 +82,11 @@ export function Written(props: WrittenProps) {
     }
   }, [values, isAtElement, only])
   const hasValue = syntax === "expression" ? !!text.trim() : syntax === "template" && text.includes("{{")
-  const found = useEvaluated(hasValue && !only ? text : undefined, syntax, field)
+  // A template has its value before its last braces are typed.
+  const asked = isFocused && expressionsIn(text, syntax).at(-1)?.isClosed === false ? `${text} }}` : text
+  const found = useEvaluated(hasValue && !only ? asked : undefined, syntax, field)
   const error = found?.error?.missing ? undefined : found?.error
-  const position = found?.text === text ? error?.position : undefined
+  const position = found?.text === asked ? error?.position : undefined
   const wrong = note?.isBad ? note.text : (error?.message ?? problem)
 
   const put = (given: Path, at?: { x: number; y: number }) => {
@@ -213,7 +215,7 @@ export function Written(props: WrittenProps) {
         />
       </div>
       <div id={`${id}-value`} className="gives" aria-live={isFocused ? "polite" : undefined}>
-        {found && !error && <Gives found={found} isOld={found.text !== text} />}
+        {found && !error && <Gives found={found} isOld={found.text !== asked} />}
       </div>
       <small
         id={`${id}-hint`}
