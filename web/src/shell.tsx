@@ -1,7 +1,7 @@
 /** The frame of every page: where one can go, how the cluster is, light or dark, and the keys. */
 
 import { LogOut, Moon, Search, Sun } from "lucide-react"
-import { type ReactNode, useEffect, useState } from "react"
+import { type ReactNode, useEffect, useState, useSyncExternalStore } from "react"
 import { session, tryTenant } from "./api"
 import { cameBack } from "./login"
 import { Dialog, Messages, say } from "./parts/basics"
@@ -29,12 +29,18 @@ export interface ClusterFacts {
 }
 
 type Theme = "light" | "dark"
-const systemTheme = (): Theme => (matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light")
+const DARK = matchMedia("(prefers-color-scheme: dark)")
 
+function onSystemTheme(changed: () => void) {
+  DARK.addEventListener("change", changed)
+  return () => DARK.removeEventListener("change", changed)
+}
+
+/** That of the system, also when it changes in the evening, until somebody chooses one. */
 function useTheme(): [Theme, () => void] {
-  const [theme, setTheme] = useState<Theme>(
-    (localStorage.getItem("thaiyyal.theme") as Theme) ?? systemTheme(),
-  )
+  const [chosen, setTheme] = useState(localStorage.getItem("thaiyyal.theme") as Theme | null)
+  const isDark = useSyncExternalStore(onSystemTheme, () => DARK.matches)
+  const theme = chosen ?? (isDark ? "dark" : "light")
   useEffect(() => {
     document.documentElement.dataset.theme = theme
   }, [theme])
