@@ -8,6 +8,7 @@ from node.caller import current_caller
 from node.cluster.questions import Change, OnceKey, Question
 from node.coordinator.engine import ExecutionView, Page, WorkflowView
 from node.coordinator.leader.asking import QuestionView, question_view
+from node.coordinator.leader.signals import At
 from node.errors import Conflict, NotFound, OutcomeUnknown
 from node.rights.permissions import Permission
 from node.values.fields import BigValue, Plain
@@ -134,16 +135,31 @@ class Signal(Change[ExecutionView], frozen=True, tag=2):
     name: str
     payload: BigValue
     key: OnceKey = ""
-    step: str = ""  # with `path`: for this one alone, which has to wait for it now
-    path: tuple[int, ...] = ()
+
+    @property
+    def at(self) -> At | None:
+        """None: for whichever step waits for it."""
+        return None
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
-        at = (self.step, self.path) if self.step else None
         try:
-            return await leader.signal(self.execution_id, self.name, self.payload, key=self.key, at=at)
+            return await leader.signal(self.execution_id, self.name, self.payload, key=self.key, at=self.at)
         except Conflict as error:
             if not in_doubt or leader.cluster_level() >= 2:  # then its history has the key
                 raise
             raise OutcomeUnknown(
                 f"{error.message}; it may have taken this signal before: its history tells"
             ) from None
+
+
+class SignalTo(Signal, frozen=True, tag=8):
+    """For one step and loop path alone, which has to wait for it now. It has a tag of its own: a leader of an earlier
+    release would pass over these fields, and hand it to another item."""
+
+    step: str = ""
+    path: tuple[int, ...] = ()
+
+    @property
+    def at(self) -> At:
+        """Where it goes."""
+        return self.step, self.path

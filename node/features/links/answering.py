@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import json as msgspec_json
 
 from node.api.problems import ApiError, invalid_value
-from node.api.questions import GetQuestion, Signal
+from node.api.questions import GetQuestion, SignalTo
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.senders.posted import PostedTooMuch, begins_as_json, fields_of, value_of
 from node.api.server import Call
@@ -136,7 +136,7 @@ async def _send(call: Call, view: QuestionView, given: dict[str, Value], filled:
     fields += [(codec.encode(name), file.reference.encoded()) for name, file in filled.files.items()]
     payload = object_of(fields)
     once = hmac.digest(call.parameters["token"].encode(), payload, "sha256").hex()[:32]
-    await call.ask(Signal(view.execution_id, view.signal, payload, f"link/{once}", view.step, view.path))
+    await call.ask(SignalTo(view.execution_id, view.signal, payload, f"link/{once}", view.step, view.path))
 
 
 # ---- pages -----------------------------------------------------------------------------------------------------

@@ -23,7 +23,7 @@ from node.api.idempotency import idempotency_key_of
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import CHANGES, CHANGES_WITH_CONTENT, COUNT, TEXT, TIME_OR_NULL, Json, object_of
 from node.api.problems import ApiError
-from node.api.questions import Signal
+from node.api.questions import Signal, SignalTo
 from node.api.render import execution_reply, time_or_null
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
@@ -215,9 +215,12 @@ async def signal(call: Call) -> AnyReply:
     if fields.path and not fields.step:
         text = "`path` is that of a step: say which, with `step`"
         raise ApiError("invalid_value", text, problems=[Problem(path="step", message=text)])
-    key, step, path = idempotency_key_of(call, fields.key) or "", fields.step or "", tuple(fields.path)
-    view = await call.ask(Signal(await execution_id_of(call), name, payload, key, step, path))
-    return execution_reply(view)
+    key, id = idempotency_key_of(call, fields.key) or "", await execution_id_of(call)
+    if fields.step:
+        return execution_reply(
+            await call.ask(SignalTo(id, name, payload, key, fields.step, tuple(fields.path)))
+        )
+    return execution_reply(await call.ask(Signal(id, name, payload, key)))
 
 
 async def _operate(call: Call, operation: Operation, key: str | None) -> AnyReply:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
 import pytest
 
 from node.api.asking import question_object
-from node.api.questions import GetQuestion, Signal
+from node.api.questions import GetQuestion, Signal, SignalTo
 from node.caller import Caller, acting_as
 from node.coordinator.operations import Fork, Skip, Terminate
 from node.coordinator.run.asking import closed_max
@@ -45,7 +46,7 @@ async def listed(it: Level2, who: Caller) -> list[dict[str, Any]]:
 
 async def answer(it: Level2, id: str, said: Any, who: Caller, path: tuple[int, ...] = ()) -> None:
     with acting_as(who):
-        signal = Signal(id, NAME, codec.encode(from_json(said)), f"{who.subject} {path}", "boss", path)
+        signal = SignalTo(id, NAME, codec.encode(from_json(said)), f"{who.subject} {path}", "boss", path)
         await signal.answer(it.engine, False)
 
 
@@ -299,3 +300,9 @@ async def test_a_cluster_with_earlier_members_refuses_questions(data: dict[str, 
         await send(it, id, NAME, YES, ANN)
         await it.end(id)
         assert (await it.engine.live_or_ended(id))[0].closed is None
+
+
+def test_a_leader_that_knows_no_items_does_not_take_the_answer_to_one_for_any_signal() -> None:
+    sent = msgspec.msgpack.encode(SignalTo("e", NAME, codec.encode(YES), "key", "boss", (2,)))
+    with pytest.raises(msgspec.ValidationError):
+        msgspec.msgpack.decode(sent, type=Signal)
