@@ -288,3 +288,29 @@ def test_a_reminder_has_the_link_of_its_question(process: NodeProcess, client: S
     )
     assert send(process, found[0], b'{"choice": "refund"}', **JSON).status == 200
     assert client.wait(id, timeout_s=20).status == "completed"
+
+
+def test_a_question_that_a_retry_asks_again_takes_the_same_answer_again(
+    process: NodeProcess, client: SyncClient
+) -> None:
+    fails = {"id": "fails", "type": "expression", "data": {"expression": "input.missing.field + 1"}}
+    steps = [made('link("boss")'), {"id": "boss", "type": "approval", "data": BOSS}, wait_signal("go")]
+    steps += [fails | {"policy": {"on_exhausted": "pause"}}]
+    edges = [{"source": a["id"], "target": b["id"]} for a, b in (steps[:2], steps[2:])]
+    id = client.start({"language": 2, "nodes": steps, "edges": edges}).id
+    address = eventually(lambda: client.get(id).node_results.get("made"), timeout_s=20, what="it has a link")
+
+    def asks() -> bool:
+        return "The lamp is cracked." in page_of(process, address).text
+
+    eventually(asks, timeout_s=20, what="it asks")
+    client.signal(id, "go")
+    eventually(lambda: client.get(id).status == "paused", timeout_s=20, what="the other step has failed")
+    assert send(process, address, b'{"choice": "refund"}', **JSON).status == 200
+    [letter] = [each for each in client.dead_letters.list()[0] if each.execution_id == id]
+    client.dead_letters.purge(letter.id)
+    assert client.wait(id, timeout_s=20).status == "failed"
+    client.retry(id)
+    eventually(asks, timeout_s=20, what="it asks again")
+    assert send(process, address, b'{"choice": "refund"}', **JSON).status == 200
+    assert not asks()

@@ -135,7 +135,8 @@ async def _send(call: Call, view: QuestionView, given: dict[str, Value], filled:
         raise invalid_value("the body", str(error)) from None
     fields += [(codec.encode(name), file.reference.encoded()) for name, file in filled.files.items()]
     payload = object_of(fields)
-    once = hmac.digest(call.parameters["token"].encode(), payload, "sha256").hex()[:32]
+    said = f"{view.since} ".encode() + payload  # a retry asks anew, and the same answer is no repetition then
+    once = hmac.digest(call.parameters["token"].encode(), said, "sha256").hex()[:32]
     await call.ask(SignalTo(view.execution_id, view.signal, payload, f"link/{once}", view.step, view.path))
 
 
