@@ -314,3 +314,29 @@ def test_a_question_that_a_retry_asks_again_takes_the_same_answer_again(
     eventually(asks, timeout_s=20, what="it asks again")
     assert send(process, address, b'{"choice": "refund"}', **JSON).status == 200
     assert not asks()
+
+
+def test_that_of_an_item_which_was_passed_over_is_over_while_others_are_still_to_come(
+    process: NodeProcess, client: SyncClient
+) -> None:
+    steps = [
+        {"id": "each", "type": "for_each", "data": {"items": [0, 1, 2], "max_concurrency": 1}},
+        made('link("boss")'),
+        {"id": "first", "type": "approval", "data": {"text": "{{ input }}"}},
+        {"id": "boss", "type": "approval", "data": BOSS},
+    ]
+    ways = zip(pairwise(steps), ("item", None, "approved"), strict=True)
+    edges = [{"source": a["id"], "target": b["id"], "sourceHandle": port} for (a, b), port in ways]
+    id = client.start({"language": 2, "nodes": steps, "edges": edges}).id
+
+    def address(item: int) -> str:
+        def waits() -> bool:
+            return any(each.question == f"{id}/first@{item}" for each in client.decisions.list()[1])
+
+        eventually(waits, timeout_s=20, what="the item has its link")
+        return str(client.decisions.question(f"{id}/first@{item}").text)
+
+    passed_over = address(0)
+    client.decisions.answer(f"{id}/first@0", "rejected")
+    assert "not asked yet" in page_of(process, address(1)).text
+    assert page_of(process, passed_over).status == 410

@@ -227,18 +227,23 @@ def may_come(x: Execution, program: Program, segment: int, *, is_repeated: bool 
         return False
     body = program.scope_of[segment]
     for scope in scopes_of(x):
-        if scope.body != body or scope.failed is not None:
-            continue
-        phase = scope.phases[program.local[segment]] & PHASE_MASK
-        if phase == Phase.UNRESOLVED:
-            return True
-        if phase == Phase.OPEN and _may_wait_again(scope.attempts[segment], is_repeated):
+        if scope.body == body and may_come_in(scope, program, segment, is_repeated=is_repeated):
             return True
     if not body:
         return False
     loop = program.loop_of[body]
     step = program.segments[loop].steps[0]
     return may_come(x, program, loop, is_repeated=program.plan.step_types[step] == "while_loop")
+
+
+def may_come_in(scope: Scope, program: Program, segment: int, *, is_repeated: bool = False) -> bool:
+    """The same for one of the scopes that it runs in."""
+    if scope.failed is not None:
+        return False
+    phase = scope.phases[program.local[segment]] & PHASE_MASK
+    if phase == Phase.OPEN:
+        return _may_wait_again(scope.attempts[segment], is_repeated)
+    return phase == Phase.UNRESOLVED
 
 
 def _may_wait_again(attempt: Attempt, is_repeated: bool) -> bool:

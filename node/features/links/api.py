@@ -133,7 +133,7 @@ async def _question(call: Call, bound: Bound, path: tuple[int, ...]) -> Question
     view = await answering.asked(call, path)
     if view is None:
         with acting_as(None):
-            asker = await call.ask(FindAsker(call.parameters["id"], call.parameters["signal"]))
+            asker = await call.ask(FindAsker(call.parameters["id"], call.parameters["signal"], path))
         _act_by_link(call, bound, asker.tenant)
         if asker.takes != "nothing":
             return None

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Literal
 from msgspec import Struct
 
 from node.cluster.questions import Question
-from node.coordinator.run.decisions import APPROVAL, may_come, waiting_for
-from node.coordinator.state.state import Execution
+from node.coordinator.run.decisions import APPROVAL, may_come, may_come_in, waiting_for
+from node.coordinator.state.state import Execution, scope_at
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -37,19 +37,22 @@ class FindLinked(Question[Linked], frozen=True):
 
 
 class FindAsker(Question[Linked], frozen=True):
-    """The same for the link of a question: `decision` while its step may yet come to ask."""
+    """The same for the link of a question: `decision` while its step may yet come to ask for this item."""
 
     method = "engine.asker"
     asked_by = "any node"
     execution_id: str
     step: str
+    path: tuple[int, ...] = ()
 
     async def answer(self, leader: Coordinator) -> Linked:
         x, _ = await leader.live_or_ended(self.execution_id)
-        may_ask = not x.status and any(
-            each.step == self.step and may_come(x, leader.state.definitions[x.plan].program, each.segment)
-            for each in leader.signalling.awaited(x.plan) or ()
-        )
+        each = next((one for one in leader.signalling.awaited(x.plan) or () if one.step == self.step), None)
+        if x.status or x.ending or each is None:
+            return Linked(x.tenant, "nothing")
+        program = leader.state.definitions[x.plan].program
+        scope = scope_at(x, program, each.segment, self.path)  # its link was made in it: None is over
+        may_ask = scope is not None and may_come_in(scope, program, each.segment)
         return Linked(x.tenant, "decision" if may_ask else "nothing")
 
 
