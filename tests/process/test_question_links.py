@@ -340,3 +340,13 @@ def test_that_of_an_item_which_was_passed_over_is_over_while_others_are_still_to
     client.decisions.answer(f"{id}/first@0", "rejected")
     assert "not asked yet" in page_of(process, address(1)).text
     assert page_of(process, passed_over).status == 410
+
+
+def test_it_is_over_when_a_value_was_put_in_the_place_of_the_answer(
+    process: NodeProcess, client: SyncClient
+) -> None:
+    waiting = asking(client, form=None, choices=None, approvers=None)
+    eventually(lambda: "cracked" in page_of(process, waiting.address).text, timeout_s=20, what="it asks")
+    client.skip(waiting.id, "boss")
+    page = page_of(process, waiting.address)
+    assert (page.status, "Nobody waits for an answer any more." in page.text) == (410, True)

@@ -166,8 +166,8 @@ def _thanks(call: Call, view: QuestionView, given: dict[str, Value]) -> Reply:
 def _over(call: Call, view: QuestionView) -> Reply:
     """Raises ApiError for a program."""
     heading, text = "This is over", "nobody waits for an answer any more"
-    if view.status == DECIDED:
-        outcome = codec.decode(with_names(view.outcome))
+    outcome = codec.decode(with_names(view.outcome))
+    if view.status == DECIDED and type(outcome) is dict:  # `skip` may have given any value
         heading, text = "This is decided", f"{_who(str(outcome.get('by')))} {_verdict(outcome)}"
     elif view.status == TIMED_OUT:
         text = "nobody decided in time"
