@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import subprocess
 import sys
@@ -90,3 +91,10 @@ def test_the_list_has_a_line_for_each_feature() -> None:
     assert lines.keys() == {feature.name for feature in node.features.features()}
     assert "Small values under names" in lines["kv"]
     assert lines["kv"].split()[-3:] == ["/v1/kv", "thaiyyal-node", "kv"]
+
+
+def test_no_feature_is_called_as_something_that_their_package_has_itself() -> None:
+    """Importing it would put the module in that place."""
+    tree = ast.parse(Path(node.features.__file__).read_text("utf-8"))
+    own = {each.name for each in tree.body if isinstance(each, ast.FunctionDef | ast.ClassDef)}
+    assert own.isdisjoint(feature.name for feature in node.features.features())

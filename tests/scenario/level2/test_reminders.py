@@ -15,7 +15,7 @@ from node.coordinator.state.asked import ASKED_BACK, HANDED_ON, REPLIED
 from node.coordinator.state.journal import expand
 from node.coordinator.state.limits import Limits
 from node.errors import Conflict, RequestInvalid
-from node.features.questions.questions import Say
+from node.features.asking.questions import Say
 from tests.level2_rig import Level2, level2, output
 from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, send, until, waits
 from tests.scenario.level2.test_questions import FINANCE, answer, listed, question

@@ -18,7 +18,7 @@ from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.short_ids import execution_id_of
 from node.coordinator.state.asked import ASKED_BACK, HANDED_ON, REPLIED
-from node.features.questions.questions import Say
+from node.features.asking.questions import Say
 from node.rights.permissions import Permission
 from workflow.level2.decisions import approver_chars_max
 
