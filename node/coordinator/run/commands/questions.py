@@ -66,5 +66,7 @@ class Say(Command, frozen=True, tag=39):
 
     def told(self) -> Told:
         return Told(
-            _OPERATIONS[self.kind], self.id, f"step {self.step}" + (f" to {self.to}" if self.to else "")
+            _OPERATIONS.get(self.kind, _OPERATIONS[REPLIED]),
+            self.id,
+            f"step {self.step}" + (f" to {self.to}" if self.to else ""),
         )
