@@ -1,7 +1,7 @@
 /** The editor, put together: draw a workflow, run it, save it as a new version. */
 
 import { Save } from "lucide-react"
-import { useCallback, useEffect, useMemo, useState } from "react"
+import { type ReactNode, useCallback, useEffect, useMemo, useState } from "react"
 import { useQuery } from "../../live"
 import { say } from "../../parts/basics"
 import { Level } from "../../parts/Fields"
@@ -101,53 +101,58 @@ export function Editor(start: Opened) {
     return () => removeEventListener("keydown", onKey)
   })
 
-  return (
+  // The canvas stands outside: for a context that changes with each key, React looks through all that is inside it.
+  const knowing = (parts: ReactNode) => (
     <EditingContext value={editing}>
       <RunningContext value={running}>
-        <div className="page fixed execution editor">
-          <header className="top">
-            <div>
-              <a className="crumb" href={href(["workflows"])}>
-                Workflows
-              </a>
-              <h1>{workflow?.id ?? "New workflow"}</h1>
-              <span className="tag">language {level}</span>
-              <DraftNote keeper={draft.keeper} />
-            </div>
-            <div className="actions">
-              <Tools steps={steps} />
-              {mayWrite ? (
-                <>
-                  <RunButtons atOnce={isExample} />
-                  <button className="primary" onClick={() => setDialog("save")} disabled={!canRun}>
-                    <Save size={14} aria-hidden="true" /> Save…
-                  </button>
-                </>
-              ) : (
-                <em>to be saved by an author</em>
-              )}
-            </div>
-          </header>
-          <div className="split">
-            <StepPalette types={types} onAdd={steps.add} />
-            <section className="stage" aria-label="Canvas">
-              <Stage steps={steps} look={running.look} />
-              <RunLine />
-              <VerdictLine />
-            </section>
-            <Level value={level}>
-              <Chosen steps={steps} />
-            </Level>
-          </div>
-          <Level value={level}>
-            <Asked />
-          </Level>
-          {dialog === "save" && (
-            <SaveDialog draft={draft} definition={definition} onClose={() => setDialog(undefined)} />
-          )}
-        </div>
+        <Level value={level}>{parts}</Level>
       </RunningContext>
     </EditingContext>
+  )
+  return (
+    <div className="page fixed execution editor">
+      {knowing(
+        <header className="top">
+          <div>
+            <a className="crumb" href={href(["workflows"])}>
+              Workflows
+            </a>
+            <h1>{workflow?.id ?? "New workflow"}</h1>
+            <span className="tag">language {level}</span>
+            <DraftNote keeper={draft.keeper} />
+          </div>
+          <div className="actions">
+            <Tools steps={steps} />
+            {mayWrite ? (
+              <>
+                <RunButtons atOnce={isExample} />
+                <button className="primary" onClick={() => setDialog("save")} disabled={!canRun}>
+                  <Save size={14} aria-hidden="true" /> Save…
+                </button>
+              </>
+            ) : (
+              <em>to be saved by an author</em>
+            )}
+          </div>
+        </header>,
+      )}
+      <div className="split">
+        <StepPalette types={types} onAdd={steps.add} />
+        <section className="stage" aria-label="Canvas">
+          <Stage editing={editing} steps={steps} look={running.look} />
+          {knowing(
+            <>
+              <RunLine />
+              <VerdictLine />
+            </>,
+          )}
+        </section>
+        {knowing(<Chosen steps={steps} />)}
+      </div>
+      {knowing(<Asked />)}
+      {dialog === "save" &&
+        knowing(<SaveDialog draft={draft} definition={definition} onClose={() => setDialog(undefined)} />)}
+    </div>
   )
 }
 

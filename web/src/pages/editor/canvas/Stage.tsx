@@ -6,7 +6,7 @@ import { useEffect, useMemo, useRef, useState } from "react"
 import { HEIGHT, WIDTH } from "../../../graph/layout"
 import type { Look } from "../../../graph/StepNode"
 import { marksOf } from "../../../parts/Findings"
-import { useEditing } from "../editing"
+import type { Editing } from "../editing"
 import { ExampleList } from "../steps/ExampleList"
 import { DRAGGED, StepPalette } from "../steps/StepPalette"
 import { aimAt, Flow } from "./Flow"
@@ -18,6 +18,7 @@ import type { Steps } from "./useSteps"
 import "./canvas.css"
 
 interface StageProps {
+  editing: Editing
   steps: Steps
   /** What the last run says of a step. Another function only when that has changed. */
   look: (step: string) => Look | undefined
@@ -25,8 +26,7 @@ interface StageProps {
 
 const NOTHING: Shown = { nodes: [], edges: [] }
 
-export function Stage({ steps, look }: StageProps) {
-  const editing = useEditing()
+export function Stage({ editing, steps, look }: StageProps) {
   const { drawing, types, verdict } = editing
   const { canvas, offered } = steps
   const { screenToFlowPosition } = useReactFlow()
