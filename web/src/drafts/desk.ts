@@ -20,14 +20,16 @@ export interface Desk {
 const ownerOf = ({ tenant, person, subject }: { tenant: string; person?: string; subject: string }) =>
   `${tenant}/${person ?? subject}`
 
-/** Somebody else may log in at a page whose login has run out: nothing is sent in their name. */
-function callFor(owner: string): Call {
-  let proved = session.token
+/** Somebody else may log in at a page whose login has run out, and another tenant is chosen before the page is loaded
+ * anew: nothing is sent in their name, or to that tenant. */
+export function callFor(owner: string): Call {
+  const caller = () => `${session.tenant} ${session.token}`
+  let proved = caller()
   return async <T>(method: string, path: string, body?: string) => {
-    const { token } = session
-    if (token !== proved && ownerOf(await get("/v1/whoami")) !== owner)
+    const now = caller()
+    if (now !== proved && ownerOf(await get("/v1/whoami")) !== owner)
       throw new Problem(403, "forbidden", "somebody else is logged in")
-    proved = token
+    proved = now
     const signal = AbortSignal.timeout(ANSWER_MS)
     const headers = body ? { "Content-Type": "application/json" } : undefined
     try {
