@@ -37,13 +37,17 @@ class _CannotName(Exception):
 
 
 def renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> Renamed:
-    """The workflow with new ids, all changed at once: `names` maps old ones to them."""
+    """The workflow with new ids, all changed at once, also where results are pinned: `names` maps old ones to them."""
     renaming = _Renaming(names, 2 if workflow.get("language") == 2 else 1)
     changed = dict(workflow)
     if isinstance(workflow.get("nodes"), list):
         changed["nodes"] = [renaming.node(f"nodes[{at}]", node) for at, node in enumerate(workflow["nodes"])]
     if isinstance(workflow.get("edges"), list):
         changed["edges"] = [renaming.named(edge, "source", "target") for edge in workflow["edges"]]
+    samples = workflow.get("_samples")
+    if isinstance(samples, dict) and isinstance(samples.get("results"), dict):
+        results = {names.get(step, step): value for step, value in samples["results"].items()}
+        changed["_samples"] = samples | {"results": results}
     return Renamed(changed, renaming.left)
 
 

@@ -161,3 +161,10 @@ def test_any_id_there_and_back_names_the_same_steps(first: str, second: str) -> 
     if back is not None:
         inner = back.workflow["nodes"][0]["data"]["values"][2:-2].strip()
         assert compile_expression(inner).nodes == {"old", "other"}
+
+
+def test_a_pinned_result_follows_its_step() -> None:
+    def having(step: str) -> dict[str, object]:
+        return {"nodes": [{"id": step}], "_samples": {"inputs": {"a": 1}, "results": {step: 2, "other": 3}}}
+
+    assert renamed(having("a"), {"a": "b"}) == (having("b"), [])
