@@ -80,6 +80,7 @@ export function Editor(start: Opened) {
     verdict,
     source: running.source,
     change,
+    settle: draft.settle,
     setDrawing,
     choose,
     undo,

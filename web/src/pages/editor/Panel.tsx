@@ -1,7 +1,8 @@
 /** The frame beside the canvas, for what is chosen. */
 
 import { Trash2 } from "lucide-react"
-import type { ReactNode } from "react"
+import type { ReactNode, SyntheticEvent } from "react"
+import { useEditing } from "./editing"
 
 export function Panel({
   title,
@@ -12,8 +13,19 @@ export function Panel({
   onRemove?: () => void
   children: ReactNode
 }) {
+  // What is typed in a panel is one step back. A click or a dropped file may take it away, and so begins another.
+  const { settle } = useEditing()
+  const settleAt = (selector: string) => (event: SyntheticEvent) => {
+    if ((event.target as Element).closest(selector)) settle()
+  }
   return (
-    <aside className="panel beside" aria-label="Properties">
+    <aside
+      className="panel beside"
+      aria-label="Properties"
+      onClickCapture={settleAt("button")}
+      onChangeCapture={settleAt("select, [type=checkbox]")}
+      onDropCapture={settle}
+    >
       <header>
         <h2>{title}</h2>
         {onRemove && (

@@ -33,6 +33,8 @@ export interface Editing {
   source: Source
   /** A step on the way back; changes under one `name` that follow each other are one. */
   change: (name: string, next: (before: Drawing) => Drawing, doubts?: Fault[]) => void
+  /** The drawing as it is stays a step of the way back, whatever the name of the next change. */
+  settle: () => void
   /** What is no step on the way back: choosing, and the moments of a drag. */
   setDrawing: (next: (before: Drawing) => Drawing) => void
   choose: (step: string) => void

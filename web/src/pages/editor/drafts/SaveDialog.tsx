@@ -42,7 +42,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
       draft.rebase(newer!, whole)
       return `Merged with version ${behind}, and not saved yet`
     }
-    draft.saving()
+    draft.settle() // what is sent is known by its step of the way back when it has become a version
     try {
       const saved = await post<Workflow>("/v1/workflows", {
         id,

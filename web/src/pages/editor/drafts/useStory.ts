@@ -64,8 +64,7 @@ export function useStory({ latest, beginning, copy, onDraft }: Opened) {
       /** Goes on from a newer version, with what was merged. */
       rebase: (base: Workflow, merged: Definition) =>
         keeper.update((before) => ({ ...changed(before, "", redrawn(merged)), base })),
-      /** What is sent to be saved stays a step of the way back, and is known by that when it has become a version. */
-      saving: () => keeper.update((before) => ({ ...before, name: "" })),
+      settle: () => keeper.update((before) => (before.name ? { ...before, name: "" } : before)),
       saved: () => keeper.end({ ...keeper.story, past: [], future: [], name: "" }),
     }),
     [keeper],
