@@ -59,6 +59,13 @@ def test_steps_are_found_by_what_is_wanted_and_say_what_they_do(editor: Page) ->
     assert faults_of(editor) == []
 
     editor.get_by_label("Type", exact=True).select_option("range")
+    end = editor.get_by_role("textbox", name="end")
+    end.fill("77")
+    editor.get_by_role("button", name="Use this example").click()
+    expect(end).not_to_have_text("77")
+    editor.keyboard.press("Control+z")
+    expect(end).to_have_text("77")
+    editor.keyboard.press("Backspace")  # on a button of the panel: the step stays
     editor.get_by_role("button", name="Use this example").click()
     editor.get_by_role("button", name="Run", exact=True).click()
     expect(editor.get_by_role("region", name="Last run")).to_contain_text(re.compile(r"\[1, ?2, ?3\]"))

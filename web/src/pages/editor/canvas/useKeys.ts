@@ -33,7 +33,7 @@ export function useKeys({ drawing, change, setDrawing, undo, redo }: Editing, st
     else if (key === "Ctrl a") setDrawing((before) => chosen(before, everything(before)))
     else if (key === "Ctrl d") steps.duplicate()
     else if (target.closest("select")) return
-    else if (key === "delete" || key === "backspace") steps.removeSteps()
+    else if ((key === "delete" || key === "backspace") && !target.closest(".panel")) steps.removeSteps()
     else if (key === "+") steps.offer({})
     else if (key === "/" && !document.querySelector("[data-filter]")?.checkVisibility()) steps.offer({})
     else return
