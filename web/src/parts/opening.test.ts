@@ -28,3 +28,17 @@ test("what the node takes is opened: without edges, without steps, and at level 
   expect(checked({}).definition).toEqual({ nodes: [], edges: [] })
   expect(checked({}).doubts[0].message).toContain("is it a workflow?")
 })
+
+test("ids and ports that are no texts become texts, or the file is refused with their place", () => {
+  const { definition, doubts } = checked({
+    nodes: [{ id: 1 }, { id: "b" }],
+    edges: [{ source: 1, target: "b", sourceHandle: true, condition: null }],
+  })
+  expect(definition).toEqual({
+    nodes: [{ id: "1" }, { id: "b" }],
+    edges: [{ source: "1", target: "b", sourceHandle: "true", condition: null }],
+  })
+  expect(doubts).toHaveLength(3)
+  expect(() => checked({ nodes: [{ id: { a: 1 } }] })).toThrow("`nodes[0].id` is no text")
+  expect(() => checked({ nodes: [], edges: [{ condition: {} }] })).toThrow("`edges[0].condition` is no text")
+})

@@ -1,7 +1,7 @@
 /** Files with workflows: of the Thaiyyal editor, or written by hand in JSON or YAML. */
 
-import { type Definition, type Place, post, readYaml } from "../api"
-import { fromJson } from "../json"
+import { type Definition, type Json, type Place, post, readYaml } from "../api"
+import { fromJson, isLongNumber, textOf } from "../json"
 import { textOfBytes } from "./reading"
 import { go } from "../route"
 import { type Fault, faultOf } from "./useValidation"
@@ -59,6 +59,19 @@ function inOneCase<T>(found: T, keys: string[]): T {
   ) as T
 }
 
+/** `id: 1` and `sourceHandle: true` are soon written, and are drawn as the texts that were meant. */
+function inTexts<T>(found: T, keys: string[], where: string, doubts: Fault[]): T {
+  return keys.reduce((one, key) => {
+    const value = (one as Record<string, Json | undefined>)[key]
+    if (value === undefined || value === null || typeof value === "string") return one
+    if (typeof value === "object" && !isLongNumber(value)) throw new Error(`\`${where}.${key}\` is no text`)
+    const message = `\`${where}.${key}\` has to be a text, and is "${textOf(value)}" here`
+    doubts.push({ step: "", field: "", path: "", message })
+    return { ...one, [key]: textOf(value) }
+  }, found)
+}
+
+const OF_EDGE = ["source", "target", "sourceHandle", "condition"]
 const NO_STEPS = "It has no `nodes`, so nothing runs: is it a workflow?"
 
 /** What the node takes as a workflow, in the form that is drawn. Throws for all else. */
@@ -71,13 +84,16 @@ export function checked(found: unknown): Opened {
   const { nodes, edges } = definition
   if (!isList(nodes ?? [])) throw new Error("its `nodes` are no list of steps")
   if (!isList(edges ?? [])) throw new Error("its `edges` are no list of edges")
+  const doubts: Fault[] = nodes ? [] : [{ step: "", field: "", path: "", message: NO_STEPS }]
   return {
     definition: {
       ...definition,
-      nodes: (nodes ?? []).map((node) => tidy(node, ["id", "type", "data"])),
-      edges: (edges ?? []).map((edge) => tidy(edge, ["source", "target", "sourceHandle", "condition"])),
+      nodes: (nodes ?? []).map((node, at) =>
+        inTexts(tidy(node, ["id", "type", "data"]), ["id", "type"], `nodes[${at}]`, doubts),
+      ),
+      edges: (edges ?? []).map((edge, at) => inTexts(tidy(edge, OF_EDGE), OF_EDGE, `edges[${at}]`, doubts)),
     },
-    doubts: nodes ? [] : [{ step: "", field: "", path: "", message: NO_STEPS }],
+    doubts,
   }
 }
 

@@ -111,6 +111,6 @@ export function PolicyForm({ isOfWorkflow, ...props }: PolicyFormProps) {
   const given = isOfWorkflow ? schemas.workflow_policy : schemas.policy
   const properties = isOfWorkflow ? OF_WORKFLOW : WORDS
   const schema = useMemo(() => worded(given ?? {}, { properties }), [given, properties])
-  const skip = level === 1 ? OF_LEVEL_2.filter((name) => !(name in props.value)) : []
+  const skip = level === 1 ? OF_LEVEL_2.filter((name) => !Object.hasOwn(props.value, name)) : []
   return <SchemaForm {...props} schema={schema} skip={skip} within={WITHIN} />
 }
