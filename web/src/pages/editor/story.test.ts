@@ -20,3 +20,13 @@ test("the way back has its end", () => {
   for (let count = 0; count < 150; count++) story = changed(story, "", story.present)
   expect(story.past).toHaveLength(STEPS_BACK_MAX)
 })
+
+test("a registered workflow of level 1 is drawn whatever the case of its keys", () => {
+  const { present } = begun(undefined, {
+    Nodes: [{ ID: "a" }, { Id: "b" }],
+    EDGES: [{ Source: "a", Target: "b" }],
+  })
+  expect(present.steps.map(({ id }) => id)).toEqual(["a", "b"])
+  expect(present.edges).toMatchObject([{ source: "a", target: "b" }])
+  expect(present.rest).toEqual({})
+})

@@ -1,6 +1,7 @@
 /** A drawing with its way back and forth. Pure. */
 
 import type { Definition, Workflow } from "../../api"
+import { isPoint } from "../../graph/layout"
 import { checked, withOwnIds } from "../../parts/opening"
 import type { Fault } from "../../parts/useValidation"
 import { definitionOf, type Drawing, drawingOf, EMPTY, placed } from "./drawing"
@@ -23,9 +24,12 @@ export interface Story {
   doubts?: Fault[] // about the file that was opened by it
 }
 
+/** Level 1 takes keys in any letter case and steps of one id, and the canvas does not. Throws for what is no workflow. */
+export const drawable = (found: unknown) => withOwnIds(checked(found).definition).definition
+
 export const begun = (base: Workflow | undefined, definition = base?.workflow ?? EMPTY): Story => ({
   base,
-  present: drawingOf(definition),
+  present: drawingOf(drawable(definition)),
   past: [],
   future: [],
   name: "",
@@ -33,8 +37,8 @@ export const begun = (base: Workflow | undefined, definition = base?.workflow ??
 
 /** With each step where it stood, also on top of another. Throws for what is no workflow. */
 export function redrawn(found: unknown): Drawing {
-  const { definition } = withOwnIds(checked(found).definition)
-  const stood = definition.nodes!.filter(({ position }) => Number.isFinite(position?.x! + position?.y!))
+  const definition = drawable(found)
+  const stood = definition.nodes!.filter(({ position }) => isPoint(position))
   return placed(drawingOf(definition), new Map(stood.map(({ id, position }) => [id, position!])))
 }
 

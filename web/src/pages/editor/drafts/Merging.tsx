@@ -5,7 +5,7 @@ import { at, type Definition, get, type Json, type Problem, type Workflow } from
 import { brief, moment, several } from "../../../format"
 import { ProblemNote } from "../../../parts/basics"
 import { renamed } from "../canvas/renaming"
-import { definitionAt, type Story } from "../story"
+import { definitionAt, drawable, type Story } from "../story"
 import { Changed } from "./Changed"
 import { type Clash, isSame, merged, otherIds, type Side, withoutPins } from "./merge"
 
@@ -20,15 +20,15 @@ interface Sides {
 }
 
 async function sidesOf(story: Story, definition: Definition, newest: Workflow): Promise<Sides> {
-  const theirs = newest.workflow!
+  const theirs = drawable(newest.workflow)
   // The newest may be an earlier save of this draft, that others had to agree to.
   const isOwn = story.past
     .map(definitionAt)
     .some((one) => isSame(one, theirs) || isSame(withoutPins(one), theirs))
-  const base = isOwn ? theirs : await payloadOf(story.base!)
+  const base = isOwn ? theirs : drawable(await payloadOf(story.base!))
   const names = otherIds(base, definition, theirs)
   const mine = Object.keys(names).length ? (await renamed(definition, names)).definition : definition
-  return { newest, base, mine, names }
+  return { newest: { ...newest, workflow: theirs }, base, mine, names }
 }
 
 /** Of a workflow that was deleted and made again it is lost: then all is new on both sides. */
@@ -93,7 +93,7 @@ export function Merging({ of, newest }: { of: ReturnType<typeof useMerge>; newes
       {sides && (
         <>
           <div className="draft-sides">
-            <Changed title={`${theirs} has`} before={sides.base} after={newest.workflow!} />
+            <Changed title={`${theirs} has`} before={sides.base} after={sides.newest.workflow!} />
             <Changed title="Your draft has" before={sides.base} after={sides.mine} />
           </div>
           {Object.entries(sides.names).map(([id, free]) => (

@@ -9,8 +9,8 @@ import { Canvas } from "../../../graph/Canvas"
 import { useNow, useQuery } from "../../../live"
 import { Dialog, ProblemNote } from "../../../parts/basics"
 import { difference, edgeKey } from "../../../parts/difference"
-import { checked, withOwnIds } from "../../../parts/opening"
 import { nameOf } from "../../../session"
+import { drawable } from "../story"
 import { Changed } from "./Changed"
 import { withoutPins } from "./merge"
 
@@ -51,8 +51,8 @@ function Look({ id, draft }: { id: string; draft: Listed }) {
   const shown = useMemo(() => {
     if (!whole.data || !(base.data || base.error)) return undefined
     try {
-      const before = withoutPins(base.data?.workflow ?? {})
-      const after = withOwnIds(checked(whole.data.workflow).definition).definition
+      const before = withoutPins(drawable(base.data?.workflow ?? {}))
+      const after = drawable(whole.data.workflow)
       return { before, after, ...difference(before, after) }
     } catch (error) {
       return (error as Error).message
