@@ -115,3 +115,22 @@ test("notes of both stay, and a pinned value is one value", () => {
     clashes: ["_samples.results.a"],
   })
 })
+
+test("the order that one side has given to the inputs stays, whatever the other has changed", () => {
+  const [a, b] = [{ type: "number" }, { type: "string" }]
+  const [base, turned, titled] = [
+    { a, b },
+    { b, a },
+    { a: { ...a, title: "A" }, b },
+  ].map((inputs) => ({ inputs }))
+  for (const sides of [
+    [turned, titled],
+    [titled, turned],
+    [base, turned],
+  ]) {
+    const { definition, clashes } = merged(base, sides[0], sides[1])
+    expect(Object.keys(definition.inputs!)).toEqual(["b", "a"])
+    expect(definition.inputs!.a.title).toBe(sides.includes(titled) ? "A" : undefined)
+    expect(clashes).toEqual([])
+  }
+})

@@ -98,17 +98,20 @@ class Merge {
   }
 
   value(step: string, path: string[], base: unknown, mine: unknown, theirs: unknown): unknown {
-    if (isSame(base, theirs) || isSame(mine, theirs)) return mine
-    if (isSame(base, mine)) return theirs
+    // Also in their order: forms ask in that of their fields.
+    const [had, have, has] = [base, mine, theirs].map((side) => JSON.stringify(side))
+    if (had === has || have === has) return mine
+    if (had === have) return theirs
     const isNote = !step && path[0] === NOTES
     if (PLACE.has(path.at(-1)!) && path.length === (isNote ? 3 : step ? 1 : 0)) return mine
     if (isNote && path.length === 1) return this.notes(base, mine, theirs)
     const isPins = !step && path[0] === PINNED
     const isGroup = isPins && path.length < 3 // who has no pins has none of any kind
     const [one, other] = [mine, theirs].map((side) => (isGroup ? (side ?? {}) : side))
-    if (!isObject(one) || !isObject(other) || (isPins && !isGroup))
-      return this.choose(step, path, mine, theirs)
-    return this.fields(step, path, isObject(base) ? base : {}, one, other)
+    if (isObject(one) && isObject(other) && (!isPins || isGroup))
+      return this.fields(step, path, isObject(base) ? base : {}, one, other)
+    if (isSame(base, theirs) || isSame(mine, theirs)) return mine
+    return isSame(base, mine) ? theirs : this.choose(step, path, mine, theirs)
   }
 
   fields(step: string, path: string[], ...sides: [Fields, Fields, Fields]): Fields {
