@@ -141,7 +141,9 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
           <Pin size={10} aria-hidden="true" /> pinned
         </span>
       ) : (
-        about && <span className="about">{about}</span>
+        about && (
+          <span className={data.hasErrorPort && about === data.note ? "about at-top" : "about"}>{about}</span>
+        )
       )}
       {ports.map((port) => (
         <Handle
