@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Final
 
-from workflow.definition import LoadError
+from workflow.definition import LoadError, Problem
 from workflow.errors import WorkflowError
 from workflow.level2.control import caught_error, error_value
 from workflow.level2.plan import ERROR_PORT
@@ -48,7 +48,10 @@ class _Shared:
         if self.asked.bound_inputs is not None:
             return self.asked.bound_inputs
         found = drawing.defaults | next((run.inputs for run in self.asked.runs if run.inputs), {})
-        found = found if drawing.level == 2 else with_floats(found)
+        try:
+            found = found if drawing.level == 2 else with_floats(found)
+        except OverflowError as error:
+            raise LoadError(f"inputs: {error}", [Problem("inputs", str(error))]) from None
         found |= drawing.value_of(dict(drawing.samples("inputs")), f"{SAMPLES}.inputs")
         return found | drawing.value_of(dict(self.asked.inputs or {}), "inputs")  # type: ignore[no-any-return]
 

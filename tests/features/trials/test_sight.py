@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.features.trials.drawings import drawing
+from workflow.definition import LoadError
 from workflow.trials import sight
 from workflow.trials.asked import Asked
 from workflow.trials.drawing import Drawing
@@ -51,6 +52,12 @@ def test_inputs_are_typed_then_pinned_then_defaults() -> None:
     assert value(flow, "s", "inputs", inputs={"a": 2}) == {"a": 2, "b": 1, "c": 0}
     assert fault(flow, "s", "inputs.d ?? 1").is_missing
     assert fault(flow, "s", "inputs.e").is_missing
+
+
+def test_a_default_that_level_1_has_no_number_for_is_refused_with_its_place() -> None:
+    flow = drawing({"s": "1"}, level=1, inputs={"n": {"default": 10**400}})
+    with pytest.raises(LoadError, match=r"^inputs: "):
+        sight.look(asked(flow), "s")
 
 
 def test_array_steps_see_their_first_element_and_loops_their_item() -> None:
