@@ -206,8 +206,8 @@ def test_settings_of_a_step_mean_what_was_typed(page: Page, scene: Scene) -> Non
     page.locator(".react-flow__node", has_text="manager").click()
     page.locator("summary", has_text="More").click()
     for name, (typed, _) in settings.items():
-        page.get_by_label(name, exact=True).fill("")
-        page.get_by_label(name, exact=True).press_sequentially(typed)
+        page.get_by_label("Properties").get_by_label(name, exact=True).fill("")
+        page.get_by_label("Properties").get_by_label(name, exact=True).press_sequentially(typed)
     page.get_by_role("link", name="Executions").first.click()  # a look elsewhere loses nothing
     page.go_back()
     expect(page.get_by_text("not saved")).to_be_visible()
