@@ -175,8 +175,10 @@ async def answered(client: Client, id: str, choice: str, given: Given) -> tuple[
                 f"Give {' '.join(option_for(question, name) for name in names)}; the step waits on."
             )
         raise
-    has_all = question.needed == 1 or (await client.decisions.question(id)).status != "waiting"
-    return execution, _said(question.payload(choice), waits=not has_all)
+    waits = question.needed > 1 and question.signal in execution.raw["signal"]["waits"]
+    if waits and (now := await asked(client, id)) is not None:  # other items may wait for the same signal
+        waits = now.status == "waiting"
+    return execution, _said(question.payload(choice), waits=waits)
 
 
 async def _signalled(client: Client, id: str, choice: str, given: Given) -> tuple[Execution, str]:

@@ -31,13 +31,18 @@ _PATH: Final = re.compile(r"[0-9]{1,15}(?:,[0-9]{1,15}){0,99}")
 
 async def question_of(call: Call) -> QuestionView:
     """That which a call names by `id`, `step` and PATH_QUERY, if it is there for the caller. Raises NotFound."""
+    return await call.ask(await question_named(call))
+
+
+async def question_named(call: Call) -> GetQuestion:
+    """What to ask the leader for it."""
     given = call.query().get("path", "")
     if given and _PATH.fullmatch(given) is None:
         raise invalid_query("path", "path is the numbers of items, as in 0,2")
     with acting_as(msgspec.structs.replace(call.caller, asks=Permission.READ.value)):
         id = await execution_id_of(call)  # a part of one is looked for among those that the caller may read
     path = tuple(map(int, given.split(","))) if given else ()
-    return await call.ask(GetQuestion(id, call.parameters["step"], path))
+    return GetQuestion(id, call.parameters["step"], path)
 
 
 def question_object(view: QuestionView) -> dict[str, Any]:

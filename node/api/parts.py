@@ -16,6 +16,7 @@ from node.cluster.vault_keeper import VaultKeeper
 from node.coordinator.checking import Check
 from node.coordinator.engine import Engine
 from node.coordinator.state.audit_records import Reported
+from node.coordinator.state.levels import LEVEL
 from node.errors import Unavailable
 from node.telemetry.tracing import Tracer
 
@@ -47,6 +48,9 @@ class ApiParts:
     vault: VaultKeeper
     opening: Opening  # to seal and open for callers
     background: Mapping[str, Any]  # what features do in it, by their names
+    level: Callable[[], int] = lambda: (
+        LEVEL
+    )  # the feature level of the cluster, as far as this node has heard
     tracer: Tracer | None = None
     judging: Judging | None = None  # rules and grants of tenants; None: there are none
     holding: Holding | None = None  # keeps calls that others have to agree to

@@ -188,6 +188,7 @@ class Peer:
             background=node.background,
             vault=node.vault,
             opening=node.opening,
+            level=node.cluster_level,
             tracer=node.tracer,
             judging=node.judging,
             holding=node.holding,

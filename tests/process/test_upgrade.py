@@ -24,7 +24,7 @@ import pytest
 from node.coordinator.state.levels import LEVEL
 from tests.cluster_load import Load, check_engines, check_logs
 from tests.cluster_process import Cluster, eventually
-from tests.node_process import ROOT, NodeProcess
+from tests.node_process import ROOT, NodeProcess, run_cli
 from thaiyyal.answers import Step
 from thaiyyal.client import Start, SyncClient
 from thaiyyal.errors import ApiError
@@ -236,7 +236,47 @@ def test_nodes_that_know_rules_serve_under_a_leader_that_does_not(tmp_path: Path
         cluster.close()
 
 
-def test_files_and_long_numbers_pass_nodes_that_do_not_know_them(tmp_path: Path, release: Release) -> None:
+def approval(**data: Any) -> dict[str, Any]:
+    return {"language": 2, "nodes": [{"id": "boss", "type": "approval", "data": data}], "edges": []}
+
+
+def check_plain_approvals_are_answered(node: NodeProcess) -> None:
+    """As the command does it, and as the page of the console."""
+    with node.client() as client:
+        typed, clicked, twice = (client.start(approval(**data)).id for data in ({}, {}, {"needed": 2}))
+        waiting = {typed, clicked, twice}
+        eventually(
+            lambda: waiting <= {each.execution_id for each in client.decisions.list()[1]},
+            timeout_s=20,
+            what="they are listed",
+        )
+        for said, *words in (
+            ("answer with", "show", f"{typed}/boss"),
+            ("rejected", "refuse", f"{typed}/boss"),
+            ("waits for more", "agree", f"{twice}/boss"),
+        ):
+            done = run_cli("decisions", *words, node=node)
+            assert (done.returncode, said in done.stdout + done.stderr) == (0, True), done.stderr
+        client.decisions.answer(client.decisions.question(f"{clicked}/boss"), "approved")
+        ends = [client.wait(id, timeout_s=20).final_output["approved"] for id in (typed, clicked)]
+        assert ends == [False, True]
+
+
+def check_what_is_new_is_refused(node: NodeProcess) -> None:
+    for method, path, body in (
+        ("POST", "/v1/executions", {"workflow": approval(form={"limit": {"type": "number"}})}),
+        ("POST", "/v1/trials", {"workflow": approval(), "step": "boss"}),
+        ("PUT", "/v1/drafts/mine", {"workflow": approval()}),
+    ):
+        with pytest.raises(urllib.error.HTTPError) as refused:
+            node.request(method, path, body)
+        assert b"needs feature level" in refused.value.read(), path
+
+
+@pytest.mark.parametrize("release", [WHEELS[VERSIONS.index("0.6.0")]], ids=version, indirect=True)
+def test_files_long_numbers_and_plain_approvals_pass_older_nodes_and_what_is_new_is_refused(
+    tmp_path: Path, release: Release
+) -> None:
     workflow = {
         "language": 2,
         "nodes": [
@@ -254,6 +294,9 @@ def test_files_and_long_numbers_pass_nodes_that_do_not_know_them(tmp_path: Path,
         cluster.wait_formed(voters=3, up=3)
         for leader in ("v2", "v0"):
             hand_over(cluster, leader)
+            check_what_is_new_is_refused(cluster.nodes["v2"])
+            if leader == "v0":
+                check_plain_approvals_are_answered(cluster.nodes["v2"])
             for size, node in itertools.product((4, 50_000), cluster.alive()):
                 value = {"file": File(b"\x89" * size, "image/png"), "n": 2**70}
                 with node.client() as client:

@@ -1,1 +1,1 @@
-"""What an approval asks people: read it, hand it on, ask back, reply."""
+"""What an approval asks people: hand it on, ask back, reply."""

@@ -1,5 +1,5 @@
-"""/v1/executions/{id}/questions: what an approval asks, and what people do with it short of answering. The answer is a
-signal."""
+"""/v1/executions/{id}/questions: what people do with a question short of answering. The answer is a signal; reading it
+is with the list of decisions."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from node.api.asking import PATH_QUERY, QUESTION, question_object, question_of
+from node.api.asking import QUESTION, question_object
 from node.api.bodies import LoopPath, ShortText, encoded
 from node.api.idempotency import idempotency_key_of
 from node.api.openapi.schema import CHANGES, Json
@@ -46,23 +46,6 @@ class SaidBody(Struct, frozen=True, forbid_unknown_fields=True):
     text: _Said
     path: LoopPath = []
     key: ShortText | None = None
-
-
-@Route(
-    f"GET {_QUESTION}",
-    "getQuestion",
-    Permission.LOOK,
-    {200: "Question"},
-    parameters=(PATH_QUERY,),
-    problems=(400, 404, 503),
-    thing="Tenant",
-)
-async def get_question(call: Call) -> AnyReply:
-    """What an approval asks, who has answered what, and what was said about it; also when it is over.
-
-    For who may read the execution, who is asked, and who was asked back.
-    """
-    return Reply(as_json(question_object(await question_of(call))))
 
 
 def _saying(action: str, name: str, permission: Permission, body: type[Struct]) -> Route:

@@ -6,6 +6,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
+from node.api.asking import PATH_QUERY, question_named, question_object
 from node.api.openapi.schema import (
     CHANGES,
     COUNT,
@@ -24,6 +25,7 @@ from node.api.router import Route
 from node.api.server import Call
 from node.coordinator.state.requests import AGREED
 from node.features.decisions.background import Decisions
+from node.features.decisions.earlier import as_listed
 from node.features.decisions.questions import (
     Agree,
     End,
@@ -74,6 +76,25 @@ async def list_decisions(call: Call) -> AnyReply:
         "approvals": [approval_object(view) for view in approvals],
     }
     return Reply(as_json(document))
+
+
+@Route(
+    "GET /v1/executions/{id}/questions/{step}",
+    "getQuestion",
+    Permission.LOOK,
+    {200: "Question"},
+    parameters=(PATH_QUERY,),
+    problems=(400, 404, 503),
+    thing="Tenant",
+)
+async def get_question(call: Call) -> AnyReply:
+    """What an approval asks, who has answered what, and what was said about it; also when it is over.
+
+    For who may read the execution, who is asked, and who was asked back.
+    """
+    asked = await question_named(call)
+    is_early = call.node.level() < 6 and not asked.path  # an earlier leader lists no paths
+    return Reply(as_json(question_object(await (as_listed(call, asked) if is_early else call.ask(asked)))))
 
 
 @Route(

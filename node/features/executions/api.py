@@ -20,7 +20,8 @@ from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.short_ids import execution_id_of
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest, Status
-from node.errors import AgreementNeeded, ThaiyyalError
+from node.coordinator.state.levels import LEVEL
+from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
 from node.features.executions.openapi import SCHEMAS as SCHEMAS
 from node.features.executions.questions import GetHistory
 from node.features.executions.starts import (
@@ -83,15 +84,30 @@ async def start_one(call: Call) -> AnyReply:
     if call.caller.asks and not is_known_to_start(call, fields):
         await check_start(call, fields)
     request = start_request(fields, key, call.caller, place="")
-    if fields.wait_s and not call.caller.carries:  # who has agreed to it does not wait for its end
-        # A shared call would answer all of its clients when the slowest execution has ended.
-        [answer] = await call.node.engine.start([request], wait_s=fields.wait_s)
-        if isinstance(answer, ThaiyyalError):
-            raise answer
-        view = answer
-    else:
-        view = await call.server.own(StartBatcher).submit(call.server, request)
+    try:
+        if fields.wait_s and not call.caller.carries:  # who has agreed to it does not wait for its end
+            # A shared call would answer all of its clients when the slowest execution has ended.
+            [answer] = await call.node.engine.start([request], wait_s=fields.wait_s)
+            if isinstance(answer, ThaiyyalError):
+                raise answer
+            view = answer
+        else:
+            view = await call.server.own(StartBatcher).submit(call.server, request)
+    except RequestInvalid as error:
+        raise _if_too_new(call, error) from None
     return execution_reply(view, is_new=True)
+
+
+def _if_too_new(call: Call, error: RequestInvalid) -> RequestInvalid:
+    """A leader of an earlier release takes a new field for a typing mistake."""
+    if (
+        error.detail_code != "workflow_invalid"
+        or "unknown field" not in error.message
+        or call.node.level() >= LEVEL
+    ):
+        return error
+    text = f"{error.message}; a field that is new needs feature level {LEVEL} of the cluster: upgrade all nodes first"
+    return RequestInvalid(text, code=error.detail_code, status=error.status, problems=error.problems)
 
 
 @Route(

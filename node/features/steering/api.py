@@ -216,7 +216,7 @@ async def signal(call: Call) -> AnyReply:
         text = "`path` is that of a step: say which, with `step`"
         raise ApiError("invalid_value", text, problems=[Problem(path="step", message=text)])
     key, id = idempotency_key_of(call, fields.key) or "", await execution_id_of(call)
-    if fields.step:
+    if fields.step and (fields.path or call.node.level() >= 6):  # an earlier leader knows the name alone
         return execution_reply(
             await call.ask(SignalTo(id, name, payload, key, fields.step, tuple(fields.path)))
         )

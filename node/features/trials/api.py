@@ -24,7 +24,7 @@ from node.api.server import Call
 from node.api.short_ids import execution_id_of, whole_id
 from node.caller import acting_as
 from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL, StartRequest
-from node.errors import AgreementNeeded, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
+from node.errors import AgreementNeeded, Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
 from node.features.trials.background import Computers
 from node.features.trials.messages import Answered, Derived, Job, Refused, RunOutline, Want
 from node.features.trials.openapi import SCHEMAS as SCHEMAS
@@ -149,6 +149,10 @@ async def start_trial(call: Call) -> AnyReply:
     except AgreementNeeded as error:
         held = error  # nobody is asked to agree to what would be refused
     fields = await call.read(TrialBody)
+    if call.node.level() < 6:  # an earlier leader would run it as any execution
+        raise Conflict(
+            "a trial needs feature level 6 of the cluster: upgrade the nodes that `status` names first"
+        )
     key = key_as_sent(call, fields.idempotency_key)
     if fields.up_to and fields.to_end:
         raise invalid_value("to_end", "goes without `up_to`: a trial ends at the step, or at the end")

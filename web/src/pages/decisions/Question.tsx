@@ -26,9 +26,9 @@ export function QuestionPage({ execution, step }: { execution: string; step: str
     path ? `${address}?${new URLSearchParams({ path })}` : address,
     { gap_ms: 1000 },
   )
-  if (!data)
+  if (!data || error?.status === 404)
     return error?.status === 404 ? (
-      <Empty title="There is no such question">
+      <Empty title={data ? "This question waits for you no more" : "There is no such question"}>
         {coded(error.message)}. <a href={href(["decisions"])}>All decisions</a>
       </Empty>
     ) : (
