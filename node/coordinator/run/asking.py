@@ -36,6 +36,9 @@ talk_max: Final = 50
 closed_max: Final = 200
 closed_bytes_max: Final = 1024 * 1024
 """Questions that an execution keeps when they are over, and bytes of their values: the oldest are forgotten."""
+_NUMBERS_OF_A_TRY: Final = 1000
+"""More than a question has reminders. A loop that is tried again has the same paths and keys; what its questions tell
+then is another message, and gets other numbers."""
 _TOO_LATE_S: Final = 0.1
 """Nobody is told of a question so shortly before its time is over."""
 _CLOSED: Final = StepError("cancelled", "the question is not open any more", None, retryable=False)
@@ -125,7 +128,8 @@ def close_question(
     if x.ending or t.is_doomed(x, program, scope):
         return  # whoever ends the scope ends what is in it
     body = program.segments[attempt.segment].body
-    for number in range(attempt.items_before) if body is not None and x.scopes else ():
+    numbers = range(attempt.items_before - len(asked.talk), attempt.items_before)
+    for number in numbers if body is not None and x.scopes else ():
         reminder = (x.scopes or {}).get((body or 0, (*scope.path, number)))
         if reminder is not None and reminder.failed is None:
             t.fail_scope(x, program, reminder, _CLOSED)
@@ -187,10 +191,10 @@ def tell(
         "text": talk.text or NIL,
         "until": codec.encode(_moment(asked.until)),
     }
-    number, size = attempt.items_before, program.scope_size[segment.body]
-    attempt.items_before += 1
+    number = attempt.items_before or x.loops_again * _NUMBERS_OF_A_TRY
+    attempt.items_before, size = number + 1, program.scope_size[segment.body]
     item = _object(
-        {"item": _object(notice), "index": codec.encode(float(number)), "outer": scope.item or NIL}
+        {"item": _object(notice), "index": codec.encode(len(asked.talk) - 1.0), "outer": scope.item or NIL}
     )
     reminder = Body(segment.body, (*scope.path, number), bytearray(size), size, {}, {}, {}, item, chosen=[])
     reminder.is_summed = is_summed(scope) or not has_room

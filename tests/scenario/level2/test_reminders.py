@@ -10,7 +10,7 @@ from node.caller import Caller, acting_as
 from node.coordinator.operations import Pause, Resume
 from node.coordinator.run import commands as c
 from node.coordinator.run.asking import reminders_max, talk_max
-from node.coordinator.run.decisions import place_of
+from node.coordinator.run.decisions import awaited_now, place_of
 from node.coordinator.state.asked import ASKED_BACK, HANDED_ON, REPLIED
 from node.coordinator.state.journal import expand
 from node.coordinator.state.limits import Limits
@@ -160,6 +160,38 @@ async def test_in_a_loop_a_reminder_sees_its_item_and_earlier_results() -> None:
         await answer(it, id, YES, ANN, (1,))
         assert [one["approved"] for one in output(await it.end(id))["results"]] == [True, True]
         assert sorted(mail.sent) == ["A x 1", "A y 1", "A y 2"]
+
+
+async def test_an_item_that_is_tried_again_reminds_under_new_keys() -> None:
+    mail = Mail()
+    steps = [
+        node("each", "for_each", items=["x"]),
+        node("again", "retry", max_attempts=2, initial_delay="1ms"),
+        node("boss", "approval", remind="1h"),
+        node("tell", "mail"),
+        node("go", "wait_signal", name="go"),
+        node("book", "book"),
+    ]
+    booked: list[Any] = []
+
+    def book(*_: Any) -> None:
+        booked.append(None)
+        if len(booked) == 1:
+            raise StepFailed("the books are closed", retryable=True)
+
+    ways = edges("each.item>boss", "boss.remind>tell", "each.item>go", "go>book", "each.done>again")
+    types = {**mail.types, "book": StepType("book", (), "write", book, needs_data=False)}
+    async with level2(step_types=types) as it:
+        id = (await it.start({"nodes": steps, "edges": ways})).id
+        x = it.engine.state.executions[id]
+        await until(lambda: awaited_now(x) == {NAME, "go"})
+        await later(it, id, HOUR)
+        await send(it, id, "go", None, ANN)
+        await until(lambda: len(booked) == 2 and NAME in awaited_now(x))
+        await later(it, id, HOUR)
+        await send(it, id, NAME, YES, ANN)
+        assert (await it.end(id)).status == "completed"
+        assert len(set(mail.keys)) == len(mail.keys) == 2, mail.keys
 
 
 async def test_deputies_may_answer_too_after_their_time() -> None:
