@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from node.features.links.held import held_files_max
 from node.identity.master_keys import new_key_text
 from node.values.references import PAYLOAD_BYTES_MAX
 from tests.cluster_process import eventually
@@ -193,6 +194,21 @@ def test_a_file_may_be_as_big_as_a_payload_and_is_kept_while_the_rest_is_correct
     assert send(process, waiting.address, again, **MULTIPART).status == 200
     file = result_of(client, waiting)["scan"]
     assert (file == scan, file.name, file.type) == (True, "scan.pdf", "application/pdf")
+
+
+def test_a_link_holds_only_so_many_files_and_is_answered_all_the_same(
+    process: NodeProcess, client: SyncClient
+) -> None:
+    form = {f"scan{n}": {"type": "bytes"} for n in range(50)}
+    waiting, other = asking(client, form=form), asking(client, form=form)
+    unfinished = form_of(dict.fromkeys(form, b"x"))
+    for _ in range(held_files_max // len(form)):
+        assert "held_files_max" not in send(process, waiting.address, unfinished, **MULTIPART).text
+    one_more = form_of({"choice": "refund", "scan0": b"x"})
+    refused = send(process, waiting.address, one_more, **MULTIPART, **BROWSER)
+    assert (refused.status, "held_files_max" in refused.text) == (422, True)
+    assert send(process, other.address, one_more, **MULTIPART).status == 200
+    assert send(process, waiting.address, form_of({"choice": "refund"}), **MULTIPART).status == 200
 
 
 def test_what_users_wrote_is_text_and_their_files_are_no_pages(

@@ -81,7 +81,7 @@ async def answer(call: Call, view: QuestionView) -> AnyReply:
     if view.status != WAITING:
         return _over(call, view)
     asks = _asks(view)
-    filled, given, faults = await _posted(call, asks)
+    filled, given, faults = await _posted(call, view, asks)
     if not faults:
         try:
             await _send(call, view, given, filled)
@@ -107,11 +107,13 @@ def _asks(view: QuestionView) -> Asks:
     return asks
 
 
-async def _posted(call: Call, asks: Asks) -> tuple[Filled, dict[str, Value], dict[str, str]]:
+async def _posted(
+    call: Call, view: QuestionView, asks: Asks
+) -> tuple[Filled, dict[str, Value], dict[str, str]]:
     """A form, JSON, or without a body the fields of the query: what is filled in, the answer, and its faults."""
     kind, controls = call.request.headers.get("Content-Type", ""), controls_of(asks)
     if media_type(kind) == "multipart/form-data":
-        filled = await received(call, controls)
+        filled = await received(call, (view.execution_id, view.step, view.path), controls)
     else:
         body = await call.any_body() or call.request.rel_url.raw_query_string.encode()
         try:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import hmac
 import re
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Hashable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -22,7 +22,9 @@ from node.api.server import Call, refuse_encoding
 from node.api.transfers import UPLOAD_S_MAX, Transfers, put_behind, seal_file, spooled
 from node.cluster.payloads.opening import callers_tenant
 from node.cluster.payloads.sources import FileSource
+from node.errors import NotFound
 from node.features.links.form import Control, Filled, Stored
+from node.features.links.held import KEPT_S, Held
 from node.features.links.shown import size_text
 from node.values.references import CHUNK_BYTES, PAYLOAD_BYTES_MAX, REFERENCE_BYTES, reference_of
 from workflow import codec
@@ -31,12 +33,10 @@ answer_bytes_max: Final = 1024 * 1024 * 1024
 """All that is read of one post. A file that is too big is read to its end, so that the form comes back."""
 answer_parts_max: Final = 5000
 """Each box that is ticked is one."""
-KEPT_S: Final = 3600.0
-"""A file of an answer that was not taken lies in the store so long."""
 _LABEL_CHARS_MAX: Final = 255
 
 
-async def received(call: Call, controls: list[Control]) -> Filled:
+async def received(call: Call, question: Hashable, controls: list[Control]) -> Filled:
     """Of a body in multipart/form-data. Raises ApiError, Overloaded."""
     request = call.request
     refuse_encoding(request)
@@ -46,7 +46,7 @@ async def received(call: Call, controls: list[Control]) -> Filled:
         request.invite_body()
         try:
             async with asyncio.timeout(UPLOAD_S_MAX):
-                return await _Form(call, controls).read()
+                return await _Form(call, question, controls).read()
         except TimeoutError:
             text = f"the body did not arrive within {UPLOAD_S_MAX:g} s (limit: UPLOAD_S_MAX)"
             raise ApiError("request_timeout", text) from None
@@ -81,8 +81,9 @@ def _proof(call: Call, said: str) -> str:
 class _Form:
     """One post."""
 
-    def __init__(self, call: Call, controls: list[Control]) -> None:
+    def __init__(self, call: Call, question: Hashable, controls: list[Control]) -> None:
         self._call = call
+        self._question = question
         self._of_files = {each.name: each.spec.name for each in controls if each.spec.type == "bytes"}
         self._filled = Filled()
         self._size = 0
@@ -132,6 +133,11 @@ class _Form:
             if size + len(head) > PAYLOAD_BYTES_MAX:
                 most = size_text(PAYLOAD_BYTES_MAX)
                 self._filled.faults[field] = f"must be smaller than {most}, and has {size_text(size)}"
+                return
+            if fault := self._call.server.own(Held).take(
+                self._question, size, asyncio.get_running_loop().time()
+            ):
+                self._filled.faults[field] = fault
                 return
             sealer = await node.opening.sealer_for_new()
             async with self._call.server.own(Transfers).converting:
