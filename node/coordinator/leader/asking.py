@@ -21,7 +21,6 @@ from node.coordinator.run.decisions import (
     Awaited,
     asked_in,
     awaited_in,
-    has_handed_on,
     may_decide,
     names_of,
     names_of_login,
@@ -29,6 +28,7 @@ from node.coordinator.run.decisions import (
 )
 from node.coordinator.run.operations import is_repetition
 from node.coordinator.run.values import NIL
+from node.coordinator.run.votes import votes_of
 from node.coordinator.state.asked import ASKED_BACK, ESCALATED, HANDED_ON, REPLIED, Asked
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at
@@ -237,7 +237,7 @@ async def say(
     if is_repetition(x, key):
         return
     program = Program(plan) if x.status else leader.state.definitions[x.plan].program
-    _, each, asked, place = await _find(leader, x, program, step, path)
+    _, each, _, place = await _find(leader, x, program, step, path)
     if place is None:
         raise Conflict(f"the question of step {step} is not open any more")
     waits, by = place_of(*place), who_asks()[0]
@@ -247,7 +247,7 @@ async def say(
         message = f"{by} has not started execution {id}: whoever has, replies"
         raise RequestInvalid(message, code="not_an_approver", status=403)
     if kind == HANDED_ON:
-        await _check_heir(leader, x, each, place[1], asked, to)
+        await _check_heir(leader, x, each, place[1], to)
     if kind == ASKED_BACK and not x.started_by:
         raise Conflict(
             f"nobody is known to have started execution {id} (a schedule, a hook): nobody can be asked"
@@ -260,11 +260,9 @@ async def say(
     )
 
 
-async def _check_heir(
-    leader: Coordinator, x: Execution, each: Awaited, attempt: Attempt, asked: Asked, to: str
-) -> None:
+async def _check_heir(leader: Coordinator, x: Execution, each: Awaited, attempt: Attempt, to: str) -> None:
     """Raises RequestInvalid where a question could not be answered by `to`, or would get more votes by that."""
-    deciders, problem = each.deciders, ""
+    deciders, votes, problem = each.deciders, votes_of(attempt), ""
     has_several = deciders is not None and deciders.needed > 1
 
     def is_it(login: str) -> bool:
@@ -276,9 +274,9 @@ async def _check_heir(
         problem = "has started the execution, and does not decide"
     elif has_several and to.startswith("group:"):
         problem = "is a group; where several decide, one vote goes to one person"
-    elif has_several and any(is_it(one.by) for one in attempt.decided or ()):
-        problem = "has decided already"
-    elif has_several and not has_handed_on(asked, to):
+    elif has_several and (why := votes.why_not_to(who_asks()[0], to)):
+        problem = why
+    elif has_several and not votes.has_had(to):
         approvers = await leader.signalling.readable(x, leader.signalling.approvers(x, attempt))
         problem = "is asked already, and has one vote" if any(map(is_it, approvers)) else ""
     if problem:

@@ -13,8 +13,9 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.run.askers import askers_max
-from node.coordinator.run.decisions import has_handed_on, may_come, names_of_login
+from node.coordinator.run.decisions import may_come, names_of_login
 from node.coordinator.run.values import NIL
+from node.coordinator.run.votes import votes_of
 from node.coordinator.state.api_tokens import OUTSIDE
 from node.coordinator.state.journal import operation_entry
 from node.coordinator.state.program import Program
@@ -55,11 +56,11 @@ def objection(x: Execution, deciders: Deciders, by: str, attempt: Attempt | None
             return Objection(problem)
     if attempt is None:
         return None
-    if deciders.needed > 1 and has_handed_on(attempt.asked, by):
-        return Objection(f"{by} has handed it on, and where several decide nobody has two votes")
     for login in [each.by for each in attempt.decided or ()]:
         if not names.isdisjoint(names_of_login(login)):
             return Objection(f"{by} has decided already{f', as {login}' if login != by else ''}", True)
+    if deciders.needed > 1 and (problem := votes_of(attempt).why_none(by)):
+        return Objection(problem)
     return None
 
 

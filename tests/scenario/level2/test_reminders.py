@@ -251,22 +251,56 @@ async def test_where_several_decide_handing_on_gives_nobody_a_second_vote() -> N
             with pytest.raises(RequestInvalid, match=why):
                 await say(it, id, FINANCE, HANDED_ON, to=to)
         await say(it, id, ANN, HANDED_ON, to="eve")
-        with pytest.raises(RequestInvalid, match="has handed it on"):
-            await send(it, id, NAME, YES, ANN)
-
-        x = it.engine.state.executions[id]
-        place, by = place_of(x, x.attempts[0]), ANN.subject
-        for judged_before in (
-            c.Signal(id, NAME, codec.encode({**YES, "by": by}), None, by, place),
-            c.Say(id, "boss", place, HANDED_ON, by, "joe", None, ""),
-        ):
-            with pytest.raises(Conflict):
-                await it.engine.propose(judged_before)
-
+        with pytest.raises(RequestInvalid, match="is asked already"):
+            await say(it, id, FINANCE, HANDED_ON, to="eve")
         await say(it, id, EVE, HANDED_ON, to="ann")
         assert [(await question(it, id, who))["may_answer"] for who in (ANN, EVE)] == [True, False]
         await send(it, id, NAME, YES, ANN)
         assert [one["by"] for one in output(await it.end(id))["decisions"]] == [BOB.subject, ANN.subject]
+
+
+async def has_no_vote(it: Level2, id: str, who: Caller, why: str) -> None:
+    """Nor does that count which the leader has judged a moment before."""
+    assert why in (await question(it, id, who))["why_not"]
+    x = it.engine.state.executions[id]
+    place, by = place_of(x, x.attempts[0]), who.subject
+    for judged_before in (
+        c.Signal(id, NAME, codec.encode({**YES, "by": by}), None, by, place),
+        c.Say(id, "boss", place, HANDED_ON, by, "joe", None, ""),
+    ):
+        with pytest.raises(Conflict):
+            await it.engine.propose(judged_before)
+
+
+@pytest.mark.parametrize(("first", "second"), [(ANN, EVE), (EVE, ANN)])
+async def test_a_vote_that_was_handed_on_is_of_whoever_answers_first(first: Caller, second: Caller) -> None:
+    async with level2() as it:
+        id = await waiting(it, asks(approvers=["ann", "group:finance"], needed=2))
+        await say(it, id, ANN, HANDED_ON, to="eve")
+        await send(it, id, NAME, YES, first)
+        await has_no_vote(it, id, second, f"{first.subject} has decided with the vote")
+        await send(it, id, NAME, YES, FINANCE)
+        assert [one["by"] for one in output(await it.end(id))["decisions"]] == [
+            first.subject,
+            FINANCE.subject,
+        ]
+
+
+async def test_a_vote_that_is_handed_on_anew_is_taken_from_all_who_had_it_since() -> None:
+    async with level2() as it:
+        id = await waiting(it, asks(approvers=["ann", "group:finance"], needed=3))
+        for who, to in ((ANN, "eev"), (ANN, "eve"), (EVE, "sue"), (ANN, "bob@example.org")):
+            await say(it, id, who, HANDED_ON, to=to)
+        await has_no_vote(it, id, EVE, "taken back")
+        x = it.engine.state.executions[id]
+        to_one_who_has = c.Say(id, "boss", place_of(x, x.attempts[0]), HANDED_ON, "jwt:fay", "ann", None, "")
+        with pytest.raises(Conflict, match="has one vote"):
+            await it.engine.propose(to_one_who_has)
+        await send(it, id, NAME, YES, BOB)
+        await has_no_vote(it, id, ANN, "has decided with the vote")
+        await say(it, id, FINANCE, HANDED_ON, to="eve")
+        await send(it, id, NAME, YES, EVE)
+        assert [one["by"] for one in (await question(it, id))["decisions"]] == [BOB.subject, EVE.subject]
 
 
 async def test_whoever_started_it_is_asked_back_and_replies() -> None:

@@ -9,6 +9,7 @@ from node.coordinator.run.counting import deciders_of, objection
 from node.coordinator.run.decisions import Place
 from node.coordinator.run.operations import is_repetition, remember
 from node.coordinator.run.transition import Transition
+from node.coordinator.run.votes import votes_of
 from node.coordinator.state.asked import ASKED_BACK, HANDED_ON, REPLIED, Talk
 from node.coordinator.state.commands import Command, Told
 from node.coordinator.state.effects import Answer, Refused
@@ -53,6 +54,13 @@ class Say(Command, frozen=True, tag=39):
             problem = objection(x, deciders, self.by, attempt) if deciders is not None else None
             if problem is not None:
                 return Refused("conflict", problem.text)
+            has_several = deciders is not None and deciders.needed > 1
+            if (
+                has_several
+                and self.kind == HANDED_ON
+                and (why := votes_of(attempt).why_not_to(self.by, self.to))
+            ):
+                return Refused("conflict", f"it cannot be handed on: {self.to} {why}")
             if sum(bool(talk.by) for talk in asked.talk) >= talk_max:  # the last reply still fits
                 text = (
                     f"it was handed on, asked back or replied to {talk_max} times (limit talk_max): answer it"
