@@ -33,7 +33,7 @@ from node.features.links.form import (
     form_html,
     in_words,
 )
-from node.features.links.receiving import received, take_kept
+from node.features.links.receiving import drop_expired, received, take_kept
 from node.values.names import with_names
 from node.values.references import object_of
 from workflow import codec
@@ -89,9 +89,10 @@ async def answer(call: Call, view: QuestionView) -> AnyReply:
             now = await asked(call, view.path)
             if now is None or now.status != WAITING:  # somebody else was faster
                 return _over(call, now or view)
-            if not isinstance(error, RequestInvalid) or error.detail_code != "decision_invalid":
+            if isinstance(error, RequestInvalid) and error.detail_code == "decision_invalid":
+                faults = {problem.path: problem.message for problem in error.problems}
+            elif not (faults := await drop_expired(call, view.tenant, filled)):
                 raise
-            faults = {problem.path: problem.message for problem in error.problems}
         else:
             return _thanks(call, view, given)
     if pages.is_for_browser(call):

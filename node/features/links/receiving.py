@@ -71,6 +71,18 @@ def take_kept(call: Call, controls: list[Control], filled: Filled) -> None:
             filled.faults[name] = "has to be chosen again"
 
 
+async def drop_expired(call: Call, tenant: str, filled: Filled) -> dict[str, str]:
+    """Forget files that the store has let go since an earlier post; the faults of their fields."""
+    faults = {}
+    for name, file in list(filled.files.items()):
+        try:
+            await call.node.payloads.look(file.reference.hash, tenant)
+        except NotFound:
+            del filled.files[name]
+            faults[name] = "is not kept any more, and has to be chosen again"
+    return faults
+
+
 def _proof(call: Call, said: str) -> str:
     key = call.node.vault.link_key()
     assert key is not None, "the link was right"

@@ -1,0 +1,54 @@
+"""Files that come by the link of a question, and wait in the store for the rest of their answer."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from node.api.problems import ApiError
+from node.coordinator.state.asked import WAITING
+from node.errors import NotFound, RequestInvalid
+from node.features.links import answering
+from node.features.links.form import Filled, Stored
+
+
+@pytest.mark.parametrize("is_browser", [True, False])
+async def test_a_file_that_is_not_kept_any_more_has_to_be_chosen_again(
+    monkeypatch: pytest.MonkeyPatch, is_browser: bool
+) -> None:
+    def stored(name: bytes) -> Stored:
+        reference: Any = SimpleNamespace(hash=name, encoded=lambda: b"\xc0")
+        return Stored(reference, "scan.pdf", "proof")
+
+    filled = Filled(files={"old": stored(b"old"), "new": stored(b"new")})
+    view: Any = SimpleNamespace(status=WAITING, form=b"{}", choices=(), link=True, since=1.0, tenant="acme")
+    view.__dict__.update(execution_id="e", signal="approval:boss", step="boss", path=())
+
+    async def posted(*_: Any) -> Any:
+        return filled, {"approved": True}, {}
+
+    async def ask(question: Any) -> Any:
+        if hasattr(question, "payload"):
+            raise RequestInvalid("a payload is not stored", code="payload_unknown")
+        return view
+
+    async def look(name: bytes, tenant: str) -> None:
+        if name == b"old":
+            raise NotFound("not stored")
+
+    async def page(call: Any, view: Any, filled: Filled, faults: dict[str, str]) -> Any:
+        return list(filled.files), faults
+
+    monkeypatch.setattr(answering, "_posted", posted)
+    monkeypatch.setattr(answering, "_page", page)
+    monkeypatch.setattr(answering.pages, "is_for_browser", lambda call: is_browser)
+    node = SimpleNamespace(payloads=SimpleNamespace(look=look))
+    call: Any = SimpleNamespace(ask=ask, node=node, parameters={"id": "e", "signal": "boss", "token": "t"})
+    if is_browser:
+        fault = "is not kept any more, and has to be chosen again"
+        assert await answering.answer(call, view) == (["new"], {"old": fault})
+    else:
+        with pytest.raises(ApiError, match="old is not kept any more"):
+            await answering.answer(call, view)
