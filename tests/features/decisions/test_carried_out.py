@@ -134,7 +134,8 @@ async def test_so_it_is_with_all_that_people_change_and_with_nothing_else(
 def test_every_route_that_changes_something_by_its_name_says_what() -> None:
     never_changed = {"revokeApiToken", "revokeToken", "revokeGrant"}  # they are there, or gone
     for route in routes():
-        if "{" in route.path and not changes_nothing(route) and route.permission not in ("open", "look"):
+        is_never_held = changes_nothing(route) or route.is_dry_run or route.permission in ("open", "look")
+        if "{" in route.path and not is_never_held:
             assert route.row or route.thing == "Workflow id" or route.name in never_changed, route.request
 
 
