@@ -99,7 +99,10 @@ class Keys(Mouse):
 
     def open_palette(self) -> None:
         expect(self.page.locator(".step-offer").first).to_be_attached()
-        self.page.keyboard.press("Escape")
+        for _ in range(2):  # the first may close a list of completions
+            if panel(self.page).locator(":focus").count():
+                self.page.keyboard.press("Escape")
+        expect(panel(self.page).locator(":focus")).to_have_count(0)
         self.page.keyboard.press("+")
         expect(
             self.page.get_by_label("Find a type of step").and_(self.page.locator(":focus"))
