@@ -190,7 +190,8 @@ async def main(options: argparse.Namespace) -> None:
             "first load, gzipped bytes", [(options.release, before), ("this", present), ("growth", growth)]
         )
         async with async_playwright() as playwright:
-            chromium = shutil.which("chromium") or shutil.which("chromium-browser")
+            names = ("chromium-headless-shell", "chromium", "chromium-browser")
+            chromium = next(filter(None, map(shutil.which, names)), None)
             browser = await playwright.chromium.launch(executable_path=chromium, args=["--no-sandbox"])
             for name, tree in (("this", ROOT), (options.release, release)):
                 figures = await measured(browser, tree, options)

@@ -72,6 +72,21 @@ ON_CLUSTERS = sorted(
     for pattern in ("test_cluster_*.py", "test_upgrade.py", "test_dev.py")
     for path in (ROOT / "tests" / "process").glob(pattern)
 )
+IN_THE_EDITOR = [
+    f"tests/browser/test_{name}.py"
+    for name in (
+        "builds",
+        "canvas",
+        "drafts",
+        "editing",
+        "fields",
+        "inputs",
+        "original_files",
+        "running",
+        "steps",
+    )
+]
+"""They need one empty node, and no scene; and they compute more than they wait."""
 COVERED = tuple(f"--cov={name}" for name in ("cli", "node", "raft", "gossip", "workflow", "thaiyyal"))
 
 STAGES = (
@@ -125,6 +140,12 @@ STAGES = (
         (pytest_command("tests/sim/gossip", workers=2, dist="worksteal"),),
     ),
     Stage(
+        "editor",
+        "drawing in a real browser",
+        240,
+        (pytest_command(*IN_THE_EDITOR, workers=2, dist="worksteal"),),
+    ),
+    Stage(
         "process",
         "real processes on loopback",
         240,
@@ -134,7 +155,7 @@ STAGES = (
         "browser",
         "the web console in a real browser",
         240,
-        (pytest_command("tests/browser"),),
+        (pytest_command("tests/browser", *(f"--ignore={path}" for path in IN_THE_EDITOR)),),
         beside=True,
     ),
     Stage(

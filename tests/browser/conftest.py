@@ -24,7 +24,9 @@ playwright = pytest.importorskip("playwright.sync_api", reason="playwright is no
 
 HOST = "console.test"
 """What the browser takes for this machine. A page of 127.0.0.1 counts as safe, and may more than one by plain HTTP."""
-CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
+_NAMES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
+CHROMIUM = next(filter(None, map(shutil.which, _NAMES)), None)
+"""The first is Chromium without its window, which the others make for each page, unseen."""
 ARGUMENTS = ["--no-sandbox", f"--host-resolver-rules=MAP {HOST} 127.0.0.1"]
 WAIT_MS = 30_000.0  # for what the cluster has to do first; a busy machine takes its time
 playwright.expect.set_options(timeout=WAIT_MS)
