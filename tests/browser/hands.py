@@ -99,9 +99,7 @@ class Keys(Mouse):
 
     def open_palette(self) -> None:
         expect(self.page.locator(".step-offer").first).to_be_attached()
-        for _ in range(2):  # the first may close a list of completions
-            if panel(self.page).locator(":focus").count():
-                self.page.keyboard.press("Escape")
+        self.page.keyboard.press("Escape")
         expect(panel(self.page).locator(":focus")).to_have_count(0)
         self.page.keyboard.press("+")
         expect(

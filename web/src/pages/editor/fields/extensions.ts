@@ -4,6 +4,7 @@ import {
   acceptCompletion,
   autocompletion,
   closeCompletion,
+  currentCompletions,
   type Completion,
   type CompletionContext,
   moveCompletionSelection,
@@ -132,6 +133,13 @@ function onEnter(view: EditorView): boolean {
   return view.state.facet(language).isLine || insertNewline(view)
 }
 
+/** It is the list's only where one is seen: after each key one is being looked for, and then Escape leaves the field. */
+function onEscape(view: EditorView): boolean {
+  const isSeen = currentCompletions(view.state).length > 0
+  closeCompletion(view)
+  return isSeen
+}
+
 /** Where Chromium types over coloured text, it keeps the colour by an inline style, and the page's policy complains. */
 const typingOver = EditorView.domEventHandlers({
   beforeinput(event, view) {
@@ -171,7 +179,7 @@ export const fieldExtensions = (known: () => Known | undefined): Extension => [
     { key: "Enter", run: onEnter, shift: insertNewline },
     { key: "Ctrl-Space", run: startCompletion },
     { mac: "Alt-i", run: startCompletion },
-    { key: "Escape", run: closeCompletion, stopPropagation: true },
+    { key: "Escape", run: onEscape, stopPropagation: true },
     { key: "ArrowDown", run: moveCompletionSelection(true) },
     { key: "ArrowUp", run: moveCompletionSelection(false) },
     { key: "PageDown", run: moveCompletionSelection(true, "page") },
