@@ -15,6 +15,7 @@ from node.caller import Caller
 
 ROLES: Final = ("guest", "viewer", "operator", "author", "admin")
 """A guest gets in, and may do what rules permit (rules.py)."""
+_HEIGHTS: Final = {role: place for place, role in enumerate(ROLES)}
 
 
 class Permission(StrEnum):
@@ -79,7 +80,7 @@ def permits(caller: Caller | None, permission: Permission) -> bool:
         return True
     if caller is None or caller.role not in ROLES or (rule.everywhere and not caller.everywhere):
         return False
-    return ROLES.index(caller.role) >= ROLES.index(rule.role)
+    return _HEIGHTS[caller.role] >= _HEIGHTS[rule.role]
 
 
 def height(role: str | None) -> int:

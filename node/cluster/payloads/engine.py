@@ -422,8 +422,7 @@ def _as_far_as_readable(answer: Any, error: ThaiyyalError) -> Any:
 
 def _is_closed(view: ExecutionView) -> bool:
     """Is there something that a reader could not read?"""
-    final = view.final_output
-    return (final is not None and _hides(final)) or any(map(_hides, view.node_results.values()))
+    return any(map(_hides, view.node_results.values()))  # the final output is one of these
 
 
 def _hides(value: bytes) -> bool:

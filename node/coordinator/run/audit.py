@@ -57,7 +57,14 @@ def record_calls(chain: AuditChain, batch: Batch[Any], answers: list[Answer], no
         if told is not None:
             tenant = CLUSTER if told.of_cluster else caller.tenant
             outcome = REPEATED if type(answer) is Accepted and answer.deduplicated else DONE
-            record(caller, tenant, told.action, told.target, about=clean(told.about), outcome=outcome)
+            record(
+                caller,
+                tenant,
+                told.action,
+                told.target,
+                about=told.about and clean(told.about),
+                outcome=outcome,
+            )
         elif type(command) is ReportCalls:
             for call in command.calls:
                 outcome, who = clean(call.outcome), call.caller
