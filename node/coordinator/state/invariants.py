@@ -154,7 +154,8 @@ def _check_execution(
         ):
             parent = parent_scope(execution, program, scope)
             asks = parent.attempts.get(program.loop_of[scope.body]) if parent is not None else None
-            assert asks is not None and asks.asked is not None, "only open questions remind"  # noqa: PT018
+            assert asks is not None, "only steps that wait remind"
+            assert asks.asked is not None, "only open questions remind"
         assert open_segments == set(scope.attempts)
         for segment, attempt in scope.attempts.items():
             assert attempt.segment == segment
