@@ -57,7 +57,10 @@ class Drawing:
 
     def __init__(self, tree: Mapping[str, Any], own: Mapping[str, str]) -> None:
         self.tree = tree
-        self.level = 2 if tree.get("language") == 2 else 1
+        language = tree.get("language")
+        if language is not None and (type(language) is not int or language not in (1, 2)):
+            raise LoadError("language: must be 1 or 2", [Problem("language", "must be 1 or 2")])
+        self.level = language or 1
         self.own = own
         self.steps: dict[str, Drawn] = {}
         self.into: dict[str, list[Link]] = {}

@@ -54,6 +54,12 @@ def test_inputs_are_typed_then_pinned_then_defaults() -> None:
     assert fault(flow, "s", "inputs.e").is_missing
 
 
+@pytest.mark.parametrize("language", ["2", "n/a", 3, True, 2.5])
+def test_a_language_that_a_start_refuses_is_not_taken_for_level_1(language: Any) -> None:
+    with pytest.raises(LoadError, match=r"^language: must be 1 or 2"):
+        asked(drawing({"s": "1"}) | {"language": language})
+
+
 def test_a_default_that_level_1_has_no_number_for_is_refused_with_its_place() -> None:
     flow = drawing({"s": "1"}, level=1, inputs={"n": {"default": 10**400}})
     with pytest.raises(LoadError, match=r"^inputs: "):
