@@ -6,6 +6,7 @@ when those do not end it. It has no secrets, no keys and no user's code, and kee
 
 from __future__ import annotations
 
+import difflib
 import json
 import logging
 import os
@@ -79,7 +80,9 @@ def _carry_out(job: Job, ask: Callable[[Want], Values]) -> Ending:
     try:
         asked = _asked(job, ask)
         if job.step is not None and job.step not in asked.drawing.steps:
-            message = f"the workflow has no step {job.step!r}"
+            near = difflib.get_close_matches(job.step, asked.drawing.steps, n=1)
+            hint = f"did you mean {near[0]!r}?" if near else "name one by its `id`"
+            message = f"the workflow has no step {job.step!r}; {hint}"
             return Refused("request_invalid", f"step: {message}", [("step", message)])
         if job.task in ("look", "expression", "template"):
             return Answered(msgspec.json.encode(_shown(job, asked)) + b"\n")

@@ -75,6 +75,7 @@ def test_bad_requests_are_told_what_is_wrong(bench: Bench) -> None:
     assert bench.look(flow, "a", inputs=[1])["code"] == "wrong_type"
     assert bench.look(flow, "a", execution="0" * 26)["code"] == "not_found"
     assert bench.trial(flow, None)["code"] == "missing_field"
+    assert bench.trial(flow, "aa")["detail"].endswith("has no step 'aa'; did you mean 'a'?")
     assert bench.trial(flow, "a", up_to=True, to_end=True)["code"] == "invalid_value"
 
 
