@@ -23,6 +23,7 @@ from workflow.level2 import plan as level2
 from workflow.level2.decisions import deciders_of
 from workflow.level2.types import SHAPES
 from workflow.messages import BodyPlan, ControlPlan, Deciders, Edge, SegmentPlan, StepPolicy
+from workflow.state_uses import StateUse
 from workflow.steps.base import Settings, Step, StepType
 from workflow.values import Value
 
@@ -66,6 +67,7 @@ class Plan:
     ]  # segment -> (edge, source step, handle): level 2
     max_execution_time_s: float | None
     definition: Definition = field(repr=False)
+    state_uses: tuple[StateUse, ...] = ()  # level 2, in the order of the steps
 
     @cached_property
     def async_segments(self) -> frozenset[int]:
@@ -168,6 +170,7 @@ def _compile_level2(definition: Definition) -> Plan:
         exits=layout.exits,
         max_execution_time_s=None,
         definition=definition,
+        state_uses=layout.state_uses,
     )
 
 

@@ -43,6 +43,7 @@ def language_compiler(
             definition.workflow_id,
             bind,
             needs_of(definition, control),
+            plan.state_uses,
         )
 
     return compile_payload

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from node.values.binding import Bind
 from workflow.messages import ControlPlan
+from workflow.state_uses import StateUse
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,7 @@ class Compiled:
     workflow_id: str
     bind: Bind | None = None  # None: inputs count as they are given
     needs: tuple[Need, ...] = ()
+    state_uses: tuple[StateUse, ...] = ()
 
 
 Compile = Callable[[bytes], Compiled]

@@ -30,6 +30,7 @@ from workflow.level2.shapes import Shape, duration_s
 from workflow.level2.templates import Data
 from workflow.level2.types import SHAPES, with_templates
 from workflow.messages import BodyPlan, Edge, RetryPolicy, SegmentPlan, StepPolicy
+from workflow.state_uses import StateUse
 from workflow.steps.base import Step, StepType
 from workflow.values import Value
 
@@ -40,6 +41,7 @@ LOOP_DEPTH_MAX: Final = 16
 """Loops inside loops: each level is a part of the path of every attempt inside."""
 SHOWN_MAX: Final = 10
 """Steps or references that one text names."""
+_ADDING_TYPES: Final = ("accumulator", "counter")
 _CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})
 
 
@@ -55,6 +57,7 @@ class Layout(NamedTuple):
     exits: Mapping[int, tuple[tuple[int, int, str | None], ...]]
     bodies: tuple[BodyPlan, ...]
     terminals: tuple[int, ...]
+    state_uses: tuple[StateUse, ...]
 
 
 def compile_layout(definition: Definition) -> Layout:
@@ -109,6 +112,7 @@ class _Compiler:
         self.reminded = {edge.source for edge in definition.edges if edge.handle == REMIND}
         self.flows = [self._plain_handle(edge) for edge in definition.edges]
         self.state_steps: set[str] = set()
+        self.state_uses: list[StateUse] = []
         self.scope_of: dict[str, str] = {}  # step -> id of the innermost loop around it, "" for none
 
     def problem(self, path: str, message: str) -> None:
@@ -446,7 +450,7 @@ class _Compiler:
         data = step.data or {}
         if step.type == "variable":
             return {f"variable {data.get('var_name')!r}": data.get("var_op") != "get"}
-        if step.type in ("accumulator", "counter"):
+        if step.type in _ADDING_TYPES:
             return {f"the {step.type}": True}
         if step.type in _CONTEXT_TYPES:
             names = [value["name"] for value in data.get("context_values") or ()] or [
@@ -480,6 +484,15 @@ class _Compiler:
         self.state_steps = {step_id for step_id, _ in touching}
         rooted = sorted({self._rooted(step_id) for step_id, _ in touching}, key=self.number.__getitem__)
         self.state_steps.update(rooted)
+        for step_id, touches in touching:
+            step = self.steps[step_id]
+            reads = set(self._reads_of_state(step, writers)) | {
+                name for name, writes in touches.items() if not writes or step.type in _ADDING_TYPES
+            }
+            changes = {name for name, writes in touches.items() if writes}
+            self.state_uses.append(
+                StateUse(self.number[self._rooted(step_id)], frozenset(reads), frozenset(changes))
+            )
         return list(pairwise(rooted))
 
     def _reads_of_state(self, step: Step, writers: set[str]) -> dict[str, bool]:
@@ -699,6 +712,7 @@ class _Compiler:
                 for loop, index in bodies.items()
             ),
             terminals=tuple(ends_of.get("", ())),
+            state_uses=tuple(sorted(self.state_uses, key=lambda use: use.step)),
         )
 
     def _positions(self, order: Sequence[str]) -> Iterable[int]:

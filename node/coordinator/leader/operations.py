@@ -30,6 +30,7 @@ from node.values.policy_keys import given_keys, keys_or_shared
 from node.values.references import ReferenceInvalid
 from node.values.sealed import is_opaque
 from workflow.messages import ControlPlan
+from workflow.state_uses import StateUse
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -207,14 +208,16 @@ class Operating:
         origin = decode_execution(encode_execution(origin))  # a copy of this moment
         self._check_room(origin)
         inputs = operation.inputs
-        if inputs is not None:
+        program = Program(plan)
+        state_uses: tuple[StateUse, ...] = ()
+        if inputs is not None or (program.level > 1 and any(s.shared_state for s in program.segments)):
             compiled = await self._c._definitions.compiled(await self._c.fetch_plan(origin.plan))
-            if compiled.bind is not None:
+            state_uses = compiled.state_uses
+            if inputs is not None and compiled.bind is not None:
                 try:
                     inputs = bind_beside_references(compiled.bind, inputs)
                 except ReferenceInvalid as error:
                     raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
-        program = Program(plan)
         results = {
             name: await self._c.signalling.stand_in(origin, program, plan.step_ids.index(name), value)
             for name, value in operation.results.items()
@@ -227,6 +230,7 @@ class Operating:
             id=operation.id,
             inputs=inputs,
             results={**operation.results, **results},
+            state_uses=state_uses,
             trace=from_outside(operation.trace, with_state=self._c.cluster_level() >= 2),
         )
         if isinstance(x, str):

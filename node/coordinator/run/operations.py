@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 from node.coordinator.run import commands as c
 from node.coordinator.state.journal import Entry, Kind, operation_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import PHASE_MASK, Execution, Phase, Stage, scope_at
+from workflow.state_uses import StateUse, first_carried
 
 OPERATIONS_KEPT_MAX: Final = 16
 """Keys of operations that an execution remembers: repetitions come within seconds."""
@@ -77,6 +79,7 @@ def forked(
     id: str,
     inputs: bytes | None,
     results: dict[str, bytes],
+    state_uses: Sequence[StateUse] = (),
     trace: str = "",
 ) -> Execution | str:
     """What a fork takes over: results of all that is before `step`; or why it cannot be."""
@@ -99,6 +102,15 @@ def forked(
         )
     if program.level == 1 and kept and program.segments[segment].shared_state and origin.shared is None:
         return "the shared state of the steps is not kept any more: fork from the first step"
+    ran = [use for use in state_uses if _is_done(origin, program, segment_of(program, use.step))]
+    before = [use for use in ran if segment_of(program, use.step) in kept]
+    again = [use for use in state_uses if segment_of(program, use.step) not in kept]
+    carried = first_carried(before, again)
+    if carried is not None and (origin.shared is None or any(use.changes for use in ran if use in again)):
+        return (
+            f"step {ids[carried.reader]} reads {carried.name} as step {ids[carried.writer]} has left it, and shared "
+            f"state is kept only for the point where an execution stands or has failed: fork from {ids[carried.writer]}"
+        )
     outputs = {s: origin.outputs[s] for k in kept for s in program.segments[k].steps if s in origin.outputs}
     for name, value in results.items():
         if name not in ids or ids.index(name) not in outputs:
@@ -139,7 +151,7 @@ def forked(
         tags=origin.tags,
         tenant=origin.tenant,
         journal=journal,
-        shared=origin.shared if program.level == 1 and kept else None,
+        shared=origin.shared if carried or (program.level == 1 and kept) else None,
         timeout_s=origin.timeout_s,
         chosen=chosen or None,
         origin=origin.id,
@@ -163,6 +175,10 @@ def _root(program: Program) -> list[int]:
 
 def _is_settled(x: Execution, program: Program, segment: int) -> bool:
     return x.phases[program.local[segment]] & PHASE_MASK in (Phase.DONE, Phase.SKIPPED)
+
+
+def _is_done(x: Execution, program: Program, segment: int) -> bool:
+    return x.phases[program.local[segment]] & PHASE_MASK == Phase.DONE
 
 
 def _before(x: Execution, program: Program, segment: int) -> set[int]:

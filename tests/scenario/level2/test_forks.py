@@ -1,0 +1,89 @@
+"""A fork at level 2, and the state that steps share."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from node.coordinator.operations import Fork
+from node.errors import Conflict
+from tests.level2_rig import level2, output
+from tests.scenario.level2.test_running import edges, node
+from workflow import codec
+
+FORK = "f" * 26
+ALONE = {"policy": {"priority": 5}}  # a task of its own
+
+
+def row(*steps: dict[str, Any]) -> dict[str, Any]:
+    ids = [step["id"] for step in steps]
+    return {
+        "inputs": {"by": {"default": 0}},
+        "nodes": [step | ALONE for step in steps],
+        "edges": edges(*(f"{one}>{other}" for one, other in pairwise(ids))),
+    }
+
+
+def sets(id: str, name: str) -> dict[str, Any]:
+    return node(id, "variable", var_name=name, var_op="set")
+
+
+def counts(id: str) -> dict[str, Any]:
+    return node(id, "counter", counter_op="increment")
+
+
+TEN = node("ten", "number", value=10)
+DIVIDE = node("divide", "expression", expression="6 / inputs.by")
+BY_TWO = codec.encode({"by": 2.0})
+
+
+async def test_a_fork_from_where_it_failed_has_the_variables_and_the_counter() -> None:
+    use = node("use", "expression", expression="[variables.rate, input.value]")
+    async with level2() as it:
+        failed = await it.end(
+            (await it.start(row(TEN, sets("keep", "rate"), counts("one"), DIVIDE, counts("two"), use))).id
+        )
+        assert failed.status == "failed"
+        await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
+        assert output(await it.end(FORK)) == [10, 2]
+
+
+@pytest.mark.parametrize(
+    ("writer", "reader", "name"),
+    [
+        (sets("first", "rate"), node("last", "expression", expression="variables.rate"), "variable 'rate'"),
+        (sets("first", "rate"), node("last", "expression", expression="keys(variables)"), "variable 'rate'"),
+        (sets("first", "rate"), node("last", "variable", var_name="rate", var_op="get"), "variable 'rate'"),
+        (counts("first"), counts("last"), "the counter"),
+    ],
+)
+async def test_a_fork_that_would_lack_shared_state_is_told_where_to_begin(writer, reader, name) -> None:
+    async with level2() as it:
+        done = await it.end((await it.start(row(TEN, writer, reader))).id)
+        with pytest.raises(
+            Conflict, match=f"step last reads {name} as step first has left it.*fork from first"
+        ):
+            await it.engine.operate(done.id, Fork(FORK, "last"))
+        await it.engine.operate(done.id, Fork(FORK, "first"))
+        assert output(await it.end(FORK)) == output(done)
+
+
+async def test_what_was_counted_behind_the_step_is_not_taken_along() -> None:
+    async with level2() as it:
+        failed = await it.end((await it.start(row(TEN, counts("one"), counts("two"), DIVIDE))).id)
+        with pytest.raises(Conflict, match="fork from one"):
+            await it.engine.operate(failed.id, Fork(FORK, "two", inputs=BY_TWO))
+
+
+@pytest.mark.parametrize("name", ["rate", "other"])
+async def test_a_fork_that_sets_what_it_reads_needs_no_earlier_state(name: str) -> None:
+    five = node("five", "number", value=5)
+    use = node("use", "expression", expression=f"variables.{name}")
+    async with level2() as it:
+        done = await it.end(
+            (await it.start(row(TEN, sets("keep", "rate"), five, sets("again", name), use))).id
+        )
+        await it.engine.operate(done.id, Fork(FORK, "five"))
+        assert output(await it.end(FORK)) == 5
