@@ -554,6 +554,13 @@ def test_the_cache_is_shared_by_executions(client: SyncClient) -> None:
     assert (got["found"], got["value"]) == (False, None)
 
 
+@pytest.mark.parametrize(("operation", "field"), [("get", "found"), ("delete", "deleted")])
+def test_a_look_into_the_cache_takes_a_big_input(client: SyncClient, operation: str, field: str) -> None:
+    big = step("big", "expression", expression="padEnd('', 2000000, 'x')")
+    done = finished(client, workflow(big, cache(operation, "none"), edges="big > cache"))
+    assert (done.error, done.final_output[field]) == (None, False)
+
+
 def test_the_cache_forgets_after_its_ttl(client: SyncClient) -> None:
     payload = workflow(
         step("value", "number", value=1),

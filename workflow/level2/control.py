@@ -238,7 +238,8 @@ def wait_cache(step: Step, inputs: Sequence[Value], state: RunState, services: S
     ttl_s = duration_s(data.get("ttl") or "5m")
     if ttl_s is None:
         raise StepFailed("cache.ttl must be a duration", code="invalid_data", retryable=False)
-    return Suspend(f"cache_{operation}", duration_s=ttl_s, name=key, data=_in0(inputs))
+    value = _in0(inputs) if operation == "set" else None
+    return Suspend(f"cache_{operation}", duration_s=ttl_s, name=key, data=value)
 
 
 def run_cache(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:

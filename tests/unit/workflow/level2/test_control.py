@@ -33,7 +33,7 @@ LATE = error_value("a", code="timeout", message="too slow", type="", attempts=1)
         ("approval", {"name": "ok", "timeout": 5}, Suspend("signal", duration_s=5.0, name="ok")),
         ("approval", {"approvers": ["ann"]}, Suspend("signal", name="approval:n")),
         ("approval", {"approvers": ["{{ 'a' + input }}"]}, Suspend("signal", name="approval:n", data=["a7"])),
-        ("cache", {"cache_op": "get", "cache_key": "k"}, Suspend("cache_get", 300.0, name="k", data=7.0)),
+        ("cache", {"cache_op": "get", "cache_key": "k"}, Suspend("cache_get", 300.0, name="k")),
         ("cache", {"cache_op": "set", "cache_key": "k", "ttl": 9}, Suspend("cache_set", 9.0, name="k", data=7.0)),
         ("rate_limiter", {"max_requests": 3, "per_duration": "2s"},
          Suspend("rate", name="rate_limiter:n", data={"count": 3.0, "window_s": 2.0})),
