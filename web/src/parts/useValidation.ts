@@ -83,11 +83,27 @@ export function unfinishedIn(definition: Definition): Fault[] {
   ]
 }
 
-/** Without what only the canvas reads: a step that is moved needs no new check. */
-function checkedText({ _notes, nodes, ...rest }: Definition): string {
-  return JSON.stringify({ ...rest, nodes: nodes?.map((node) => node && { ...node, position: undefined }) })
+const texts = new WeakMap<object, string>()
+
+/** A key changes one step: the text of the others is known. */
+function textOf(part: unknown, shaped: () => unknown): string {
+  if (typeof part !== "object" || part === null) return JSON.stringify(part)
+  if (!texts.has(part)) texts.set(part, JSON.stringify(shaped()))
+  return texts.get(part)!
 }
 
+/** Without what only the canvas reads: a step that is moved needs no new check. */
+function checkedText({ _notes, nodes, edges, ...rest }: Definition): string {
+  const steps = nodes?.map((node) => textOf(node, () => ({ ...node, position: undefined })))
+  const members = [
+    JSON.stringify(rest).slice(1, -1),
+    steps && `"nodes":[${steps.join()}]`,
+    edges !== undefined && `"edges":${textOf(edges, () => edges)}`,
+  ]
+  return `{${members.filter(Boolean).join()}}`
+}
+
+const NO_FAULTS: Fault[] = []
 const PAUSE_MS = 350
 const AGAIN_MS = 2000
 /** What a node was started with, or has installed, is no change of the cluster's state: nobody tells of it. */
@@ -118,7 +134,7 @@ export function useValidation(definition: Definition | undefined, cluster = fals
   const [found, setFound] = useState<{ text?: string; lists: Lists }>()
   const text = useMemo(() => definition && checkedText(definition), [definition])
   const unfinished = useMemo(
-    () => (text?.includes('"$unfinished"') ? unfinishedIn(fromJson(text) as Definition) : []),
+    () => (text?.includes('"$unfinished"') ? unfinishedIn(fromJson(text) as Definition) : NO_FAULTS),
     [text],
   )
   const isFinished = !unfinished.length

@@ -11,7 +11,7 @@ import { ExampleList } from "../steps/ExampleList"
 import { DRAGGED, StepPalette } from "../steps/StepPalette"
 import { aimAt, Flow } from "./Flow"
 import { below, Popover } from "./Popover"
-import { type Shown, shownOf } from "./shown"
+import { looksAlike, type Shown, shownOf } from "./shown"
 import { useFollowing } from "./useFollowing"
 import { useKeys } from "./useKeys"
 import type { Steps } from "./useSteps"
@@ -33,7 +33,10 @@ export function Stage({ editing, steps, look }: StageProps) {
   const [isLow, setLow] = useState(false) // on a phone: the panel has most of the room
   const marks = useMemo(() => marksOf(verdict), [verdict])
   const last = useRef(NOTHING)
-  const shown = useMemo(() => shownOf(drawing, look, marks, last.current), [drawing, look, marks])
+  const drawn = useRef(drawing)
+  const seen = looksAlike(drawing, drawn.current) ? drawn.current : drawing
+  useEffect(() => void (drawn.current = seen), [seen])
+  const shown = useMemo(() => shownOf(seen, look, marks, last.current), [seen, look, marks])
   useEffect(() => void (last.current = shown), [shown])
   const isByHand = useFollowing(canvas, shown.nodes, steps.fits)
   const onKeyDown = useKeys(editing, steps)

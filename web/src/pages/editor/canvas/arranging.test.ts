@@ -8,7 +8,7 @@ import { hiddenOf, withFold } from "./folding"
 import { notesOf, withNote } from "./notes"
 import { partOf, withPart } from "./pasting"
 import { pictureOf } from "./picture"
-import { shownOf } from "./shown"
+import { looksAlike, shownOf } from "./shown"
 import { viewWith } from "./useFollowing"
 
 const at = (id: string, x: number, y: number, type = "set") => ({ id, type, position: { x, y } })
@@ -62,6 +62,23 @@ test("a key that is typed has no other step and no edge drawn again", () => {
   const next = show(withStep(drawing, { id: "two", type: "log" }), before)
   expect(next.nodes.filter((node) => !before.nodes.includes(node)).map(({ id }) => id)).toEqual(["two"])
   expect(next.edges).toBe(before.edges)
+})
+
+test("the canvas is looked at anew for a label, a port or a place, and not for other fields", () => {
+  const drawing = drawingOf({ language: 2, nodes: [at("ask", 0, 0, "approval")], edges: [] })
+  const withData = (data: Record<string, string | string[]>) =>
+    withStep(drawing, { id: "ask", type: "approval", data })
+  expect(looksAlike(withData({ title: "Pay?" }), drawing)).toBe(true)
+  const others = [
+    withData({ label: "Ask" }),
+    withData({ choices: ["a", "b"] }),
+    withData({ remind: "1h" }),
+    withStep(drawing, { id: "ask", type: "wait_signal" }),
+    movedBy(all(drawing), { x: 20, y: 0 }),
+    all(drawing),
+    withFold(drawing, "ask", true),
+  ]
+  expect(others.filter((other) => looksAlike(other, drawing))).toEqual([])
 })
 
 test("notes are copied, changed and removed, and what else stands among them stays", () => {

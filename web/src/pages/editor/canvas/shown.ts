@@ -2,9 +2,17 @@
 
 import type { Edge } from "@xyflow/react"
 import { edgeLook } from "../../../graph/FlowEdge"
-import { bodyPortOf, bySource, drawnPortOf, ERROR, levelOf, portsInOrder } from "../../../graph/layout"
+import {
+  bodyPortOf,
+  bySource,
+  drawnPortOf,
+  ERROR,
+  levelOf,
+  portsInOrder,
+  portsOf,
+} from "../../../graph/layout"
 import { isSame, type Look, shapeOf, type StepData, type StepNodeType } from "../../../graph/StepNode"
-import { type Drawing, labelOf } from "../drawing"
+import { type Drawing, type DrawnStep, labelOf } from "../drawing"
 import { foldsOf, hiddenOf } from "./folding"
 import type { NoteNodeType } from "./nodes"
 import { type Note, notesOf } from "./notes"
@@ -20,6 +28,19 @@ export interface Shown {
 export const NOTE = " note "
 
 type Marks = Map<string, Partial<StepData>>
+
+/** Whether only that of steps is different which the canvas does not show, as after most keys in a field. */
+export function looksAlike(one: Drawing, other: Drawing): boolean {
+  const isRestAlike =
+    one.edges === other.edges && one.rest === other.rest && one.chosenNotes === other.chosenNotes
+  if (!isRestAlike || one.steps.length !== other.steps.length) return false
+  const level = levelOf(one.rest)
+  const faceOf = ({ data: { node }, ...others }: DrawnStep) =>
+    JSON.stringify([others, node.type, labelOf(node), portsOf(node, [], level)])
+  return one.steps.every(
+    (step, place) => step === other.steps[place] || faceOf(step) === faceOf(other.steps[place]),
+  )
+}
 
 export function shownOf(
   drawing: Drawing,

@@ -13,8 +13,9 @@ interface Clipboard {
 
 /** In a field, and while a dialog is open, the keys are its own. */
 export const isElsewhere = (target: EventTarget | null) =>
-  !!document.querySelector("dialog[open]") ||
-  (target instanceof Element && !!target.closest("input:not([type=checkbox]), textarea, [contenteditable]"))
+  (target instanceof Element &&
+    !!target.closest("input:not([type=checkbox]), textarea, [contenteditable]")) ||
+  !!document.querySelector("dialog[open]")
 
 export function useClipboard({ taken, remove, paste }: Clipboard) {
   const told = (what: string, isCut: boolean) => `${what} ${isCut ? "cut" : "copied"}`

@@ -23,8 +23,9 @@ export const thingOf = (id: string): Thing =>
 export function useKeys({ drawing, change, setDrawing, undo, redo }: Editing, steps: Steps) {
   const onKey = useEffectEvent((event: KeyboardEvent) => {
     const target = event.target as HTMLElement
-    if (event.defaultPrevented || event.altKey || document.querySelector("dialog[open]")) return
-    if (event.key === "Escape" && target.closest(".editor :is(.panel, .palette)")) return focusCanvas()
+    if (event.defaultPrevented || event.altKey) return
+    if (event.key === "Escape" && target.closest(".editor :is(.panel, .palette)"))
+      return document.querySelector("dialog[open]") ? undefined : focusCanvas()
     if (isElsewhere(target)) return
     const key = `${event.ctrlKey || event.metaKey ? "Ctrl " : ""}${event.key.toLowerCase()}`
     const isOnCanvas = !!target.closest(".react-flow")
