@@ -14,6 +14,7 @@ from typing import Any, Final, Literal, NamedTuple
 from workflow import payload
 from workflow.definition import LoadError, Problem
 from workflow.inputs import bind_inputs
+from workflow.level2.plan import ERROR_PORT
 from workflow.trials.asked import Asked, Fed, Lacks
 from workflow.trials.drawing import Link, reach
 from workflow.trials.given import GIVEN, INDEXES, KEPT, PICK, PREFIX, STATE, TRIAL, state_value
@@ -42,7 +43,8 @@ class Trial(NamedTuple):
 def derive(asked: Asked, step_id: str | None, extent: Extent, send: Collection[str] = ()) -> Trial:
     """Only `to_end` may be without a step. `send`: the steps that may write.
 
-    Raises LoadError: for faults of steps that would run, and with the codes `values_missing` and `would_write`.
+    Raises LoadError: for faults of edges and of steps that would run, and with the codes `values_missing` and
+    `would_write`.
     """
     return _Deriving(asked, step_id, frozenset(send)).derive(extent)
 
@@ -63,14 +65,31 @@ class _Deriving:
 
     def derive(self, extent: Extent) -> Trial:
         corrects = None
+        _check("workflow_graph_invalid", self.drawing.unclear or self.drawing.edge_problems())
+        self._check_ports(extent)
         if extent == "to_end":
             corrects = self._to_end()
         else:
             self.around = self.drawing.loops_around(self.step)
             (self._up_to if extent == "up_to" else self._alone)()
             self._close_loops()
+        self._check_declarations()
         self._check_writes()
         return self._trial(corrects)
+
+    def _check_ports(self, extent: Extent) -> None:
+        """An edge from a port that is not there would stand in another body, or be taken for one that is not taken."""
+        drawing = self.drawing
+        needed = list(drawing.steps) if extent == "to_end" else drawing.before([self.step])
+        links = [link for each in needed for link in drawing.into[each]]
+        links += [link for each in needed if drawing.is_loop(each) for link in drawing.out_of[each]]
+        _check("workflow_graph_invalid", drawing.port_problems(links))
+
+    def _check_declarations(self) -> None:
+        """An input whose declaration cannot be read would be without its default."""
+        uses = [self.drawing.uses(each) for each in self.running]
+        for names in dict.fromkeys(each.input_names for each in uses if each.inputs):
+            _check("workflow_invalid", self.drawing.input_problems(names))
 
     # --- the three extents
 
@@ -156,17 +175,29 @@ class _Deriving:
 
         part = reach([self.step], further)
         self._add(part, {each: (GIVEN, drawing.pinned(each)) for each in part if is_answered(each)})
+        self._take_failures(self.nodes.keys() - {*reach([self.step], self._with_it), *self.around})
         lacks: dict[str, str] = {}
         for step_id in self.running:
             uses = drawing.uses(step_id)._replace(input=False, steps=frozenset(), item=False, state=False)
             lacks |= self.known.state_for(step_id, uses, Fed([], True, {}), is_for_trial=True)[1]
         _check_values(lacks)
 
+    def _take_failures(self, ids: Collection[str]) -> None:
+        """An error port that leads only to steps which are left out still keeps a failure from ending the trial."""
+        drawing = self.drawing
+        for step_id in drawing.in_order(ids):
+            targets = [link.target for link in drawing.out_of[step_id] if link.handle == ERROR_PORT]
+            if drawing.level == 1 or not targets or any(each in self.nodes for each in targets):
+                continue
+            taker, end = f"$past:{len(self.nodes)}", f"$past:{len(self.nodes) + 1}"
+            self._give(taker, GIVEN, None)
+            self.nodes[end] = {"id": end, "type": GIVEN}  # passed by: neither is the result of a body
+            self.edges += [Link(step_id, taker, ERROR_PORT, -1), Link(taker, end, "never", -1)]
+
     def _to_end(self) -> str | None:
         """All of it, but for what is pinned and what stands of the execution that is corrected."""
         drawing, runs, self.is_whole = self.drawing, self.asked.runs, True
-        if drawing.passed_over:
-            raise _refusal("workflow_graph_invalid", drawing.passed_over[:told_max])
+        _check("workflow_graph_invalid", drawing.passed_over)
         run = next((each for each in runs if each.is_whole), runs[0] if runs else None)
         inputs = Known(replace(self.asked, runs=())).inputs
         if run is not None and self.asked.inputs is None:
@@ -249,7 +280,7 @@ class _Deriving:
 
     def _run(self, step_id: str, *, is_passed: bool = False) -> None:
         drawing = self.drawing
-        node, loaded = dict(drawing.steps[step_id].node), drawing.loaded(step_id)
+        node, loaded = drawing.steps[step_id].node, drawing.loaded(step_id)
         if isinstance(loaded, LoadError):
             raise loaded
         for name in sorted(drawing.uses(step_id).steps) if drawing.level == 2 else ():
@@ -257,7 +288,7 @@ class _Deriving:
                 text = f"node.{name}: {drawing.why_unseen(step_id, name)}"
                 raise _refusal("workflow_graph_invalid", [Problem(f"{self._place(step_id)}.data", text)])
         if isinstance(node.get("policy"), dict) and not self.is_whole:
-            node["policy"] = _for_trials(node["policy"])
+            node = {**node, "policy": _for_trials(node["policy"])}
         self.nodes[step_id] = node
         if not is_passed:
             self.running.append(step_id)
@@ -359,8 +390,12 @@ def _for_trials(policy: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _check_values(lacks: Lacks) -> None:
-    if lacks:
-        raise _refusal("values_missing", [Problem(name, why) for name, why in lacks.items()][:told_max])
+    _check("values_missing", [Problem(name, why) for name, why in lacks.items()])
+
+
+def _check(code: str, problems: list[Problem]) -> None:
+    if problems:
+        raise _refusal(code, problems[:told_max])
 
 
 def _refusal(code: str, problems: list[Problem]) -> LoadError:

@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import json
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from workflow import payload
-from workflow.decode import fold
+from workflow.decode import Repeated, fold
 from workflow.definition import InputSpec, LoadError, Problem
 from workflow.graph import inputs_of
 from workflow.infer import infer_type
 from workflow.inputs import looks_declared, parse_inputs
-from workflow.level2.plan import LOOP_DEPTH_MAX, gather, gather_guarded
+from workflow.level2.plan import LOOP_DEPTH_MAX, compile_layout, gather, gather_guarded
 from workflow.level2.types import LEVEL2, SHAPES
 from workflow.plan import ReferenceFinder
 from workflow.steps.base import Step, StepType
 from workflow.steps.registry import LEVEL1
+from workflow.trials.given import GIVEN, TRIAL
 from workflow.trials.uses import Uses, uses_of
 from workflow.values import Value, from_json, with_floats
 
@@ -27,6 +31,48 @@ REMIND: Final = "remind"
 _STATE_TYPES: Final = frozenset(
     {"variable", "accumulator", "counter", "context_variable", "context_constant"}
 )
+_KEPT_BY_NULL: Final = frozenset({"id", "type", "source", "target", "workflow_id"})
+"""At level 1 a null leaves these as an earlier key has set them."""
+
+
+class _AsTyped(Repeated):
+    """An object with a key that stands twice. It is written as it was read: which one counts is the loader's matter."""
+
+    __slots__ = ()
+
+    def items(self) -> Any:
+        return self.pairs
+
+
+def object_of(raw: bytes, place: str) -> dict[str, Any]:
+    """A JSON object. Raises LoadError."""
+    try:
+        found = msgspec.json.decode(raw)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise LoadError(f"{place}: {error}", [Problem(place, str(error))], code="invalid_value") from None
+    if not isinstance(found, dict):
+        raise LoadError(
+            f"{place}: must be an object", [Problem(place, "must be an object")], code="wrong_type"
+        )
+    return found
+
+
+def tree_of(raw: bytes) -> dict[str, Any]:
+    """A payload, with what level 1 tells apart and plain JSON does not: repeated keys, and `-0`. Raises LoadError."""
+    tree = object_of(raw, "workflow")
+    if tree.get("language") == 2:
+        return tree
+    typed = json.loads(raw, object_pairs_hook=_object_as_typed, parse_int=_int_as_typed)
+    return tree | {key: typed[key] for key in tree if fold(key) in ("nodes", "edges")}
+
+
+def _object_as_typed(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    found = dict(pairs)
+    return found if len(found) == len(pairs) else _AsTyped(pairs)
+
+
+def _int_as_typed(text: str) -> float:
+    return -0.0 if text == "-0" else int(text)
 
 
 class Link(NamedTuple):
@@ -66,7 +112,9 @@ class Drawing:
         self.into: dict[str, list[Link]] = {}
         self.out_of: dict[str, list[Link]] = {}
         self.passed_over: list[Problem] = []
-        """Steps and edges that have no place in the graph."""
+        """Steps that have no place in the graph."""
+        self.unclear: list[Problem] = []
+        """What is passed over and may be meant for any step: edges, and steps that share state."""
         self._loaded: dict[str, Step | LoadError] = {}
         self._uses: dict[str, Uses] = {}
         for index, node in enumerate(self._array("nodes", payload.steps_max)):
@@ -84,23 +132,31 @@ class Drawing:
         """At level 1 keys match in any case, and the last one counts."""
         if self.level == 2:
             return found.get(name)
-        return next((value for key, value in reversed(list(found.items())) if fold(key) == fold(name)), None)
+        values = [value for key, value in found.items() if fold(key) == fold(name)]
+        return next((each for each in values[::-1] if each is not None or name not in _KEPT_BY_NULL), None)
 
     def _array(self, name: str, most: int) -> list[Any]:
         found = self.field(self.tree, name)
         if isinstance(found, list) and len(found) > most:
             text = f"workflow too large: {len(found)} {name} (limit: {most})"
             raise LoadError(text, code="workflow_too_large")
+        if found is not None and not isinstance(found, list):
+            self.unclear.append(Problem(name, "must be an array"))
         return found if isinstance(found, list) else []
 
     def _add_step(self, index: int, node: Any) -> None:
-        step_id = self.field(node, "id") if isinstance(node, dict) else None
-        if type(step_id) is not str or not step_id or step_id in self.steps:
-            self.passed_over.append(Problem(f"nodes[{index}].id", "must be a text that no other step has"))
-            return
-        data, kind = self.field(node, "data"), self.field(node, "type")
+        node = node if isinstance(node, dict) else {}
+        step_id, data, kind = (self.field(node, name) for name in ("id", "data", "type"))
         data = data if isinstance(data, dict) else {}
         kind = kind if type(kind) is str and kind else infer_type(data)
+        if type(step_id) is not str or not step_id or step_id in self.steps:
+            problem = Problem(f"nodes[{index}].id", "must be a text that no other step has")
+            self.passed_over.append(problem)
+            if self._shares_state(kind):
+                self.unclear.append(problem)
+            if type(step_id) is str and step_id:  # nobody knows which of the two is meant
+                self._loaded[step_id] = LoadError(f"{problem.path}: {problem.message}", [problem])
+            return
         self.steps[step_id] = Drawn(step_id, kind, index, node, data)
         self.into[step_id], self.out_of[step_id] = [], []
 
@@ -112,7 +168,7 @@ class Drawing:
         if not all(there):
             if any(there):
                 end = "target" if there[0] else "source"
-                self.passed_over.append(Problem(f"edges[{index}].{end}", "must be the id of a step"))
+                self.unclear.append(Problem(f"edges[{index}].{end}", "must be the id of a step"))
             return
         handle = handle if handle is not None else self.field(edge, "condition")
         handle = handle if type(handle) is str else None
@@ -144,6 +200,48 @@ class Drawing:
             if depths[scope] > LOOP_DEPTH_MAX:
                 scope = self.scope[scope]
             self.scope[step_id], depths[step_id] = scope, depths[scope] + 1
+
+    # --- what a start says
+
+    def edge_problems(self) -> list[Problem]:
+        """Of edges that the loader cannot read."""
+        return self._problems_among({})
+
+    def port_problems(self, links: Iterable[Link]) -> list[Problem]:
+        """Of those among these edges that begin at a port which their step does not have."""
+        named = [link for link in links if link.handle is not None and self.level == 2]
+        sources = {
+            link.source: self.steps[link.source].node
+            for link in named
+            if not self.python_step(link.source) and not isinstance(self.loaded(link.source), LoadError)
+        }
+        places = {f"edges[{link.at}].sourceHandle" for link in named}
+        return [each for each in self._problems_among(sources) if each.path in places] if sources else []
+
+    def _problems_among(self, nodes: Mapping[str, Mapping[str, Any]]) -> list[Problem]:
+        """Of the edges, between these nodes and stand-ins for all others."""
+        steps = [nodes.get(step_id) or {"id": step_id, "type": GIVEN} for step_id in self.steps]
+        tree = {"language": self.level, "nodes": steps, "edges": self.field(self.tree, "edges"), TRIAL: {}}
+        try:
+            definition = payload.load(tree)
+            if nodes:
+                compile_layout(definition)
+        except LoadError as error:
+            return [each for each in error.problems if each.path.startswith("edges")]
+        return []
+
+    def input_problems(self, names: Collection[str]) -> list[Problem]:
+        """Of the declarations of these inputs; of all, when none is named."""
+        inputs = self.tree.get("inputs")
+        if inputs is None or (self.level == 1 and not looks_declared(inputs)):
+            return []
+        if isinstance(inputs, dict) and names:
+            inputs = {name: spec for name, spec in inputs.items() if name in names}
+        try:
+            parse_inputs(inputs)
+        except LoadError as error:
+            return error.problems
+        return []
 
     # --- the graph
 
@@ -224,7 +322,9 @@ class Drawing:
 
     def touches_state(self, step_id: str) -> bool:
         """Whether it is one of the steps that share variables, the counter and the like."""
-        kind = self.steps[step_id].type
+        return self._shares_state(self.steps[step_id].type)
+
+    def _shares_state(self, kind: str) -> bool:
         return kind in _STATE_TYPES or (self.level == 1 and kind == "cache")
 
     @cached_property

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -146,7 +147,8 @@ def _first_element(drawing: Drawing, step_id: str, inputs: list[Value]) -> dict[
         raise NoValue(f"{drawn.type} {what}", is_missing=True)
     names = {"input": items[0], "item": items[0], "index": 0.0, "items": items}
     if drawn.type == "reduce":
-        start = drawing.value_of(drawn.data.get("initial_value"), "initial_value")
+        start = json.loads(json.dumps(drawing.field(drawn.data, "initial_value")))  # without repeated keys
+        start = drawing.value_of(start, "initial_value")
         names["accumulator"] = 0.0 if start is None else start
     return names
 

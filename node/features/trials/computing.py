@@ -35,11 +35,11 @@ from node.features.trials.messages import (
 from node.features.trials.questions import Values
 from node.worker.limits import confine
 from workflow import codec
-from workflow.definition import LoadError, Problem
+from workflow.definition import LoadError
 from workflow.trials import sight
 from workflow.trials.asked import Asked, TooMuchWork
 from workflow.trials.derive import derive
-from workflow.trials.drawing import Drawing
+from workflow.trials.drawing import Drawing, object_of, tree_of
 from workflow.trials.given import TRIAL
 from workflow.trials.runs import Fetched, Run, Wanted
 
@@ -110,31 +110,19 @@ def _asked(job: Job, ask: Callable[[Want], Values]) -> Asked:
         return Fetched(results, inputs if type(inputs) is dict else {}, _drawn(found.definition or b"{}"))
 
     return Asked(
-        drawing=Drawing(_object(job.workflow, "workflow"), job.own),
+        drawing=Drawing(tree_of(job.workflow), job.own),
         now=lambda: datetime.now(UTC),
         runs=[Run(run.id, run.types, run.is_whole, fetch) for run in job.runs],
         item=job.item,
-        inputs=None if job.inputs is None else _object(job.inputs, "inputs"),
+        inputs=None if job.inputs is None else object_of(job.inputs, "inputs"),
         bounded=_Budget().bounded,
     )
-
-
-def _object(raw: bytes, place: str) -> dict[str, Any]:
-    try:
-        found = msgspec.json.decode(raw)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise LoadError(f"{place}: {error}", [Problem(place, str(error))], code="invalid_value") from None
-    if not isinstance(found, dict):
-        raise LoadError(
-            f"{place}: must be an object", [Problem(place, "must be an object")], code="wrong_type"
-        )
-    return found
 
 
 def _drawn(definition: bytes) -> Mapping[str, Any]:
     """Nothing where it cannot be read: then no result stands."""
     try:
-        tree = _object(definition, "workflow")
+        tree = tree_of(definition)
     except LoadError:
         return {}
     trial = tree.get(TRIAL)

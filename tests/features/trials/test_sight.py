@@ -11,7 +11,7 @@ from tests.features.trials.drawings import drawing
 from workflow.definition import LoadError
 from workflow.trials import sight
 from workflow.trials.asked import Asked
-from workflow.trials.drawing import Drawing
+from workflow.trials.drawing import Drawing, tree_of
 from workflow.trials.sight import NoValue
 
 GET = ("http", {"url": "https://example.org/"})
@@ -141,3 +141,10 @@ def test_a_long_chain_is_computed_and_long_values_are_cut() -> None:
     )
     assert shown.is_cut
     assert len(repr(shown.value)) < 120_000
+
+
+def test_at_level_1_the_start_of_a_reduce_is_read_as_the_loader_reads_it() -> None:
+    text = b"""{"nodes": [{"id": "a", "type": "range", "data": {"start": 1, "end": 2}},
+        {"id": "s", "type": "reduce", "data": {"Initial_Value": {"n": 1, "n": 2}}}],
+        "edges": [{"source": "a", "target": "s"}], "_samples": {"results": {"a": [{"n": 1, "n": 1}]}}}"""
+    assert sight.look(asked(tree_of(text)), "s", "expression").names["accumulator"] == {"n": 2}
