@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.coordinator.engine import is_trial
 from node.coordinator.leader.scheduler import Worker, key_of
 from node.coordinator.operations import BreakerState, BreakerView
 from node.coordinator.run import commands as c
@@ -124,8 +125,10 @@ class Guard:
         name = self.name_of(ready)
         if name is None:
             return
-        program = ready.program
+        program, x = ready.program, ready.execution
         what = told(name.step_type, result.error, program.last_steps[key[1]])
+        if x.tags and is_trial(x.workflow_id, x.tags):
+            what = NOTHING  # what is being drawn may be wrong, and says nothing about the service
         slow = what == ANSWERED and (took_s(result, program.segments[key[1]].steps[-1]) >= self._rules.slow_s)
         rows = self._state.breakers.rows
         row = rows.get(name.id) if rows else None  # the id is a hash, and there are hardly ever any

@@ -11,6 +11,7 @@ import pytest
 from node.caller import Caller, acting_as
 from node.coordinator.compiler import language_compiler
 from node.coordinator.definitions import Compiled
+from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL
 from node.coordinator.operations import Pause, Resume, Terminate
 from node.coordinator.settings import Settings
 from node.coordinator.state.breakers import (
@@ -295,6 +296,37 @@ async def test_probes_find_it_down_then_up_and_everything_is_carried_out(tmp_pat
         for id in ids[6:]:
             assert (await rig.engine.get(id, wait_s=10)).status == "completed"
         assert rig.engine.replica.state.breakers.parked == {}
+
+
+def trial(rig):
+    return msgspec.structs.replace(rig.request(), tags={TRIAL_TAG: WHOLE_TRIAL})
+
+
+async def test_trials_that_fail_open_no_breaker(tmp_path):
+    sink = Sink()
+    async with service(tmp_path, sink, settings=msgspec_settings(open_s=60.0)) as rig:
+        await rig.engine.start([trial(rig) for _ in range(6)])
+        await until(lambda: sink.calls >= 6)
+        await settle()
+        assert await engine_of(rig.engine).ask(ListBreakers()) == []
+
+
+async def test_a_trial_is_held_by_an_open_breaker_and_its_success_does_not_close_it(tmp_path):
+    sink = Sink()
+    settings = Settings(breaker_calls_min=4, breaker_open_s=60.0, breaker_probe_s=600.0)
+    async with service(tmp_path, sink, settings=settings) as rig:
+        for id in await opened(rig, sink):
+            await rig.engine.operate(id, Terminate())
+        sink.down, breakers = False, rig.engine.replica.state.breakers
+        (tried,) = await rig.engine.start([trial(rig)])
+        await until(lambda: breakers.parked)
+        rig.engine.cluster_clock.not_before(rig.engine.cluster_clock.now() + 61)
+        rig.engine.leader.guard.lead()
+        assert (await rig.engine.get(tried.id, wait_s=10)).status == "completed"
+        await settle()
+        assert [row.state for row in breakers.rows.values()] == [HALF_OPEN]
+        await rig.engine.start([rig.request()])
+        await until(lambda: not breakers.rows)
 
 
 async def test_a_breaker_and_what_it_holds_survive_a_restart(tmp_path):
