@@ -14,7 +14,7 @@ from typing import Final, Self
 import msgspec
 
 from node.cluster.background import Around, Part
-from node.errors import Overloaded, ThaiyyalError, TooLarge, Unavailable
+from node.errors import Overloaded, TooLarge, Unavailable
 from node.features.trials.messages import (
     HEAD_BYTES,
     Ending,
@@ -46,6 +46,10 @@ _decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
 Fetch = Callable[[Want], Awaitable[Values]]
 
 
+class _Lost(Exception):
+    """A process has ended before its answer."""
+
+
 class Computers(Part):
     """Owner of the processes, and of the turns at them."""
 
@@ -63,9 +67,11 @@ class Computers(Part):
 
     async def carry_out(self, job: Job, fetch: Fetch, *, who: str) -> Ending:
         """Raises Overloaded, Unavailable, TooLarge, and what `fetch` raises."""
-        if sum(self._jobs.values()) >= jobs_max or self._jobs.get(who, 0) >= jobs_of_caller_max:
-            limit = "jobs_max" if self._jobs.get(who, 0) < jobs_of_caller_max else "jobs_of_caller_max"
-            raise Overloaded("too many expressions wait to be computed at this node", limit=limit)
+        wait = "wait to be computed at this node; ask again in a moment"
+        if self._jobs.get(who, 0) >= jobs_of_caller_max:
+            raise Overloaded(f"{jobs_of_caller_max} expressions of yours {wait}", limit="jobs_of_caller_max")
+        if sum(self._jobs.values()) >= jobs_max:
+            raise Overloaded(f"{jobs_max} expressions {wait}", limit="jobs_max")
         self._jobs[who] = self._jobs.get(who, 0) + 1
         try:
             await self._turns.acquire()
@@ -88,7 +94,18 @@ class Computers(Part):
     async def _take_turn(self, job: Job, fetch: Fetch) -> Ending:
         self._was_used = True
         self._idle = [process for process in self._idle if process.returncode is None]
-        process = self._idle.pop() if self._idle else await _started()
+        if self._idle:
+            with contextlib.suppress(_Lost):  # it may have died while it was idle, and a job changes nothing
+                return await self._compute(self._idle.pop(), job, fetch)
+        try:
+            return await self._compute(await _started(), job, fetch)
+        except _Lost:
+            text = (
+                "the process that computed this has ended; ask again, and see the node's log if it stays so"
+            )
+            raise Unavailable(text) from None
+
+    async def _compute(self, process: asyncio.subprocess.Process, job: Job, fetch: Fetch) -> Ending:
         try:
             ending = await _converse(process, job, fetch)
         except BaseException:
@@ -144,6 +161,8 @@ async def _converse(process: asyncio.subprocess.Process, job: Job, fetch: Fetch)
     while True:
         try:
             async with asyncio.timeout(answer_s_max):
+                if process.stdin.is_closing():  # uvloop would raise RuntimeError
+                    raise EOFError
                 process.stdin.write(data)
                 await process.stdin.drain()
                 message = await _message(process)
@@ -153,7 +172,7 @@ async def _converse(process: asyncio.subprocess.Process, job: Job, fetch: Fetch)
             log.warning(
                 "the process that computes for editors has ended", extra={"event": "trials.process_lost"}
             )
-            raise ThaiyyalError("the process that computed this has ended; see the node's log") from None
+            raise _Lost from None
         if not isinstance(message, Want):
             return message  # type: ignore[return-value]
         data = framed(await fetch(message))
