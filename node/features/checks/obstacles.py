@@ -206,8 +206,8 @@ class Obstacles:
         if name is not None:
             client = means.clients.get(name)
             if client is None:
-                known = f"one of {', '.join(sorted(means.clients)[:10])}" if means.clients else "none"
-                advice = f"Start with `--http-clients FILE` that has it, or name {known}."
+                known = f", or name one of {', '.join(sorted(means.clients)[:10])}" if means.clients else ""
+                advice = f"Start with `--http-clients FILE` that has it{known}."
                 text = f"no such HTTP client is known on {{where}}: {name[:80]}"
                 yield Finding(f"{path}.client", text, "http_client_unknown", advice)
                 return

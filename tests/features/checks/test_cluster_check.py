@@ -240,6 +240,19 @@ def test_a_tenant_is_told_of_its_own_things_and_of_no_node_by_name(
             other.start(workflow)
 
 
+def test_a_node_without_the_key_is_an_obstacle_for_a_tenant_whose_values_are_sealed(
+    cluster: Cluster, client: SyncClient
+) -> None:
+    cluster.nodes["v0"].request("POST", "/v1/encryption/data-keys", {"tenant": "sealed"})
+    token = client.access.create_token("sealed", role="admin", tenant="sealed").text
+    with SyncClient(cluster.nodes["v0"].address, token=token) as sealed:
+        assert obstacles(sealed, of("number", "near", value=1)) == []
+        assert sealed.run(of("number", "near", value=1), timeout_s=30).final_output == 1
+        assert obstacles(sealed, of("number", "net", value=1)) == [("", "key_missing")]
+        with pytest.raises(ExecutionFailed, match="master key"):
+            sealed.run(of("number", "net", value=1), timeout_s=30)
+
+
 def test_a_rule_that_refuses_the_start_is_an_obstacle(cluster: Cluster, client: SyncClient) -> None:
     token = client.access.create_token("ruled", role="admin", tenant="ruled").text
     workflow = of("sub_workflow", workflow_id="payout")

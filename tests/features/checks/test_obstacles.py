@@ -1,0 +1,85 @@
+"""What is said of clusters that are too many, or too odd, to be started for it. Nothing is sent anywhere."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from node.features.checks.obstacles import Obstacles
+from node.features.checks.questions import Situation, Taker
+from node.worker.means import ClientMeans, Means
+from tests.features.checks.test_feature_level import TITLED
+from tests.features.trials.drawings import drawing
+from workflow.payload import load
+from workflow.plan import compile_plan
+
+HERE = "http://127.0.0.1:1/"
+NEAR = ("allow_http", "allow_localhost")
+
+
+def said(flow: Any, *means: Means, names_nodes: bool = True, **more: Any) -> list[tuple[str, str, str]]:
+    """(code, place, text and advice), with a node n0, n1 … for each of `means`; n0 leads."""
+    takers = [Taker(f"n{at}", None, {}, at) for at in range(len(means))]
+    usual = {"takers": takers, "means": list(means), "leader": takers[0], "level": 6, "levels": {"n0": 6}}
+    calm = {"paused_queues": [], "secrets": {}, "sealed_by": [], "is_full": False}
+    found = Obstacles(
+        compile_plan(load(flow)), Situation(**usual | calm | more), names_nodes=names_nodes
+    ).found
+    return [(each.code, each.path, f"{each.message}. {each.advice}") for each in found]
+
+
+def test_a_level_that_all_speak_is_waited_for() -> None:
+    [(code, _, text)] = said(TITLED, Means(), level=5)
+    assert (code, text.endswith("The cluster takes it up in a moment.")) == ("feature_level", True)
+
+
+def test_the_default_queue_is_spoken_of_once_and_at_no_step() -> None:
+    flow = drawing({"a": "1", "b": "2", "c": "3"}, "a>b a>c")
+    assert said(flow, Means(), takers=[], paused_queues=["default"]) == [
+        ("queue_paused", "", "the queue default is paused. `thaiyyal-node queues resume default` lets it go on."),
+        ("no_worker", "", "no live worker takes the queue default. Start one with `--queues default`."),
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(("effect", "codes"), [("pure", ["module_missing"]), ("read", [])])
+def test_at_level_1_the_leader_needs_the_module_of_a_pure_step_only(effect: str, codes: list[str]) -> None:
+    flow, worker = drawing({"a": ("own", {})}, level=1), Taker("n1", None, {}, 1)
+    found = said(flow, Means(), Means(step_types={"own": effect}), takers=[worker])
+    assert [code for code, _, text in found if "node n0" in text] == codes
+
+
+@pytest.mark.parametrize(
+    ("names_nodes", "where"), [(True, "nodes n1, n2, n3 and 2 more"), (False, "5 nodes")]
+)
+def test_many_nodes_that_lack_the_same_are_one_obstacle(names_nodes: bool, where: str) -> None:
+    flow = drawing({"a": ("parse", {"input_type": "EXCEL"})})
+    [(code, place, text)] = said(flow, Means(extras=("excel",)), *[Means()] * 5, names_nodes=names_nodes)
+    assert (code, place) == ("extra_missing", "nodes[0].data.input_type")
+    assert f"not installed on {where} (of 6 that may get it)." in text
+
+
+@pytest.mark.parametrize(
+    ("url", "domains", "advice"),
+    [
+        (HERE, ("shop.invalid",), "Start with this host in the limit `allowed_domains`, or take another address."),
+        ("ftp://127.0.0.1/", (), "Take another address, such as https://example.com/path."),
+    ],
+)  # fmt: skip
+def test_a_refused_address_says_what_would_let_it_through(url: str, domains: Any, advice: str) -> None:
+    flow = drawing({"a": ("http", {"url": url})})
+    [(code, _, text)] = said(flow, Means(allowed=NEAR, allowed_domains=domains))
+    assert (code, text[-len(advice) :]) == ("url_refused", advice)
+
+
+def test_a_client_is_unknown_or_has_a_secret_that_a_node_cannot_open() -> None:
+    flow = drawing({"a": ("http", {"client": "shop", "url": "/"})})
+    clients = {"shop": ClientMeans(HERE, ("KEY",))}
+    means = [Means(allowed=NEAR, clients=clients, masters=(key,)) for key in ("old", "new")]
+    found = said(flow, *means, Means(allowed=NEAR), secrets={"KEY": "new"})
+    assert [(code, place) for code, place, _ in found] == [
+        ("key_missing", "nodes[0].data.client"),
+        ("http_client_unknown", "nodes[0].data.client"),
+    ]
+    assert "the secret KEY cannot be opened on node n0 " in found[0][2]
+    assert found[1][2].endswith("Start with `--http-clients FILE` that has it.")
