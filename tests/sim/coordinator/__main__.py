@@ -3,6 +3,7 @@
 python -m tests.sim.coordinator --seed 4711               # one run, as a failure printed it
 python -m tests.sim.coordinator --seeds 1000 [--first 0]  # a soak
 python -m tests.sim.coordinator --schedules --seeds 1000  # with schedules, and faults when they are due
+python -m tests.sim.coordinator --questions --seeds 1000  # with approvals that remind, and faults of the leader
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import traceback
 from collections import Counter
 from pathlib import Path
 
+from tests.sim.coordinator.asking_world import AskingWorld
 from tests.sim.coordinator.cluster_mutants import MUTANTS
 from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
 from tests.sim.coordinator.scheduled_world import ScheduledWorld
@@ -27,12 +29,13 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--faults-s", type=float)
     parser.add_argument("--schedules", action="store_true")
+    parser.add_argument("--questions", action="store_true")
     mutants = {mutant.name: mutant for mutant in MUTANTS}
     parser.add_argument(
         "--mutant", choices=mutants, metavar="NAME", help="break a rule of cluster_mutants.py"
     )
     options = parser.parse_args()
-    kind = ScheduledWorld if options.schedules else ClusterWorld
+    kind = ScheduledWorld if options.schedules else AskingWorld if options.questions else ClusterWorld
     if not options.mutant:
         return play(options, kind)
     mutant = mutants[options.mutant]
