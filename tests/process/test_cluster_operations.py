@@ -11,6 +11,7 @@ import pytest
 
 from tests.cluster_load import check_engines, check_logs, kill, restart
 from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.features.trials.drawings import drawing
 from tests.ledger import Behaviour, Ledger, ledger
 from tests.node_process import run_cli
 from thaiyyal.client import Start, SyncClient
@@ -194,3 +195,15 @@ def test_the_commands_terminate_skip_and_fork_from_any_node(cluster: Cluster, si
             True,
         )
     assert len(sink.of("stand")) == 2, "the fork paid nothing"
+
+
+def test_a_follower_keeps_a_draft_and_tries_a_step_on_the_values_of_a_run(cluster: Cluster) -> None:
+    one, other = (node for node in cluster.alive() if node is not cluster.leader())
+    flow = drawing({"price": "inputs.n * 10", "amount": "input + 1"}, "price>amount")
+    one.request("PUT", "/v1/drafts/order", {"workflow": flow})
+    assert other.request("GET", "/v1/drafts/order")["workflow"] == flow
+    with one.client() as client:
+        ran = client.run(flow, inputs={"n": 2}, timeout_s=30).id
+        assert client.trials.evaluate(flow, "amount", "input + 2", execution=ran).value == 22
+        tried = client.trials.run(flow, "amount", execution=ran)
+    assert other.request("GET", f"/v1/trials/{tried.id}")["results"] == tried.results == {"amount": 21}
