@@ -8,6 +8,7 @@ the language), and `inputs` (declared inputs), plus `policy` on nodes.
 from __future__ import annotations
 
 import codecs
+import contextlib
 import json
 import math
 import re
@@ -244,7 +245,8 @@ class _Loader:
         """The text without white space. Where decoding lost something that matters, the text as it came."""
         text = self._text
         if not self._exact and not _has_repeated(tree):
-            text = json.dumps(tree, ensure_ascii=False, separators=(",", ":"))
+            with contextlib.suppress(ValueError):  # 1e400
+                text = json.dumps(tree, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
         return text.encode("utf-8", "replace")
 
     def _add_graph_problems(self, edges: list[FlowEdge]) -> None:

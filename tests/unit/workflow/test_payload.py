@@ -36,6 +36,12 @@ def test_repeated_keys_survive_the_canonical_text():
     assert definition.steps[0].data == load(definition.canonical).steps[0].data == {"value": 4.0}
 
 
+@pytest.mark.parametrize("number", ["1e400", "-1e400"])
+def test_a_giant_number_that_nothing_reads_survives_the_canonical_text(number):
+    raw = f'{{"nodes":[{{"id":"n","type":"number","data":{{"value":1}},"position":{{"x":{number}}}}}]}}'
+    assert load(load(raw).canonical).hash == load(raw).hash
+
+
 def test_white_space_does_not_change_the_hash():
     text = json.dumps({"nodes": [node(value=1)]})
     assert load(text).hash == load(json.dumps(json.loads(text), indent=3)).hash
