@@ -649,6 +649,9 @@ class _Compiler:
         edges: list[Edge] = []
         exits: dict[int, list[tuple[int, int, str | None]]] = {}
         error_edges: dict[int, list[int]] = {}
+        sources = self._sources(order)
+        # The edge that brings a loop's item is always live: the others only say when its segment runs.
+        with_item = {group_of[index] for index, fed in enumerate(sources) if (ITEM, None) in fed}
         for source, target, handle, is_error in flows:
             here, there = group_of[source], group_of[target]
             if here == there:
@@ -658,7 +661,7 @@ class _Compiler:
                 exits.setdefault(here, []).append((len(edges), source, handle))
             if is_error:
                 error_edges.setdefault(here, []).append(len(edges))
-            edges.append(Edge(len(edges), here, there, always))
+            edges.append(Edge(len(edges), here, there, always, "order" if there in with_item else "flow"))
         for source, target in orders:
             here, there = group_of[source], group_of[target]
             if here != there:
@@ -701,7 +704,7 @@ class _Compiler:
             ends_of.setdefault(self.scope_of[order[i]], []).append(i)
         return Layout(
             order=tuple(self._positions(order)),
-            sources=self._sources(order),
+            sources=sources,
             step_types=tuple(types),
             effects=tuple(effects),
             segments=segments,

@@ -6,6 +6,8 @@ import asyncio
 import itertools
 from typing import Any
 
+import pytest
+
 from node.caller import Caller, acting_as
 from node.coordinator.operations import Retry
 from node.coordinator.state.invariants import check_invariants
@@ -68,6 +70,33 @@ async def test_an_error_port_takes_the_failure_and_the_execution_completes():
         view = await node_.run(payload)
     assert (view.status, output(view)) == ("completed", "mine")
     assert "after" not in results(view)
+
+
+BESIDE = ["big.true>other", "other>twice", "big.true>idle", "idle>end"]
+
+
+@pytest.mark.parametrize(
+    ("between", "ways"),
+    [
+        ([], ["big.true>twice"]),
+        ([node("other", "set", values={})], ["big.true>twice", "big.true>other", "other>twice"]),
+        ([node("other", "set", values={}), node("idle", "set", values={})], BESIDE),
+        ([node("other", "delay", duration="1ms"), node("idle", "set", values={})], BESIDE),
+    ],
+    ids=["one task", "a task of its own", "in the task of a skipped step", "in that of a skipped wait"],
+)
+async def test_the_item_is_a_live_edge_beside_one_that_is_not_taken(between, ways):
+    steps = [
+        node("each", "for_each", items="{{ [1, 7] }}"),
+        node("big", "condition", condition="item > 5"),
+        *between,
+        node("twice", "expression", expression="input * 2"),
+        node("end", "expression", expression="input"),
+    ]
+    ways = ["each.item>big", "each.item>twice", "twice>end", *ways]
+    async with level2() as node_:
+        view = await node_.run({"nodes": steps, "edges": edges(*ways)})
+    assert output(view)["results"] == [2, 14]
 
 
 async def test_without_an_error_port_the_execution_fails_and_names_the_step():
