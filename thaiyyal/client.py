@@ -487,14 +487,17 @@ class Client:
         name: str = "",
         description: str = "",
         if_version: int | None = None,
+        if_hash: str | None = None,
     ) -> Workflow:
         """Register a payload; equal content gives the version that it has already. `if_version`: only while that is
-        the newest one, 0: only a new workflow; else `conflict`."""
+        the newest one, 0: only a new workflow; `if_hash`: only while the newest has that `hash`; else `conflict`."""
         body: dict[str, Any] = {"workflow": payload_of(workflow), "name": name, "description": description}
         if workflow_id is not None:
             body["id"] = workflow_id
         if if_version is not None:
             body["if_version"] = if_version
+        if if_hash is not None:
+            body["if_hash"] = if_hash
         return workflow_of(await self._connection.call("POST", "/v1/workflows", body=body))
 
     async def get_workflow(self, workflow_id: str, *, version: int | None = None) -> Workflow:

@@ -81,7 +81,7 @@ class ListWorkflows(Question[tuple[list[WorkflowView], str | None]], frozen=True
 
 
 class RegisterWorkflow(Change[WorkflowView], frozen=True, tag=3):
-    """Equal content gives the same version again. `if_version`: see the command; raises Conflict."""
+    """Equal content gives the same version again. `if_version`, `if_hash`: see the command; raises Conflict."""
 
     asked_by = "any node"
     workflow_id: str
@@ -89,6 +89,7 @@ class RegisterWorkflow(Change[WorkflowView], frozen=True, tag=3):
     name: str = ""
     description: str = ""
     if_version: int | None = None
+    if_hash: str | None = None
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> WorkflowView:
         return await leader.register_workflow(
@@ -97,6 +98,7 @@ class RegisterWorkflow(Change[WorkflowView], frozen=True, tag=3):
             name=self.name,
             description=self.description,
             if_version=self.if_version,
+            if_hash=self.if_hash,
         )
 
 

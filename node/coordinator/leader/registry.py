@@ -28,6 +28,7 @@ async def register_workflow(
     name: str = "",
     description: str = "",
     if_version: int | None = None,
+    if_hash: str | None = None,
 ) -> WorkflowView:
     """Equal content gives the same version again."""
     coordinator.rights.check_workflow(workflow_id)
@@ -42,12 +43,12 @@ async def register_workflow(
         first = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
         size = len(compiled.payload) + len(compiled.control_bytes)
     command = c.RegisterWorkflow(
-        key_of(own_tenant(), workflow_id), compiled.plan, name, description, if_version
+        key_of(own_tenant(), workflow_id), compiled.plan, name, description, if_version, if_hash
     )
     if why := command.why_late(coordinator.replica.state.workflows.get(command.workflow_id)):
         raise Conflict(why)
-    if coordinator.cluster_level() < 6:  # other replicas would not read the field
-        command = replace(command, if_version=None)
+    if coordinator.cluster_level() < 6:  # other replicas would not read the fields
+        command = replace(command, if_version=None, if_hash=None)
     version: Version = await coordinator.propose(
         command,
         size=size + len(name) + len(description),

@@ -48,13 +48,15 @@ _AS_WRITTEN: Final = msgspec_json.Encoder(decimal_format="number")
 
 class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
     """`POST /v1/workflows`: `id` names the workflow; without it the id is made from `name`. `if_version`:
-    only while that is the newest version, 0: only a new workflow; else 409."""
+    only while that is the newest version, 0: only a new workflow; `if_hash`: only while the newest has that `hash`;
+    else 409."""
 
     workflow: WorkflowObject
     id: WorkflowId | None = None
     name: Annotated[str, Meta(max_length=200)] = ""
     description: Annotated[str, Meta(max_length=10_000)] = ""
     if_version: Annotated[int, Meta(ge=0, le=1 << 53)] | None = None
+    if_hash: Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")] | None = None
 
 
 class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -85,8 +87,8 @@ async def register(call: Call) -> AnyReply:
     try:
         before = await _latest_version(call, workflow_id)
     except AgreementNeeded:
-        if fields.if_version is not None:
-            await _check_not_late(call, workflow_id, fields.if_version)
+        if fields.if_version is not None or fields.if_hash is not None:
+            await _check_not_late(call, workflow_id, fields)
         raise
     view = await call.ask(
         RegisterWorkflow(
@@ -95,6 +97,7 @@ async def register(call: Call) -> AnyReply:
             name=fields.name,
             description=fields.description,
             if_version=fields.if_version,
+            if_hash=fields.if_hash,
         )
     )
     return Reply(
@@ -104,12 +107,15 @@ async def register(call: Call) -> AnyReply:
     )
 
 
-async def _check_not_late(call: Call, workflow_id: str, if_version: int) -> None:
+async def _check_not_late(call: Call, workflow_id: str, fields: RegisterBody) -> None:
     """Nobody is asked to agree to what will be refused. Raises Conflict."""
     with acting_as(replace(call.caller, agreed=(DRY_RUN,))):
-        newest = await _latest_version(call, workflow_id)
-    if newest not in (0, if_version):
-        raise Conflict(late_text(workflow_id, newest, if_version))
+        try:
+            newest = await call.ask(GetWorkflow(workflow_id))
+        except NotFound:
+            return
+    if why := late_text(workflow_id, newest.version, newest.hash, fields.if_version, fields.if_hash):
+        raise Conflict(why)
 
 
 async def _latest_version(call: Call, workflow_id: str) -> int:

@@ -107,6 +107,7 @@ def test_a_save_waits_for_agreement_and_a_draft_does_not_nor_a_save_that_is_late
     assert status == 202
     assert admin.ask("POST", f"/v1/decisions/{waits['request']}/agree")[1]["status"] == "done"
     assert ann.ask("POST", "/v1/workflows", saved(3, if_version=1))[0] == 409
+    assert ann.ask("POST", "/v1/workflows", saved(3, if_version=2, if_hash="0" * 64))[0] == 409
     assert "Draft" not in json.dumps(admin.ask("GET", "/v1/audit")[1]["records"])
 
 
@@ -120,6 +121,21 @@ def test_of_saves_at_once_from_one_version_one_is_taken(served: NodeProcess) -> 
     assert sorted(status for status, _ in answers) == [201, *[409] * 5]
     assert all("has version 2" in answer["detail"] for status, answer in answers if status == 409)
     assert ann.ask("POST", "/v1/workflows", saved(9))[1]["version"] == 3
+
+
+def test_a_save_that_names_a_hash_is_refused_behind_another_workflow_of_the_same_number(
+    served: NodeProcess,
+) -> None:
+    ann = Person(served, "ann", "remade")
+    seen = ann.ask("POST", "/v1/workflows", saved(1))[1]["hash"]
+    assert ann.ask("DELETE", "/v1/workflows/pay")[0] == 204
+    other = ann.ask("POST", "/v1/workflows", saved(2))[1]["hash"]
+    for named in {"if_version": 1}, {}:
+        status, refusal = ann.ask("POST", "/v1/workflows", saved(3, if_hash=seen, **named))
+        assert (status, other[:16] in refusal["detail"]) == (409, True)
+    assert ann.ask("POST", "/v1/workflows", saved(3, if_hash="ABC"))[0] == 400
+    for status in 201, 200:  # a repetition finds its own
+        assert ann.ask("POST", "/v1/workflows", saved(3, if_version=1, if_hash=other))[0] == status
 
 
 @pytest.mark.parametrize(

@@ -38,21 +38,28 @@ class DropDefinitions(Own, frozen=True, tag=10):
         return None
 
 
-def late_text(workflow_id: str, newest: int, if_version: int) -> str:
-    """For whoever would save over a version that they have not seen."""
-    wanted = f"version {if_version}" if if_version else "no such workflow"
-    return f"{workflow_id} has version {newest}, and {wanted} was expected: read it, and merge your changes into it"
+def late_text(workflow_id: str, newest: int, hash: str, if_version: int | None, if_hash: str | None) -> str:
+    """For whoever would save over a version that they have not seen; "" where they have, or do not say."""
+    if if_version not in (None, newest):
+        has, wanted = "", f"version {if_version}" if if_version else "no such workflow"
+    elif if_hash is not None and if_hash != hash:
+        has, wanted = f" with the hash {hash[:16]}", if_hash[:16]
+    else:
+        return ""
+    advice = "read it, and merge your changes into it"
+    return f"{workflow_id} has version {newest}{has}, and {wanted} was expected: {advice}"
 
 
 class RegisterWorkflow(Command, frozen=True, tag=11):
     """Add a version, unless one with this content exists. `if_version` (level 6): only behind that one, 0: only as
-    the first."""
+    the first. `if_hash` (level 6): only behind that content; numbers begin anew when a workflow was deleted."""
 
     workflow_id: str
     plan: bytes
     name: str
     description: str
     if_version: int | None = None
+    if_hash: str | None = None
 
     def apply(self, t: Transition) -> Answer:
         state = t.state
@@ -80,12 +87,10 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
     def why_late(self, workflow: Workflow | None) -> str:
         """Why it would take the place of a version that its sender has not seen; "": it would not. A repetition finds
         its own."""
-        if self.if_version is None or workflow is None or not workflow.versions:
+        if workflow is None or not workflow.versions or workflow.versions[-1].plan == self.plan:
             return ""
-        newest = workflow.versions[-1]
-        if newest.version == self.if_version or newest.plan == self.plan:
-            return ""
-        return late_text(name_of(self.workflow_id)[1], newest.version, self.if_version)
+        name, newest = name_of(self.workflow_id)[1], workflow.versions[-1]
+        return late_text(name, newest.version, newest.plan.hex(), self.if_version, self.if_hash)
 
     def told(self) -> Told:
         return Told("registerWorkflow", name_of(self.workflow_id)[1], self.plan.hex()[:16])
