@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.browser.conftest import WAIT_MS, Scene
+from tests.browser.drawing import open_drawing
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 axe = pytest.importorskip("axe_playwright_python.sync_playwright", reason="axe is not installed")
@@ -197,3 +198,64 @@ def test_two_people_save_one_workflow_at_once_and_neither_loses_a_step(
         page.go_back()
         expect(steps(page)).to_have_count(3)
         expect(page.get_by_text("not saved")).to_have_count(0)
+
+
+def numbers(**values: int) -> dict[str, Any]:
+    nodes = [
+        {"id": id, "type": "number", "data": {"value": value}, "position": {"x": 0, "y": 100 * place}}
+        for place, (id, value) in enumerate(values.items())
+    ]
+    return {"language": 2, "nodes": nodes, "edges": []}
+
+
+def saved_both(page: Page, studio: Scene, id: str) -> Any:
+    page.get_by_role("button", name="Save both").click()
+    expect(page.get_by_role("heading", name="Versions")).to_be_visible()
+    with studio.cluster.client() as client:
+        return client.get_workflow(id).payload
+
+
+def test_pins_that_a_colleague_has_removed_do_not_come_back(editor: Page, studio: Scene) -> None:
+    with studio.cluster.client() as client:
+        client.register_workflow(numbers(a=1) | {"_samples": {"results": {"a": 47}}}, workflow_id="unpinned")
+        editor.goto("/#/editor/unpinned")
+        steps(editor).first.click()
+        value(editor).fill("2")
+        client.register_workflow(numbers(a=1), workflow_id="unpinned")
+    editor.get_by_role("button", name="Save…").click()
+    assert saved_both(editor, studio, "unpinned") == numbers(a=2)
+
+
+def test_what_a_colleague_has_removed_from_an_earlier_save_of_the_draft_does_not_come_back(
+    editor: Page, studio: Scene
+) -> None:
+    with studio.cluster.client() as client:
+        client.register_workflow(numbers(a=1), workflow_id="twice")
+        editor.goto("/#/editor/twice")
+        agreed = numbers(a=1, b=2) | {"_samples": {"results": {"a": 47}}}
+        expect(steps(editor)).to_have_count(1)
+        open_drawing(editor, agreed)
+        expect(steps(editor)).to_have_count(2)
+        steps(editor).first.click()
+        value(editor).fill("3")
+        for version in agreed, numbers(a=1, c=4):
+            client.register_workflow(version, workflow_id="twice")
+    editor.get_by_role("button", name="Save…").click()
+    assert saved_both(editor, studio, "twice") == numbers(a=3, c=4)
+
+
+def test_a_workflow_that_was_deleted_and_made_again_is_merged_also_from_another_machine(
+    studio: Scene, machine: Machine
+) -> None:
+    token = token_for(studio, "fay").text
+    with studio.cluster.client() as client:
+        client.register_workflow(numbers(old=1), workflow_id="remade")
+        page = machine(token, "/#/editor/remade")
+        add(page, "number")
+        expect(page.get_by_role("button", name="kept at the cluster")).to_be_visible()
+        assert page.request.delete("/v1/workflows/remade", headers={"Authorization": f"Bearer {token}"}).ok
+        client.register_workflow(numbers(new=2), workflow_id="remade")
+    page = machine(token, "/#/editor/remade")
+    page.get_by_role("button", name="Save…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("remade was deleted and made again")
+    assert [node["id"] for node in saved_both(page, studio, "remade")["nodes"]] == ["new", "old", "number"]

@@ -27,7 +27,7 @@ export interface Listing {
 
 interface Whole extends Listed {
   workflow: Json
-  history: { past?: Json; future?: Json; origin?: Json } | null
+  history: { past?: Json; future?: Json; origin?: Json; hash?: Json } | null
 }
 
 /** Throws a Problem. A body is a text of JSON. */
@@ -47,9 +47,10 @@ const textsOf = (steps: Json | undefined) =>
   Array.isArray(steps) ? steps.map((one) => JSON.stringify(one)) : []
 
 function bodyOf(copy: Copy, replaces: string[]): string {
-  const { workflow_id, version, revision, origin } = copy.head
+  const { workflow_id, version, revision, origin, hash } = copy.head
   const { past, future } = fitted(copy, DRAFT_BYTES_MAX - FRAME_BYTES, sizeOf)
-  const history = `{"origin":${JSON.stringify(origin ?? null)},"past":[${past}],"future":[${future}]}`
+  const begun = JSON.stringify({ origin: origin ?? null, hash }).slice(0, -1)
+  const history = `${begun},"past":[${past}],"future":[${future}]}`
   const fits = sizeOf(copy.workflow) + FRAME_BYTES <= DRAFT_BYTES_MAX
   const head = JSON.stringify({ workflow_id, version, revision, replaces }).slice(0, -1)
   return `${head},"workflow":${copy.workflow},"history":${fits ? history : null}}`
@@ -213,10 +214,12 @@ export class Courier {
     if (!listed.mine || shelf.sent(id).isEnded) return
     if (here && (here.revision === listed.revision || !shelf.isSent(id))) return
     const { workflow_id, version, name, steps_total, changed_at, revision } = listed
-    const origin = typeof history?.origin === "string" ? history.origin : undefined
+    const [origin, hash] = [history?.origin, history?.hash].map((one) =>
+      typeof one === "string" ? one : undefined,
+    )
     shelf.put(
       {
-        head: { id, workflow_id, version, name, steps_total, changed_at, revision, origin },
+        head: { id, workflow_id, version, name, steps_total, changed_at, revision, origin, hash },
         workflow: JSON.stringify(workflow),
         past: textsOf(history?.past),
         future: textsOf(history?.future),

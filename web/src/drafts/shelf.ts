@@ -13,6 +13,8 @@ export interface Head {
   /** Of what it was begun from; null for a new workflow. */
   workflow_id: string | null
   version: number | null
+  /** Of that version: a workflow that was deleted and made again has the same numbers. */
+  hash?: string
   name: string
   steps_total: number
   changed_at: string

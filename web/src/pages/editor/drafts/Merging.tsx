@@ -7,38 +7,49 @@ import { ProblemNote } from "../../../parts/basics"
 import { renamed } from "../canvas/renaming"
 import { definitionAt, drawable, type Story } from "../story"
 import { Changed } from "./Changed"
-import { type Clash, isSame, merged, otherIds, type Side, withoutPins } from "./merge"
+import { type Clash, merged, otherIds, sentAs, type Side } from "./merge"
 
 const ASKED_MAX = 50 // more are shown when these are answered
+const LOOKED_MAX = 20 // of the newest versions, for a save of this draft
 
 interface Sides {
   newest: Workflow
   base: Definition
+  /** Then `base` is empty: all is new on both sides. */
+  isRemade: boolean
   /** With the `names` that its new steps have got. */
   mine: Definition
   names: Record<string, string>
 }
 
+/** A draft that a program has written has no hash. */
+export const isVersion = (one: Workflow, base: Workflow) =>
+  one.version === base.version && (!base.hash || one.hash === base.hash)
+
 async function sidesOf(story: Story, definition: Definition, newest: Workflow): Promise<Sides> {
   const theirs = drawable(newest.workflow)
-  // The newest may be an earlier save of this draft, that others had to agree to.
-  const isOwn = story.past
-    .map(definitionAt)
-    .some((one) => isSame(one, theirs) || isSame(withoutPins(one), theirs))
-  const base = isOwn ? theirs : drawable(await payloadOf(story.base!))
+  const common = await commonOf(story, newest)
+  const base = common ?? {}
   const names = otherIds(base, definition, theirs)
   const mine = Object.keys(names).length ? (await renamed(definition, names)).definition : definition
-  return { newest: { ...newest, workflow: theirs }, base, mine, names }
+  return { newest: { ...newest, workflow: theirs }, base, isRemade: !common, mine, names }
 }
 
-/** Of a workflow that was deleted and made again it is lost: then all is new on both sides. */
-async function payloadOf({ id, version, workflow }: Workflow): Promise<Definition> {
-  try {
-    return workflow ?? (await get<Workflow>(`${at("workflows", id)}?version=${version}`)).workflow!
-  } catch (error) {
-    if ((error as Problem).status === 404) return {}
-    throw error
+/** What both have gone on from. Of a workflow that was deleted and made again there is no such thing. */
+async function commonOf({ base, past }: Story, newest: Workflow): Promise<Definition | undefined> {
+  const { id, version, hash } = base!
+  if (newest.hash === hash) return drawable(newest.workflow)
+  const numbered = (number: number) =>
+    number === newest.version ? newest : get<Workflow>(`${at("workflows", id)}?version=${number}`)
+  const begun = version <= newest.version ? await numbered(version) : undefined
+  if (!begun || !isVersion(begun, base!)) return undefined
+  // A later one may be a save of this draft, that others had to agree to.
+  const moments = past.map(definitionAt)
+  for (let number = newest.version; number > Math.max(version, newest.version - LOOKED_MAX); number--) {
+    const sent = sentAs(drawable((await numbered(number)).workflow), moments)
+    if (sent) return sent
   }
+  return drawable(begun.workflow)
 }
 
 /** `newest`: undefined where there is nothing to merge. */
@@ -56,7 +67,7 @@ export function useMerge(story: Story, definition: Definition, newest: Workflow 
       )
     return () => void (isLeft = true)
   }, [definition, newest?.hash, newest?.version])
-  const sides = found.sides?.newest.version === newest?.version ? found.sides : undefined
+  const sides = newest && found.sides && isVersion(newest, found.sides.newest) ? found.sides : undefined
   const merge = useMemo(
     () => sides && merged(sides.base, sides.mine, sides.newest.workflow!, chosen),
     [sides, chosen],
@@ -82,12 +93,17 @@ export function Merging({ of, newest }: { of: ReturnType<typeof useMerge>; newes
   return (
     <>
       <p className="note wait" role="status">
-        {theirs} is newer than the one that you have changed: it was saved at {moment(newest.created_at)}
+        {sides?.isRemade
+          ? `${newest.id} was deleted and made again since you began: its version ${newest.version}`
+          : `${theirs} is newer than the one that you have changed: it`}{" "}
+        was saved at {moment(newest.created_at)}
         {newest.description && ` (“${brief(newest.description, 200)}”)`}.{" "}
         {merge &&
           (merge.clashes.length
             ? `Both are merged, but for ${several(merge.clashes.length, "place")} where you choose.`
-            : "Your changes and theirs do not touch: both are saved.")}
+            : !sides?.isRemade && "Your changes and theirs do not touch: both are saved.")}
+        {sides?.isRemade &&
+          " The merge has all steps of both, and those that differ twice: look at it first."}
       </p>
       <ProblemNote problem={problem} />
       {sides && (

@@ -10,7 +10,7 @@ import { listOf, useAll } from "../../../parts/rows"
 import { TextArea } from "../../../parts/TextArea"
 import { go } from "../../../route"
 import { withoutPins } from "./merge"
-import { Merging, useMerge } from "./Merging"
+import { isVersion, Merging, useMerge } from "./Merging"
 import type { Draft } from "./useStory"
 
 const WORKFLOWS = listOf<Workflow>("workflows")
@@ -23,16 +23,17 @@ interface SaveProps {
 
 export function SaveDialog({ draft, definition, onClose }: SaveProps) {
   const { base } = draft.story
+  const { rows } = useAll("/v1/workflows", WORKFLOWS)
   const [id, setId] = useState(base?.id ?? definition.workflow_id ?? "")
   const [description, setDescription] = useState("")
   const [keepsPins, setKeepsPins] = useState(true)
   const isSameWorkflow = base?.id === id
-  const { rows } = useAll("/v1/workflows", WORKFLOWS)
   const { data: newest, reload } = useQuery<Workflow>(isSameWorkflow ? at("workflows", id) : null)
-  const newer = newest?.version !== base?.version ? newest : undefined
+  const newer = newest && base && !isVersion(newest, base) ? newest : undefined
   const merging = useMerge(draft.story, definition, newer)
   /** The version that this dialog says it goes behind. */
-  const behind = isSameWorkflow ? (newer ?? base).version : (rows.find((one) => one.id === id)?.version ?? 0)
+  const before = isSameWorkflow ? (newest ?? base) : rows.find((one) => one.id === id)
+  const behind = before?.version ?? 0
   const pins = (merging.merge?.definition ?? definition)._samples
 
   const save = async (button: string) => {
@@ -50,6 +51,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
         description,
         workflow: keepsPins ? whole : withoutPins(whole),
         if_version: behind,
+        if_hash: before?.hash || undefined,
       })
       draft.saved()
       go(["workflows", saved.id])
@@ -58,7 +60,7 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
         : `Saved as version ${saved.version}`
     } catch (error) {
       if ((error as Problem).status !== 409 || !isSameWorkflow) throw error
-      if ((await get<Workflow>(at("workflows", id))).version === behind) throw error
+      if (isVersion(await get<Workflow>(at("workflows", id)), before!)) throw error
       reload() // somebody was faster, and the dialog shows both
       return ""
     }

@@ -84,6 +84,7 @@ export class Keeper {
       id: this.id,
       workflow_id: base?.id ?? null,
       version: base?.version ?? null,
+      hash: base?.hash,
       name: typeof definition.name === "string" ? definition.name.slice(0, 200) : "",
       steps_total: story.present.steps.length,
       changed_at: new Date().toISOString(),

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest"
 import type { Definition, WorkflowNode } from "../../../api"
-import { merged, otherIds, type Side } from "./merge"
+import { merged, otherIds, sentAs, type Side } from "./merge"
 
 const step = (id: string, x = 0, data = {}): WorkflowNode => ({
   id,
@@ -114,6 +114,36 @@ test("notes of both stay, and a pinned value is one value", () => {
     _samples: { results: { m: 1, t: 1 } },
     clashes: ["_samples.results.a"],
   })
+})
+
+const pinning = (results: Record<string, number>, from = BASE): Definition =>
+  Object.keys(results).length ? { ...from, _samples: { results } } : from
+
+test("what one has unpinned stays so, and the last pin leaves nothing behind", () => {
+  const pinsOf = (...[base, mine, theirs]: Record<string, number>[]) =>
+    merged(pinning(base), pinning(mine), pinning(theirs)).definition._samples
+  expect(pinsOf({ a: 1 }, { a: 1, b: 2 }, {})).toEqual({ results: { b: 2 } })
+  expect(pinsOf({ a: 1, b: 2 }, { a: 1 }, { b: 2 })).toBeUndefined()
+  const noted = (...ids: string[]) => ({ _notes: ids.map((id) => ({ id, text: id })) })
+  expect(merged(noted("a", "b"), noted("a"), noted("b")).definition).not.toHaveProperty("_notes")
+})
+
+test("a pinned result goes with its step, or stays with it", () => {
+  const [base, removed] = [pinning({ b: 1 }), edited(removeB)]
+  expect(merged(base, pinning({ b: 2 }), removed)).toEqual(merged(BASE, BASE, removed))
+  const changed = pinning(
+    { b: 1 },
+    edited(({ nodes }) => (nodes[1].data = { z: 1 })),
+  )
+  expect(merged(base, changed, removed).definition._samples).toEqual({ results: { b: 1 } })
+})
+
+test("a version without pins is traced to the first moment that had its steps, with the pins of that", () => {
+  const later = edited(add("m"))
+  const moments = [pinning({ a: 1 }), pinning({ a: 1, b: 2 }), pinning({ a: 1 }, later), later]
+  expect(sentAs(BASE, moments)).toBe(moments[0])
+  expect(sentAs(later, moments)).toBe(moments[3])
+  expect(sentAs(edited(add("t")), moments)).toBeUndefined()
 })
 
 test("the order that one side has given to the inputs stays, whatever the other has changed", () => {

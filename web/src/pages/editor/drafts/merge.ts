@@ -4,6 +4,7 @@ import type { Definition, WorkflowEdge, WorkflowNode } from "../../../api"
 import { HEIGHT, WIDTH } from "../../../graph/layout"
 import { edgeKey } from "../../../parts/difference"
 import { freeId } from "../drawing"
+import { pinned, withPinned } from "../running/samples"
 import { fieldOf, type Fields, isObject, namesOf } from "./patch"
 
 export type Side = "mine" | "theirs"
@@ -48,6 +49,11 @@ const unplaced = (thing: unknown) =>
 
 export const withoutPins = ({ [PINNED]: _, ...rest }: Definition): Definition => rest
 
+/** The one of a draft's `moments` that a version was saved from, with its pinned values or without. Of several the
+ * first: what was pinned since is then new. */
+export const sentAs = (version: Definition, moments: Definition[]) =>
+  moments.find((one) => isSame(one, version)) ?? moments.find((one) => isSame(withoutPins(one), version))
+
 const stepsOf = ({ nodes }: Definition) => new Map((nodes ?? []).map((node) => [node.id, node]))
 
 /** Two edges may be alike, as where a value is added to itself. */
@@ -88,6 +94,8 @@ export function otherIds(base: Definition, mine: Definition, theirs: Definition)
 
 class Merge {
   readonly clashes: Clash[] = []
+  /** Steps that stay although one side has removed them, with their edges and pinned results. */
+  readonly rescued = new Set<string>()
 
   constructor(private readonly chosen: Record<string, Side>) {}
 
@@ -108,8 +116,10 @@ class Merge {
     const isPins = !step && path[0] === PINNED
     const isGroup = isPins && path.length < 3 // who has no pins has none of any kind
     const [one, other] = [mine, theirs].map((side) => (isGroup ? (side ?? {}) : side))
-    if (isObject(one) && isObject(other) && (!isPins || isGroup))
-      return this.fields(step, path, isObject(base) ? base : {}, one, other)
+    if (isObject(one) && isObject(other) && (!isPins || isGroup)) {
+      const fields = this.fields(step, path, isObject(base) ? base : {}, one, other)
+      return isGroup && !namesOf(fields).length ? undefined : fields
+    }
     if (isSame(base, theirs) || isSame(mine, theirs)) return mine
     return isSame(base, mine) ? theirs : this.choose(step, path, mine, theirs)
   }
@@ -132,7 +142,7 @@ class Merge {
       (list) => new Map((list as Fields[]).map((one) => [`${one.id}`, one])),
     )
     const taken = new Set([...mine.keys(), ...theirs.keys()])
-    return inOrder(base.keys(), mine.keys(), theirs.keys()).flatMap((id) => {
+    const notes = inOrder(base.keys(), mine.keys(), theirs.keys()).flatMap((id) => {
       const [had, one, other] = [base.get(id), mine.get(id), theirs.get(id)]
       if (!had && one && other && !isSame(one, other)) {
         const free = freeId(taken, id)
@@ -142,6 +152,7 @@ class Merge {
       if (had && !(one && other) && isSame(unplaced(had), unplaced(one ?? other))) return []
       return this.value("", [NOTES, id], had, one, other) ?? []
     })
+    return notes.length ? notes : undefined
   }
 
   graph(...sides: Definition[]): Pick<Definition, "nodes" | "edges"> {
@@ -150,8 +161,7 @@ class Merge {
     const endsOfNew = (edges: Map<string, WorkflowEdge>) =>
       new Set([...edges].flatMap(([key, { source, target }]) => (baseEdges.has(key) ? [] : [source, target])))
     const [iUse, theyUse] = [endsOfNew(myEdges), endsOfNew(theirEdges)]
-    /** Steps that stay although one side has removed them, with their edges. */
-    const rescued = new Set<string>()
+    const { rescued } = this
     const nodes = inOrder(base.keys(), mine.keys(), theirs.keys()).flatMap((id): WorkflowNode[] => {
       const [had, one, other] = [base.get(id), mine.get(id), theirs.get(id)]
       if (one && other) return [this.value(id, [], had, one, other) as WorkflowNode]
@@ -201,7 +211,19 @@ export function merged(
   chosen: Record<string, Side> = {},
 ): Merged {
   const merge = new Merge(chosen)
-  const restOf = ({ nodes: _, edges: __, ...rest }: Definition) => rest
+  const graph = merge.graph(base, mine, theirs)
+  const [had, stay] = [base, graph].map(stepsOf)
+  /** A pinned result goes with its step: it has not been unpinned by who has removed that, and is no reason to ask. */
+  const restOf = (side: Definition) => {
+    const { nodes: _, edges: __, ...rest } = side
+    const [has, own] = [stepsOf(side), Object.entries(pinned(side, "results"))]
+    const back = Object.entries(pinned(base, "results")).filter(
+      ([id]) => merge.rescued.has(id) && !has.has(id),
+    )
+    const left = own.filter(([id]) => stay.has(id) || !had.has(id))
+    const isAsItWas = !back.length && left.length === own.length
+    return isAsItWas ? rest : withPinned(rest, "results", Object.fromEntries([...left, ...back]))
+  }
   const rest = merge.fields("", [], restOf(base), restOf(mine), restOf(theirs))
-  return { definition: { ...rest, ...merge.graph(base, mine, theirs) }, clashes: merge.clashes }
+  return { definition: { ...rest, ...graph }, clashes: merge.clashes }
 }

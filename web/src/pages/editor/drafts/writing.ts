@@ -9,6 +9,7 @@ import { type Patch, patched, patchOf } from "./patch"
 
 interface Step {
   version?: number
+  hash?: string
   patch?: Patch
 }
 
@@ -19,7 +20,11 @@ function textsOf(moments: Moment[], present: Definition): string[] {
   return moments.toReversed().map((moment, far, all) => {
     const from = far ? definitionAt(all[far - 1]) : present
     if (written.get(moment)?.from !== from) {
-      const step: Step = { version: moment.base?.version, patch: patchOf(from, definitionAt(moment)) }
+      const step: Step = {
+        version: moment.base?.version,
+        hash: moment.base?.hash,
+        patch: patchOf(from, definitionAt(moment)),
+      }
       written.set(moment, { from, text: JSON.stringify(step) })
     }
     return written.get(moment)!.text
@@ -34,21 +39,21 @@ export const wayOf = ({ past, future }: Story, present: Definition) => ({
 
 /** `known`: some version of its workflow, unless that is deleted. Throws where it is no workflow. */
 export function storyOf({ head, workflow, past, future }: Copy, known: Workflow | undefined): Story {
-  const baseOf = (version: number | null | undefined): Workflow | undefined => {
+  const baseOf = (version: number | null | undefined, hash = ""): Workflow | undefined => {
     if (!head.workflow_id || !version) return undefined
-    if (known?.version === version) return known
+    if (known?.version === version && (!hash || known.hash === hash)) return known
     const { name = "", created_at = "" } = known ?? {}
-    return { id: head.workflow_id, version, name, description: "", hash: "", created_at, steps_total: 0 }
+    return { id: head.workflow_id, version, name, description: "", hash, created_at, steps_total: 0 }
   }
   const present = fromJson(workflow) as Definition
   const momentsOf = (texts: string[]) => {
     const moments: Moment[] = []
     try {
       for (const text of texts.slice(0, STEPS_BACK_MAX)) {
-        const { version, patch } = fromJson(text) as Step
+        const { version, hash, patch } = fromJson(text) as Step
         const from = moments[0]?.definition ?? present
         const moment = {
-          base: baseOf(version ?? head.version),
+          base: version ? baseOf(version, hash) : baseOf(head.version, head.hash),
           definition: patched(from, patch) as Definition,
         }
         if (patch && !("fields" in patch)) checked(moment.definition)
@@ -60,6 +65,6 @@ export function storyOf({ head, workflow, past, future }: Copy, known: Workflow 
     }
     return moments
   }
-  const base = baseOf(head.version)
+  const base = baseOf(head.version, head.hash)
   return { base, present: redrawn(present), past: momentsOf(past), future: momentsOf(future), name: "" }
 }
