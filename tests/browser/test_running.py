@@ -149,3 +149,14 @@ def test_a_corrected_order_is_not_paid_again_by_a_key_or_by_an_address(
     expect(editor.get_by_role("heading", level=1)).to_contain_text("payout")
     expect(editor.locator(".verdict")).to_contain_text("It runs")
     assert (starts, len(bank.attempts)) == ([], 1)
+
+
+def test_a_pinned_result_goes_with_its_step_when_that_is_cut_pasted_or_duplicated(editor: Page) -> None:
+    nodes = [{"id": "price", "type": "number", "data": {"value": 1}}]
+    open_drawing(editor, {"language": 2, "nodes": nodes, "_samples": {"results": {"price": 4711}}})
+    choose(editor, "price")
+    editor.keyboard.press("Control+x")
+    expect(editor.get_by_text("1 step cut, with 1 pinned result")).to_be_visible()
+    for key, step in ("v", "price"), ("v", "price_2"), ("d", "price_3"):
+        editor.keyboard.press(f"Control+{key}")
+        expect(step_on(editor, step)).to_contain_text("4711")

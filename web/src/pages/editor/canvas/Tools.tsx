@@ -18,6 +18,7 @@ import {
 import { useRef } from "react"
 import { KINDS } from "../../../parts/opening"
 import { useEditing } from "../editing"
+import { pinned } from "../running/samples"
 import { chosen, everything, inWords } from "./choosing"
 import { type Item, Menu } from "./Menu"
 import { notesOf } from "./notes"
@@ -33,7 +34,8 @@ export function Tools({ steps }: { steps: Steps }) {
     taken: () => {
       const part = partOf(drawing)
       const what = inWords(part.nodes!.length, notesOf(part).length)
-      return what ? { text: JSON.stringify(part, null, 2), what } : undefined
+      const pins = Object.keys(pinned(part, "results")).length
+      return what ? { text: JSON.stringify(part, null, 2), what, pins } : undefined
     },
     remove: steps.removeSteps,
     paste: (text) => void steps.paste(text),

@@ -52,6 +52,21 @@ test("a workflow that is pasted where nothing is drawn brings its inputs, and le
   expect(definitionOf(withPart(drawing, { ...whole, nodes: [{ id: "z" }] }, VIEW)).inputs).toBeUndefined()
 })
 
+test("steps take their pinned results along, and no others; none finds one that was left behind", () => {
+  const rest = { _samples: { inputs: { n: 1 }, results: { a: 1, b: 2, gone: 3 } } }
+  expect(partOf({ ...choose("b", "c"), rest })._samples).toEqual({ results: { b: 2 } })
+  const part = {
+    nodes: [{ id: "d" }, { id: "gone" }],
+    _samples: { inputs: { n: 9 }, results: { a: 8, d: null } },
+  }
+  const pasted = withPart({ ...drawing, rest }, part, VIEW).rest._samples
+  expect(pasted).toEqual({ inputs: { n: 1 }, results: { a: 1, b: 2, d: null } })
+  expect(withPart(drawingOf({}), part, VIEW).rest._samples).toEqual({
+    inputs: { n: 9 },
+    results: { d: null },
+  })
+})
+
 test("what people have on their clipboard besides is no workflow", () => {
   for (const text of ["", "hello", "nodes are nice", '{"a": 1}', "[1]", "https://a.example/nodes"])
     expect(looksLikeWorkflow(text)).toBe(false)

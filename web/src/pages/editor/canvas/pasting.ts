@@ -3,22 +3,32 @@
 import type { Definition } from "../../../api"
 import { around, type Box, freePlace } from "../../../graph/layout"
 import { definitionOf, type Drawing, drawingOf, drawnEdge, freeId, idsOf } from "../drawing"
+import { isSame } from "../drafts/merge"
+import { pinned, withPinned } from "../running/samples"
 import { boxesOf, takenOf } from "./boxes"
 import { chosen, heldOf } from "./choosing"
 import { notesOf, withNewNotes } from "./notes"
 import type { Names } from "./renaming"
 
-/** The chosen steps with the edges between them, and the chosen notes, as a workflow of their own. */
+const pinsOf = (definition: Definition, isWanted: (step: string) => boolean) =>
+  Object.fromEntries(Object.entries(pinned(definition, "results")).filter(([step]) => isWanted(step)))
+
+/** The chosen steps with their pinned results and the edges between them, and the chosen notes, as a workflow of their own. */
 export function partOf(drawing: Drawing): Definition {
   const ids = heldOf(drawing)
   const { language, nodes, edges } = definitionOf(drawing)
   const notes = notesOf(drawing.rest).filter(({ id }) => drawing.chosenNotes?.includes(id))
-  return {
+  const part = {
     ...(language ? { language } : {}),
     nodes: nodes!.filter(({ id }) => ids.has(id)),
     edges: edges!.filter(({ source, target }) => ids.has(source) && ids.has(target)),
     ...(notes.length ? { _notes: notes } : {}),
   }
+  return withPinned(
+    part,
+    "results",
+    pinsOf(drawing.rest, (step) => ids.has(step)),
+  )
 }
 
 /** Whether a text may be a workflow: what else people have on their clipboard is no error. */
@@ -38,7 +48,7 @@ export function newNames(drawing: Drawing, part: Definition): Names {
   return names
 }
 
-/** With the steps and notes of a part, which are chosen then. They stand to each other as they did, where nothing else is,
+/** With the steps, pinned results and notes of a part, which are chosen then. They stand to each other as they did, where nothing else is,
  * and in `view`. The ids of its steps are free. Where nothing is drawn yet, its language, inputs and title come with them. */
 export function withPart(drawing: Drawing, part: Definition, view: Box): Drawing {
   const drawn = drawingOf(part)
@@ -64,8 +74,14 @@ export function withPart(drawing: Drawing, part: Definition, view: Box): Drawing
   })
   const { _notes, language, ...others } = drawn.rest
   const isFirst = !drawing.steps.length && drawn.steps.length > 0
-  const rest = isFirst ? { ...others, ...drawing.rest, language } : drawing.rest
+  const ids = idsOf(drawn)
+  const results = {
+    ...pinsOf(drawing.rest, (step) => !ids.has(step)),
+    ...pinsOf(part, (step) => ids.has(step)),
+  }
+  const whole = isFirst ? { ...others, ...drawing.rest, language } : drawing.rest
+  const rest = isSame(results, pinned(whole, "results")) ? whole : withPinned(whole, "results", results)
   const steps = [...drawing.steps, ...drawn.steps.map(moved)]
   const next = withNewNotes({ rest, steps, edges: [...drawing.edges, ...edges] }, notes.map(moved))
-  return chosen(next, { steps: [...idsOf(drawn)], notes: next.chosenNotes })
+  return chosen(next, { steps: [...ids], notes: next.chosenNotes })
 }

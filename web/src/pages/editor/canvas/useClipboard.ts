@@ -1,12 +1,20 @@
 /** Copy, cut and paste of steps: by keys, which work where browsers give pages no clipboard, too, and by buttons. */
 
 import { useEffect } from "react"
+import { several } from "../../../format"
 import { attempt, copy, say } from "../../../parts/basics"
 import { textOfBytes } from "../../../parts/reading"
 
+/** What is chosen as text, and in words. `pins`: how many pinned results the text has; they may be real data. */
+interface Taken {
+  text: string
+  what: string
+  pins: number
+}
+
 interface Clipboard {
-  /** What is chosen as text, and in words; undefined: nothing is. */
-  taken: () => { text: string; what: string } | undefined
+  /** Undefined: nothing is chosen. */
+  taken: () => Taken | undefined
   remove: () => void
   paste: (text: string) => void
 }
@@ -18,7 +26,8 @@ export const isElsewhere = (target: EventTarget | null) =>
   !!document.querySelector("dialog[open]")
 
 export function useClipboard({ taken, remove, paste }: Clipboard) {
-  const told = (what: string, isCut: boolean) => `${what} ${isCut ? "cut" : "copied"}`
+  const told = ({ what, pins }: Taken, isCut: boolean) =>
+    `${what} ${isCut ? "cut" : "copied"}${pins ? `, with ${several(pins, "pinned result")}` : ""}`
   useEffect(() => {
     const onCopy = (event: ClipboardEvent) => {
       const found = isElsewhere(event.target) || getSelection()?.toString() ? undefined : taken()
@@ -26,7 +35,7 @@ export function useClipboard({ taken, remove, paste }: Clipboard) {
       event.preventDefault()
       event.clipboardData!.setData("text/plain", found.text)
       if (event.type === "cut") remove()
-      say(told(found.what, event.type === "cut"))
+      say(told(found, event.type === "cut"))
     }
     const onPaste = (event: ClipboardEvent) => {
       if (isElsewhere(event.target)) return
@@ -49,7 +58,7 @@ export function useClipboard({ taken, remove, paste }: Clipboard) {
     copyBy: async (button: HTMLElement, isCut = false) => {
       const found = taken()
       if (!found) return
-      const isDone = await attempt(told(found.what, isCut), () => copy(found.text, button))
+      const isDone = await attempt(told(found, isCut), () => copy(found.text, button))
       if (isDone && isCut) remove()
     },
     pasteBy: async () => {
