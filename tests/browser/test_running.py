@@ -151,6 +151,29 @@ def test_a_corrected_order_is_not_paid_again_by_a_key_or_by_an_address(
     assert (starts, len(bank.attempts)) == ([], 1)
 
 
+def test_an_execution_opens_as_it_ran_whatever_it_says_of_itself_or_is_registered_since(
+    editor: Page, studio: Scene, author: str
+) -> None:
+    def one(step: str) -> dict[str, Any]:
+        nodes = [{"id": step, "type": "number", "data": {"value": 7}}]
+        return {"language": 2, "workflow_id": "wages", "nodes": nodes, "edges": []}
+
+    with studio.cluster.client() as client:
+        client.register_workflow(one("first"))
+        deleted = client.run(workflow_id="wages")
+        assert editor.request.delete("/v1/workflows/wages", headers={"Authorization": f"Bearer {author}"}).ok
+        client.register_workflow(one("second"))
+        claiming = client.run(one("inline") | {"_trial": {"workflow": one("other")}}, tags={"trial": "*"})
+    for ran, step in (claiming, "inline"), (deleted, "first"):
+        editor.goto(f"/#/executions/{ran.id}")
+        editor.get_by_role("link", name="Edit").click()
+        expect(step_on(editor, step)).to_contain_text("7")
+        press(editor, "Save…")
+        expect(dialog(editor)).to_contain_text("wages is the id of a registered workflow")
+        expect(dialog(editor).get_by_label("Id")).to_have_value("")
+        editor.keyboard.press("Escape")
+
+
 def test_a_pinned_result_goes_with_its_step_when_that_is_cut_pasted_or_duplicated(editor: Page) -> None:
     nodes = [{"id": "price", "type": "number", "data": {"value": 1}}]
     open_drawing(editor, {"language": 2, "nodes": nodes, "_samples": {"results": {"price": 4711}}})

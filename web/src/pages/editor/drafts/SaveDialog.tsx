@@ -24,7 +24,11 @@ interface SaveProps {
 export function SaveDialog({ draft, definition, onClose }: SaveProps) {
   const { base } = draft.story
   const { rows } = useAll("/v1/workflows", WORKFLOWS)
-  const [id, setId] = useState(base?.id ?? definition.workflow_id ?? "")
+  const named = base?.id ?? definition.workflow_id ?? ""
+  /** Whoever starts an execution may give its workflow any id. */
+  const isClaimed = draft.key.startsWith("execution ") && !base && rows.some((one) => one.id === named)
+  const [typed, setId] = useState<string>()
+  const id = typed ?? (isClaimed ? "" : named)
   const [description, setDescription] = useState("")
   const [keepsPins, setKeepsPins] = useState(true)
   const isSameWorkflow = base?.id === id
@@ -78,7 +82,12 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
             value={id}
             onChange={(event) => setId(event.target.value)}
           />
-          {!behind ? (
+          {isClaimed && !id ? (
+            <small className="wait">
+              {named} is the id of a registered workflow, and this drawing was not begun from that. Give it
+              another one; type {named} only to replace that workflow.
+            </small>
+          ) : !behind ? (
             <small>Letters, digits and . _ - : ~</small>
           ) : (
             <small className={isSameWorkflow ? "" : "wait"}>

@@ -4,6 +4,7 @@ import { useCallback, useEffect, useMemo, useRef, useState } from "react"
 import { at, type Definition, ENDED, type Execution, get, type Json, type Problem } from "../../../api"
 import { onChange } from "../../../live"
 import { type Run, type Tried, triedStep } from "./outcomes"
+import { drawingOfTrial } from "./ran"
 
 /** As many as the node looks through for a value. */
 const RUNS_MAX = 10
@@ -12,10 +13,6 @@ const LOOK_S = 0.4
 const AGAIN_MS = 2000
 const REMEMBERED = "thaiyyal.runs"
 const DRAFTS_MAX = 100
-
-/** A trial runs a part of a drawing, and has all of it beside. */
-export const asDrawn = (definition: Definition) =>
-  (definition._trial as { workflow?: Definition } | undefined)?.workflow ?? definition
 
 /** By draft, the last one last. Ids only: who may not read an execution learns nothing by them. */
 function remembered(): [string, string[]][] {
@@ -67,17 +64,19 @@ async function foreignOf(execution: Execution, isTrial: boolean, signal: AbortSi
 /** Tells of it whenever it may have got further; of undefined, if it is not there for this login. */
 async function follow(id: string, signal: AbortSignal, tell: (run: Run | undefined) => void) {
   let begun: { workflow: Definition; inputs: Record<string, Json> | null } | undefined
+  let drawn: Definition | undefined
   let from: { foreign?: string } | undefined
   for (let wait_s = 0; !signal.aborted;) {
     try {
       begun ??= await get<NonNullable<typeof begun>>(at("executions", id, "definition"), signal)
       const execution = await get<Execution>(`${at("executions", id)}?steps=1&wait_s=${wait_s}`, signal)
-      const tried = begun.workflow._trial ? await get<Tried>(at("trials", id), signal) : undefined
+      drawn ??= drawingOfTrial(begun.workflow, execution.tags) ?? begun.workflow
+      const tried = drawn !== begun.workflow ? await get<Tried>(at("trials", id), signal) : undefined
       from ??= { foreign: await foreignOf(execution, !!tried, signal) }
       const inputs = Object.entries(begun.inputs ?? {}).filter(
         ([name]) => !(tried && name.startsWith("$given:")),
       )
-      tell({ execution, drawn: asDrawn(begun.workflow), inputs: Object.fromEntries(inputs), tried, ...from })
+      tell({ execution, drawn, inputs: Object.fromEntries(inputs), tried, ...from })
       if (ENDED.has(execution.status)) return
       const rests = execution.status === "waiting" || execution.status === "paused"
       if (rests) await nextChange(signal)
