@@ -9,6 +9,8 @@ import pytest
 from playwright.sync_api import Browser, Locator, Page, expect
 
 from tests.browser.conftest import WAIT_MS, login
+from tests.browser.drawing import step_on
+from tests.browser.hands import Mouse
 from tests.cluster_process import running_cluster
 
 axe = pytest.importorskip(
@@ -92,6 +94,38 @@ def test_a_python_step_has_a_form_also_as_a_task(editor: Page) -> None:
         panel.get_by_label("Value of note").fill("!")
         editor.get_by_role("button", name="Run", exact=True).click()
         expect(editor.get_by_role("region", name="Last run")).to_contain_text(result)
+
+
+def test_the_args_of_a_task_follow_its_function_and_show_what_that_does_not_take(editor: Page) -> None:
+    me, args = Mouse(editor), editor.get_by_role("group", name="args")
+    me.add("task", "task", "mail")
+    me.pick("step *", "print_label")
+    me.write("copies *", "two")
+    expect(args).to_contain_text("This is no number")
+    me.pick("step *", "send_mail")
+    expect(args).to_contain_text("needs template")
+    expect(editor.get_by_text("The function does not take these.")).to_be_visible()
+    me.press("Remove row 1")
+    me.write("template *", "{{ 6 * 7 }} off")
+    expect(args).to_contain_text("42 off")
+    me.press("Run")
+    expect(step_on(editor, "mail")).to_contain_text('"template":"42 off"')
+
+
+def test_deputies_are_named_in_a_form_and_get_the_question(editor: Page) -> None:
+    me, escalate = Mouse(editor), editor.get_by_role("group", name="escalate")
+    me.add("approval", "approval", "boss")
+    editor.get_by_text("link, escalate").click()
+    escalate.get_by_role("checkbox").check()
+    expect(editor.locator(".verdict")).to_contain_text("boss escalate.to: is missing")
+    me.write("to *", "ann\ngroup:leads")
+    me.write("after *", "soon")
+    expect(escalate).to_contain_text("must be a duration")
+    me.write("after *", "1s")
+    expect(editor.get_by_role("button", name="Add a step behind remind")).to_be_visible()
+    me.press("Run")
+    me.press("Decide…")
+    expect(editor.get_by_text(re.compile("It went to ann.*leads, too"))).to_be_visible()
 
 
 def test_a_node_without_options_begins_with_examples_that_run_by_one_click(

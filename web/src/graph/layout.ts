@@ -232,7 +232,7 @@ function ownPortsOf(node: WorkflowNode, level: number): string[] {
   const choices = texts(listed(data.choices))
   return [
     ...(choices.length ? choices : ["approved", "rejected"]),
-    ...(data.remind ? ["remind"] : []),
+    ...(data.remind || data.escalate ? ["remind"] : []),
     "timeout",
   ]
 }

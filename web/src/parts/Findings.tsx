@@ -16,7 +16,8 @@ const allOf = ({ faults = [], obstacles = [], warnings = [] }: Lists = {}) => [
 /** With the name of its field, where the message does not say it. */
 function told({ step, path, message }: Fault) {
   const place = step ? path.replace(/^data\.?/, "") : path
-  const isSaid = message.includes(place.split(/[.[]/).at(-1)!)
+  const lacksSubject = !!place && /^(is|has|must) /.test(message)
+  const isSaid = !lacksSubject && message.includes(place.split(/[.[]/).at(-1)!)
   return coded(isSaid ? message : `${place}: ${message}`)
 }
 

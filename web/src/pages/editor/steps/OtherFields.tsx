@@ -31,7 +31,7 @@ export function OtherFields({ node, onChange }: OtherFieldsProps) {
     onChange({ ...node, data: isTask ? { ...node.data, args: fields } : fields })
   }
   return (
-    <Fold title="Other fields" open={hasOthers}>
+    <Fold key={isTask ? `${node.data?.step}` : ""} title="Other fields" open={hasOthers}>
       <ValueField
         label="other fields"
         field={isTask ? "args" : ""}
