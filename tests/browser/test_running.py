@@ -174,6 +174,24 @@ def test_an_execution_opens_as_it_ran_whatever_it_says_of_itself_or_is_registere
         editor.keyboard.press("Escape")
 
 
+def test_a_run_that_still_asks_is_cancelled_and_an_answer_leads_back(editor: Page, studio: Scene) -> None:
+    open_drawing(editor, {"language": 2, "nodes": [{"id": "boss", "type": "approval", "data": {}}]})
+    with editor.expect_response("**/v1/executions") as first:
+        press(editor, "Run")
+    expect(step_on(editor, "boss")).to_contain_text("an answer")
+    press(editor, "Run")
+    earlier = editor.get_by_text("An earlier run from here has not ended")
+    expect(earlier).to_be_visible()
+    press(editor, "Cancel that")
+    expect(earlier).to_have_count(0)
+    expect(last_run(editor)).to_have_text("waiting")
+    with studio.cluster.client() as client:
+        assert client.get(first.value.json()["id"]).status == "cancelled"
+    press(editor, "Decide…")
+    press(editor, "Approve")
+    expect(last_run(editor)).to_have_text("completed")
+
+
 def test_a_pinned_result_goes_with_its_step_when_that_is_cut_pasted_or_duplicated(editor: Page) -> None:
     nodes = [{"id": "price", "type": "number", "data": {"value": 1}}]
     open_drawing(editor, {"language": 2, "nodes": nodes, "_samples": {"results": {"price": 4711}}})

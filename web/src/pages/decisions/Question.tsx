@@ -43,7 +43,9 @@ export function QuestionPage({ execution, step }: { execution: string; step: str
   }
   const answered = () => {
     changed()
-    if (query.get("from") === "execution") go(["executions", data.execution])
+    const from = query.get("from")
+    if (from === "execution") go(["executions", data.execution])
+    else if (from?.startsWith("#/editor")) location.hash = from
   }
   return (
     <StoredAt value={storedAt}>

@@ -123,11 +123,14 @@ function Remedy({
       const name = `${detail.signal}`
       const { approvers, agreed } = detail as { approvers?: string[]; agreed?: string[] }
       if (agreed?.includes(who.subject)) return <em>You have approved.</em>
-      const query = { path: reason.path.join(","), from: "execution" }
+      const decide = () => {
+        const from = location.hash.startsWith("#/editor") ? location.hash : "execution"
+        go(["decisions", execution, reason.step], { path: reason.path.join(","), from })
+      }
       return (
         <If may="executions:operate">
           {approvers ? (
-            <button onClick={() => go(["decisions", execution, reason.step], query)}>Decide…</button>
+            <button onClick={decide}>Decide…</button>
           ) : (
             <button onClick={() => onSignal({ name })}>Send it…</button>
           )}

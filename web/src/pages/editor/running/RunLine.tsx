@@ -1,7 +1,10 @@
 /** Below the canvas: how the last run stands, why it waits or has failed, and its result. */
 
 import { Square } from "lucide-react"
+import { useEffect } from "react"
+import { at, ENDED, type Execution } from "../../../api"
 import { duration, brief, ms, several } from "../../../format"
+import { useQuery } from "../../../live"
 import { ExecutionId, Fold, StatusMark } from "../../../parts/basics"
 import { JsonView } from "../../../parts/JsonView"
 import { href } from "../../../route"
@@ -13,7 +16,7 @@ import { useRun } from "./useRunning"
 
 export function RunLine() {
   const { choose, story } = useEditing()
-  const { runs, isLive, stop, setAsking } = useRun()
+  const { runs, isLive, stop, earlier, setAsking } = useRun()
   const [run] = runs
   const others = (
     <button className="quiet" onClick={() => setAsking({ about: "source" })}>
@@ -60,6 +63,9 @@ export function RunLine() {
         </span>
       </p>
       <Why execution={execution} onChoose={choose} />
+      {earlier.map((one) => (
+        <Earlier key={one} id={one} />
+      ))}
       {status === "completed" && !step && (
         <Fold
           title={
@@ -72,5 +78,27 @@ export function RunLine() {
         </Fold>
       )}
     </section>
+  )
+}
+
+/** A run that the canvas shows no longer, until it ends. */
+function Earlier({ id }: { id: string }) {
+  const { stop, forget } = useRun()
+  const { data } = useQuery<Execution>(at("executions", id), { gap_ms: 1000 })
+  const isOver = !!data && ENDED.has(data.status)
+  useEffect(() => {
+    if (isOver) forget(id)
+  }, [isOver, id, forget])
+  if (!data || isOver) return null
+  return (
+    <p className="line">
+      <span className="hint">An earlier run from here has not ended:</span>
+      <ExecutionId id={id} href={href(["executions", id])} />
+      <If may="executions:operate">
+        <button className="link" onClick={() => void stop([id])}>
+          Cancel that
+        </button>
+      </If>
+    </p>
   )
 }

@@ -30,12 +30,16 @@ export type Running = ReturnType<typeof useRunning>
 export const RunningContext = createContext<Running | null>(null)
 export const useRun = () => use(RunningContext)!
 
+const EARLIER_MAX = 3
+
 /** Whether steps read inputs that nothing declares: of a web hook, for one. */
 const readsInputs = ({ language, nodes }: Definition) =>
   language === 2 && /\binputs\s*[.[?}]/.test(JSON.stringify(nodes?.map(({ data }) => data)))
 
 export function useRunning(draft: string, definition: Definition, first: string | undefined) {
   const { ids, runs, take, addTrial } = useRuns(draft, first)
+  /** Runs from here that had not ended when the next began: their questions still stand in Decisions. */
+  const [earlier, setEarlier] = useState<string[]>([])
   const [item, setItem] = useState(0)
   const [asking, setAsking] = useState<Asking>()
   const [isStarting, setStarting] = useState(false)
@@ -84,8 +88,10 @@ export function useRunning(draft: string, definition: Definition, first: string 
           ]
     const { id } = await post<Execution>(path, { ...body, idempotency_key: keyOf([body, starts.current]) })
     starts.current++
-    if (isWhole) take(id)
-    else addTrial(id, wish.step, wish.kind === "up to")
+    if (!isWhole) return addTrial(id, wish.step, wish.kind === "up to")
+    const own = live.filter((run) => !run.foreign).map(({ execution }) => execution.id)
+    setEarlier((before) => [...new Set([...before, ...own])].slice(-EARLIER_MAX))
+    take(id)
   }
 
   /** A run sends what it has; a correction asks unless nothing of it can have been sent before, a trial always. */
@@ -124,14 +130,11 @@ export function useRunning(draft: string, definition: Definition, first: string 
     setStarting(false)
   }
   const live = runs.filter(({ execution }) => !ENDED.has(execution.status))
-  const stop = () =>
+  const stop = (those = live.map(({ execution }) => execution.id)) =>
     attempt("Cancelling", () =>
-      Promise.all(
-        live.map(({ execution }) =>
-          post(at("executions", execution.id, "cancel"), { reason: "from the editor" }),
-        ),
-      ),
+      Promise.all(those.map((id) => post(at("executions", id, "cancel"), { reason: "from the editor" }))),
     )
+  const forget = useCallback((id: string) => setEarlier((before) => before.filter((one) => one !== id)), [])
 
   const looks = useMemo(() => {
     const found = new Map<string, Partial<StepData>>()
@@ -140,7 +143,7 @@ export function useRunning(draft: string, definition: Definition, first: string 
         status,
         took,
         attempt,
-        note: waitsFor,
+        note: waitsFor === `signal approval:${id}` ? "waits for an answer" : waitsFor,
         runs: rounds?.join("/"),
         value: value === undefined ? undefined : brief(value),
         error: error?.message.replace(/^(error executing node \S+|\w+\.\S+): /, ""), // where, the canvas says itself
@@ -171,6 +174,8 @@ export function useRunning(draft: string, definition: Definition, first: string 
     begin,
     started,
     stop,
+    earlier: earlier.filter((id) => !ids.includes(id)),
+    forget,
     asking,
     setAsking,
   }
