@@ -212,3 +212,23 @@ def test_forms_are_filled_without_json_and_keep_what_they_do_not_know(editor: Pa
     assert steps["call"]["data"]["method"] == '{{ "GET" }}'
     assert steps["call"]["data"]["headers"] == {"X-Shop": "7"}
     assert steps["call"]["policy"] == {"retry": {"max_attempts": 5}}
+
+
+def test_values_that_come_late_do_not_push_the_field_out_of_sight(editor: Page) -> None:
+    editor.set_viewport_size({"width": 390, "height": 780})
+    held = []
+    editor.route("**/v1/trials:look", lambda route: held.append(route))
+    draw(
+        editor,
+        {"id": "order", "type": "set", "data": {"values": {}}},
+        {"id": "total", "type": "expression", "data": {"expression": "1"}},
+        _samples={"results": {"order": dict.fromkeys("abcdefg", 1)}},
+    )
+    with editor.expect_request("**/v1/trials:look"):
+        choose(editor, "total")
+    field(editor, "expression *").focus()
+    expect(field(editor, "expression *")).to_be_in_viewport()
+    for route in held:
+        route.continue_()
+    expect(seen(editor, "input.g")).to_be_attached()
+    expect(field(editor, "expression *")).to_be_in_viewport()
