@@ -343,7 +343,7 @@ def test_where_several_decide_it_says_who_has_agreed_and_how_many_are_missing(
 
 
 REASONS = {
-    "signal": r"manager waiting for signal approval:manager .*Decide…",
+    "signal": r"manager waiting for an answer since .*Decide…",
     "no_worker": r"render no live worker takes queue gpu with gpu=yes",
     "breaker": r"carrier breaker open for host 127\.0\.0\.1:",
     "rate": r"send .*rate",

@@ -89,7 +89,7 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
             <button className="link strong" onClick={() => onChoose(reason.step)}>
               {reason.step}
             </button>{" "}
-            {reason.text} <Remedy reason={reason} execution={execution.id} onSignal={onSignal} />
+            {wordsOf(reason)} <Remedy reason={reason} execution={execution.id} onSignal={onSignal} />
           </li>
         ))}
         {hidden > 0 && (
@@ -107,6 +107,10 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
 }
 
 /** What helps, where it can be done from here; else the words of the node. */
+/** Whoever is shown *Decide…* has no use for the name of the signal. */
+const wordsOf = ({ text, step }: Reason) =>
+  text.replace(`waiting for signal approval:${step} `, "waiting for an answer ")
+
 function Remedy({
   reason,
   execution,
