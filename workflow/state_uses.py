@@ -13,6 +13,7 @@ class StateUse(NamedTuple):
     step: int
     reads: frozenset[str]
     changes: frozenset[str]
+    behind: int  # bit set of the steps that succeed for certain where this one runs
 
 
 class Carried(NamedTuple):
@@ -27,13 +28,25 @@ def first_carried(before: Sequence[StateUse], after: Sequence[StateUse]) -> Carr
     for use in before:
         for name in sorted(use.changes):
             writers.setdefault(name, use.step)
+    anew = dict.fromkeys(writers, 0)  # name -> bit set of the steps `after` that change it
     found = []
     for use in after:
         found += [
             Carried(name, writer, use.step)
             for name, writer in writers.items()
-            if name in use.reads or f"any {name.split(' ', 1)[0]}" in use.reads
+            if (name in use.reads or f"any {name.split(' ', 1)[0]}" in use.reads)
+            and not anew[name] & use.behind
         ]
-        for name in use.changes:
-            writers.pop(name, None)
+        for name in use.changes & anew.keys():
+            anew[name] |= 1 << use.step
     return min(found, key=lambda each: each.writer, default=None)
+
+
+def readers_of_inputs(before: Sequence[StateUse], after: Sequence[StateUse]) -> list[int]:
+    """Steps `after` that may read an input as `context.x`: the state has the inputs that it was begun with."""
+    changed = {name for use in before for name in use.changes}
+    return [
+        use.step
+        for use in after
+        if any(name == "any context" or name.startswith("context ") for name in use.reads - changed)
+    ]

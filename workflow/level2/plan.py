@@ -14,8 +14,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache
+from functools import lru_cache, reduce
 from itertools import pairwise
+from operator import and_
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -484,19 +485,49 @@ class _Compiler:
         self.state_steps = {step_id for step_id, _ in touching}
         rooted = sorted({self._rooted(step_id) for step_id, _ in touching}, key=self.number.__getitem__)
         self.state_steps.update(rooted)
-        for step_id, touches in touching:
-            step = self.steps[step_id]
-            reads = set(self._reads_of_state(step, writers)) | {
-                name for name, writes in touches.items() if not writes or step.type in _ADDING_TYPES
-            }
-            changes = {name for name, writes in touches.items() if writes}
-            self.state_uses.append(
-                StateUse(self.number[self._rooted(step_id)], frozenset(reads), frozenset(changes))
-            )
+        self._note_state_uses(order)
         return list(pairwise(rooted))
 
-    def _reads_of_state(self, step: Step, writers: set[str]) -> dict[str, bool]:
-        """Names that its expressions may read and somebody writes; "any variable" when they may read each."""
+    def _note_state_uses(self, order: Sequence[str]) -> None:
+        behind = self._succeeded(order)
+        hiding = {
+            name
+            for step in self.steps.values()
+            if step.type == "context_variable"
+            for name in self._touches(step)
+        }
+        for step_id in order:
+            step, rooted = self.steps[step_id], self._rooted(step_id)
+            touches = self._touches(step)
+            reads = set(self._reads_of_state(step, None)) | {
+                name
+                for name, writes in touches.items()
+                if not writes or _adds(step) or (step.type == "context_constant" and name in hiding)
+            }
+            changes = frozenset(name for name, writes in touches.items() if writes)
+            if reads or changes:
+                self.state_uses.append(
+                    StateUse(self.number[rooted], frozenset(reads), changes, behind[rooted])
+                )
+
+    def _succeeded(self, order: Sequence[str]) -> dict[str, int]:
+        """step -> bit set of the steps that succeed on every way to it, or in every execution that goes on."""
+        incoming: dict[str, list[FlowEdge]] = {}
+        for edge in self.flows:
+            incoming.setdefault(edge.target, []).append(edge)
+        caught = {edge.source for edge in self.flows if self._is_error_edge(edge)}
+        always, found = 0, dict.fromkeys(order, 0)
+        for step_id in order:
+            edges = incoming.get(step_id, ())
+            ways = [found[e.source] | (not self._is_error_edge(e)) << self.number[e.source] for e in edges]
+            found[step_id] = reduce(and_, ways) if ways else 0
+            runs = not edges or any(e.handle is None and always >> self.number[e.source] & 1 for e in edges)
+            if runs and step_id not in caught:
+                always |= 1 << self.number[step_id]
+        return {step_id: steps | always for step_id, steps in found.items()}
+
+    def _reads_of_state(self, step: Step, writers: set[str] | None) -> dict[str, bool]:
+        """Names that its expressions may read, of `writers` if given; "any variable" when they may read each."""
         touches: dict[str, bool] = {}
         for expression in step.data.expressions if isinstance(step.data, Data) else ():
             for kind, root in (("variable", "variables"), ("context", "context")):
@@ -504,7 +535,9 @@ class _Compiler:
                     continue
                 fields = _fields_read(expression.text, root)
                 names = [f"any {kind}"] if fields is None else [f"{kind} {field!r}" for field in fields]
-                touches |= dict.fromkeys([name for name in names if fields is None or name in writers], False)
+                if fields is not None and writers is not None:
+                    names = [name for name in names if name in writers]
+                touches |= dict.fromkeys(names, False)
         return touches
 
     def _rooted(self, step_id: str) -> str:
@@ -760,6 +793,13 @@ def _with_edges(segments: Sequence[SegmentPlan], edges: Sequence[Edge]) -> tuple
         msgspec.structs.replace(segment, edges_in=tuple(edges_in[at]), edges_out=tuple(edges_out[at]))
         for at, segment in enumerate(segments)
     )
+
+
+def _adds(step: Step) -> bool:
+    """Whether it goes on from what the counter or the accumulator has."""
+    data = step.data or {}
+    begins_anew = data.get("counter_op") == "reset" or type(data.get("initial_value")) in (int, float)
+    return step.type == "accumulator" or (step.type == "counter" and not begins_anew)
 
 
 def _fields_read(text: str, root: str) -> set[str] | None:

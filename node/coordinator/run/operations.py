@@ -9,7 +9,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.state.journal import Entry, Kind, operation_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import PHASE_MASK, Execution, Phase, Stage, scope_at
-from workflow.state_uses import StateUse, first_carried
+from workflow.state_uses import StateUse, first_carried, readers_of_inputs
 
 OPERATIONS_KEPT_MAX: Final = 16
 """Keys of operations that an execution remembers: repetitions come within seconds."""
@@ -102,15 +102,9 @@ def forked(
         )
     if program.level == 1 and kept and program.segments[segment].shared_state and origin.shared is None:
         return "the shared state of the steps is not kept any more: fork from the first step"
-    ran = [use for use in state_uses if _is_done(origin, program, segment_of(program, use.step))]
-    before = [use for use in ran if segment_of(program, use.step) in kept]
-    again = [use for use in state_uses if segment_of(program, use.step) not in kept]
-    carried = first_carried(before, again)
-    if carried is not None and (origin.shared is None or any(use.changes for use in ran if use in again)):
-        return (
-            f"step {ids[carried.reader]} reads {carried.name} as step {ids[carried.writer]} has left it, and shared "
-            f"state is kept only for the point where an execution stands or has failed: fork from {ids[carried.writer]}"
-        )
+    needs_state = _needs_state(origin, program, kept, state_uses, inputs not in (None, origin.context))
+    if isinstance(needs_state, str):
+        return needs_state
     outputs = {s: origin.outputs[s] for k in kept for s in program.segments[k].steps if s in origin.outputs}
     for name, value in results.items():
         if name not in ids or ids.index(name) not in outputs:
@@ -151,7 +145,7 @@ def forked(
         tags=origin.tags,
         tenant=origin.tenant,
         journal=journal,
-        shared=origin.shared if carried or (program.level == 1 and kept) else None,
+        shared=origin.shared if needs_state or (program.level == 1 and kept) else None,
         timeout_s=origin.timeout_s,
         chosen=chosen or None,
         origin=origin.id,
@@ -159,6 +153,30 @@ def forked(
         started_by=origin.started_by,
         by_admin=origin.by_admin,
     )
+
+
+def _needs_state(
+    origin: Execution, program: Program, kept: set[int], uses: Sequence[StateUse], has_other_inputs: bool
+) -> bool | str:
+    """Whether a fork at level 2 takes the shared state of its origin; or why that is needed and will not do."""
+    ids = program.plan.step_ids
+    segments = {step: segment for segment in program.segments for step in segment.steps}
+    ran = {step for step in origin.outputs if _is_settled(origin, program, segments[step].index)}
+    before = [use for use in uses if segments[use.step].index in kept and use.step in ran]
+    again = [use for use in uses if segments[use.step].index not in kept]
+    carried = first_carried(before, again)
+    if carried is None:
+        return False
+    writer = ids[carried.writer]
+    need = f"step {ids[carried.reader]} reads {carried.name} as step {writer} has left it"
+    if origin.shared is None or any(use.changes and use.step in ran for use in again):
+        kept_for = "the point where an execution stands or has failed"
+        return f"{need}, and shared state is kept only for {kept_for}: fork from {writer}"
+    stale = [step for step in readers_of_inputs(before, again) if segments[step].shared_state]
+    if has_other_inputs and stale:
+        why = f"step {ids[stale[0]]} reads inputs as context, which that state has as they were"
+        return f"{need}, and {why}: fork from {writer}"
+    return True
 
 
 def _skipped(entry: Entry, program: Program) -> int:
@@ -175,10 +193,6 @@ def _root(program: Program) -> list[int]:
 
 def _is_settled(x: Execution, program: Program, segment: int) -> bool:
     return x.phases[program.local[segment]] & PHASE_MASK in (Phase.DONE, Phase.SKIPPED)
-
-
-def _is_done(x: Execution, program: Program, segment: int) -> bool:
-    return x.phases[program.local[segment]] & PHASE_MASK == Phase.DONE
 
 
 def _before(x: Execution, program: Program, segment: int) -> set[int]:

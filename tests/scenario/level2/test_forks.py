@@ -87,3 +87,77 @@ async def test_a_fork_that_sets_what_it_reads_needs_no_earlier_state(name: str) 
         )
         await it.engine.operate(done.id, Fork(FORK, "five"))
         assert output(await it.end(FORK)) == 5
+
+
+async def test_other_inputs_are_not_hidden_by_those_in_the_state() -> None:
+    """The state has the inputs that it was begun with, as context constants."""
+    use = node("use", "expression", expression="variables.rate * context.by")
+    async with level2() as it:
+        failed = await it.end((await it.start(row(TEN, sets("keep", "rate"), DIVIDE, use))).id)
+        with pytest.raises(Conflict, match=r"step use reads inputs as context.*fork from keep"):
+            await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
+        await it.engine.operate(failed.id, Fork(FORK, "keep", inputs=BY_TWO))
+        assert output(await it.end(FORK)) == 20
+
+
+def branching(*ways: str) -> dict[str, Any]:
+    steps = [TEN, sets("keep", "rate"), DIVIDE, node("big", "condition", condition="input > 5")]
+    others = [
+        node("five", "number", value=5),
+        sets("again", "rate"),
+        node("use", "expression", expression="variables.rate"),
+    ]
+    flow = row(*steps)
+    return flow | {"nodes": flow["nodes"] + others, "edges": flow["edges"] + edges("five>again", *ways)}
+
+
+async def test_a_variable_that_only_one_branch_sets_anew_is_taken_along() -> None:
+    flow = branching("big.true>five", "again>use", "big.false>use")
+    async with level2() as it:
+        failed = await it.end((await it.start(flow)).id)
+        await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
+        assert output(await it.end(FORK)) == 10
+        with pytest.raises(Conflict, match="fork from keep"):
+            await it.engine.operate(FORK, Fork("g" * 26, "big"))
+
+
+@pytest.mark.parametrize(
+    "ways", [("big.false>five", "again>use"), ("big>five", "again>use", "big>use")], ids=["behind", "beside"]
+)
+async def test_a_variable_that_is_set_anew_whenever_it_is_read_is_not_missed(ways) -> None:
+    async with level2() as it:
+        done = await it.run(branching(*ways), {"by": 2})
+        await it.engine.operate(done.id, Fork(FORK, "big"))
+        assert output(await it.end(FORK)) == 5
+
+
+@pytest.mark.parametrize(
+    ("data", "value"), [({"counter_op": "reset"}, 0), ({"counter_op": "increment", "initial_value": 7}, 8)]
+)
+async def test_a_counter_that_begins_anew_needs_no_earlier_state(data, value) -> None:
+    async with level2() as it:
+        done = await it.run(row(TEN, counts("one"), node("anew", "counter", **data)))
+        await it.engine.operate(done.id, Fork(FORK, "anew"))
+        assert output(await it.end(FORK))["value"] == value
+
+
+async def test_a_constant_does_not_take_the_place_of_a_context_variable() -> None:
+    one, other = (
+        node(kind, f"context_{kind}", context_name="n", context_value=kind)
+        for kind in ("variable", "constant")
+    )
+    async with level2() as it:
+        done = await it.run(row(one, other, node("use", "expression", expression="context.n")))
+        assert output(done) == "variable"
+        with pytest.raises(Conflict, match="fork from variable"):
+            await it.engine.operate(done.id, Fork(FORK, "constant"))
+
+
+async def test_what_a_task_has_counted_before_it_failed_is_counted_once() -> None:
+    divide = node("divide", "expression", expression="variables.rate / inputs.by")
+    flow = row(TEN, sets("keep", "rate"), counts("one"), divide, counts("two"))
+    flow["nodes"][2:4] = [counts("one"), divide]  # in one task
+    async with level2() as it:
+        failed = await it.run(flow)
+        await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
+        assert output(await it.end(FORK))["value"] == 2
