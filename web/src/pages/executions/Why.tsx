@@ -106,11 +106,11 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
   )
 }
 
-/** What helps, where it can be done from here; else the words of the node. */
 /** Whoever is shown *Decide…* has no use for the name of the signal. */
 const wordsOf = ({ text, step }: Reason) =>
   text.replace(`waiting for signal approval:${step} `, "waiting for an answer ")
 
+/** What helps, where it can be done from here; else the words of the node. */
 function Remedy({
   reason,
   execution,
