@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Callable
 from itertools import pairwise
 from typing import Any
 
@@ -214,21 +215,39 @@ def test_forms_are_filled_without_json_and_keep_what_they_do_not_know(editor: Pa
     assert steps["call"]["policy"] == {"retry": {"max_attempts": 5}}
 
 
-def test_values_that_come_late_do_not_push_the_field_out_of_sight(editor: Page) -> None:
+def held(page: Page, address: str) -> Callable[[], None]:
+    """Requests to it wait until what this gives is called."""
+    waiting, gone = [], []
+    page.route(address, lambda route: route.continue_() if gone else waiting.append(route))
+
+    def let_go() -> None:
+        gone.append(True)
+        for route in waiting:
+            route.continue_()
+
+    return let_go
+
+
+def test_what_comes_late_does_not_push_the_field_out_of_sight(editor: Page) -> None:
     editor.set_viewport_size({"width": 390, "height": 780})
-    held = []
-    editor.route("**/v1/trials:look", lambda route: held.append(route))
+    let_look = held(editor, "**/v1/trials:look")
+    let_check = held(editor, "**/v1/workflows:validate")
     draw(
         editor,
         {"id": "order", "type": "set", "data": {"values": {}}},
         {"id": "total", "type": "expression", "data": {"expression": "1"}},
         _samples={"results": {"order": dict.fromkeys("abcdefg", 1)}},
     )
-    with editor.expect_request("**/v1/trials:look"):
-        choose(editor, "total")
-    field(editor, "expression *").focus()
-    expect(field(editor, "expression *")).to_be_in_viewport()
-    for route in held:
-        route.continue_()
+    choose(editor, "total")
+    written = field(editor, "expression *")
+    written.focus()
+    let_look()
     expect(seen(editor, "input.g")).to_be_attached()
-    expect(field(editor, "expression *")).to_be_in_viewport()
+    expect(written).to_be_in_viewport(ratio=0.9)
+    let_check()
+    expect(editor.locator(".verdict")).to_have_attribute("aria-busy", "false")
+    expect(written).to_be_in_viewport(ratio=0.9)
+
+    editor.get_by_role("complementary", name="Properties").evaluate("(panel) => panel.scrollTo(0, 0)")
+    editor.evaluate("() => new Promise((done) => requestAnimationFrame(() => setTimeout(done, 50)))")
+    expect(written).not_to_be_in_viewport()  # who scrolls is not taken back

@@ -3,6 +3,7 @@
 import { Trash2 } from "lucide-react"
 import type { ReactNode, SyntheticEvent } from "react"
 import { useEditing } from "./editing"
+import { keepInSight } from "./inSight"
 
 export function Panel({
   title,
@@ -20,6 +21,7 @@ export function Panel({
   }
   return (
     <aside
+      ref={keepInSight}
       className="panel beside"
       aria-label="Properties"
       onClickCapture={settleAt("button")}

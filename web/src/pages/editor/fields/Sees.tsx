@@ -1,17 +1,7 @@
 /** What the chosen step gets, as a tree from which values are taken into its fields. */
 
 import { ChevronRight } from "lucide-react"
-import {
-  type KeyboardEvent,
-  memo,
-  type ReactNode,
-  useEffect,
-  useId,
-  useLayoutEffect,
-  useMemo,
-  useRef,
-  useState,
-} from "react"
+import { type KeyboardEvent, memo, type ReactNode, useEffect, useId, useMemo, useRef, useState } from "react"
 import type { Json } from "../../../api"
 import { brief, count } from "../../../format"
 import { Fold, say } from "../../../parts/basics"
@@ -38,16 +28,8 @@ export function Sees({ actions, children }: SeesProps) {
   const roots = useMemo(() => (look ? rootsOf(look, values.known.level) : []), [look, values.known.level])
   const missing = look?.missing ?? []
   const others = missing.length > NAMED_MAX ? ` and ${count(missing.length - NAMED_MAX)} more` : ""
-  // The first values take room above the field that somebody may be typing in already.
-  const section = useRef<HTMLElement>(null)
-  const isTold = !!look || !!refusal
-  useLayoutEffect(() => {
-    const focused = document.activeElement
-    if (isTold && section.current!.parentElement!.contains(focused))
-      focused!.scrollIntoView({ block: "nearest" })
-  }, [isTold])
   return (
-    <section className="sees" aria-label="What it gets" ref={section}>
+    <section className="sees" aria-label="What it gets">
       <Fold title="What it gets" open>
         {actions && <div className="line">{actions}</div>}
         {roots.length > 0 && <Tree roots={roots} hands={values.hands} level={values.known.level} />}
