@@ -19,7 +19,6 @@ from tests.node_process import NodeProcess
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 WORKERS = int(os.environ.get("THAIYYAL_WORKERS", "100" if SOAK else "10"))
-STAGGER_S = 2.0 if SOAK else 0.75  # a node's start is about a second of one core
 QUIET_S = 120.0 if SOAK else 15.0
 CONVERGED_WITHIN_S = 5.0
 OPTIONS = ("--slots", "1", "--load", "tests.process.cluster_steps")
@@ -30,12 +29,9 @@ pytestmark = pytest.mark.timeout(900 if SOAK else 240)
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with running_cluster(tmp_path_factory.mktemp("many"), voters=VOTERS, options=OPTIONS) as formed:
-        began = time.monotonic()
         for number in range(WORKERS):
-            formed.add(f"w{number}", start=False).launch()
-            time.sleep(max(0.0, began + (number + 1) * STAGGER_S - time.monotonic()))
-        for number in range(WORKERS):
-            node = formed.nodes[f"w{number}"]
+            node = formed.add(f"w{number}", start=False)
+            node.launch()
             node.address = node.wait_event("node.ready")["api"]
             formed.note(f"w{number}")
         yield formed
