@@ -491,6 +491,29 @@ async def test_timers_fire_rightly_after_a_failover_to_a_node_whose_wall_clock_i
             assert 0.0 <= loop.time() - due < 0.1
 
 
+@pytest.mark.parametrize("step_s", [7200.0, -7200.0])
+@virtual
+async def test_a_leader_that_is_elected_again_goes_on_with_its_time_whatever_its_wall_clock_has_done(
+    tmp_path, step_s
+):
+    timer = make_plan([Seg(effect="wait")], name="timer")
+
+    def behave(task):
+        return waits(timer, 0, duration_s=60.0) if task.resume is None else done(timer, 0)
+
+    async with cluster_of(tmp_path, {"timer": timer}, voters=1, behave=behave) as cluster:
+        loop = asyncio.get_running_loop()
+        id = await cluster.start("timer")
+        due = loop.time() + 60.0
+        await asyncio.sleep(40)
+        cluster.nodes["v1"].coordinator.clock.wall_offset += step_s
+        cluster.depose()
+        await asyncio.sleep(2)  # and nobody else leads meanwhile
+        cluster.elect("v1")
+        await cluster.ended(id)
+        assert 0.0 <= loop.time() - due < 0.1
+
+
 @virtual
 async def test_what_came_due_while_the_machine_slept_is_noticed_within_a_second_of_waking(tmp_path):
     wait = make_plan([Seg(effect="wait")], name="wait")
