@@ -28,6 +28,7 @@ uses_max: Final = 256
 BY_THE_NODE: Final = "this node refuses it: "
 """What a verdict's problem begins with when the no is not that of a rule, but of the operator or of a bound."""
 
+_JUDGES_MAX: Final = 10_000  # tenants; then their rules are compiled anew
 _ACTION_FOR: Final[dict[Asked, StepAction]] = {
     "secret": "secret",
     "token": "identity",
@@ -213,6 +214,7 @@ class Door:
         self._kept = kept
         self._serves: dict[Asked, Serves] = {"secret": self.kept_secret}
         self._linked: Linked | None = None
+        self._judges: dict[str, tuple[tuple[str, ...], StepJudge]] = {}  # by tenant, with their texts
         self._listeners: list[Callable[[Use], None]] = []
         self._hear_failures: list[Callable[[Visit, str, str], None]] = []
         self.connections = 0  # open ones through all walls
@@ -265,12 +267,19 @@ class Door:
     def judge(self, tenant: str) -> StepJudge | None:
         """By the newest rules that are known here; None: there are none."""
         texts = self._kept.rule_texts(tenant)
-        return _judge_of(texts) if texts else None
+        if not texts:
+            return None
+        known = self._judges.get(tenant)
+        if known is None or known[0] != texts:
+            if len(self._judges) >= _JUDGES_MAX:
+                self._judges.clear()
+            known = self._judges[tenant] = texts, _judge_of(texts)
+        return known[1]
 
     def rules_connections(self, tenant: str) -> bool:
         """Does a rule for it name `connect`?"""
         judge = self.judge(tenant)
-        return judge is not None and "connect" in judge.ruled
+        return judge is not None and judge.has_walls
 
     def verdict(
         self, visit: Visit, step: str, action: StepAction, thing: str, *, is_public: bool = False
@@ -349,4 +358,5 @@ def reason_of(verdict: Verdict) -> str:
     return verdict.problem if verdict.problem.startswith(BY_THE_NODE) else why_not(verdict)
 
 
-_judge_of: Final = lru_cache(maxsize=256)(StepJudge)
+_judge_of: Final = lru_cache(maxsize=16)(StepJudge)
+"""Tenants that have only the rules of all share one."""
