@@ -369,7 +369,14 @@ def _between_names(piece: str) -> str:
     if "#" in piece:
         return "# means nothing here: a comment begins with //"
     odd = next((each for each in piece if _is_unseen(each) and not each.isspace()), None)
-    return "" if odd is None else f"there is {_named(odd)}, which cannot be seen: delete it"
+    if odd is not None:
+        return f"there is {_named(odd)}, which cannot be seen: delete it"
+    odd = next((each for each in piece if not each.isascii() and not each.isspace()), None)
+    return (
+        ""
+        if odd is None
+        else f"there is {_named(odd)}: outside of quotes and comments Cedar takes only ASCII"
+    )
 
 
 def _curly(piece: str) -> str:

@@ -163,6 +163,11 @@ def test_no_rule_is_lost_in_a_comment_that_an_editor_shows_as_ended(end: str) ->
         (f"\ufeff{WALL}", "U+FEFF"),
         (f"\x1b[31m{WALL}", "U+001B"),
         (f"# the wall\n{WALL}", "a comment begins with //"),
+        (
+            "forbid (prìncipal, action, resource);",
+            "U+00EC (latin small letter i with grave): outside of quotes",
+        ),
+        ("forbid (principal, action, resource)\uff1b", "U+FF1B (fullwidth semicolon)"),
     ],
 )
 def test_what_was_pasted_with_a_rule_is_named(text: str, said: str) -> None:
