@@ -10,13 +10,15 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from types import TracebackType
-from urllib.error import HTTPError, URLError
-from urllib.request import Request, urlopen
+from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 
+from tests import login
 from tests.cluster_load import Load, check_engines, check_logs, kill, restart
 from tests.cluster_process import Cluster, eventually, running_cluster
 from tests.ledger import Ledger, ledger
@@ -80,26 +82,30 @@ class PlainClient:
         while not self._stopped.wait(0.03):
             number += 1
             body = json.dumps({"workflow": SUM, "inputs": {"n": number}, "wait_s": 20}).encode()
-            request = Request(self._address + "/v1/executions", data=body, method="POST")
-            request.add_header("Content-Type", "application/json")
             try:
-                with urlopen(request, timeout=40) as answer:
-                    view = json.loads(answer.read())
-            except HTTPError as error:
-                problem = json.loads(error.read())
-                if error.code == 503 and problem["code"] == "unavailable" and "starting" in problem["detail"]:
-                    self.not_ready += 1  # nothing was accepted; /readyz says the same to balancers
-                else:
-                    self.failures.append(f"{error.code} {problem}")
-            except (URLError, ConnectionError, http.client.HTTPException) as error:
+                status, answer = self._post(body)
+            except (OSError, http.client.HTTPException) as error:
                 self.not_connected += 1
-                reason = getattr(error, "reason", error)
-                if not isinstance(reason, ConnectionError | http.client.RemoteDisconnected):
+                if not isinstance(error, ConnectionError):
                     self.failures.append(repr(error))
+                continue
+            if status == 503 and answer["code"] == "unavailable" and "starting" in answer["detail"]:
+                self.not_ready += 1  # nothing was accepted; /readyz says the same to balancers
+            elif status >= 300:
+                self.failures.append(f"{status} {answer}")
             else:
                 self.answered += 1
-                if view["status"] != "completed" or view["final_output"] != number + 1:
-                    self.failures.append(json.dumps(view)[:500])
+                if answer["status"] != "completed" or answer["final_output"] != number + 1:
+                    self.failures.append(json.dumps(answer)[:500])
+
+    def _post(self, body: bytes) -> tuple[int, Any]:
+        """The credential is read once the node has taken the connection: it writes a new one at each start."""
+        with closing(http.client.HTTPConnection(urlsplit(self._address).netloc, timeout=40)) as connection:
+            connection.connect()
+            headers = {"Content-Type": "application/json", **login.headers(self._address)}
+            connection.request("POST", "/v1/executions", body, headers)
+            answer = connection.getresponse()
+            return answer.status, json.loads(answer.read())
 
 
 def payments(cluster: Cluster, sink: Ledger, name: str, executions: int, *, pause_s: float) -> Load:
