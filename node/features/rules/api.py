@@ -41,14 +41,16 @@ from node.features.rules.questions import (
     TakeRole,
     read_rules,
 )
-from node.features.rules.steps import explain_step, notes_on, step_named, thing_named
+from node.features.rules.steps import explain_step, notes_on, step_named, steps_named, thing_named
 from node.rights.judge import CLUSTER, SENT_ALONG, TENANT, Thing, Verdict
 from node.rights.permissions import ROLES, RULES, Permission
 from node.rights.rules import BUILT_IN, rules_bytes_max, rules_of
 from node.rights.step_schema import STEP_THINGS
-from node.rights.steps import StepAction, StepName
+from node.rights.steps import StepAction
 
 TAG: Final = "access"
+_LOOKED_UP_MAX: Final = 100
+"""Workflows that a text names: each is a question to the leader."""
 
 
 class RulesBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -148,7 +150,10 @@ async def plan_rules(call: Call) -> AnyReply:
     callers = {each.who for each in past.calls}
     document = {
         "since": time_text(past.since),
-        "notes": await asyncio.to_thread(notes_on, [everywhere, fields.text]),
+        "notes": [
+            *await asyncio.to_thread(notes_on, [everywhere, fields.text]),
+            *await _unknown_in(call, fields.text),
+        ],
         "calls": sum(each.count for each in past.calls),
         "without_groups": len({each for each in callers if each.startswith("jwt:")} - past.groups.keys()),
         "changes": [
@@ -203,6 +208,8 @@ async def _rules_reply(call: Call, owner: str, found: RuleText) -> Reply:
         with suppress(ThaiyyalError):  # the rules are in force, whether or not more can be said of them
             above = "" if owner == ALL else (await call.ask(GetRules(ALL))).text
             notes = await asyncio.to_thread(notes_on, [above, found.text])
+            if owner != ALL:
+                notes += await _unknown_in(call, found.text)
     document = {
         "notes": notes,
         "text": found.text,
@@ -300,7 +307,8 @@ async def _explain_step(call: Call, asked: Mapping[str, str]) -> Reply:
     await call.check(Permission.WORKFLOWS, Thing("Workflow", who.workflow or SENT_ALONG.name))
     texts = [text for owner in (ALL, who.tenant) if (text := (await call.ask(GetRules(owner))).text)]
     found = await asyncio.to_thread(explain_step, texts, who, action, thing)
-    return _rights_reply(str(who), found.verdict, notes=[*await _if_unknown(call, who), *found.notes])
+    unknown = await _if_unknown(call, who.workflow, [who.step]) if who.workflow else []
+    return _rights_reply(str(who), found.verdict, notes=[*unknown, *found.notes])
 
 
 class _Step(Struct):
@@ -311,23 +319,27 @@ class _Steps(Struct):
     nodes: list[_Step] = []
 
 
-async def _if_unknown(call: Call, who: StepName) -> list[str]:
-    """A slip in the name would else read as a refusal."""
-    if not who.workflow:
-        return []
+async def _unknown_in(call: Call, text: str) -> list[str]:
+    """Of the names in the tenant's rules about steps: a `forbid` with a slip in one holds nobody back."""
+    named = list((await asyncio.to_thread(steps_named, text)).items())[:_LOOKED_UP_MAX]
+    return [note for workflow, steps in named for note in await _if_unknown(call, workflow, steps)]
+
+
+async def _if_unknown(call: Call, workflow: str, steps: Sequence[str]) -> list[str]:
+    """What there is not of these: a slip in a name would else read as a refusal."""
     try:
         with acting_as(replace(call.caller, asks="")):  # it was judged, and by another permission
-            found = await call.ask(GetWorkflow(who.workflow))
-        steps = msgspec.json.decode(found.payload or b"{}", type=_Steps).nodes
+            found = await call.ask(GetWorkflow(workflow))
+        known = {step.id for step in msgspec.json.decode(found.payload or b"{}", type=_Steps).nodes}
     except NotFound:
-        return [f"no workflow {who.workflow} is registered"]
+        return [f"no workflow {workflow} is registered"]
     except msgspec.MsgspecError:
         return []
-    return (
-        []
-        if _Step(who.step) in steps
-        else [f"version {found.version} of {who.workflow} has no step {who.step}"]
-    )
+    return [
+        f"version {found.version} of {workflow} has no step {step}"
+        for step in dict.fromkeys(steps)
+        if step not in known
+    ]
 
 
 def _rights_reply(

@@ -40,6 +40,17 @@ def step_named(tenant: str, text: str) -> StepName:
     return StepName(tenant, "" if workflow == SENT_ALONG.name else workflow, unquote(step))
 
 
+def steps_named(text: str) -> dict[str, list[str]]:
+    """The workflows that the rules about steps name, each with those of its steps that they name."""
+    found: dict[str, list[str]] = {}
+    for policy in filter(is_about_steps, merged([text]).values()):
+        for kind, id in entities_in(policy):
+            workflow, _, step = id.partition("/") if kind == "Step" else (id, "", "")
+            if kind in ("Step", "Workflow") and workflow != SENT_ALONG.name:
+                found.setdefault(workflow, []).extend([unquote(step)] if step else [])
+    return found
+
+
 def thing_named(action: StepAction, text: str) -> str:
     """As rules spell it. Raises ValueError."""
     if action == "connect":

@@ -178,6 +178,25 @@ async def test_rules_are_listed_with_what_they_are_about_and_with_what_may_surpr
     assert ["no rule permits `secret`" in note for note in planned["notes"]] == [True]
 
 
+async def test_a_name_that_no_workflow_or_step_has_is_noted(node):
+    text = "".join(
+        f'permit (principal {who}, action == Action::"secret", resource);'
+        for who in (
+            'in Workflow::"refnud"',
+            'in Workflow::"refund"',
+            '== Step::"refund/pay_out"',
+            '== Step::"refund/pay%2Fout"',
+            '== Step::"refnud/pay_out"',
+            'in Workflow::"inline"',
+        )
+    )
+    noted = ["no workflow refnud is registered", "version 2 of refund has no step pay/out"]
+    assert (await ask(node, ADA, "POST", "/v1/access/rules:plan", {"text": text}))[1]["notes"] == noted
+    assert (await put(node, text))["notes"] == noted
+    await register(node, "refnud", NAMELESS)
+    assert (await ask(node, ADA, "GET", "/v1/access/rules"))[1]["notes"] == noted[1:]
+
+
 async def test_rules_about_steps_wait_for_a_cluster_whose_nodes_all_know_them():
     async with level2(level=6) as it:
         with pytest.raises(Conflict, match=r"the rule 'bank' is about steps; .*level 7"):
