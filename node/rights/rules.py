@@ -333,15 +333,18 @@ def _misleading(text: str) -> list[tuple[str, str]]:
     """Problems of characters that make a text look other than Cedar reads it, one for each line."""
     found: dict[int, str] = {}
     lines, line, before = text.split("\n"), 1, ""
+    is_in_step = (
+        True  # behind a quote that is not closed, what stands in names is taken for what is between them
+    )
     for piece in _PIECE.findall(text):
         if piece.startswith("//"):
             what = _in_comment(piece)
         elif piece == '"' or (piece.startswith('"') and "\n" in piece):  # not closed where it was meant to be
-            what = _curly(lines[line - 1])
+            what, is_in_step = _curly(lines[line - 1]), False
         elif piece.startswith('"'):
             what = "" if _ABOUT.search(before) else _in_name(piece)
         else:
-            what = _curly(piece) or _between_names(piece)
+            what = _curly(piece) or _between_names(piece) or (_not_ascii(piece) if is_in_step else "")
         if what:
             found.setdefault(line, what)
         line, before = line + piece.count("\n"), piece
@@ -369,8 +372,10 @@ def _between_names(piece: str) -> str:
     if "#" in piece:
         return "# means nothing here: a comment begins with //"
     odd = next((each for each in piece if _is_unseen(each) and not each.isspace()), None)
-    if odd is not None:
-        return f"there is {_named(odd)}, which cannot be seen: delete it"
+    return "" if odd is None else f"there is {_named(odd)}, which cannot be seen: delete it"
+
+
+def _not_ascii(piece: str) -> str:
     odd = next((each for each in piece if not each.isascii() and not each.isspace()), None)
     return (
         ""

@@ -175,6 +175,12 @@ def test_what_was_pasted_with_a_rule_is_named(text: str, said: str) -> None:
     assert (place, said in what) == ("line 2", True), what
 
 
+def test_a_missing_quote_is_not_blamed_on_the_letters_of_a_later_name() -> None:
+    rule = 'forbid (principal == User::"José", action, resource);'
+    text = "\n".join([rule.replace('José"', "ann"), ALL, rule])
+    assert problems(text)[0][0] == "line 1"
+
+
 def test_such_characters_may_stand_where_they_change_nothing() -> None:
     assert len(read(f'// “a\xa0b” # c\n@about("the “wall”,\xa0#1")\xa0{WALL.replace(" ", chr(0xA0))}')) == 1
     assert len(read('forbid (principal in Group::"night\\u{a0}shift", action, resource);')) == 1
