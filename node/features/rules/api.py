@@ -9,9 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Annotated, Any, Final, cast
 
-import msgspec
 from msgspec import Meta, Struct
-from msgspec.structs import replace
 
 from node.api.bodies import ShortText, WorkflowId
 from node.api.openapi.schema import (
@@ -19,14 +17,12 @@ from node.api.openapi.schema import (
     query,
 )
 from node.api.problems import invalid_query
-from node.api.questions import GetWorkflow
 from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import READ_AT_ONCE_BYTES_MAX, Call
-from node.caller import acting_as
 from node.coordinator.state.rights import ALL, RuleText
-from node.errors import AgreementNeeded, NotFound, ThaiyyalError
+from node.errors import AgreementNeeded, ThaiyyalError
 from node.features.rules.openapi import SCHEMAS as SCHEMAS
 from node.features.rules.past import changes
 from node.features.rules.questions import (
@@ -39,6 +35,7 @@ from node.features.rules.questions import (
     ListGrants,
     PutRules,
     TakeRole,
+    UnknownNames,
     read_rules,
 )
 from node.features.rules.steps import explain_step, notes_on, step_named, steps_named, thing_named
@@ -49,8 +46,6 @@ from node.rights.step_schema import STEP_THINGS
 from node.rights.steps import StepAction
 
 TAG: Final = "access"
-_LOOKED_UP_MAX: Final = 100
-"""Workflows that a text names: each is a question to the leader."""
 
 
 class RulesBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -307,39 +302,20 @@ async def _explain_step(call: Call, asked: Mapping[str, str]) -> Reply:
     await call.check(Permission.WORKFLOWS, Thing("Workflow", who.workflow or SENT_ALONG.name))
     texts = [text for owner in (ALL, who.tenant) if (text := (await call.ask(GetRules(owner))).text)]
     found = await asyncio.to_thread(explain_step, texts, who, action, thing)
-    unknown = await _if_unknown(call, who.workflow, [who.step]) if who.workflow else []
+    unknown = await _unknown(call, {who.workflow: [who.step]} if who.workflow else {})
     return _rights_reply(str(who), found.verdict, notes=[*unknown, *found.notes])
-
-
-class _Step(Struct):
-    id: str = ""
-
-
-class _Steps(Struct):
-    nodes: list[_Step] = []
 
 
 async def _unknown_in(call: Call, text: str) -> list[str]:
     """Of the names in the tenant's rules about steps: a `forbid` with a slip in one holds nobody back."""
-    named = list((await asyncio.to_thread(steps_named, text)).items())[:_LOOKED_UP_MAX]
-    return [note for workflow, steps in named for note in await _if_unknown(call, workflow, steps)]
+    return await _unknown(call, await asyncio.to_thread(steps_named, text))
 
 
-async def _if_unknown(call: Call, workflow: str, steps: Sequence[str]) -> list[str]:
-    """What there is not of these: a slip in a name would else read as a refusal."""
-    try:
-        with acting_as(replace(call.caller, asks="")):  # it was judged, and by another permission
-            found = await call.ask(GetWorkflow(workflow))
-        known = {step.id for step in msgspec.json.decode(found.payload or b"{}", type=_Steps).nodes}
-    except NotFound:
-        return [f"no workflow {workflow} is registered"]
-    except msgspec.MsgspecError:
-        return []
-    return [
-        f"version {found.version} of {workflow} has no step {step}"
-        for step in dict.fromkeys(steps)
-        if step not in known
-    ]
+async def _unknown(call: Call, named: dict[str, list[str]]) -> list[str]:
+    """No call fails for want of these notes; a leader of an older release has none."""
+    with suppress(ThaiyyalError):
+        return await call.ask(UnknownNames(named)) if named else []
+    return []
 
 
 def _rights_reply(

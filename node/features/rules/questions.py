@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -21,6 +22,7 @@ from node.rights.judge import CLUSTER, TENANT, UNNAMED, Judge, Thing, Verdict
 from node.rights.permissions import ROLES, Permission, height, role_in
 from node.rights.rules import GRANTS_RULE, THINGS, Rule, RulesInvalid, merged, names_beside, read, rules_of
 from node.rights.wording import rules_named
+from node.tenants import key_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -30,6 +32,8 @@ LEVEL: Final = 5
 STEPS_LEVEL: Final = 7
 """Nodes below it would let steps do what rules about them forbid."""
 GRANT_S_MAX: Final = 30 * 86400.0
+LOOKED_UP_MAX: Final = 100
+"""Workflows of one text: each takes a decision by the rules, on the leader's loop."""
 
 
 class AreGiven(Question[bool], frozen=True, tag=1):
@@ -219,6 +223,36 @@ def _check_keeps_a_way(leader: Coordinator, tenant: str, text: str) -> None:
             f"under these rules {caller.subject} could not change the rules any more ({why}), and perhaps nobody could",
             code="locked_out",
         )
+
+
+class UnknownNames(Question[list[str]], frozen=True, tag=7):
+    """Notes on the workflows and steps that there are not, of these: workflow -> ids of steps. Nothing is told of one
+    that the caller may not read."""
+
+    method = "engine.rights"
+    asked_by = "any node"
+    named: dict[str, list[str]]
+
+    async def answer(self, leader: Coordinator) -> list[str]:
+        caller, state = current_caller(), leader.state
+        if caller is None:
+            return []
+        notes = []
+        for id, steps in islice(self.named.items(), LOOKED_UP_MAX):
+            if leader.rights.verdict(caller, Permission.WORKFLOWS, Thing("Workflow", id)).answer != "yes":
+                continue
+            found = state.workflows.get(key_of(caller.tenant, id))
+            if found is None:
+                notes.append(f"no workflow {id} is registered")
+                continue
+            newest = found.versions[-1]
+            known = set(state.definitions[newest.plan].plan.step_ids)
+            notes += [
+                f"version {newest.version} of {id} has no step {step}" for step in steps if step not in known
+            ]
+        if len(self.named) > LOOKED_UP_MAX:
+            notes.append(f"of the {len(self.named)} workflows that are named, {LOOKED_UP_MAX} were looked up")
+        return notes
 
 
 class GetPast(Question[Past], frozen=True, tag=6):

@@ -42,13 +42,13 @@ def step_named(tenant: str, text: str) -> StepName:
 
 def steps_named(text: str) -> dict[str, list[str]]:
     """The workflows that the rules about steps name, each with those of its steps that they name."""
-    found: dict[str, list[str]] = {}
+    found: dict[str, set[str]] = {}
     for policy in filter(is_about_steps, merged([text]).values()):
         for kind, id in entities_in(policy):
             workflow, _, step = id.partition("/") if kind == "Step" else (id, "", "")
             if kind in ("Step", "Workflow") and workflow != SENT_ALONG.name:
-                found.setdefault(workflow, []).extend([unquote(step)] if step else [])
-    return found
+                found.setdefault(workflow, set()).update([unquote(step)] if step else [])
+    return {workflow: sorted(found[workflow]) for workflow in sorted(found)}
 
 
 def thing_named(action: StepAction, text: str) -> str:

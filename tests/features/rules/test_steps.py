@@ -190,11 +190,40 @@ async def test_a_name_that_no_workflow_or_step_has_is_noted(node):
             'in Workflow::"inline"',
         )
     )
-    noted = ["no workflow refnud is registered", "version 2 of refund has no step pay/out"]
-    assert (await ask(node, ADA, "POST", "/v1/access/rules:plan", {"text": text}))[1]["notes"] == noted
-    assert (await put(node, text))["notes"] == noted
+    notes = ["no workflow refnud is registered", "version 2 of refund has no step pay/out"]
+    assert await noted(node, text) == notes
+    assert (await put(node, text))["notes"] == notes
     await register(node, "refnud", NAMELESS)
-    assert (await ask(node, ADA, "GET", "/v1/access/rules"))[1]["notes"] == noted[1:]
+    assert (await ask(node, ADA, "GET", "/v1/access/rules"))[1]["notes"] == notes[1:]
+
+
+def permitting(*steps: str) -> str:
+    return "".join(
+        f'permit (principal == Step::"{step}", action == Action::"secret", resource);' for step in steps
+    )
+
+
+async def noted(node: Deciding, text: str, who: str = ADA) -> list[str]:
+    return (await ask(node, who, "POST", "/v1/access/rules:plan", {"text": text}))[1]["notes"]
+
+
+async def test_no_note_tells_of_a_workflow_that_the_caller_may_not_read(node):
+    await put(node, kept_from_eve("workflows:read"))
+    assert await noted(node, permitting("refund/x")) == ["version 2 of refund has no step x"]
+    assert await noted(node, permitting("refund/x"), EVE) == []
+
+
+async def test_steps_of_level_1_are_known_however_its_keys_are_written(node):
+    await register(node, "up", {"Nodes": [{"ID": "a", "type": "number", "data": {"value": 1}}], "edges": []})
+    assert await noted(node, permitting("up/a", "up/b")) == ["version 1 of up has no step b"]
+
+
+async def test_a_note_says_when_not_all_workflows_were_looked_up(node):
+    notes = await noted(node, permitting(*(f"w{number:03}/a" for number in range(103))))
+    assert notes[99:] == [
+        "no workflow w099 is registered",
+        "of the 103 workflows that are named, 100 were looked up",
+    ]
 
 
 async def test_rules_about_steps_wait_for_a_cluster_whose_nodes_all_know_them():
