@@ -41,12 +41,13 @@ class SystemClock:
 
 
 class ClusterClock:
-    """This replica's idea of cluster time."""
+    """This replica's idea of cluster time. Until it `is_known`, the wall clock or the log stands in for it."""
 
     def __init__(self, clock: Clock, *, jump_report_s: float = 60.0) -> None:
         self._clock = clock
         self._monotonic = clock.monotonic  # asked for several times for each execution
-        self._ahead = -clock.monotonic()  # of the monotonic clock
+        self.is_known = False  # a leader has told it, or this replica has led
+        self._ahead = clock.wall() - clock.monotonic()  # of the monotonic clock
         self._heard = -math.inf  # the most that a leader was ahead of it, since `_lately`
         self._heard_before = -math.inf
         self._lately = -math.inf
@@ -61,7 +62,7 @@ class ClusterClock:
         wall = self._clock.wall()
         if last_applied and wall < last_applied:
             log.warning(
-                "wall clock is behind cluster time; timers wait until it has caught up",
+                "wall clock is behind cluster time, which goes on from the last entry: timers may be late",
                 extra={"event": "coordinator.wall_clock_behind", "behind_s": last_applied - wall},
             )
         elif last_applied and wall - last_applied > self._jump_report_s:
@@ -69,10 +70,12 @@ class ClusterClock:
                 "cluster time moves on to wall time",
                 extra={"event": "coordinator.time_moved", "ahead_s": wall - last_applied},
             )
-        self._set(max(wall, last_applied))
+        self._ahead = max(wall, last_applied) - self._monotonic()
+        self.is_known = True
 
     def observe(self, told: float) -> None:
-        """Follow the leader's time, as a message or an entry of the log tells it."""
+        """Follow the leader's time, as a message tells it. An entry of the log may be of any age: `not_before`."""
+        self.is_known = True
         now = self._monotonic()
         ahead, age = told - now, now - self._lately
         if age > _FOLLOWED_S:
@@ -84,8 +87,6 @@ class ClusterClock:
 
     def not_before(self, applied: float) -> None:
         """Move on if this replica lags behind what has been applied."""
-        if self.now() < applied:
-            self._set(applied)
-
-    def _set(self, time: float) -> None:
-        self._ahead = time - self._monotonic()
+        ahead = applied - self._monotonic()
+        if ahead > self._ahead:
+            self._ahead = self._heard = ahead

@@ -171,8 +171,6 @@ class Coordinator:
             return
         if role.value != "leader":
             self._leader_ready = False
-            if getattr(event, "leader_id", None) is not None:
-                self.replica.follows_clock = True
             self._loop.call_soon(self._leave_office)
 
     def _take_office(self) -> None:

@@ -55,8 +55,8 @@ class Replica:
         self._whole = (
             True  # no entry has stopped in the middle: then the state is of no index, and is never written
         )
-        self.follows_clock = False
-        """A leader's time is being observed. Not while a log is replayed after a restart: that time is old."""
+        self.follows_clock = True
+        """Entries may be ahead of this replica's clock. Not while it leads: their time is its own."""
         self.on_applied: OnApplied = _ignore
         self.on_restored: Callable[[], None] = _nobody
         """*(thread)* The state was replaced by a snapshot."""
@@ -106,7 +106,7 @@ class Replica:
         if fx.recorded:
             self._stores.add_recorded(fx.recorded)
         if self.follows_clock:
-            self._clock.observe(self.state.now)
+            self._clock.not_before(self.state.now)
         self.on_applied(batch, fx)
         return fx.answers
 

@@ -68,7 +68,6 @@ class Leader:
         self._settings = settings
         self._loop = asyncio.get_running_loop()
         self.is_leading = False
-        self._has_led = False  # since the start: its clock has gone on since, and the wall clock has no say
         self.proposing = Proposing(settings, cluster_clock, rng, self.later, replica.schema.decode)
         self.scheduler = Scheduler(aging_s=settings.aging_s, aging_every=settings.aging_every)
         self.demand = Demand(self.scheduler)
@@ -115,12 +114,12 @@ class Leader:
         if self.is_leading:
             self.follow()  # it was deposed and elected again within a moment
         state = self._replica.state
-        if self._replica.follows_clock or self._has_led:
+        if self._cluster_clock.is_known:
             self._cluster_clock.not_before(state.now)
         else:
             self._cluster_clock.start(state.now)
         self._replica.follows_clock = False
-        self.is_leading = self._has_led = True
+        self.is_leading = True
         self._clear()
         self.proposing.open(journal)
         self.scheduler.paused_queues = state.paused_queues
@@ -162,7 +161,6 @@ class Leader:
     def observe_time(self, time: float) -> None:
         """Cluster time by the leader's word, for when this node takes over: a log at rest tells none."""
         if not self.is_leading:
-            self._replica.follows_clock = True
             self._cluster_clock.observe(time)
 
     @property
@@ -354,6 +352,7 @@ class Leader:
         if not self.is_leading:
             return
         self.is_leading = False
+        self._replica.follows_clock = True
         self.proposing.close()
         self._clear()
         for listener in self.on_office:

@@ -128,7 +128,8 @@ class Rights:
         judges = given.judge(caller.tenant), given.judge(ALL)
         given.grown(1)
         found = Sight(caller, judges, grants, now=now, wall=self._clock.wall(), grown=given.grown)
-        given.sights[key] = found
+        if self._cluster_clock.is_known:  # else a grant that seems over may not be
+            given.sights[key] = found
         return found
 
     def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:

@@ -117,6 +117,19 @@ def test_a_yes_is_known_at_once_for_as_long_as_it_holds_and_to_nobody_else(repli
     assert not is_known()
 
 
+def test_until_a_leader_has_told_the_time_a_role_ends_by_the_wall_clock_and_that_is_not_remembered(
+    replica: Replica,
+) -> None:
+    replica.grant("g", "admin")
+    given_at = replica.cluster_clock.now()
+    replica.clock.now += 3600
+    restarted = ClusterClock(replica.clock)
+    replica.rights = Rights(lambda: replica.state, replica.clock, restarted)
+    assert replica.answer(Permission.ACCESS) == "no"
+    restarted.observe(given_at + 1)
+    assert replica.answer(Permission.ACCESS) == "yes"
+
+
 def test_a_role_that_is_taken_back_is_over_at_once(replica: Replica) -> None:
     replica.grant("g1", "operator")
     assert replica.answer(Permission.OPERATE) == "yes"

@@ -17,6 +17,7 @@ from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage
 from node.features import schema
 from node.worker.session import Outcomes, Tasks
+from raft import Role, RoleChanged
 from raft.errors import Overloaded
 from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, make_plan, retrying, waits
@@ -512,6 +513,34 @@ async def test_a_leader_that_is_elected_again_goes_on_with_its_time_whatever_its
         cluster.elect("v1")
         await cluster.ended(id)
         assert 0.0 <= loop.time() - due < 0.1
+
+
+@virtual
+async def test_a_voter_that_knows_of_a_leader_and_not_its_time_does_not_go_back_to_the_last_entry(tmp_path):
+    async with cluster_of(tmp_path, PLANS, voters=1) as cluster:
+        await cluster.ended(await cluster.start("read"))
+        await asyncio.sleep(600)  # the log rests
+        (tmp_path / "v2").mkdir()
+        new = cluster.add_voter("v2").coordinator
+        new.on_raft_event(RoleChanged(Role.FOLLOWER, cluster.term, "v1"))
+        before = cluster.coordinator.leader.cluster_time
+        cluster.elect("v2")
+        await cluster.until(lambda: new.leader.is_leading)
+        assert new.leader.cluster_time == pytest.approx(before, abs=0.1)
+
+
+@virtual
+async def test_an_old_entry_does_not_set_back_the_time_of_a_leader_that_was_deposed(tmp_path):
+    async with cluster_of(tmp_path, PLANS, voters=1) as cluster:
+        old = cluster.coordinator
+        await cluster.ended(await cluster.start("read"))
+        await asyncio.sleep(600)
+        before = old.leader.cluster_time
+        cluster.depose()
+        old.on_raft_event(RoleChanged(Role.FOLLOWER, cluster.term, "v2"))
+        await asyncio.sleep(0.01)
+        old.replica.apply(old.replica.applied_index + 1, cluster.term, cluster.entries[-1][1])
+        assert old.leader.cluster_time == pytest.approx(before, abs=0.1)
 
 
 @virtual
