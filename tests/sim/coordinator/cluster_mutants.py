@@ -18,7 +18,6 @@ from msgspec.structs import replace
 
 from node.cluster.engine_server import EngineServer
 from node.cluster.voters_clocks import VotersClocks
-from node.coordinator.clock import ClusterClock
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.dispatch import Dispatching
@@ -405,13 +404,14 @@ def cancels_may_be_forgotten() -> Patches:
 @mutant(seeds=120)
 def a_new_leader_takes_its_wall_clock_for_cluster_time() -> Patches:
     """Right, until it is two hours off."""
-    real = ClusterClock.not_before
+    real = Leader.lead
 
-    def not_before(self: ClusterClock, applied: float) -> None:
-        real(self, applied)
-        self._set(max(self._clock.wall(), self.now()))
+    def lead(self: Leader, journal: Any) -> None:
+        if self._cluster_clock.is_known:
+            self._cluster_clock.not_before(self._clock.wall())
+        real(self, journal)
 
-    return [(ClusterClock, "not_before", not_before)]
+    return [(Leader, "lead", lead)]
 
 
 @mutant()
