@@ -19,6 +19,8 @@ log = logging.getLogger(__name__)
 
 _FOLLOWED_S: Final = 60.0
 """A word counts for as long at least, and for twice as long at most: clocks drift by some milliseconds meanwhile."""
+_DRIFT_S: Final = 0.05
+"""More than they do."""
 
 
 class Clock(Protocol):
@@ -73,12 +75,18 @@ class ClusterClock:
         self._ahead = max(wall, last_applied) - self._monotonic()
         self.is_known = True
 
-    def observe(self, told: float) -> None:
-        """Follow the leader's time, as a message tells it. An entry of the log may be of any age: `not_before`."""
+    def observe(self, told: float, late_s_max: float = math.inf) -> None:
+        """Follow the leader's time, as a message tells it. An entry of the log may be of any age: `not_before`.
+
+        `late_s_max`: of an answer, the time since the question. Words that were further ahead are of a leader whose
+        time this one has not gone on with, and count no more.
+        """
         self.is_known = True
         now = self._monotonic()
         ahead, age = told - now, now - self._lately
-        if age > _FOLLOWED_S:
+        if self._ahead > ahead + late_s_max + _DRIFT_S:
+            self._heard, self._heard_before, self._lately = ahead, -math.inf, now
+        elif age > _FOLLOWED_S:
             self._heard_before = self._heard if age < 2 * _FOLLOWED_S else -math.inf
             self._heard, self._lately = ahead, now
         elif ahead > self._heard:

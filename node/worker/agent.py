@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import random
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -111,18 +112,18 @@ class WorkerAgent:
         *,
         settings: AgentSettings | None = None,
         on_leader: Callable[[str, int], None] | None = None,
-        on_time: Callable[[float], None] | None = None,
+        on_time: Callable[[float, float], None] | None = None,
         on_level: Callable[[int], None] | None = None,
         on_vault: Callable[[int], None] | None = None,
         on_vault_meanwhile: Callable[[int], None] | None = None,
         clock: Callable[[], float] | None = None,
         rng: random.Random | None = None,
     ) -> None:
-        """`on_leader(leader_id, term)`: by its own word; `on_time`: cluster time; `on_level`: the cluster's
-        feature level, when it is above what this node speaks: its leader is not followed; `on_vault`: see
-        `session.Tasks`, before its tasks reach the pool; `on_vault_meanwhile`: the same with each answer to a
-        heartbeat. None may raise. `clock`: of the lease, which ends also while the machine sleeps;
-        the loop's time when left out."""
+        """`on_leader(leader_id, term)`: by its own word; `on_time`: cluster time, and its age at most; `on_level`:
+        the cluster's feature level, when it is above what this node speaks: its leader is not followed; `on_vault`:
+        see `session.Tasks`, before its tasks reach the pool; `on_vault_meanwhile`: the same with each answer to a
+        heartbeat. None may raise. `clock`: of the lease, which ends also while the machine sleeps; the loop's time
+        when left out."""
         self._port = port
         self._info = info
         self._settings = settings or AgentSettings()
@@ -276,7 +277,7 @@ class WorkerAgent:
         news = (lead.leader_id, lead.term) != (self.leader_id, self.term)
         self.term, self.leader_id = lead.term, peer
         if self._on_time is not None:
-            self._on_time(lead.time)
+            self._on_time(lead.time, math.inf)
         if news:
             log.info(
                 "this worker follows a leader",
@@ -413,7 +414,7 @@ class WorkerAgent:
 
     def _heartbeat_answered(self, message: HeartbeatTaken) -> None:
         if self._on_time is not None:
-            self._on_time(message.time)
+            self._on_time(message.time, self._clock() - message.echo)
         self.cluster_level = max(message.level, self.cluster_level)
         if message.vault and self._on_vault_meanwhile is not None:
             self._on_vault_meanwhile(message.vault)

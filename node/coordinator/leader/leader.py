@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import random
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
@@ -158,10 +159,10 @@ class Leader:
             self.alarms.set(some)
             self.later(ALARMS_PAUSE_S, lambda: self._fill(parts))
 
-    def observe_time(self, time: float) -> None:
+    def observe_time(self, time: float, late_s_max: float = math.inf) -> None:
         """Cluster time by the leader's word, for when this node takes over: a log at rest tells none."""
         if not self.is_leading:
-            self._cluster_clock.observe(time)
+            self._cluster_clock.observe(time, late_s_max)
 
     @property
     def membership(self) -> Membership:

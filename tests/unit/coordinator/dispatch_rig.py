@@ -236,7 +236,7 @@ class Worker:
             self.info,
             settings=AgentSettings(),
             on_leader=lambda leader, term: self.leaders.append((leader, term)),
-            on_time=lambda time: self.on_time(time) if self.on_time is not None else None,
+            on_time=lambda *told: self.on_time(*told) if self.on_time is not None else None,
             rng=self.cluster.rng,
         )
         self.pool.agent = self.agent

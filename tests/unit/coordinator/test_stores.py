@@ -218,6 +218,18 @@ def test_cluster_time_after_a_restart_is_wall_time_but_never_earlier_than_what_w
     assert cluster.now() == 7500.0
 
 
+def test_an_answer_that_cannot_be_so_late_ends_what_earlier_leaders_have_told():
+    """Else timers that a leader sets whose time is behind come early when this replica takes over."""
+    cluster = ClusterClock(FixedClock(0.0, 0.0))
+    cluster.observe(9000.0)
+    cluster.observe(8997.0)
+    cluster.observe(8997.0, late_s_max=3.5)
+    assert cluster.now() == 9000.0
+    cluster.observe(8997.0, late_s_max=0.5)
+    cluster.observe(8996.0)
+    assert cluster.now() == 8997.0
+
+
 def test_a_busy_machine_does_not_make_cluster_time_late():
     """Else it falls behind with each new leader, and a restart, which goes by wall time, makes timers early."""
     clock = FixedClock(0.0, 0.0)

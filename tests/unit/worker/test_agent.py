@@ -93,7 +93,7 @@ class Rig:
             TaskPort("w", self.links),
             INFO,
             on_leader=lambda id, term: self.leaders.append((id, term)),
-            on_time=self.times.append,
+            on_time=lambda time, _late_s_max: self.times.append(time),
             clock=lambda: asyncio.get_running_loop().time() + self.slept_s,
             rng=random.Random(1),
         )
