@@ -20,8 +20,8 @@ import uvloop
 from benchmarks.node_under_test import running_nodes
 from benchmarks.report import children_of, machine, print_table, process_use
 
-SETTLE_S: Final = 10.0
-"""After the last node has joined: certificates, votes and copies are done."""
+SETTLE_S: Final = 30.0
+"""After the last node has joined: certificates, votes and copies are done, and each has met the others."""
 
 
 def cpu_s(pid: int) -> float:

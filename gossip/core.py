@@ -321,6 +321,11 @@ class Membership:
             self._become(now, held, msgspec.structs.replace(held, state=LEFT), effects)
         return effects
 
+    def doubt(self, now: float, node_id: NodeId) -> list[Effect]:
+        """The owner has lost touch with this member: it is the next to be probed."""
+        self._prober.doubt(now, node_id)
+        return []
+
     def is_outsider(self, node_id: NodeId) -> bool:
         """Was it shut out? Then a request of its by stream is not to be handled, for it would have an answer."""
         return node_id in self._outsiders
@@ -337,7 +342,9 @@ class Membership:
     # Probes (SWIM, section 3.1; Lifeguard, section IV-A).
 
     def _probe(self, now: float, effects: list[Effect]) -> None:
-        accused = self._prober.advance(now, effects)
+        accused = self._prober.advance(
+            now, effects, is_calm=self._gossip_at == NEVER and not self._suspicions
+        )
         if accused is None:
             return
         accusation = Suspect(self.node_id, accused.node_id, accused.incarnation)
@@ -457,6 +464,7 @@ class Membership:
             max_s=min_s * settings.suspicion_max_mult,
         )
         self._suspicions[m.member] = suspicion
+        self._prober.stir(now)
         heapq.heappush(self._suspicion_heap, (suspicion.deadline, m.member))
 
     def _end_suspicions(self, now: float, effects: list[Effect]) -> None:
@@ -648,7 +656,7 @@ class Membership:
         return self._queue.take(room, limit)
 
     def _exchange(self, now: float, effects: list[Effect]) -> None:
-        self._exchange_at = now + self._exchange_interval_s()
+        self._exchange_at = self._in_phase(now, self._exchange_interval_s())
         for node_id in self._table.pick(self._rng, 1, self._is_live_other):
             row = self._table.get(node_id)
             assert row is not None
@@ -656,7 +664,8 @@ class Membership:
 
     def _call_the_lost(self, now: float, effects: list[Effect]) -> None:
         """Call a dead member or the seeds: they may be the other side of a partition that has ended."""
-        self._rejoin_at = now + self._settings.rejoin_period_s * (0.8 + 0.4 * self._rng.random())
+        pause_s = self._settings.rejoin_period_s * (0.8 + 0.4 * self._rng.random())
+        self._rejoin_at = self._in_phase(now, pause_s)
         live = self._table.live_count
         lost = len(self._tombstones)
         if self._rng.random() < rejoin_chance(lost=lost, live=live):
@@ -666,6 +675,11 @@ class Membership:
                 self._ask_compare(row.address, effects)
         if self._rng.random() < rejoin_chance(lost=4, live=live):
             effects.append(CallSeeds())
+
+    def _in_phase(self, now: float, pause_s: float) -> float:
+        """About so much later, with a probe."""
+        at = self._settings.in_phase(now + pause_s, self._settings.rest_periods)
+        return at if at > now else now + pause_s
 
     def _ask_compare(self, address: Address, effects: list[Effect]) -> None:
         if self._exchanges_open >= self._settings.exchanges_max:

@@ -65,11 +65,13 @@ class Prober:
 
     __slots__ = (
         "_counters",
+        "_doubted",
         "_instance",
         "_node_id",
         "_probe",
         "_relay_deadlines",
         "_relays",
+        "_rests_until",
         "_rng",
         "_send",
         "_seq",
@@ -100,6 +102,8 @@ class Prober:
         self._send = send
         self._seq = rng.getrandbits(32)
         self._probe: _Probe | None = None
+        self._doubted: NodeId | None = None
+        self._rests_until = -math.inf
         self._relays: dict[int, _Relay] = {}
         self._relay_deadlines: deque[tuple[float, int]] = deque()
         self.awareness = Awareness(settings.awareness_max)
@@ -138,7 +142,18 @@ class Prober:
             self._probe.ends_at += by_s
             self.probe_at += by_s
 
-    def advance(self, now: float, effects: list[Effect]) -> Member | None:
+    def doubt(self, now: float, node_id: NodeId) -> None:
+        """It is the next one, without a rest before."""
+        self._doubted = node_id
+        self.stir(now)
+
+    def stir(self, now: float) -> None:
+        """The next probe begins when this period is over."""
+        self._rests_until = -math.inf
+        if self._probe is not None and self._probe.acked:
+            self.probe_at = min(self.probe_at, max(self._probe.ends_at, now))
+
+    def advance(self, now: float, effects: list[Effect], *, is_calm: bool = False) -> Member | None:
         """`probe_at` is reached: next stage, or next probe. The member whose probe has failed, if one has."""
         probe = self._probe
         accused = None
@@ -149,19 +164,33 @@ class Prober:
                     self._ask_others(probe, effects)
                 return None
             accused = self._end(probe)
+        settings = self._settings
+        self._rests_until = -math.inf
+        if is_calm and accused is None and settings.rest_periods > 1:
+            rest_s = settings.rest_periods * settings.probe_period_s
+            self._rests_until = settings.in_phase(
+                now + rest_s - settings.probe_timeout_s, settings.rest_periods
+            )
         self._begin(now, effects, accused)
         return accused
 
     def _begin(self, now: float, effects: list[Effect], accused: Member | None) -> None:
         period_s = self.awareness.probe_period_s(self._settings.probe_period_s)
-        target = self.order.next(self._is_live_other)
+        ends_at = self._settings.in_phase(now + period_s, 1)
+        if (
+            ends_at < now + 2 * self._settings.probe_timeout_s
+        ):  # the direct and the indirect probe have their time
+            ends_at += self._settings.probe_period_s
+        target, self._doubted = self._doubted, None
+        if target is None or not self._is_live_other(target):
+            target = self.order.next(self._is_live_other)
         if target is None:
-            self._probe, self.probe_at = None, now + period_s
+            self._probe, self.probe_at = None, max(ends_at, self._rests_until)
             return
         row = self._table.get(target)
         assert row is not None
         self._counters.probes += 1
-        self._probe = _Probe(target=target, seq=self.next_seq(), began_at=now, ends_at=now + period_s)
+        self._probe = _Probe(target=target, seq=self.next_seq(), began_at=now, ends_at=ends_at)
         self.probe_at = now + self._settings.probe_timeout_s
         ping = Ping(self._probe.seq, self._node_id, self._instance, target)
         if row.state is State.SUSPECT or row is accused:
@@ -252,7 +281,7 @@ class Prober:
         self._counters.probes_answered += 1
         self._counters.probe_seconds += now - probe.began_at
         self.awareness.apply(-1)
-        self.probe_at = probe.ends_at
+        self.probe_at = max(probe.ends_at, self._rests_until)
         return True
 
     def _is_live_other(self, node_id: NodeId) -> bool:

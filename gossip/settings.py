@@ -24,6 +24,11 @@ class Settings:
     probe_timeout_s: float = 0.2
     """Wait for the direct ack; also a relay's wait before its nack. Not scaled by awareness. Two of them
     fit into a period, so that a nack arrives before the prober needs it."""
+    phase_s: float | None = None
+    """A time at which a period begins, for a process that does its other chores then; None: whenever the last ended."""
+    rest_periods: int = 1
+    """While nobody is suspected and no news is spread, one period in so many has a probe. For an owner that learns of
+    deaths by other means as well, and says `doubt` then."""
     indirect_probes: int = 3
     """k of SWIM: relays asked after a direct probe failed."""
     stream_probe: bool = True
@@ -84,6 +89,13 @@ class Settings:
     exchanges_max: int = 64
     """Streams asked for and not yet answered. When full, no new exchange is started."""
 
+    def in_phase(self, at: float, periods: int) -> float:
+        """The nearest moment that is a multiple of so many periods from the phase, if there is one."""
+        if self.phase_s is None:
+            return at
+        step_s = periods * self.probe_period_s
+        return self.phase_s + round((at - self.phase_s) / step_s) * step_s
+
     def __post_init__(self) -> None:
         if not 0 < 2 * self.probe_timeout_s <= self.probe_period_s:
             raise SettingsInvalid(
@@ -93,7 +105,14 @@ class Settings:
         for name in ("gossip_period_s", "exchange_period_s", "rejoin_period_s", "tombstone_s", "stall_s"):
             if getattr(self, name) <= 0:
                 raise SettingsInvalid(f"{name} must be over 0, is {getattr(self, name)}")
-        for name in ("awareness_max", "suspicion_mult", "suspicion_max_mult", "gossip_fanout", "members_max"):
+        for name in (
+            "awareness_max",
+            "suspicion_mult",
+            "suspicion_max_mult",
+            "gossip_fanout",
+            "members_max",
+            "rest_periods",
+        ):
             if getattr(self, name) < 1:
                 raise SettingsInvalid(f"{name} must be at least 1, is {getattr(self, name)}")
         if self.suspicion_confirmations < 0:

@@ -246,6 +246,11 @@ class Gossip:
         if self._core is not None and self._phase != "closed":
             self._feed(self._core.exclude(asyncio.get_running_loop().time(), NodeId(node_id)))
 
+    def doubt(self, node_id: str) -> None:
+        """The owner has lost touch with this member; see `Membership.doubt`."""
+        if self._core is not None and self._phase != "closed":
+            self._feed(self._core.doubt(asyncio.get_running_loop().time(), NodeId(node_id)))
+
     def status(self) -> Status:
         core = self._core
         return Status(

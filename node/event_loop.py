@@ -7,11 +7,17 @@ from typing import Any
 
 import uvloop
 
+from node.beat import phase_of_wall_clock
+
 
 class EventLoop(uvloop.Loop):
     """uvloop forgets to take a socket's number from it when TLS is broken off before it began, as by a peer that
     resets the connection. The number would be closed once more when the object goes, and whatever has it by then with
     it: another connection, or the log."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.phase_s = phase_of_wall_clock()
 
     async def create_connection(
         self, protocol_factory: Any, *address: Any, sock: socket.socket | None = None, **options: Any

@@ -133,6 +133,9 @@ class Core:
         self._uncommitted: deque[tuple[int, int]] = deque()
         self.uncommitted_bytes = 0
         self._heartbeat_at = inf
+        self._quiet_beats = 0
+        self.rests = False
+        """Heartbeats are `rest_interval_s` apart, as the leader has said; see `leading.tick_leader`."""
         self._commit_notice_at = inf
         self._round = 0
         self._round_reads: list[tuple[str | None, int]] = []
@@ -237,9 +240,14 @@ class Core:
         self.applied_index = index
         self.log.trim(min(index, self.synced_index))
 
+    def stir(self) -> None:
+        """Something goes on that the log does not show: a leader is not to rest for a while."""
+        self._quiet_beats = 0
+
     def link_closed(self, now: float, peer: str) -> None:
         """The link to `peer` closed. If it was the leader it has probably died: ask around soon. Safe,
         because the others refuse as long as they hear from it."""
+        self.stir()
         if peer == self.leader_id and self.role is Role.FOLLOWER:
             self._leader_contact = -inf
             self._link_tries = _LINK_TRIES
@@ -319,6 +327,7 @@ class Core:
             target = max(voters, key=lambda peer: (self.progress[peer].match, peer))
         if target not in self.log.config.voters or target == self.node_id:
             raise MembershipRefused(f"{target} is not another voter, so it cannot lead")
+        self.stir()
         self.transfer_target = target
         self._transfer_deadline = now + self._settings.transfer_timeout_s
         self._transfer_sent = False

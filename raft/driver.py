@@ -267,6 +267,11 @@ class Raft:
     def is_leader(self) -> bool:
         return self._core.role is Role.LEADER and self._failure is None and not self._closed
 
+    @property
+    def rests(self) -> bool:
+        """Has nothing happened for a while, so that heartbeats are further apart?"""
+        return self._core.rests
+
     def status(self) -> Status:
         core, counters = self._core, self._counters
         return Status(
@@ -364,6 +369,12 @@ class Raft:
         """Call it once, when this member as a leader next sends heartbeats. A read barrier that begins in that turn of
         the loop costs no frame of its own."""
         self._at_heartbeat.append(callback)
+
+    def stir(self) -> None:
+        """Something goes on that the log does not show: heartbeats are to be frequent for a while."""
+        self._core.stir()
+        if self._core.rests:
+            self._schedule_pump()
 
     async def snapshot(self) -> int:
         """Store a snapshot of the applied state now and drop the log below it. Returns its index."""
@@ -506,8 +517,8 @@ class Raft:
     def _arm_timer(self) -> None:
         deadline = self._core.next_deadline()
         if self._timer is not None:
-            if self._timer_at <= deadline:
-                return  # fires early and looks again: cheaper than a new timer per message
+            if self._timer_at == deadline or (self._timer_at < deadline and not self._core.rests):
+                return  # fires early and looks again: cheaper than a new timer for each of many messages
             self._timer.cancel()
             self._timer = None
         if deadline != float("inf"):

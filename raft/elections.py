@@ -29,14 +29,20 @@ def hears_leader(core: Core, now: float) -> bool:
     """Has a leader been heard of within the shortest election timeout? Then others get no vote."""
     if core.role is Role.LEADER:
         return True
-    return core.leader_id is not None and now - core._leader_contact < core._settings.election_timeout_min_s
+    return core.leader_id is not None and now - core._leader_contact < _timeout_min_s(core)
 
 
-def reset_election_timer(core: Core, now: float) -> None:
-    """A new time until this node campaigns, drawn anew."""
-    settings = core._settings
-    spread = settings.election_timeout_max_s - settings.election_timeout_min_s
-    core._election_deadline = now + settings.election_timeout_min_s + core._rng.random() * spread
+def _timeout_min_s(core: Core) -> float:
+    return core._settings.rest_timeout_min_s if core.rests else core._settings.election_timeout_min_s
+
+
+def reset_election_timer(core: Core, now: float, *, rests: bool = False) -> None:
+    """A new time until this node campaigns, drawn anew. `rests`: its leader says so."""
+    core.rests = rests
+    least = _timeout_min_s(core)
+    core._election_deadline = (
+        now + least + core._rng.random() * (core._settings.election_timeout_max_s - least)
+    )
 
 
 def may_campaign(core: Core) -> bool:

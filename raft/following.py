@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from raft.core import Core
 
 
-def hear_leader(core: Core, now: float, sender: str) -> bool:
+def hear_leader(core: Core, now: float, sender: str, *, rests: bool = False) -> bool:
     """`sender` speaks as the leader of this term. False if that cannot be."""
     if core.role is Role.LEADER:
         return False
@@ -35,7 +35,7 @@ def hear_leader(core: Core, now: float, sender: str) -> bool:
         core._become_follower(now, core.term, sender)
     core._leader_contact = now
     core._link_tries = 0
-    core._reset_election_timer(now)
+    core._reset_election_timer(now, rests=rests)
     return True
 
 
@@ -118,7 +118,7 @@ def acknowledge(core: Core) -> None:
 
 
 def on_heartbeat(core: Core, now: float, sender: str, message: Heartbeat) -> None:
-    if not core._hear_leader(now, sender):
+    if not core._hear_leader(now, sender, rests=message.rests):
         return
     if message.round > core._round_seen:
         core._round_seen = message.round
@@ -133,7 +133,9 @@ def on_heartbeat(core: Core, now: float, sender: str, message: Heartbeat) -> Non
         if core.log.matches(message.commit, message.commit_term):
             core._verified = max(core._verified, message.commit)
         core._follow_commit(message.commit)
-    core._send(sender, HeartbeatReply(core.term, core._round_seen))
+    if message.rests:
+        core.log.forget(min(core.applied_index, core.synced_index))
+    core._send(sender, HeartbeatReply(core.term, core._round_seen, core._settings.rest_interval_s))
 
 
 def on_snapshot_chunk(core: Core, now: float, sender: str, message: SnapshotChunk) -> None:

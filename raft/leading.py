@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from math import inf
+from math import floor, inf
 from typing import TYPE_CHECKING
 
 from raft.effects import (
@@ -24,6 +24,7 @@ from raft.messages import (
 )
 from raft.progress import Pace, Progress
 from raft.quorum import has_quorum, quorum_index
+from raft.settings import Settings
 from raft.storage_api import Entry
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ def append_own(core: Core, entries: list[Entry]) -> None:
     size = sum(len(entry.payload) for entry in entries)
     core._uncommitted.append((entries[-1].index, size))
     core.uncommitted_bytes += size
+    core._quiet_beats = 0
     core._writes.append(WriteEntries(entries))
     if core.log.append(entries):
         core._config_changed()
@@ -77,6 +79,9 @@ def check_caught_up(core: Core, node_id: str) -> None:
 
 def lead(core: Core, now: float) -> None:
     """Everything a leader does after a batch of events: commit, reads, replication, hand-over."""
+    if core.rests and not core._quiet_beats:
+        core.rests = False
+        core._heartbeat_at = min(core._heartbeat_at, now + core._settings.heartbeat_interval_s)
     if core._match_dirty:
         core._advance_commit(now)
         if core.role is not Role.LEADER:
@@ -139,7 +144,7 @@ def heartbeat(core: Core, peer: str, progress: Progress) -> None:
     commit = min(core.commit_index, progress.match)
     commit_term = core.log.term_at(commit) if commit >= core.log.base_index else 0
     progress.commit_sent = max(progress.commit_sent, commit)
-    core._send(peer, Heartbeat(core.term, commit, commit_term, core._round))
+    core._send(peer, Heartbeat(core.term, commit, commit_term, core._round, core.rests))
 
 
 def tick_leader(core: Core, now: float) -> None:
@@ -156,9 +161,13 @@ def tick_leader(core: Core, now: float) -> None:
         # This process stood still, so silence proves nothing; one heartbeat interval to catch up on the
         # sockets.
         for progress in core.progress.values():
-            floor = now - settings.election_timeout_max_s + settings.heartbeat_interval_s
-            progress.contact = max(progress.contact, floor)
-    core._heartbeat_at = now + settings.heartbeat_interval_s
+            least = now - settings.election_timeout_max_s + settings.heartbeat_interval_s
+            progress.contact = max(progress.contact, least)
+    core._quiet_beats += 1
+    core.rests = _may_rest(core)
+    if core.rests:
+        core.log.forget(min(core.applied_index, core.synced_index))
+    core._heartbeat_at = _next_at_rest(settings, now) if core.rests else now + settings.heartbeat_interval_s
     heard = [
         p for p, progress in core.progress.items() if now - progress.contact < settings.election_timeout_max_s
     ]
@@ -174,6 +183,27 @@ def tick_leader(core: Core, now: float) -> None:
             # Unanswered for a whole interval: perhaps lost. An empty Append shows where the follower is.
             progress.probe_due = True
         progress.match_at_heartbeat = progress.match
+        progress.rest_s = 0.0
+
+
+def _may_rest(core: Core) -> bool:
+    """Has nothing happened for a while, and has every member all entries, answered, and the patience?"""
+    settings = core._settings
+    return (
+        core._quiet_beats > settings.rest_after_beats
+        and core.transfer_target is None
+        and all(
+            progress.match == core.log.last_index and progress.rest_s >= settings.rest_interval_s
+            for progress in core.progress.values()
+        )
+    )
+
+
+def _next_at_rest(settings: Settings, now: float) -> float:
+    """The next moment in phase; not one that leaves no time for the answers."""
+    interval_s = settings.rest_interval_s
+    beats = floor((now + interval_s / 50 - settings.phase_s) / interval_s) + 1
+    return settings.phase_s + beats * interval_s
 
 
 def replicate(core: Core, now: float, peer: str, progress: Progress) -> None:
@@ -263,6 +293,7 @@ def on_heartbeat_reply(core: Core, now: float, sender: str, message: HeartbeatRe
     progress = core.progress.get(sender)
     if core.role is Role.LEADER and progress is not None:
         progress.contact = now
+        progress.rest_s = message.rest_s
         if message.round > progress.acked_round:
             progress.acked_round = message.round
 

@@ -164,7 +164,13 @@ class Log:
         them."""
         if self._tail_bytes <= self._tail_bytes_max and len(self._tail) <= 65536:
             return
-        bytes_target, count_target = self._tail_bytes_max * 3 // 4, 49152
+        self._forget(index, self._tail_bytes_max * 3 // 4, 49152)
+
+    def forget(self, index: int) -> None:
+        """The same for all of them: nobody is behind."""
+        self._forget(index, 0, 0)
+
+    def _forget(self, index: int, bytes_target: int, count_target: int) -> None:
         drop = 0
         limit = min(index - self._tail_first + 1, len(self._tail))
         while drop < limit and (self._tail_bytes > bytes_target or len(self._tail) - drop > count_target):

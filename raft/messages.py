@@ -88,11 +88,15 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
     commit_term: int
     """Term of the entry at `commit`: having that entry proves that everything up to it is the leader's."""
     round: int
+    rests: bool = False
+    """The next one may take `rest_interval_s`."""
 
 
 class HeartbeatReply(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=False):
     term: int
     round: int
+    rest_s: float = 0.0
+    """So far apart may heartbeats be that say `rests`; 0 of a release that does not know the word."""
 
 
 class ReadRequest(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=False):

@@ -32,6 +32,7 @@ class Progress:
         "next",
         "pace",
         "probe_due",
+        "rest_s",
         "snapshot",
         "snapshot_held",
         "snapshot_next",
@@ -54,6 +55,8 @@ class Progress:
         self.acked_round = 0
         self.commit_sent = 0
         self.match_at_heartbeat = 0
+        self.rest_s = 0.0
+        """As its answer to the last heartbeat says; 0 without one."""
         self.snapshot: SnapshotMeta | None = None
         self.snapshot_held = 0
         """Bytes it says it has."""

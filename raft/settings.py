@@ -18,6 +18,10 @@ class Settings:
     """Longest such wait, and how long a leader without a majority goes on calling itself leader."""
     heartbeat_interval_s: float = 0.15
     """A third of the shortest election timeout: two heartbeats may be lost without an election."""
+    rest_after_beats: int = 7
+    """So many heartbeats after the last entry, a second, a group begins to rest: see `rest_interval_s`."""
+    phase_s: float = 0.0
+    """A time at which a resting leader would beat, for a process that does its other chores then."""
     link_closed_timeout_s: float = 0.08
     """After the link from the leader closed (its process died), pre-vote within this time instead."""
     commit_notice_s: float = 0.02
@@ -75,6 +79,17 @@ class Settings:
     stall_s: float = 0.2
     """A timer this late means this process stood still: what waits in the sockets is read before time is
     judged."""
+
+    @property
+    def rest_timeout_min_s(self) -> float:
+        """Takes the place of `election_timeout_min_s` at rest. The longest wait stays as it is."""
+        return self.election_timeout_max_s / 1.2
+
+    @property
+    def rest_interval_s(self) -> float:
+        """Between heartbeats at rest; one may be half as late again. A leader that stands still is replaced as soon as
+        otherwise: its last heartbeat is older in the mean by what the shortest of the followers' waits is longer."""
+        return self.rest_timeout_min_s / 1.5
 
     def __post_init__(self) -> None:
         if not 0 < self.heartbeat_interval_s * 2 <= self.election_timeout_min_s:

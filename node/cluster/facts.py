@@ -6,7 +6,6 @@ Whoever may get a vote needs all of history, and only the node itself knows whet
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
@@ -14,6 +13,7 @@ from typing import Final, Protocol
 import msgspec
 from msgspec import Struct
 
+from node.beat import until_beat
 from node.cluster.leader_watch import LeaderWatch
 from node.errors import RequestInvalid, ThaiyyalError
 
@@ -93,4 +93,4 @@ async def tell_facts(
                 log.debug(
                     "the leader was not told", extra={"event": "cluster.facts_untold", "reason": str(error)}
                 )
-        await asyncio.sleep(interval_s)
+        await until_beat(interval_s)

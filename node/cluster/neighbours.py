@@ -18,7 +18,9 @@ from typing import Any, Final, Literal
 
 from gossip import Address, Gossip, Keyring, Member, MemberEvent, NodeMeta, State, decode_meta, encode_meta
 from gossip.errors import Malformed
+from gossip.settings import Settings
 from gossip.stream import Streams
+from node.beat import phase_s
 from node.links.mesh import Mesh
 from node.links.settings import LinkClass
 
@@ -85,7 +87,10 @@ class Neighbours:
             meta=encode_meta(meta),
             streams=streams,
             on_event=self._on_event,
+            settings=Settings(phase_s=phase_s(asyncio.get_running_loop()), rest_periods=2),
         )
+        for cls in (LinkClass.RAFT, LinkClass.TASK):
+            mesh.handle(cls, on_down=self._link_down)
         self._running = False
         self._listeners: list[Callable[[Neighbour], None]] = []
         self.started = asyncio.get_running_loop().create_future()
@@ -219,6 +224,11 @@ class Neighbours:
                 self._mesh.forget(neighbour.id)  # workers come and go, each under an id of its own
         for listener in self._listeners:
             listener(neighbour)
+
+    def _link_down(self, peer: str, reason: str) -> None:
+        """Each node has a link to each voter: a death is looked into at once, also while gossip rests."""
+        if self._running:
+            self._gossip.doubt(peer)
 
     def _remember(self, address: str) -> None:
         """A lost write costs no more than a `--join`."""

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
+from node.beat import until_beat
 from node.cluster.facts import CallFace
 from node.cluster.rotation import Seen, Standing, explain, name_of, next_step
 from node.cluster.signing import Signing
@@ -142,11 +143,7 @@ class Rotating:
                         extra={"event": "security.rotation_waits", "reason": error.message},
                     )
                     await asyncio.sleep(LOOK_S / 4)
-            try:
-                async with asyncio.timeout(LOOK_S):
-                    await self._news.wait()
-            except TimeoutError:
-                continue
+            await until_beat(LOOK_S, unless=self._news)
 
     async def _step(self) -> bool:
         trust, now = self._coordinator.trust(), self._clock()

@@ -7,7 +7,6 @@ are two keys, and the replicated state says which one signs.
 
 from __future__ import annotations
 
-import asyncio
 import hmac
 import logging
 from collections.abc import Awaitable, Callable
@@ -16,6 +15,7 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import Struct
 
+from node.beat import until_beat
 from node.cluster.facts import CallFace
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.rotation import name_of
@@ -191,7 +191,7 @@ class Signing:
         """Until cancelled: once this node votes, see that it has the key."""
         while True:
             await self.keep_keys()
-            await asyncio.sleep(_LOOK_S)
+            await until_beat(_LOOK_S)
 
     async def keep_keys(self) -> None:
         """While this node votes: have the keys of the CAs that sign, now or next, on the disk here. What cannot be

@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from node.beat import until_beat
 from node.cluster.autopilot import (
     Action,
     Decision,
@@ -129,11 +130,7 @@ class Steering:
                 self._memory = Memory()
                 self._full_since = None
                 self.last_decision = Decision(None, "")
-            try:
-                async with asyncio.timeout(self._settings.autopilot.interval_s):
-                    await self._poked.wait()
-            except TimeoutError:
-                continue
+            await until_beat(self._settings.autopilot.interval_s, unless=self._poked)
 
     async def _steer(self) -> None:
         """Look and act until there is nothing to do at once."""

@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import asdict
 
+from node.beat import until_beat
 from node.caller import Caller, current_caller, who_asks
 from node.clocks import LOOK_S
 from node.coordinator.clock import Clock, ClusterClock, SystemClock
@@ -200,7 +201,7 @@ class Coordinator:
         go."""
         ids: builtins.list[str] = []
         for second in range(1 << 62):
-            await asyncio.sleep(LOOK_S)
+            await until_beat(LOOK_S)
             self._leader.look_for_sleep()
             if second % 60 == 59 or self._leader.have_many_definitions_come():
                 self._leader.drop_idle_definitions()

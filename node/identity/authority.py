@@ -13,6 +13,7 @@ import ipaddress
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from typing import Final
 
 from cryptography import x509
@@ -274,6 +275,7 @@ def read_certificate(pem: bytes) -> x509.Certificate:
     return found[0]
 
 
+@lru_cache(maxsize=16)  # a node asks it of its own every few seconds
 def is_issued_by(certificate: x509.Certificate, ca_cert: bytes) -> bool:
     """Has this CA (PEM) signed it? Dates are not looked at."""
     try:

@@ -171,8 +171,13 @@ class Link:
             self._room_waiters.append(waiter)
             await waiter
 
+    @property
+    def tick_within_s(self) -> float:
+        """After a tick: until the next one."""
+        return self._liveness.tick_within_s
+
     def tick(self, now: float) -> str | None:
-        """Called a few times per ping interval; the reason when the other side must be taken for gone."""
+        """The reason when the other side must be taken for gone."""
         verdict = self._liveness.tick(
             now, handed_bytes=self._handed_bytes, clogged_bytes=self._socket.clogged_bytes()
         )

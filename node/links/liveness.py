@@ -12,6 +12,8 @@ from enum import Enum
 from typing import Final
 
 SILENT_INTERVALS_MAX: Final = 3
+_LATE_INTERVALS: Final = 1.5
+"""Ticks are an interval apart at most."""
 _RTT_WEIGHT: Final = 0.25
 _RTT_INTERVALS: Final = 10
 """A busy link is asked all the same after so many ping intervals: for its round trip time."""
@@ -49,7 +51,7 @@ class Liveness:
         if self._clogged_bytes and moved > self._moved_bytes:
             self._heard_at = now
         self._clogged_bytes, self._moved_bytes = clogged_bytes, moved
-        late = now - self._ticked_at > self._interval_s
+        late = now - self._ticked_at > _LATE_INTERVALS * self._interval_s
         self._ticked_at = now
         if late:
             self._heard_at = max(self._heard_at, now - self._interval_s)
@@ -75,6 +77,12 @@ class Liveness:
         sample = now - self._asked_at
         self._asked_at = None
         self.rtt_s = sample if self.rtt_s is None else self.rtt_s + _RTT_WEIGHT * (sample - self.rtt_s)
+
+    @property
+    def tick_within_s(self) -> float:
+        """After a tick, until the next one: an interval, and half of it when the silence may end the link soon."""
+        is_long = self.silent_s > (SILENT_INTERVALS_MAX - 1) * self._interval_s
+        return self._interval_s / 2 if is_long else self._interval_s
 
     @property
     def silent_s(self) -> float:

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from node.beat import next_beat
 from node.errors import Unavailable
 from node.identity.contexts import PeerName, peer_name
 from node.identity.node_roles import NodeRole, may_send
@@ -53,7 +54,6 @@ OnUp = Callable[[str], None]
 OnDown = Callable[[str, str], None]
 
 LINK_PATH = "/cluster/link"
-_TICKS_PER_PING = 2
 _DOOR_LOOK_S: Final = 0.5
 """Between two looks at whether the node's own door still lets a link wait; its opening ends the wait at once."""
 _REFUSALS_FOR_PEOPLE: Final = frozenset(
@@ -841,13 +841,13 @@ class Mesh:
         """One timer for all links: pings, silence, idleness."""
         loop = asyncio.get_running_loop()
         now = loop.time()
-        ping_interval_s = self._ping_interval_s_max
+        within_s = self._ping_interval_s_max
         for pair in list(self._pairs.values()):
             link = pair.link
             if link is None:
                 continue
-            ping_interval_s = min(ping_interval_s, self.settings.limits(link.cls).ping_interval_s)
             reason = link.tick(now)
+            within_s = min(within_s, link.tick_within_s)
             if (
                 reason is None
                 and link.outgoing
@@ -857,7 +857,7 @@ class Mesh:
                 reason = "it was idle"
             if reason is not None:
                 self._down(link, reason)
-        self._ticker = loop.call_later(ping_interval_s / _TICKS_PER_PING, self._tick)
+        self._ticker = loop.call_at(next_beat(loop, within_s), self._tick)
 
     def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         background = asyncio.get_running_loop().create_task(work, name=name)

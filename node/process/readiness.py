@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from node.beat import BEAT_S, until_beat
 from node.identity.join_client import ADVICE_S
 from node.links import LinkClass
 from node.process.advice import Standing, advise
@@ -44,7 +45,7 @@ async def keep_advising(node: Assembly, not_ready: Callable[[], str]) -> None:
                         "what_to_type": "; ".join(advice.commands),
                     },
                 )
-        await asyncio.sleep(LOOK_S)
+        await until_beat(LOOK_S if reason else BEAT_S)
 
 
 def lacks(node: Assembly) -> str:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+from dataclasses import replace
 from functools import partial
 
+from node.beat import phase_s
 from node.cluster.control import ClusterControl
 from node.cluster.engine_server import EngineServer
 from node.cluster.replicas import ReplicaCalls
@@ -48,6 +51,8 @@ class Voter:
             term=lambda: self.log.status().term,
             confirm=lambda: self.log.read_barrier(),
             gather=lambda ready: self.log.call_at_heartbeat(ready),
+            stir=lambda: self.log.stir(),
+            rests=lambda: self.log.rests,
             gossip_alive=links.neighbours.is_alive,
             vault_index=lambda: coordinator.replica.vault_index,
         )
@@ -61,6 +66,7 @@ class Voter:
 
         def members_changed() -> None:
             trust.members_changed()
+            self.workers.members_changed()
             control.steering.poke()  # a new cluster has its feature level before anything runs on it
 
         self.has_founded = is_founding(directory)
@@ -70,7 +76,7 @@ class Voter:
             node_id=self._mesh.node_id,
             initial_voters={self._mesh.node_id: address} if self.has_founded else {},
             transport=MeshTransport(self._mesh),
-            settings=settings.raft,
+            settings=replace(settings.raft, phase_s=phase_s(asyncio.get_running_loop())),
             listener=partial(self._on_event, control),
             meter=self.meter,
         )

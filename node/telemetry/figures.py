@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from node.beat import next_beat
 from node.telemetry.histograms import FAST, Histogram
 
 LAG_INTERVAL_S: Final = 0.5
@@ -39,13 +40,13 @@ class LoopLag:
     def __init__(self) -> None:
         self.histogram = Histogram(FAST)
         self._loop = asyncio.get_running_loop()
-        self._due = self._loop.time() + LAG_INTERVAL_S
+        self._due = next_beat(self._loop, LAG_INTERVAL_S)
         self._timer = self._loop.call_at(self._due, self._look)
 
     def _look(self) -> None:
         now = self._loop.time()
         self.histogram.observe(max(now - self._due, 0.0))
-        self._due = now + LAG_INTERVAL_S
+        self._due = next_beat(self._loop, LAG_INTERVAL_S)
         self._timer = self._loop.call_at(self._due, self._look)
 
     def close(self) -> None:

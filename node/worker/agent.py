@@ -24,6 +24,7 @@ from typing import Any, Final, Protocol
 import msgspec
 from msgspec.structs import replace
 
+from node.beat import next_beat
 from node.errors import ThaiyyalError
 from node.worker.means import Means
 from node.worker.messages import Lost, LostCode, TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
@@ -53,6 +54,7 @@ log = logging.getLogger("thaiyyal.worker")
 _encode: Final = msgspec.msgpack.Encoder().encode
 _OVERHEAD: Final = 200  # bytes of an outcome beside its result
 OUTCOMES_PER_FRAME_MAX: Final = 4096
+_IN_TIME_S: Final = 0.01  # a heartbeat leaves a little before or after its beat
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,6 +63,8 @@ class AgentSettings:
 
     heartbeat_s: float = 0.5
     """A third of the worker's lease (1.5 s): two may be lost."""
+    rest_heartbeat_s: float = 1.0
+    """Without tasks, while the leader says that the cluster rests. The first task brings a heartbeat at once."""
     lease_s: float = 1.5
     """Less than the leader's 2 s, by what it takes to stop a write."""
     pause_grace_s: float = 0.2
@@ -155,6 +159,7 @@ class WorkerAgent:
         )  # a receipt for an earlier session's batch must fit none of ours
         self._answered = float("-inf")  # when the newest heartbeat that was answered was sent
         self._had_grace = False
+        self._rests = False  # by the last answer
         self._lease: asyncio.TimerHandle | None = None
         self._beat: asyncio.TimerHandle | None = None
         self._nothing_owed = asyncio.Event()
@@ -332,6 +337,8 @@ class WorkerAgent:
             self._pool.submit(frames)
         except ThaiyyalError as error:
             self._return(frames, error.message)
+        if self._rests:
+            self._send_heartbeat()
 
     def _take_again(self, frames: Iterable[TaskFrame]) -> None:
         """What we returned unstarted is here again: the old report of it must not reach a later leader."""
@@ -388,7 +395,8 @@ class WorkerAgent:
             self._beat = None
         if self.leader_id is None or self._closed:
             return
-        self._beat = self._loop.call_later(self._settings.heartbeat_s, self._tick)
+        self._rests = False
+        self._beat = self._loop.call_at(next_beat(self._loop, self._settings.heartbeat_s), self._tick)
         if not self._reported:
             return
         running = len(self._pool.running()) if self._pool is not None else 0
@@ -421,9 +429,25 @@ class WorkerAgent:
         if message.epoch != self._epoch or message.echo <= self._answered:
             return
         self._answered = message.echo
+        if message.rests:
+            self._rest()
         left = message.echo + self._settings.lease_s - self._clock()
-        if left > 0 and self._lease is None:
+        if left > 0:
+            if self._lease is not None:
+                self._lease.cancel()  # it would wake the node for nothing
+            self._had_grace = False
             self._lease = self._loop.call_later(left, self._lease_may_be_over)
+
+    def _rest(self) -> None:
+        """Put off the next heartbeat, if nothing is here that needs the lease, and that one would still be in time."""
+        if self._beat is None or self._unacked or (self._pool is not None and self._pool.running()):
+            return
+        within_s = self._answered + self._settings.rest_heartbeat_s - self._clock()
+        beat_at = next_beat(self._loop)
+        if beat_at <= self._loop.time() + within_s + _IN_TIME_S:
+            self._rests = True
+            self._beat.cancel()
+            self._beat = self._loop.call_at(beat_at, self._tick)
 
     def _lease_may_be_over(self) -> None:
         self._lease = None

@@ -103,6 +103,7 @@ class HeartbeatTaken(Struct, frozen=True, array_like=True, tag=7):
     time: float  # cluster time
     level: int = 1  # feature level of the cluster
     vault: int = 0  # as of Tasks: for attempts that run already
+    rests: bool = False  # nothing goes on in the cluster: a worker without tasks may take `rest_heartbeat_s`
 
 
 class Report(Struct, frozen=True, array_like=True, tag=20):

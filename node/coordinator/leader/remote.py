@@ -22,6 +22,7 @@ from typing import Any, cast
 
 import msgspec
 
+from node.beat import BEAT_S, next_beat
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.proposals import Receipt
 from node.coordinator.leader.sink import Sink
@@ -63,9 +64,13 @@ class RemoteSettings:
     takeover_s: float = 2.0
     """A new leader waits for reports so long: as long as a lease, so that the silent run no write any more."""
     tick_s: float = 0.2
-    """Between two looks at leases."""
+    """Between two looks at leases, when one may end before the next beat."""
     late_s: float = 1.0
     """Since a worker's last answer: its next heartbeat waits for no others, as little is left of its lease."""
+    rest_gather_s: float = 0.02
+    """At rest the log's next heartbeat is too far off to wait for; those of the workers come on one beat."""
+    fresh_s: float = 1.5
+    """A worker that was heard of within so long is up; at rest it speaks once a second."""
     stop_again_s: float = 5.0
     """A worker that goes on with what it is to stop is told again."""
     ask_again_s: float = 1.0
@@ -73,7 +78,7 @@ class RemoteSettings:
     retry_s: float = 0.2
     """After a membership command could not be proposed."""
     deaf_after_s: float = 6.0
-    """Who is silent for so long and still lives for gossip is deaf; gossip needs 3 to 5 s to notice a death."""
+    """Who is silent for so long and still lives for gossip is deaf; gossip needs 3 to 6 s to notice a death."""
 
 
 class _Reply:
@@ -126,13 +131,16 @@ class RemoteWorkers:
         term: Callable[[], int],
         confirm: Callable[[], Awaitable[object]],
         gather: Callable[[Callable[[], None]], None],
+        stir: Callable[[], None],
+        rests: Callable[[], bool],
         settings: RemoteSettings | None = None,
         gossip_alive: Callable[[str], bool] | None = None,
         vault_index: Callable[[], int] = lambda: 0,
     ) -> None:
         """`term()`: the term in which this node leads; `confirm()` returns once a majority confirmed after the call
         that it does (raft's read_barrier), or raises. One majority confirms it for the heartbeats of many workers:
-        they wait until `gather` calls back, soon and when that costs least. `gossip_alive` only tells `deaf` from
+        they wait until `gather` calls back, soon and when that costs least. While the log `rests` workers may, too;
+        `stir` keeps it from that: who runs something needs all of its lease. `gossip_alive` only tells `deaf` from
         `down` in figures. `vault_index`: goes along with tasks and answers (Replica.vault_index)."""
         self._leader = leader
         self._port = port
@@ -140,6 +148,8 @@ class RemoteWorkers:
         self._term_now = term
         self._confirm_leading = confirm
         self._gather = gather
+        self._stir = stir
+        self._rests = rests
         self._settings = settings or RemoteSettings()
         self._gossip_alive = gossip_alive
         self._vault_index = vault_index
@@ -154,9 +164,11 @@ class RemoteWorkers:
         self._unconfirmed: dict[str, tuple[_Remote, int, float]] = {}  # heartbeats to be answered
         self._confirming = False
         self._gathering = False  # more heartbeats may come
+        self._resting: asyncio.TimerHandle | None = None  # the same at rest
         self._taken: dict[str, list[int]] = {}
         self._tick: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
+        self._was_calm = False  # at the last look
         self._background: set[asyncio.Task[None]] = set()
         self.stale_total = 0
         self.lost_total = 0
@@ -423,7 +435,10 @@ class RemoteWorkers:
         if beat.epoch < remote.epoch:
             return
         now = self._loop.time()
-        is_awaited = not remote.is_confirmed or now - remote.answered_at > self._settings.late_s
+        rests = self._rests()
+        is_awaited = not remote.is_confirmed or (
+            now - remote.answered_at > self._settings.late_s and not rests
+        )
         remote.heard_at = now
         remote.running = beat.running
         remote.capacity = beat.capacity
@@ -436,14 +451,22 @@ class RemoteWorkers:
                 self._leader.scheduler.stop_again(peer)
         self._set_capacity(remote)
         self._unconfirmed[peer] = (remote, beat.epoch, beat.sent_at)
-        if is_awaited:
+        if beat.running:
+            self._stir()
+        if is_awaited or (rests and len(self._unconfirmed) == len(self._remotes)):
             self._start_confirming()
+        elif rests:
+            if self._resting is None:
+                self._resting = self._loop.call_later(self._settings.rest_gather_s, self._start_confirming)
         elif not self._confirming and not self._gathering:
             self._gathering = True
             self._gather(self._start_confirming)
 
     def _start_confirming(self) -> None:
         self._gathering = False
+        if self._resting is not None:
+            self._resting.cancel()
+            self._resting = None
         if self._unconfirmed and not self._confirming:
             self._confirming = True
             self._spawn(self._confirm(), "confirm heartbeats")
@@ -478,10 +501,10 @@ class RemoteWorkers:
                 if self._term != term:
                     return
                 time, level = self._leader.cluster_time, self._leader.cluster_level
-                vault = self._vault_index()
+                vault, rests = self._vault_index(), self._rests()
                 for peer, (remote, epoch, sent_at) in beats.items():
                     if self._remotes.get(peer) is remote and remote.epoch == epoch:
-                        self._port.send(peer, HeartbeatTaken(term, epoch, sent_at, time, level, vault))
+                        self._port.send(peer, HeartbeatTaken(term, epoch, sent_at, time, level, vault, rests))
                         remote.is_confirmed, remote.answered_at = True, self._loop.time()
                         self._set_capacity(remote)
         finally:
@@ -503,9 +526,27 @@ class RemoteWorkers:
         )
         self._leader.set_capacity(remote.peer, remote.capacity if takes else 0)
 
+    def members_changed(self) -> None:
+        """One that is paused or drains gets no more from here on, and one that is resumed does."""
+        for remote in self._remotes.values():
+            self._set_capacity(remote)
+
     def _schedule_tick(self) -> None:
-        self._tick_due = self._loop.time() + self._settings.tick_s
+        self._was_calm = self._is_calm()
+        self._tick_due = next_beat(self._loop, BEAT_S if self._was_calm else self._settings.tick_s)
         self._tick = self._loop.call_at(self._tick_due, self._look)
+
+    def _is_calm(self) -> bool:
+        """Does the log rest, is the take-over long past, and every worker linked and heard of lately?"""
+        now, settings = self._loop.time(), self._settings
+        heard_since = now - BEAT_S - settings.tick_s
+        return (
+            self._rests()
+            and now - self._since > 2 * settings.lease_s
+            and all(
+                remote.down_at is None and remote.heard_at > heard_since for remote in self._remotes.values()
+            )
+        )
 
     def _look(self) -> None:
         """Who is lost? A pause of this very process counts against nobody."""
@@ -518,9 +559,10 @@ class RemoteWorkers:
                 remote.heard_at += paused
                 if remote.down_at is not None:
                     remote.down_at += paused
+        was_calm = self._was_calm  # then a pause since the last look may not show, and sockets are read first
         self._schedule_tick()
         for remote in list(self._remotes.values()):
-            reason = self._why_lost(remote, now)
+            reason = "" if was_calm else self._why_lost(remote, now)
             if reason:
                 self._lose(remote, reason)
             else:
@@ -672,9 +714,7 @@ class RemoteWorkers:
         remote = self._remotes.get(node_id)
         now = self._loop.time()
         fresh = (
-            remote is not None
-            and remote.down_at is None
-            and now - remote.heard_at <= self._settings.link_grace_s
+            remote is not None and remote.down_at is None and now - remote.heard_at <= self._settings.fresh_s
         )
         if remote is not None and fresh:
             return "up" if remote.is_admitted and remote.is_confirmed else "joining"

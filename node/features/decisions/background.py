@@ -24,6 +24,7 @@ from node.api.idempotency import idempotency_key_chars_max
 from node.api.replies import AnyReply
 from node.api.server import Call
 from node.api.short_ids import whole_id
+from node.beat import until_beat
 from node.caller import Caller, acting_as
 from node.cluster.background import Around, Part
 from node.cluster.questions import Ask
@@ -213,7 +214,7 @@ class Decisions(Part):
     async def run(self) -> None:
         """See Part."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await until_beat(LOOK_S)
             if self._coordinator is None or not self._coordinator.is_leading or self._api is None:
                 continue
             try:

@@ -10,6 +10,7 @@ import asyncio
 import logging
 from typing import Final
 
+from node.beat import BEAT_S, until_beat
 from node.cluster.background import Start
 from node.cluster.questions import Ask
 from node.coordinator.coordinator import Coordinator
@@ -51,9 +52,11 @@ class Backfilling:
 
     async def run(self) -> None:
         """Until cancelled."""
+        running: list[Id] = []
         while True:
-            await asyncio.sleep(LOOK_S)
+            await until_beat(LOOK_S if running else BEAT_S)
             if not self._coordinator.is_leading:
+                running = []
                 self._completed.clear()
                 self._held.clear()
                 continue

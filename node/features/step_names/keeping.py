@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
 
+from node.beat import until_beat
 from node.cluster.background import Around
 from node.coordinator.coordinator import Coordinator
 from node.errors import Forbidden, NotFound, NotLeader, RequestInvalid, ThaiyyalError, Unavailable
@@ -103,10 +103,11 @@ class Keeping:
 
     async def run(self) -> None:
         """Until cancelled."""
+        loop, looked_at = asyncio.get_running_loop(), float("-inf")
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_S):
-                    await self._wake.wait()
+            await until_beat(LOOK_S, unless=self._wake)
+            if loop.time() - looked_at < _BETWEEN_S:
+                await asyncio.sleep(_BETWEEN_S)
             self._wake.clear()
             looked, self._looked = self._looked, asyncio.Event()
             try:
@@ -119,7 +120,7 @@ class Keeping:
                     )
                 self._problem = error.message
             looked.set()
-            await asyncio.sleep(_BETWEEN_S)
+            looked_at = loop.time()
 
     async def _look(self) -> None:
         if self._coordinator.cluster_level() < LEVEL or self._node.watch.leader_id is None:

@@ -212,8 +212,11 @@ class SimNode:
                 term=lambda: self._log().status().term,
                 confirm=lambda: self._log().read_barrier(),
                 gather=lambda ready: self._log().call_at_heartbeat(ready),
+                stir=lambda: self._log().stir(),
+                rests=lambda: self._log().rests,
                 settings=RemoteSettings(),
             )
+            coordinator.on_members = self.workers.members_changed
         self.agent = agent = WorkerAgent(
             port,
             WorkerInfo(

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from gossip.settings import Settings
 from gossip.table import Change
-from tests.sim.gossip.simulation import SEEDS, Network, Simulation, Traffic
+from tests.sim.gossip.simulation import SEEDS, Network, Simulation, Traffic, node_name
 
 WARM_S = 5.0
 WINDOW_S = 5.0
@@ -108,7 +108,10 @@ class Detection:
     dead_last: tuple[float, ...]
 
 
-def detection(members: int, *, runs: int, loss: float = 0.0, settings: Settings | None = None) -> Detection:
+def detection(
+    members: int, *, runs: int, loss: float = 0.0, settings: Settings | None = None, doubters: int = 0
+) -> Detection:
+    """`doubters`: so many have a link to it, and learn at once that it is gone."""
     suspected, first, last = [], [], []
     for seed in range(runs):
         sim = Simulation(members, seed=seed, settings=settings, network=Network(loss=loss))
@@ -118,6 +121,8 @@ def detection(members: int, *, runs: int, loss: float = 0.0, settings: Settings 
         suspicion.times.clear()
         crash_at = sim.now
         sim.crash(victim)
+        for index in range(min(doubters, victim)):
+            sim.act(index, sim.cores[index].doubt(sim.now, node_name(victim)))
         sim.run(crash_at + 60.0, stop=lambda death=death: len(death.times) == members - 1)  # type: ignore[misc]
         suspected.append(min(suspicion.times.values()) - crash_at)
         first.append(min(death.times.values()) - crash_at)

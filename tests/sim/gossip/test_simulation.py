@@ -68,6 +68,25 @@ def test_in_a_small_cluster_a_killed_member_is_dead_for_all_within_3_to_5_second
     assert found.dead_last[-1] <= 6.0
 
 
+AT_REST = Settings(phase_s=0.0, rest_periods=2)
+
+
+def test_at_rest_a_member_sends_half_as_many_datagrams() -> None:
+    run = whole_run(10, seconds=20.0, settings=AT_REST)
+    assert run.datagrams_per_s * T == pytest.approx(1.0, abs=0.05)
+    assert run.update_reached == 10
+
+
+@pytest.mark.parametrize("members", [3, 10])
+def test_at_rest_a_death_that_links_tell_of_is_known_sooner_and_another_one_a_little_later(
+    members: int,
+) -> None:
+    told = detection(members, runs=100, settings=AT_REST, doubters=3)
+    assert told.dead_first[0] >= 2.9
+    assert told.dead_last[95] <= 4.0
+    assert detection(members, runs=100, settings=AT_REST).dead_last[95] <= 6.0
+
+
 def test_in_a_cluster_of_100_a_killed_member_is_dead_for_all_within_10_seconds() -> None:
     found = detection(100, runs=20)
     assert found.dead_last[-1] <= 10.0

@@ -293,6 +293,8 @@ class Node(Worker):
             term=lambda: cluster.term,
             confirm=Log(cluster, node_id).read_barrier,
             gather=lambda ready: asyncio.get_running_loop().call_later(HEARTBEAT_S, ready),
+            stir=lambda: setattr(cluster, "rests", False),
+            rests=lambda: cluster.rests,
             settings=RemoteSettings(),
             gossip_alive=lambda _: True,
         )
@@ -316,6 +318,7 @@ class Cluster:
         self.entries: list[tuple[int, list[bytes]]] = []
         self.term = 0
         self.leader = ""
+        self.rests = False  # as the log would say
         self.refusals = 0  # so many of the next proposals are refused
         self.isolated = False  # the leader reaches no majority: nothing is committed
         self.nodes: dict[str, Node] = {}

@@ -53,8 +53,8 @@ def test_what_is_not_a_frame_is_refused(frame: bytes) -> None:
 
 
 def test_a_newer_peers_extra_fields_are_ignored() -> None:
-    raw = msgspec.msgpack.encode([[9, 2, 3, "from the future"]])
-    assert m.decode_known(raw) == ([m.HeartbeatReply(2, 3)], 0)
+    raw = msgspec.msgpack.encode([[9, 2, 3, 0.5, "from the future"]])
+    assert m.decode_known(raw) == ([m.HeartbeatReply(2, 3, 0.5)], 0)
 
 
 def test_messages_of_unknown_kinds_are_skipped_and_the_others_are_read() -> None:

@@ -1,0 +1,122 @@
+"""A group in which nothing happens sends fewer heartbeats, and loses a leader no later for it."""
+
+from __future__ import annotations
+
+import random
+import statistics
+from itertools import pairwise
+
+import msgspec
+import pytest
+
+from raft.messages import Heartbeat, HeartbeatReply, PreVoteReply, PreVoteRequest
+from raft.settings import Settings
+from tests.sim.raft.lab import Lab
+
+NEVER_RESTS = Settings(rest_after_beats=1 << 60)
+
+
+def run(lab: Lab, seconds: float, *among: str, change=lambda letter: letter) -> list[float]:
+    """Let time pass for these (all); when `a` sent heartbeats to `b`."""
+    names, end, beats = among or tuple(lab.nodes), lab.now + seconds, []
+    while (due := min((lab[name].core.next_deadline(), name) for name in names))[0] <= end:
+        lab.now = max(lab.now, due[0])
+        lab.tick(due[1])
+        if any(letter[:2] == ("a", "b") and type(letter[2]) is Heartbeat for letter in lab.mail):
+            beats.append(lab.now)
+        while lab.mail:
+            lab.mail = [change(letter) for letter in lab.mail if {*letter[:2]} <= {*names}]
+            lab.deliver()
+    lab.now = end
+    return beats
+
+
+def gaps(beats: list[float]) -> set[float]:
+    return {round(later - earlier, 3) for earlier, later in pairwise(beats)}
+
+
+def resting(settings: Settings | None = None) -> Lab:
+    lab = Lab(["a", "b", "c"], settings=settings)
+    lab.elect("a")
+    run(lab, 3.0)
+    return lab
+
+
+def test_heartbeats_at_rest_are_half_a_second_apart_in_phase_and_nobody_campaigns():
+    lab = resting(Settings(phase_s=0.123))
+    beats = run(lab, 600.0)
+    assert gaps(beats) == {0.5}
+    assert {round(beat % 0.5, 3) for beat in beats} == {0.123}
+    assert lab.leaders == {lab["a"].core.term: "a"}
+
+
+@pytest.mark.parametrize("after_s", [0.01, 0.2, 0.49])
+@pytest.mark.parametrize("cause", ["entry", "stir", "link"])
+def test_whatever_happens_ends_the_rest_before_a_follower_loses_patience(cause, after_s):
+    lab = resting()
+    run(lab, lab["a"].core.heartbeat_at - lab.now + after_s)
+    began = lab.now
+    if cause == "entry":
+        lab["a"].propose("x")
+    elif cause == "stir":
+        lab["a"].core.stir()
+    else:
+        lab["a"].core.link_closed(lab.now, "c")
+    lab["a"].pump()
+    lab.settle()
+    beats = run(lab, 0.9)
+    assert beats[0] - began <= 0.15 + 1e-9
+    assert max(gaps(beats)) == 0.15
+    run(lab, 1.0)
+    assert gaps(run(lab, 5.0)) == {0.5}
+    assert len(lab.leaders) == 1
+
+
+def test_a_member_of_a_release_that_cannot_rest_keeps_all_awake():
+    def older(letter):
+        if letter[0] == "c" and type(letter[2]) is HeartbeatReply:
+            return *letter[:2], HeartbeatReply(letter[2].term, letter[2].round)
+        if letter[1] == "c" and type(letter[2]) is Heartbeat:
+            return *letter[:2], msgspec.structs.replace(letter[2], rests=False)
+        return letter
+
+    lab = Lab(["a", "b", "c"])
+    lab.elect("a")
+    assert max(gaps(run(lab, 30.0, change=older))) == 0.15
+
+
+def test_a_member_that_is_silent_keeps_all_awake():
+    lab = resting()
+    run(lab, 1.0, "a", "b")
+    assert gaps(run(lab, 5.0, "a", "b")) == {0.15}
+
+
+def test_a_follower_at_rest_gives_no_vote_between_two_heartbeats():
+    lab = resting()
+    run(lab, lab["a"].core.heartbeat_at - lab.now + 0.49)
+    core = lab["c"].core
+    lab["b"].receive("c", PreVoteRequest(core.term + 1, core.log.last_index, core.log.last_term))
+    assert [letter[2].granted for letter in lab.mail if type(letter[2]) is PreVoteReply] == [False]
+
+
+def test_a_leader_at_rest_that_is_cut_off_steps_down_in_the_usual_time():
+    lab = resting()
+    run(lab, lab["a"].core.heartbeat_at - lab.now)
+    run(lab, Settings().election_timeout_max_s + Settings().heartbeat_interval_s, "a")
+    assert not lab["a"].is_leader
+
+
+def test_a_leader_that_stands_still_at_rest_is_replaced_no_later():
+    def waits(settings: Settings) -> list[float]:
+        lab, rng, found = resting(settings), random.Random(1), []
+        for _ in range(300):
+            run(lab, 2.5 + rng.random())
+            others, began = [name for name in lab.nodes if not lab[name].is_leader], lab.now
+            while not any(lab[name].is_leader for name in others):
+                run(lab, 0.01, *others)
+            found.append(lab.now - began)
+        return found
+
+    at_rest, awake = waits(Settings()), waits(NEVER_RESTS)
+    assert statistics.mean(at_rest) <= 1.08 * statistics.mean(awake)
+    assert max(at_rest) <= Settings().election_timeout_max_s + 0.01

@@ -1,0 +1,74 @@
+"""Workers of a cluster that rests speak once a second, and are as safe as ever when work comes."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from node.worker.session import Heartbeat, HeartbeatTaken
+from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
+from tests.unit.coordinator.plans import Seg, make_plan
+
+PLANS = {"write": make_plan([Seg(effect="write")], name="write")}
+
+
+async def rest(cluster, beyond_beat_s: float = 0.0) -> None:
+    await asyncio.sleep(5)
+    cluster.rests = True
+    await asyncio.sleep(4 - asyncio.get_running_loop().time() % 1 + beyond_beat_s)
+    cluster.net.log.clear()
+
+
+def beats_of(cluster, name: str) -> int:
+    return sum(sender == name and type(message) is Heartbeat for sender, _, message in cluster.net.log)
+
+
+@virtual
+async def test_they_speak_once_a_second_keep_their_lease_and_are_up(tmp_path):
+    async with cluster_of(tmp_path, PLANS, workers=("w1", "w2")) as cluster:
+        await rest(cluster, 0.25)
+        agent, loop = cluster.workers["w1"].agent, asyncio.get_running_loop()
+        for _ in range(1000):
+            await asyncio.sleep(0.01)
+            assert agent.may_write_until - loop.time() > 0.45
+            assert cluster.remote.status_of("w1") == "up"
+        assert (beats_of(cluster, "w1"), beats_of(cluster, "w2")) == (10, 10)
+
+
+@virtual
+async def test_one_that_is_silent_holds_up_nobodys_answer_and_is_lost(tmp_path):
+    async with cluster_of(tmp_path, PLANS, workers=("w1", "w2")) as cluster:
+        await rest(cluster, 0.5)
+        cluster.net.deaf.add(("w2", "v1"))
+        await asyncio.sleep(0.55)
+        assert len(cluster.net.sent(HeartbeatTaken, "w1")) == 1
+        await asyncio.sleep(1.25)
+        assert cluster.remote.lost_total == 1
+
+
+@pytest.mark.parametrize("beyond_beat_s", [0.05, 0.5, 0.95])
+@virtual
+async def test_a_write_begins_at_once_and_has_a_whole_lease_soon(tmp_path, beyond_beat_s):
+    async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stays) as cluster:
+        await only(cluster, "w1")
+        await rest(cluster, beyond_beat_s)
+        worker = cluster.workers["w1"]
+        await cluster.start("write")
+        await asyncio.sleep(0.01)
+        assert (len(worker.pool.frames), beats_of(cluster, "w1"), cluster.rests) == (1, 1, False)
+        await asyncio.sleep(0.2)
+        for _ in range(500):
+            await asyncio.sleep(0.01)
+            assert worker.agent.may_write_until - asyncio.get_running_loop().time() > 0.8
+
+
+@virtual
+async def test_a_pause_of_the_leader_between_two_calm_looks_loses_nobody(tmp_path):
+    """What the worker said meanwhile is read after the look that was due."""
+    async with cluster_of(tmp_path, PLANS, workers=("w1",)) as cluster:
+        await rest(cluster, 0.5)
+        remote = cluster.remote._remotes["w1"]
+        remote.heard_at -= 1.1
+        await asyncio.sleep(3)
+        assert cluster.remote.lost_total == 0

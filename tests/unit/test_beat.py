@@ -1,0 +1,54 @@
+"""Chores of different periods are due at the same moments, and none later than it was asked for."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from node.beat import next_beat, until_beat
+from node.event_loop import EventLoop
+from tests.unit.coordinator.dispatch_rig import virtual
+
+
+@pytest.mark.parametrize(
+    ("now", "within_s", "due"),
+    [
+        (10.25, 1.0, 11.25),
+        (10.249, 1.0, 11.25),
+        (10.4, 1.0, 11.25),
+        (11.2, 1.0, 11.25),
+        (10.4, 0.5, 10.75),
+        (10.75, 0.5, 11.25),
+        (10.4, 5.0, 15.25),
+        (10.4, 0.2, 10.6),
+    ],
+)
+def test_the_last_beat_within_a_time(now, within_s, due):
+    assert next_beat(SimpleNamespace(time=lambda: now, phase_s=0.25), within_s) == pytest.approx(due)
+
+
+def test_the_beats_of_a_nodes_loop_are_the_seconds_of_the_wall_clock():
+    loop = EventLoop()
+    try:
+        on_the_wall = next_beat(loop) - time.monotonic() + time.time()
+    finally:
+        loop.close()
+    assert on_the_wall == pytest.approx(round(on_the_wall), abs=0.1)
+
+
+@virtual
+async def test_a_wait_ends_with_its_beat_or_its_event():
+    loop, event = asyncio.get_running_loop(), asyncio.Event()
+    await asyncio.sleep(0.3)
+    await until_beat()
+    began = loop.time()
+    assert began == pytest.approx(round(began))
+    loop.call_later(0.1, event.set)
+    await until_beat(unless=event)
+    assert loop.time() - began == pytest.approx(0.1)
+    event.clear()
+    await asyncio.sleep(2)
+    assert not event.is_set()
