@@ -24,9 +24,9 @@ from benchmarks.engine_run import WAIT_S, register
 from benchmarks.load_client import Load, post
 from benchmarks.node_under_test import Node, running_nodes
 from benchmarks.report import machine, print_table
-from benchmarks.workloads import Workload, effectful_chain, fan_out, one_task, pure_chain, start_body
+from benchmarks.workloads import Workload, effectful_chain, fan_out, one_task, pure_chain, start_body, waiting
 
-WORKLOADS: Final = {"w1": one_task, "w2": effectful_chain, "w2p": pure_chain, "w3": fan_out}
+WORKLOADS: Final = {"w1": one_task, "w2": effectful_chain, "w2p": pure_chain, "w3": fan_out, "w4": waiting}
 IN_FLIGHT: Final = 48
 """Fewer than a node lets wait whatever else there is (`clients_waiting_min`): a pause of the machine is no failure."""
 WARM_UP: Final = 1000
@@ -43,8 +43,9 @@ class Variant:
 
     async def burst(self, node: Node, workload: Workload, executions: int) -> None:
         """Load, and its price."""
-        request = post("/v1/executions", start_body(workload, wait_s=WAIT_S))
-        load = Load(request, statuses=(200,), must_hold=workload.holds)
+        wait_s, status = (0.0, 202) if workload.name == "w4" else (WAIT_S, 200)
+        request = post("/v1/executions", start_body(workload, wait_s=wait_s))
+        load = Load(request, statuses=(status,), must_hold=workload.holds)
         before = [cpu_us(pid) for pid in node.pids]
         await load.run(node.host, node.port, in_flight=IN_FLIGHT, requests=executions)
         after = [cpu_us(pid) for pid in node.pids]

@@ -7,13 +7,14 @@ is handed to a listener (the leader's shell, and the waiting clients of this nod
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import threading
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 import msgspec
 
+from node.beat import until_beat
 from node.coordinator.clock import ClusterClock
 from node.coordinator.run.apply import apply
 from node.coordinator.run.commands import CORE
@@ -42,6 +43,7 @@ class Replica:
         self.state, self.applied_index, self._term = stores.load()
         self._parts: list[bytes] = []  # of the one big batch under way
         self._parts_token = 0
+        self._read_ahead: deque[tuple[bytes, Batch[Any] | Part]] = deque(maxlen=settings.proposals_max)
         self._flush_asked = asyncio.Event()
         self._begin_wanted = False  # by a flush that waits for the end of a big batch
         self._flush_begun = asyncio.Event()
@@ -110,8 +112,21 @@ class Replica:
         self.on_applied(batch, fx)
         return fx.answers
 
+    def read_ahead(self, data: bytes) -> None:
+        """Decode what is about to be proposed here, and keep it for `apply`. Raises for what no replica could read."""
+        entry = self.schema.decode(data)
+        if len(data) <= self._settings.entry_bytes_max:
+            self._read_ahead.append((data, entry))
+
     def _decode(self, data: bytes, index: int) -> Batch[Any] | Part:
         """Raises CommandUnknown: to go on without it would make another state than the others have."""
+        while self._read_ahead:
+            ahead, entry = self._read_ahead[0]
+            if ahead != data and len(self._read_ahead) == 1:
+                break  # it may be the next one
+            self._read_ahead.popleft()
+            if ahead == data:
+                return entry
         try:
             return self.schema.decode(data)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -169,11 +184,8 @@ class Replica:
         settings = self._settings
         while True:
             pause_s = self._stores.big_bytes / settings.flush_big_bytes_per_s
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(
-                    max(settings.flush_interval_s, min(pause_s, settings.flush_interval_s_max))
-                ):
-                    await self._flush_asked.wait()
+            pause_s = max(settings.flush_interval_s, min(pause_s, settings.flush_interval_s_max))
+            await until_beat(pause_s, unless=self._flush_asked)
             await self.flush()
 
     async def flush(self) -> None:

@@ -52,7 +52,9 @@ class Settings:
     entry_commands_max: int = 4096
     """Of one batch: some 60 ms of applying at the most."""
     proposals_max: int = 2
-    """Batches under way at once: while one is synced the next waits at the log, so there is no pause between."""
+    """Batches under way at once, where disk or network are slow: the next need not wait for the commit of the last."""
+    quick_commit_s: float = 0.005
+    """Where commits take less, one batch is under way: each costs as much as ten starts, and they are half as many."""
     parts_max: int = 8
     """Parts of one big batch under way at once."""
     retry_s: float = 0.2

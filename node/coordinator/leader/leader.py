@@ -69,7 +69,7 @@ class Leader:
         self._settings = settings
         self._loop = asyncio.get_running_loop()
         self.is_leading = False
-        self.proposing = Proposing(settings, cluster_clock, rng, self.later, replica.schema.decode)
+        self.proposing = Proposing(settings, cluster_clock, rng, self.later, replica.read_ahead)
         self.scheduler = Scheduler(aging_s=settings.aging_s, aging_every=settings.aging_every)
         self.demand = Demand(self.scheduler)
         self.admission = Admission(settings, self.proposing, self.scheduler)

@@ -33,6 +33,9 @@ log = logging.getLogger(__name__)
 
 _COMMAND_BYTES: Final = 150  # of a command without its values
 _CALLER_BYTES: Final = 150
+_SLOWER_SHARE: Final = (
+    0.02  # of a slower commit in the estimate: most of them have only waited for this process
+)
 _UNFIT: Final = (ValueError, TypeError, OverflowError, msgspec.MsgspecError)
 """Of a command that cannot be written, or not be read again."""
 
@@ -137,6 +140,8 @@ class Proposing:
         self._parts: deque[_Parts] = deque()  # batches too big for an entry; the first one is being sent
         self._next_token = rng.getrandbits(56) << 6
         self._pump_scheduled = False
+        self._timed = (-1, 0.0)  # token of a batch under way, and when it was proposed
+        self._commit_s = 0.0  # what disk and network take: near the least of the last commits
         self.relief_s: Callable[[], float | None] = _nobody_else
         """In how many seconds a voter with room leads, should this disk be full; None: not soon."""
         self.proposals_total = 0
@@ -229,10 +234,11 @@ class Proposing:
         """Propose what waits, unless enough is under way."""
         self._pump_scheduled = False
         settings = self._settings
+        at_once = 1 if self._commit_s < settings.quick_commit_s else settings.proposals_max
         while (
             self._log is not None
             and self._inbox
-            and len(self._sent) - len(self._parts) < settings.proposals_max
+            and len(self._sent) - len(self._parts) < at_once
             and len(self._parts) < settings.proposals_max  # or they pile up, and no limit counts them
         ):
             if (
@@ -274,6 +280,8 @@ class Proposing:
         self.proposals_total += 1
         self.commands_total += len(commands)
         if len(data) <= self._settings.entry_bytes_max * 17 // 16:  # sizes are estimates; an entry has room
+            if self._timed[0] not in self._sent:
+                self._timed = (token, self._loop.time())
             self._send(token, data)
         else:
             self._parts.append(
@@ -285,8 +293,8 @@ class Proposing:
     def _encoded(
         self, now: float, chance: float, token: int, items: Iterable[Item]
     ) -> tuple[list[c.Command], bytes]:
-        """A batch of them. Raises one of _UNFIT: the bytes are read again, for half a microsecond a command. Types are
-        not checked when they are written, and an entry that is committed and cannot be read ends every replica."""
+        """A batch of them. Raises one of _UNFIT: the bytes are read here, ahead of their commit. Types are not checked
+        when they are written, and an entry that is committed and cannot be read ends every replica."""
         commands: list[c.Command] = []
         callers: list[tuple[int, Known]] = []
         for item in items:
@@ -407,6 +415,9 @@ class Proposing:
 
     def take(self, token: int) -> list[Item] | None:
         """The batch is applied: what it was made of, if it was proposed here."""
+        if token == self._timed[0]:
+            slower_s = self._loop.time() - self._timed[1] - self._commit_s
+            self._commit_s += slower_s if slower_s < 0 else slower_s * _SLOWER_SHARE
         return self._sent.pop(token, None)
 
     def answer(self, token: int, items: list[Item], answers: list[Answer]) -> None:
