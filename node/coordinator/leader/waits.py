@@ -10,7 +10,8 @@ times what the workers take, each second of overload would add two to everybody'
   has waited for longer than BURST_S, or those under way get fewer: then a pause of the machine is being made up for.
 
 What workers are given at once (ahead.py) is what they run within some 50 ms, or one task more than they have runners.
-So the wait of who is let in is bounded by the tasks' own time, and nothing has to be set for it.
+While others are refused half of that wait is enough, as long as it keeps the workers busy. So the wait of who is let in
+is bounded by the tasks' own time, and nothing has to be set for it.
 
 Starts in a batch are bulk: they queue, also when their client waits. Pure but for what it reads of scheduler and log.
 """
@@ -47,12 +48,21 @@ class Commands(Protocol):
 class _Line:
     """Clients whose workflows use the same queues."""
 
-    __slots__ = ("counted", "counted_at", "is_too_much", "refused_at", "room", "room_at", "under_way")
+    __slots__ = (
+        "counted",
+        "counted_at",
+        "enough",
+        "is_too_much",
+        "refused_at",
+        "room",
+        "room_at",
+        "under_way",
+    )
 
     def __init__(self) -> None:
         self.under_way = 0
         self.refused_at = float("-inf")
-        self.room = 0
+        self.room = self.enough = 0
         self.room_at = float("-inf")
         self.counted = 0  # under way at `counted_at`; 0: nothing has waited for long
         self.counted_at = 0.0
@@ -111,12 +121,15 @@ class WaitingClients:
         if is_calm and line.under_way < self._min:
             return True
         if now - line.room_at > ROOM_FOR_S:
-            line.room, line.room_at = self._scheduler.room_for(queues), now
-        if line.under_way < line.room:
+            line.room, line.enough = self._scheduler.room_for(queues)
+            line.room_at = now
+        if line.under_way < line.room and (
+            is_calm or line.under_way < line.enough or 2 * self._scheduler.running <= line.enough
+        ):  # the last: those under way are in a log that is slow, and slots stand empty
             return True
         oldest = self._scheduler.oldest()
         since = min([oldest[queue] for queue in queues if queue in oldest], default=cluster_time)
         if is_calm:
             return not line.stands(cluster_time - since, now)
         coming = self._scheduler.running + self._commands.commands_under_way
-        return since == cluster_time and coming < line.room
+        return since == cluster_time and coming < line.enough

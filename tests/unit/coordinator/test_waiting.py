@@ -29,10 +29,11 @@ class Cluster:
     def __init__(self) -> None:
         self.running = 0
         self.commands_under_way = 0
+        self.enough = 8
         self.waits_since: float | None = None
 
-    def room_for(self, queues: object) -> int:
-        return 8
+    def room_for(self, queues: object) -> tuple[int, int]:
+        return 8, self.enough
 
     def oldest(self) -> dict[str, float]:
         return {} if self.waits_since is None else {"default": self.waits_since}
@@ -110,6 +111,20 @@ def test_in_an_overload_an_empty_queue_lets_in_no_more_than_workers_have_room_fo
     assert rig.come(1) == 1, "those under way wait for timers or signals"
     rig.cluster.commands_under_way = 3
     assert rig.come(1) == 0
+
+
+def test_while_others_are_refused_no_more_are_let_in_than_keep_the_workers_busy():
+    rig = Rig(least=0)
+    rig.cluster.enough = rig.cluster.running = 5
+    assert rig.after(0.0, waits_s=1.0, count=9) == 9
+    assert rig.after(LOOK_S, waits_s=1.0, count=1) == 0
+    rig.go(9)
+    assert rig.after(LOOK_S, waits_s=1.0, count=9) == 5
+    rig.cluster.running = 2
+    assert rig.come(9) == 3, "slots stand empty while those under way are in the log"
+    rig.go(8)
+    rig.cluster.running = 5
+    assert rig.after(CALM_S + 0.1, waits_s=1.0, count=8) == 8
 
 
 def test_who_uses_other_queues_does_not_suffer():
