@@ -66,7 +66,7 @@ class JournalSettings:
 
     segment_bytes: int = 64 << 20  # a file; compaction drops whole ones
     reserve_bytes: int = 1 << 20  # of the preallocated space, kept for votes, no-ops and membership
-    cache_bytes_max: int = 32 << 20  # newest entries in memory; a lagging follower reads the rest from disk
+    cache_bytes_max: int = 1 << 20  # newest entries in memory; the log has a longer tail of its own
     open_segments_max: int = 64  # file descriptors; the oldest segment is closed and opened again for a read
     retry_space_after_s: float = 0.5  # a full disk is asked again no sooner
 

@@ -47,6 +47,7 @@ from node.process.facts import NodeFacts, step_types
 from node.process.failures import explain_start_failure
 from node.process.founding import check_ports, establish, free_port, numeric_address
 from node.process.links import Home
+from node.process.memory import give_back_memory
 from node.process.parts import Parts
 from node.process.readiness import keep_advising, lacks
 from node.process.settings import NodeSettings
@@ -142,6 +143,7 @@ class Peer:
         self._reason = "starting: starting the runners"
         await node.runners.start()
         self._up = _Up(node, api)
+        parts.run("memory", give_back_memory())
         parts.run("advice", keep_advising(node, lambda: lacks(node) if self._up is not None else ""))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(READY_WAIT_S):

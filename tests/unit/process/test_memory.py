@@ -1,0 +1,40 @@
+"""Free memory goes back once after a load, and never during it."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+
+from node.process.memory import give_back_memory
+from tests.unit.coordinator.dispatch_rig import virtual
+
+FRAGMENTS = """
+import resource
+from node.process.memory import trim_heap
+def held():
+    return int(open("/proc/self/statm").read().split()[1]) * resource.getpagesize() >> 20
+pieces = [bytes([1]) * 50_000 for _ in range(1000)]
+pieces = pieces[49::50]
+before = held()
+trim_heap()
+print(before - held())
+"""
+
+
+def test_what_is_free_in_the_middle_of_the_heap_goes_back():
+    done = subprocess.run([sys.executable, "-c", FRAGMENTS], capture_output=True, check=True)
+    assert int(done.stdout) >= 40
+
+
+@virtual
+async def test_once_after_a_load():
+    loop, trims = asyncio.get_running_loop(), []
+    began = loop.time()
+    task = asyncio.create_task(
+        give_back_memory(lambda: min(loop.time() - began, 60.0), lambda: trims.append(loop.time() - began))
+    )
+    await asyncio.sleep(600)
+    task.cancel()
+    [at] = trims
+    assert 60 < at <= 70
