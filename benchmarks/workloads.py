@@ -48,6 +48,13 @@ def effectful_chain(level: int) -> Workload:
     return Workload("w2", f"W2 chain of {CHAIN} effectful tasks", payload, CHAIN, b'"final_output":11')
 
 
+def write_chain(length: int) -> Workload:
+    """As W2, of any length."""
+    name = f"chain-{length}"
+    payload = _chain(2, name, "add_one", {}, length)
+    return Workload(name, f"chain of {length} writes", payload, length, b'"final_output":%d' % (length + 1))
+
+
 def pure_chain(level: int) -> Workload:
     """W2p: ten pure steps in a row, which make one task."""
     payload = _chain(level, "w2p", "expression", {"expression": "input + 1"}, CHAIN)

@@ -21,7 +21,7 @@ from node.coordinator.state.state import State
 from node.coordinator.state.store.flush import FinishedRow
 from node.coordinator.state.store.history import HistoryReader, HistoryStore, Wanted
 from node.tenants import key_of
-from tests.unit.coordinator.plans import Seg, done, failed, make_plan, put, spawns, start
+from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, put, spawns, start
 from workflow.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy
 
 FEW = 60
@@ -85,6 +85,14 @@ def items_that_wait_for_slots(count: int) -> int:
     return machine.cost
 
 
+def writes_in_a_chain(count: int) -> int:
+    plan = chain(count, effect="write", level=2)
+    machine = Counted(plan)
+    machine.run(lambda segment: done(plan, segment))
+    assert not machine.state.executions
+    return machine.cost
+
+
 def loops_in_a_loop(count: int) -> int:
     plan = make_plan([Seg(body=1), Seg(scope=1, body=2), Seg(effect="read", scope=2)])
     machine = Counted(plan)
@@ -136,6 +144,7 @@ def workflows_with_many_loops(count: int) -> int:
     "cost",
     [
         items_that_wait_for_slots,
+        writes_in_a_chain,
         loops_in_a_loop,
         signals_that_nobody_waits_for,
         dead_letters_of_one_execution,
