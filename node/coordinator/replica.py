@@ -7,6 +7,7 @@ is handed to a listener (the leader's shell, and the waiting clients of this nod
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -185,7 +186,12 @@ class Replica:
         while True:
             pause_s = self._stores.big_bytes / settings.flush_big_bytes_per_s
             pause_s = max(settings.flush_interval_s, min(pause_s, settings.flush_interval_s_max))
-            await until_beat(pause_s, unless=self._flush_asked)
+            if self.applied_index == self._last_flush_index and not self._stores.big_bytes:
+                await until_beat(pause_s, unless=self._flush_asked)
+            else:  # not on the beat: all voters would be busy with it at once
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(pause_s):
+                        await self._flush_asked.wait()
             await self.flush()
 
     async def flush(self) -> None:
