@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -32,6 +33,7 @@ async def test_one_batch_is_under_way_while_commits_are_quick_and_two_while_they
     async with cluster_of(tmp_path, PLANS) as cluster:
         assert await most_under_way(cluster, 0.05) == 1
         monkeypatch.setattr(dispatch_rig, "LATENCY_S", 0.02)
+        assert await most_under_way(cluster, 0.03) == 1, "a slow one may have been a pause"
         assert await most_under_way(cluster, 0.5) == 2
         monkeypatch.setattr(dispatch_rig, "LATENCY_S", 0.001)
         await cluster.ended(await cluster.start("chain"))
@@ -48,3 +50,16 @@ async def test_a_leader_comes_to_the_state_of_its_followers_whatever_it_has_read
         await cluster.ended(await cluster.start("chain"))
         states = [node.coordinator.replica.state for node in cluster.nodes.values()]
         assert {(state.accepted, state.now) for state in states} == {(1, states[0].now)}
+
+
+@virtual
+async def test_a_leader_reads_each_of_its_batches_once(tmp_path, monkeypatch):
+    async with cluster_of(tmp_path, PLANS) as cluster:
+        await asyncio.sleep(1)
+        replica, read = cluster.coordinator.replica, []
+        decode, before = replica.schema.decode, len(cluster.entries)
+        monkeypatch.setattr(
+            replica, "schema", SimpleNamespace(decode=lambda data: read.append(data) or decode(data))
+        )
+        await cluster.ended(await cluster.start("chain"))
+        assert read == [data for _, commands in cluster.entries[before:] for data in commands]

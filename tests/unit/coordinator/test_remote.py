@@ -37,7 +37,7 @@ PLANS = {"read": READ, "write": WRITE, "twice": TWICE, "chain": chain(3)}
 @virtual
 async def test_tasks_run_on_workers_without_a_log_and_executions_end(tmp_path):
     async with cluster_of(tmp_path, PLANS, workers=("w1", "w2")) as cluster:
-        ids = [await cluster.start("chain") for _ in range(20)]
+        ids = await asyncio.gather(*(cluster.start("chain") for _ in range(20)))
         for id in ids:
             assert (await cluster.ended(id)).status == "completed"
         assert all(cluster.all()[name].pool.started for name in ("v1", "w1", "w2"))
