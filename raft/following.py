@@ -118,7 +118,8 @@ def acknowledge(core: Core) -> None:
 
 
 def on_heartbeat(core: Core, now: float, sender: str, message: Heartbeat) -> None:
-    if not core._hear_leader(now, sender, rests=message.rests):
+    is_between = message.rests and not message.is_due and core.rests and core.leader_id == sender
+    if not is_between and not core._hear_leader(now, sender, rests=message.rests):
         return
     if message.round > core._round_seen:
         core._round_seen = message.round

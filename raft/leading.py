@@ -139,12 +139,12 @@ def notice_commit(core: Core) -> None:
             core._heartbeat(peer, progress)
 
 
-def heartbeat(core: Core, peer: str, progress: Progress) -> None:
+def heartbeat(core: Core, peer: str, progress: Progress, *, is_due: bool = False) -> None:
     # Capped to what this member has acknowledged in this term: more could be another log's entries.
     commit = min(core.commit_index, progress.match)
     commit_term = core.log.term_at(commit) if commit >= core.log.base_index else 0
     progress.commit_sent = max(progress.commit_sent, commit)
-    core._send(peer, Heartbeat(core.term, commit, commit_term, core._round, core.rests))
+    core._send(peer, Heartbeat(core.term, commit, commit_term, core._round, core.rests, is_due))
 
 
 def tick_leader(core: Core, now: float) -> None:
@@ -163,6 +163,10 @@ def tick_leader(core: Core, now: float) -> None:
         for progress in core.progress.values():
             least = now - settings.election_timeout_max_s + settings.heartbeat_interval_s
             progress.contact = max(progress.contact, least)
+    if core.rests:
+        for progress in core.progress.values():
+            if progress.rest_s:  # it has answered, and was not asked since: that silence is not its own
+                progress.contact = max(progress.contact, now - settings.heartbeat_interval_s)
     core._quiet_beats += 1
     core.rests = _may_rest(core)
     if core.rests:
@@ -175,7 +179,7 @@ def tick_leader(core: Core, now: float) -> None:
         core._become_follower(now, core.term, None)
         return
     for peer, progress in core.progress.items():
-        core._heartbeat(peer, progress)
+        core._heartbeat(peer, progress, is_due=True)
         if progress.pace is Pace.SNAPSHOT:
             if now >= progress.snapshot_retry_at:
                 core._ask_snapshot_offset(now, peer, progress)

@@ -89,7 +89,9 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
     """Term of the entry at `commit`: having that entry proves that everything up to it is the leader's."""
     round: int
     rests: bool = False
-    """The next one may take `rest_interval_s`."""
+    """The next one that is due may take `rest_interval_s`."""
+    is_due: bool = False
+    """It is one of these; others are for reads and commits, and say nothing of when the next one comes."""
 
 
 class HeartbeatReply(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=False):

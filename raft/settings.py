@@ -87,8 +87,8 @@ class Settings:
 
     @property
     def rest_interval_s(self) -> float:
-        """Between heartbeats at rest; one may be half as late again. A leader that stands still is replaced as soon as
-        otherwise: its last heartbeat is older in the mean by what the shortest of the followers' waits is longer."""
+        """Between heartbeats at rest; one may be half as late again. Of three voters, a leader that stands still is
+        replaced as soon as otherwise: its last heartbeat is older by what the first follower waits longer."""
         return self.rest_timeout_min_s / 1.5
 
     def __post_init__(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from functools import partial
+from typing import Final
 
 from node.beat import phase_s
 from node.cluster.control import ClusterControl
@@ -22,6 +23,9 @@ from node.telemetry.figures import LogMeter
 from raft.driver import Raft
 from raft.effects import RoleChanged
 from raft.machine import Event, Status
+
+AHEAD_S: Final = 0.004
+"""The heartbeats of a log that rests leave so long before the beat: no chore holds them up."""
 
 
 class Voter:
@@ -76,7 +80,7 @@ class Voter:
             node_id=self._mesh.node_id,
             initial_voters={self._mesh.node_id: address} if self.has_founded else {},
             transport=MeshTransport(self._mesh),
-            settings=replace(settings.raft, phase_s=phase_s(asyncio.get_running_loop())),
+            settings=replace(settings.raft, phase_s=phase_s(asyncio.get_running_loop()) - AHEAD_S),
             listener=partial(self._on_event, control),
             meter=self.meter,
         )

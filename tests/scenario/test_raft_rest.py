@@ -99,11 +99,48 @@ def test_a_follower_at_rest_gives_no_vote_between_two_heartbeats():
     assert [letter[2].granted for letter in lab.mail if type(letter[2]) is PreVoteReply] == [False]
 
 
-def test_a_leader_at_rest_that_is_cut_off_steps_down_in_the_usual_time():
+def test_a_leader_at_rest_that_is_cut_off_steps_down():
     lab = resting()
     run(lab, lab["a"].core.heartbeat_at - lab.now)
-    run(lab, Settings().election_timeout_max_s + Settings().heartbeat_interval_s, "a")
+    run(lab, 1.2, "a")
+    assert lab["a"].is_leader, "followers that stand still for 0.7 s when they are asked depose nobody"
+    run(lab, 0.11, "a")
     assert not lab["a"].is_leader
+
+
+def test_reads_neither_end_the_rest_nor_put_off_an_election():
+    lab = resting()
+    run(lab, lab["a"].core.heartbeat_at - lab.now)
+    deadline = lab["b"].core.next_deadline()
+    run(lab, 0.4)
+    lab["a"].core.read(1)
+    lab["a"].pump()
+    lab.settle()
+    assert len(lab["a"].reads()) == 1
+    assert lab["a"].core.rests
+    assert lab["b"].core.next_deadline() == deadline
+
+
+def test_a_member_whose_disk_hangs_keeps_all_awake_and_what_it_has_not_synced():
+    lab = resting()
+    lab["c"].auto_sync = False
+    index = lab["a"].propose("x")
+    lab.settle()
+    assert max(gaps(run(lab, 5.0))) == 0.15
+    core = lab["c"].core
+    lab["c"].receive("a", Heartbeat(core.term, 0, 0, 0, rests=True, is_due=True))
+    assert [entry.index for entry in core.log._tail] == [index]
+
+
+def test_entries_leave_the_memory_at_rest_and_are_read_from_the_disk():
+    lab = resting()
+    index = lab["a"].propose("x", "y")
+    lab.settle()
+    entries = lab["a"].core.log.slice(index - 1, index, 1000, 10)
+    run(lab, 2.0)
+    for node in lab.nodes.values():
+        assert not node.core.log._tail
+        assert node.core.log.slice(index - 1, index, 1000, 10) == entries
 
 
 def test_a_leader_that_stands_still_at_rest_is_replaced_no_later():

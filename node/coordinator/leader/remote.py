@@ -113,6 +113,7 @@ class _Remote:
         self.is_attached = False
         self.is_admitted = False  # in the newest epoch
         self.is_confirmed = False  # it had an answer to a heartbeat in the newest epoch
+        self.rests = False  # as its last answer said: then little is left of its lease
         self.under_way: set[int] = set()  # batches of outcomes that have not taken effect
 
     @property
@@ -435,10 +436,11 @@ class RemoteWorkers:
         if beat.epoch < remote.epoch:
             return
         now = self._loop.time()
-        rests = self._rests()
-        is_awaited = not remote.is_confirmed or (
-            now - remote.answered_at > self._settings.late_s and not rests
-        )
+        if beat.running:
+            self._stir()
+        rests = self._rests() and not beat.running
+        is_late = remote.rests or now - remote.answered_at > self._settings.late_s
+        is_awaited = not remote.is_confirmed or (is_late and not rests)
         remote.heard_at = now
         remote.running = beat.running
         remote.capacity = beat.capacity
@@ -451,8 +453,6 @@ class RemoteWorkers:
                 self._leader.scheduler.stop_again(peer)
         self._set_capacity(remote)
         self._unconfirmed[peer] = (remote, beat.epoch, beat.sent_at)
-        if beat.running:
-            self._stir()
         if is_awaited or (rests and len(self._unconfirmed) == len(self._remotes)):
             self._start_confirming()
         elif rests:
@@ -505,7 +505,7 @@ class RemoteWorkers:
                 for peer, (remote, epoch, sent_at) in beats.items():
                     if self._remotes.get(peer) is remote and remote.epoch == epoch:
                         self._port.send(peer, HeartbeatTaken(term, epoch, sent_at, time, level, vault, rests))
-                        remote.is_confirmed, remote.answered_at = True, self._loop.time()
+                        remote.is_confirmed, remote.answered_at, remote.rests = True, self._loop.time(), rests
                         self._set_capacity(remote)
         finally:
             if self._term == term:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from gossip import Address, NodeMeta
 from node.cluster.neighbours import Neighbours
+from node.links import LinkClass
 from node.links.gossip_streams import MeshStreams
 from node.links.mesh import Mesh
 from tests.unit.links.rig import CLUSTER, mesh, until
@@ -53,3 +54,14 @@ async def test_of_a_worker_that_has_gone_nothing_is_kept_and_a_voter_may_come_ba
         assert links.address_of("b") is not None
         assert links.address_of("w") is None
         assert {link.peer for link in links.links()} == {"b"}
+
+
+async def test_gossip_looks_into_a_link_that_closes(tmp_path: Path, monkeypatch) -> None:
+    doubted: list[str] = []
+    async with member(tmp_path, "a", "voter") as (links, neighbours):
+        monkeypatch.setattr(neighbours._gossip, "doubt", doubted.append)
+        async with member(tmp_path, "b", "voter", (neighbours.address,)) as (others, _):
+            for each in (links, others):
+                each.handle(LinkClass.TASK, on_frames=lambda peer, frames: None)
+            await until(lambda: links.is_up("b", LinkClass.TASK))
+        await until(lambda: "b" in doubted)

@@ -298,6 +298,7 @@ class Node(Worker):
             settings=RemoteSettings(),
             gossip_alive=lambda _: True,
         )
+        self.coordinator.on_members = self.workers.members_changed
         self.on_time = self.coordinator.leader.observe_time
 
 

@@ -49,15 +49,15 @@ async def test_one_that_is_silent_holds_up_nobodys_answer_and_is_lost(tmp_path):
 
 @pytest.mark.parametrize("beyond_beat_s", [0.05, 0.5, 0.95])
 @virtual
-async def test_a_write_begins_at_once_and_has_a_whole_lease_soon(tmp_path, beyond_beat_s):
+async def test_a_write_begins_at_once_and_has_a_whole_lease(tmp_path, beyond_beat_s):
     async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stays) as cluster:
         await only(cluster, "w1")
         await rest(cluster, beyond_beat_s)
         worker = cluster.workers["w1"]
+        cluster.rests = False  # as with any entry
         await cluster.start("write")
         await asyncio.sleep(0.01)
-        assert (len(worker.pool.frames), beats_of(cluster, "w1"), cluster.rests) == (1, 1, False)
-        await asyncio.sleep(0.2)
+        assert (len(worker.pool.frames), beats_of(cluster, "w1")) == (1, 1)
         for _ in range(500):
             await asyncio.sleep(0.01)
             assert worker.agent.may_write_until - asyncio.get_running_loop().time() > 0.8
@@ -72,3 +72,38 @@ async def test_a_pause_of_the_leader_between_two_calm_looks_loses_nobody(tmp_pat
         remote.heard_at -= 1.1
         await asyncio.sleep(3)
         assert cluster.remote.lost_total == 0
+
+
+@virtual
+async def test_a_worker_that_runs_something_neither_rests_nor_lets_the_log(tmp_path):
+    async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stays) as cluster:
+        await only(cluster, "w1")
+        await cluster.start("write")
+        await rest(cluster)
+        assert not cluster.rests
+        cluster.remote._stir = lambda: None
+        await rest(cluster, 0.25)
+        await asyncio.sleep(5)
+        assert beats_of(cluster, "w1") == 10
+
+
+@virtual
+async def test_a_link_that_breaks_at_rest_has_its_grace_and_no_more(tmp_path):
+    async with cluster_of(tmp_path, PLANS, workers=("w1",)) as cluster:
+        await rest(cluster, 0.1)
+        cluster.workers["w1"].stop()
+        await asyncio.sleep(0.95)
+        assert cluster.remote.lost_total == 0
+        await asyncio.sleep(0.3)
+        assert cluster.remote.lost_total == 1
+
+
+@virtual
+async def test_a_node_that_drains_gets_no_task_from_then_on(tmp_path):
+    async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stays) as cluster:
+        await only(cluster, "w1")
+        await rest(cluster, 0.1)
+        await cluster.coordinator.drain_member("w1")
+        await cluster.start("write")
+        await asyncio.sleep(0.1)
+        assert not cluster.workers["w1"].pool.frames
