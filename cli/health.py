@@ -361,17 +361,26 @@ def _python(facts: Facts) -> Finding:
     }
     if not told:
         return Finding("python", "unknown", "not known: the nodes that could be asked do not tell")
-    slow = [f"{node_id} ({python['version']})" for node_id, python in told.items() if not python["fast"]]
+    slow = {node_id: python for node_id, python in told.items() if not python["fast"]}
     if slow:
+        which = ", ".join(f"{python['version']} on {node_id}" for node_id, python in slow.items())
         return Finding(
             "python",
             "unknown",
-            f"compiled without optimisation: that of {', '.join(slow)}",
-            "It needs half as much processor time again for everything. Install into an environment of the "
-            "distribution's Python, or compile yours with --enable-optimizations (docs/installing.md).",
+            f"{_builds(slow) if slow == told else which}, built without optimisation: the node is about 1.3 times "
+            "as fast on Debian's or in the single file",
+            "Run the single file, which brings a fast one. Or install into an environment of the distribution's "
+            "Python, or compile yours with --enable-optimizations (docs/installing.md).",
         )
-    versions = ", ".join(sorted({str(python["version"]) for python in told.values()}))
-    return Finding("python", "ok", f"{versions}, compiled with optimisation")
+    return Finding("python", "ok", f"{_builds(told)}, built with optimisation")
+
+
+def _builds(told: Mapping[str, Mapping[str, Any]]) -> str:
+    builds = {
+        f"{python['version']}{' of the single file' if python.get('single_file') else ''}"
+        for python in told.values()
+    }
+    return ", ".join(sorted(builds))
 
 
 def _lag(facts: Facts) -> Finding:

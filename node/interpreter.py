@@ -1,4 +1,4 @@
-"""Was this Python compiled for speed?
+"""Was this Python compiled for speed, and has it come with the single file?
 
 CPython's own default is without profiles and link-time optimisation, and pyenv takes it: such a Python needs half as
 much processor time again for all that a node does. What distributions, conda, uv and the official images ship is fast.
@@ -8,11 +8,16 @@ Stands alone: the Makefile has each Python of the machine run it, to find the be
 
 from __future__ import annotations
 
+import json
 import platform
 import sys
 import sysconfig
 from functools import cache
 from importlib.util import find_spec
+from pathlib import Path
+from typing import Any, Final
+
+_ABOUT: Final = "lib/thaiyyal-node/about.json"
 
 
 def is_fast(configured: str, prefix: str, *, debug: bool) -> bool:
@@ -22,11 +27,28 @@ def is_fast(configured: str, prefix: str, *, debug: bool) -> bool:
 
 
 @cache
+def single_file() -> Path | None:
+    """Where the single file is unpacked whose Python runs this; None for any other Python."""
+    tree = Path(sys.base_prefix)
+    return tree if (tree / _ABOUT).exists() else None
+
+
+def bundled() -> list[dict[str, Any]]:
+    """Python and its libraries, as components of CycloneDX, if the single file has brought them."""
+    tree = single_file()
+    return [] if tree is None else list(json.loads((tree / _ABOUT).read_bytes())["components"])
+
+
+@cache
 def interpreter_facts() -> dict[str, str | bool]:
-    """Of the one that runs this: `version`, `fast`."""
+    """Of the one that runs this: `version`, `fast`, `single_file`."""
     configured = str(sysconfig.get_config_var("CONFIG_ARGS") or "")
     debug = bool(sysconfig.get_config_var("Py_DEBUG"))
-    return {"version": platform.python_version(), "fast": is_fast(configured, sys.base_prefix, debug=debug)}
+    return {
+        "version": platform.python_version(),
+        "fast": is_fast(configured, sys.base_prefix, debug=debug),
+        "single_file": single_file() is not None,
+    }
 
 
 if __name__ == "__main__" and sys.version_info >= (3, 11):

@@ -186,7 +186,9 @@ SCHEMAS: Final[dict[str, Json]] = {
                 {
                     "version": TEXT,
                     "fast": {"type": "boolean", "description": "Was it compiled with optimisation?"},
-                }
+                    "single_file": {"type": "boolean", "description": "Has it come with the single file?"},
+                },
+                optional=("single_file",),
             ),
             "modules": {"type": "array", "items": TEXT, "description": "What --load names."},
         },

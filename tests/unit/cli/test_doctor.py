@@ -302,10 +302,24 @@ def test_a_slow_python_and_steps_without_walls_are_told_and_are_no_illness() -> 
     facts = replace(WELL, statuses={"n1": TOLD, "n2": slow, "n3": {"version": "0.1.0"}})
     python, steps = found(facts, "python"), found(facts, "python steps")
     assert (python.verdict, steps.verdict) == ("unknown", "unknown")
-    assert python.text == "compiled without optimisation: that of n2 (3.11.7)"
+    slower = (
+        "built without optimisation: the node is about 1.3 times as fast on Debian's or in the single file"
+    )
+    assert python.text == f"3.11.7 on n2, {slower}"
+    assert found(replace(WELL, statuses={"n1": slow}), "python").text == f"3.11.7, {slower}"
+    assert "single file" in python.what_to_do
     assert "--enable-optimizations" in python.what_to_do
     assert steps.text == "they reach every address that their machine does: n2 (mysteps, more)"
     assert "firewall" in steps.what_to_do
+
+
+def test_the_python_of_the_single_file_is_named_as_that() -> None:
+    own = {"python": {"version": "3.13.16", "fast": True, "single_file": True}}
+    python = found(replace(WELL, statuses={"n1": TOLD, "n2": own}), "python")
+    assert (python.verdict, python.text) == (
+        "ok",
+        "3.12.8, 3.13.16 of the single file, built with optimisation",
+    )
 
 
 OPEN = {
