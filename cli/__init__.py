@@ -8,6 +8,7 @@
     exits.py          exit statuses
     start_options.py  options of `start`; those about the API and other nodes: api_options.py, cluster_options.py
     settings.py       options that are also variables, and keys of a file, which config_file.py reads
+    single_file/      what runs only in the file that brings its own Python
     chaos/            `doctor --chaos`
 
 Commands talk to a node by thaiyyal.client; only `start`, `restore`, `recover` and `run --local` load the engine.

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
+import shutil
+import sys
 from collections.abc import Sequence
 from typing import Final
 
 import click
+
+from node.interpreter import single_file
 
 TYPED: Final = "cli.hints.typed"
 """Of the context: the arguments of the present command."""
@@ -16,14 +21,40 @@ ASKED: Final = "cli.hints.asked"
 
 # One that names its node already is left alone.
 _COMMAND: Final = re.compile(r"(?<![\w/=-])thaiyyal-node((?: [a-z]+(?:-[a-z]+)*)+)(?!.* --node)")
+_NAME: Final = re.compile(r"(?<![\w/='-])thaiyyal-node(?= [a-z]|\)\")")
+
+
+def program() -> str:
+    """As a person here calls this command: by its path, where the PATH does not lead to it."""
+    called = sys.argv[0]
+    name = os.path.basename(called)
+    if not single_file() or name.endswith(".py"):
+        by_path = name.startswith("thaiyyal-node") and shutil.which("thaiyyal-node") is None
+        return called if by_path else "thaiyyal-node"
+    for short in ("thaiyyal-node", name):
+        if (found := shutil.which(short)) and os.path.realpath(found) == os.path.realpath(called):
+            return short
+    return called if "/" in called else f"./{called}"
+
+
+def as_called(text: str) -> str:
+    """The text with the name of the single file in each command, which is seldom `thaiyyal-node`."""
+    if not single_file():
+        return text
+    called = shlex.quote(program())
+    return _NAME.sub(lambda _: called, text)
 
 
 def with_node(text: str, addresses: Sequence[str] | None = None) -> str:
-    """The text with THAIYYAL_NODE before each command that asks a node.
+    """The text with THAIYYAL_NODE before each command that asks a node, and with the command as it is called.
 
     Without `addresses` it is what was typed as --node; a variable is still there when the command is pasted. `leave` is
     about the node that it asks, so whoever prints it names that.
     """
+    return as_called(_with_node(text, addresses))
+
+
+def _with_node(text: str, addresses: Sequence[str] | None) -> str:
     context = click.get_current_context(silent=True)
     if context is None:
         return text
@@ -54,4 +85,4 @@ def again(option: str, value: str) -> str:
         elif not word.startswith(f"{option}="):
             kept.append(word)
     place = kept.index("--") if "--" in kept else len(kept)  # behind it there are no options
-    return f"thaiyyal-node {shlex.join([*kept[:place], option, value, *kept[place:]])}"
+    return as_called(f"thaiyyal-node {shlex.join([*kept[:place], option, value, *kept[place:]])}")

@@ -13,8 +13,9 @@ import click
 
 from cli import exits
 from cli.commands import listed, load, names
-from cli.hints import TYPED, with_node
+from cli.hints import TYPED, as_called, program, with_node
 from cli.stand_ins import use_stand_ins
+from node.interpreter import single_file
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -39,8 +40,8 @@ class HelpFormatter(click.HelpFormatter):
         super().write_dl([(name, _tied(text)) for name, text in rows], col_max, col_spacing)
 
     def getvalue(self) -> str:
-        """As click."""
-        return super().getvalue().translate(_UNTIED)
+        """As click, with the command as it is called."""
+        return as_called(super().getvalue().translate(_UNTIED))
 
 
 _TIED: Final = str.maketrans(
@@ -190,7 +191,8 @@ def _run(arguments: Sequence[str] | None) -> int:
     try:
         result: Any = commands.main(
             args=None if arguments is None else list(arguments),
-            prog_name="thaiyyal-node",
+            prog_name=program() if single_file() else "thaiyyal-node",
+            complete_var="_THAIYYAL_NODE_COMPLETE",
             standalone_mode=False,
         )
         return result if isinstance(result, int) else exits.OK
@@ -240,7 +242,8 @@ def _client_error(error: Exception) -> int:
     if isinstance(error, Unreachable):
         click.echo(f"Error: {error}", err=True)
         click.echo(
-            "Start a node with `thaiyyal-node start`, or name another with --node HOST:PORT.", err=True
+            as_called("Start a node with `thaiyyal-node start`, or name another with --node HOST:PORT."),
+            err=True,
         )
         return exits.UNREACHABLE
     if isinstance(error, WaitsForAgreement):

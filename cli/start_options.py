@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -14,10 +15,12 @@ from cli import exits
 from cli.addresses import host_and_port
 from cli.api_options import access_settings, api_options
 from cli.cluster_options import cluster_options, membership
+from cli.hints import program
 from cli.identity_options import identity_options, name_settings
 from cli.options import duration_s, proxies_of
 from cli.settings import ConfiguredCommand, config_option, precedence
 from cli.wall_options import wall_options
+from node.interpreter import single_file
 
 if TYPE_CHECKING:
     from node.process.settings import NodeSettings
@@ -133,14 +136,22 @@ def _secret_stores(path: Path | None) -> Any:
 
 
 def _runner_user(context: click.Context, option: click.Parameter, name: str | None) -> Any:
-    from node.worker.running_as import RunnerUserInvalid, find_runner_user
+    from node.worker.running_as import RunnerUserInvalid, closed_to, find_runner_user
 
     if name is None:
         return None
     try:
-        return find_runner_user(name)
+        user = find_runner_user(name)
     except RunnerUserInvalid as error:
         raise click.BadParameter(str(error)) from None
+    places = {"THAIYYAL_CACHE": sys.base_prefix, "THAIYYAL_PACKAGES": sys.prefix} if single_file() else {}
+    for variable, place in places.items():
+        if closed := closed_to(user, Path(place)):
+            raise click.BadParameter(
+                f"{name} cannot enter {closed}, and runners import from {place}: let {variable} name a folder that "
+                f"{name} can read, or run `{program()} install /opt/thaiyyal` and start the node from there"
+            )
+    return user
 
 
 def _master_keys(file: Path | None, command: str | None, *, needed: bool) -> Any:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 import os
-import shutil
+import shlex
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -24,6 +24,7 @@ import click
 
 from cli import exits
 from cli.first_process import live_as_child_of_process_1
+from cli.hints import program
 from cli.reload import Reloading, tell_origins
 from cli.settings import typed_options
 from cli.start_options import Start, node_settings, start_settings
@@ -38,6 +39,8 @@ log = logging.getLogger(__name__)
 @click.command(cls=Start, params=start_settings.params)
 def command(config: Path | None, log_format: Any, log_level: Any, **options: Any) -> None:
     live_as_child_of_process_1()
+    from cli.single_file.packages import left_behind
+    from node.interpreter import single_file
     from node.process.failures import Cure, PeerFailed
     from node.process.main import run_peer
     from node.process.start_command import StartCommand
@@ -45,11 +48,16 @@ def command(config: Path | None, log_format: Any, log_level: Any, **options: Any
     from node.worker.proxies import NO_PROXIES
 
     context = click.get_current_context()
-    typed = StartCommand(_program(), typed_options(context))
+    typed = StartCommand(program(), typed_options(context))
     settings = replace(node_settings(**options), command=typed)
     settings = replace(settings, worker=with_walls(settings.worker, context.params))
     configure_logs(form=log_format, level=log_level)
     tell_origins(context)
+    if single_file() and (told := left_behind(Path(sys.prefix), shlex.quote(program()))):
+        log.warning(
+            "packages for steps were installed for another Python",
+            extra={"event": "steps.packages_left_behind", "detail": told},
+        )
     if settings.worker.load:
         log.info(
             "Python steps of tenants without rules about connections reach every address that this machine does, "
@@ -73,10 +81,3 @@ def command(config: Path | None, log_format: Any, log_level: Any, **options: Any
             Cure.DATA: exits.DATA_UNUSABLE,
         }
         raise exits.Stop(str(error), statuses[error.cure]) from None
-
-
-def _program() -> str:
-    """As a person here calls it: by its path where it is not installed, as the single file is not."""
-    called = sys.argv[0]
-    by_path = Path(called).name.startswith("thaiyyal-node") and shutil.which("thaiyyal-node") is None
-    return called if by_path else "thaiyyal-node"

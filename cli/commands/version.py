@@ -12,6 +12,7 @@ import click
 from cli.options import json_option
 from cli.output import print_json
 from node.build import build
+from node.interpreter import interpreter_facts, single_file
 
 SECTION = "About"
 ORDER = 10
@@ -27,6 +28,9 @@ def command(as_json: bool) -> None:
     speaks = ", ".join(f"{name} {number}" for name, number in about["protocols"].items())
     click.echo(short_text())
     click.echo(f"Python {about['python']} at {sys.executable}, {about['platform']}")
+    if single_file():
+        kept = sys.prefix if sys.prefix != sys.base_prefix else "no folder: THAIYYAL_PACKAGES names one"
+        click.echo(f"the single file; your own packages are in {kept}")
     click.echo(f"speaks: {speaks}")
 
 
@@ -51,6 +55,8 @@ def _about() -> dict[str, Any]:
         "commit": build().get("commit"),
         "date": build().get("date"),
         "python": platform.python_version(),
+        "python_fast": interpreter_facts()["fast"],
+        "single_file": single_file() is not None,
         "platform": platform.platform(),
         "protocols": {
             "api": "v1",

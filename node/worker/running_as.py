@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pwd
+from pathlib import Path
 
 from msgspec import Struct
 
@@ -32,3 +33,13 @@ def find_runner_user(name: str) -> RunnerUser:
     if found.pw_uid == 0:
         raise RunnerUserInvalid(f"{name} is root: name a user without rights of its own, such as `nobody`")
     return RunnerUser(name, found.pw_uid, found.pw_gid, found.pw_dir)
+
+
+def closed_to(user: RunnerUser, folder: Path) -> Path | None:
+    """The first folder on the way to this one that a runner of this user cannot enter, by its mode."""
+    for each in [*reversed(folder.parents), folder]:
+        status = each.stat()
+        bit = 0o100 if status.st_uid == user.uid else 0o010 if status.st_gid == user.gid else 0o001
+        if not status.st_mode & bit:
+            return each
+    return None

@@ -26,6 +26,7 @@ ENVIRONMENT_KEPT: Final = (
     "PATH",
     "SSL_CERT_DIR",
     "SSL_CERT_FILE",
+    "THAIYYAL_PACKAGES",
     "TMPDIR",
     "TZ",
     "VIRTUAL_ENV",

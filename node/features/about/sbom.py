@@ -12,6 +12,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from node.features.about.console_packages import console_packages
+from node.interpreter import bundled
 from node.worker.step_modules import StepModule
 
 OWN: Final = "thaiyyal-node"
@@ -30,7 +31,7 @@ def bill_of_materials(facts: Mapping[str, Any], modules: Sequence[StepModule], a
         "name": platform.python_implementation(),
         "version": platform.python_version(),
     }
-    own = [python, *map(_file, modules)]
+    own = [python, *bundled(), *map(_file, modules)]
     needs = {f"pypi/{name}": _needs(each, installed) for name, each in installed.items()}
     needs[OWN] = needs.pop(f"pypi/{OWN}", []) + [each["bom-ref"] for each in own + console["components"][:1]]
     libraries = [_library(name, each) for name, each in installed.items() if name != OWN]

@@ -1,0 +1,86 @@
+"""The folder of the user's own packages. It is laid out as a virtual environment, whose Python is a script: that is
+written anew for each version, and so the scripts that pip has installed outlast an update.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import sys
+from pathlib import Path
+from typing import Final
+
+PYTHON: Final = f"python{sys.version_info[0]}.{sys.version_info[1]}"
+_SETTINGS: Final = "include-system-site-packages = false\nmade-by = thaiyyal-node\n"
+
+
+def is_foreign(folder: Path) -> bool:
+    """Has it another Python, as a virtual environment has, or /usr/local? That must not be overwritten."""
+    settings = folder / "pyvenv.cfg"
+    if settings.exists():
+        return settings.read_bytes() != _SETTINGS.encode()
+    return any(os.path.lexists(folder / "bin" / name) for name in ("python", "python3", "pip", "pip3"))
+
+
+def prepare(folder: Path, tree: Path, *, command: Path) -> None:
+    """Let its Python be that of `tree`, or where that is gone, that of `command`. Writes only what differs, and
+    nothing into a foreign folder. Raises OSError."""
+    if is_foreign(folder):
+        return
+    python, packages = shlex.quote(f"{tree}/bin/{PYTHON}"), shlex.quote(str(folder))
+    script = f"""#!/bin/sh
+export THAIYYAL_PACKAGES={packages}
+unset PYTHONHOME
+[ -x {python} ] && exec {python} "$@"
+exec {shlex.quote(str(command))} python "$@"
+"""
+    before = os.umask(0o022)
+    try:
+        (folder / "lib" / PYTHON / "site-packages").mkdir(parents=True, exist_ok=True)
+        (folder / "bin").mkdir(exist_ok=True)
+    finally:
+        os.umask(before)
+    write(folder / "pyvenv.cfg", _SETTINGS, 0o644)
+    for name in ("python", "python3", PYTHON):
+        write(folder / "bin" / name, script, 0o755)
+    for name in ("pip", "pip3"):
+        write(folder / "bin" / name, f'#!/bin/sh\nexec {packages}/bin/python -P -m pip "$@"\n', 0o755)
+
+
+def write(file: Path, text: str, mode: int) -> None:
+    """At once, unless it has this text already. Raises OSError."""
+    content = os.fsencode(text)
+    if file.exists() and file.read_bytes() == content:
+        return
+    part = file.with_name(f".{file.name}.{os.getpid()}")
+    try:
+        with part.open("wb") as output:
+            output.write(content)
+            output.flush()
+            os.fchmod(output.fileno(), mode)
+            os.fsync(output.fileno())
+        part.replace(file)
+    finally:
+        part.unlink(missing_ok=True)
+
+
+def left_behind(folder: Path, program: str) -> str:
+    """What to tell of packages that were asked for under another version of Python, and not under this one; or ""."""
+    here = _names(folder / "lib" / PYTHON)
+    for other in sorted(folder.glob("lib/python3.*")):
+        asked = [
+            path for name, path in _names(other).items() if name not in here and (path / "REQUESTED").exists()
+        ]
+        if asked:
+            pins = " ".join(sorted(path.stem.replace("-", "==", 1) for path in asked))
+            return (
+                f"packages that were installed for {other.name} are not used by {PYTHON} of this version. Install them "
+                f"again: {program} python -m pip install {pins}; or remove {other}"
+            )
+    return ""
+
+
+def _names(library: Path) -> dict[str, Path]:
+    found = library.glob("site-packages/*.dist-info")
+    return {re.sub(r"[_.]+", "-", path.name.partition("-")[0]).lower(): path for path in found}

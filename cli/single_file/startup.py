@@ -1,0 +1,81 @@
+"""Runs at the start of every Python of the single file, by a .pth file: in nodes, runners, pip and the user's scripts.
+
+Stands alone, as the module `_thaiyyal_startup`, and imports little: its time is part of every start.
+"""
+
+import fcntl
+import mmap
+import os
+import site
+import sys
+
+_ROOTS = (
+    "/etc/ssl/certs/ca-certificates.crt",  # Debian, Ubuntu, Arch
+    "/etc/pki/tls/certs/ca-bundle.crt",  # RHEL
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  # Fedora
+    "/etc/ssl/ca-bundle.pem",  # SUSE
+    "/etc/ssl/cert.pem",
+)
+_held: list[mmap.mmap | None] = []
+
+
+def run() -> None:
+    """`site` calls it twice."""
+    if _held:
+        return
+    tree = sys.base_prefix
+    _held.append(hold(tree))
+    if not os.environ.get("SSL_CERT_FILE"):
+        os.environ["SSL_CERT_FILE"] = roots(tree)
+    os.environ.setdefault(
+        "TERMINFO_DIRS", f"/etc/terminfo:/lib/terminfo:/usr/share/terminfo:{tree}/share/terminfo"
+    )
+    packages = os.environ.get("THAIYYAL_PACKAGES")
+    if (
+        packages and sys.prefix == tree
+    ):  # else it is a virtual environment that somebody has made of this Python
+        _use(packages, tree)
+    if not sys.flags.ignore_environment:
+        theirs = map(os.path.abspath, filter(None, os.environ.get("THAIYYAL_PYTHONPATH", "").split(":")))
+        sys.path += [folder for folder in theirs if folder not in sys.path]
+
+
+def hold(tree: str) -> mmap.mmap | None:
+    """A shared lock, which keeps other versions from removing this one. A mapping holds it: a descriptor could be
+    closed by a step, and would count against a runner's limit."""
+    try:
+        with open(f"{tree}/lib/thaiyyal-node/in-use", "rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            if sys.version_info >= (3, 13):
+                return mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ, trackfd=False)
+            return mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ)
+    except OSError:  # where nobody gets a lock, nothing is removed
+        return None
+
+
+def roots(tree: str, of_systems: tuple[str, ...] = _ROOTS) -> str:
+    """The file of the authorities that TLS trusts: the system's, or else Mozilla's."""
+    found = (path for path in of_systems if os.path.isfile(path) and os.path.getsize(path))
+    return next(found, f"{tree}/ssl/cacert.pem")
+
+
+def _use(packages: str, tree: str) -> None:
+    """As a virtual environment, so that pip installs there and leaves the rest alone; but behind the node's own."""
+    sys.prefix = sys.exec_prefix = packages
+    site.PREFIXES.append(packages)  # `site` goes through them after the tree's pyvenv.cfg, which has led here
+    if not _is_pip():
+        return
+    from urllib.parse import quote
+
+    sys.executable = (
+        f"{packages}/bin/python"  # for the first lines of scripts: the tree goes with its version
+    )
+    locked = f"file://{quote(os.fsencode(tree))}/lib/thaiyyal-node/constraints.txt"
+    os.environ["PIP_CONSTRAINT"] = f"{os.environ.get('PIP_CONSTRAINT', '')} {locked}".strip()
+
+
+def _is_pip() -> bool:
+    """`python -m pip`, or what `pip --python` starts."""
+    if sys.argv[0] == "-m":
+        return sys.orig_argv[-len(sys.argv)] in ("pip", "-mpip")
+    return sys.argv[0].endswith("/__pip-runner__.py") and "--python" in " ".join(sys.argv)
