@@ -1,14 +1,16 @@
 """Builds what a release consists of (`make dist`):
 
+    thaiyyal-node-x86_64                          the single file, with its own Python (executable.py)
+    thaiyyal-node-x86_64.cdx.json                 what it is made of (CycloneDX)
     thaiyyal_node-VERSION-py3-none-any.whl        for pip, pipx and uv
     thaiyyal_node-VERSION.tar.gz                  the same as source
-    thaiyyal-node-VERSION-linux-x86_64.pyz        one file that needs nothing but Python
-    thaiyyal-node-VERSION.cdx.json                what they are made of (CycloneDX)
+    thaiyyal-node-VERSION-linux-x86_64.pyz        a zip application, for the machine's Python
+    thaiyyal-node-VERSION.cdx.json                what these three are made of
     SHA256SUMS
 
-The same commit gives the same bytes. The dependencies in the single file are those of requirements-release.lock,
-checked by their hashes and fetched for every Python version: compiled modules carry the version in their names, so all
-of them fit into one folder, and each Python loads its own.
+The same commit gives the same bytes. The dependencies are those of requirements-release.lock, checked by their hashes.
+For the zip application they are fetched for every Python version: compiled modules carry the version in their names, so
+all of them fit into one folder, and each Python loads its own.
 """
 
 from __future__ import annotations
@@ -25,8 +27,10 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from zipfile import ZipFile
+
+import executable
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 SBOM_TOOL: Final = ROOT / "build" / "sbom"
@@ -35,29 +39,38 @@ MACHINES: Final = ("x86_64", "aarch64")
 GLIBC: Final = (
     "manylinux_2_28"  # Debian 10, Ubuntu 20.04, RHEL 8 and newer; the oldest that every dependency has
 )
-CHANGED_AT: Final = (
-    "1577836800"  # of every file in an archive, 2020-01-01: a time of its own would change the bytes
-)
 
 
 def main() -> None:
     """Exit status 1 when a step fails; it has said why."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split(":\n")[0])
     parser.add_argument("--to", type=Path, default=ROOT / "dist", help="folder (default: dist)")
-    parser.add_argument("--machine", choices=MACHINES, default=platform.machine(), help="of the single file")
-    parser.add_argument("--python", choices=PYTHONS, nargs="+", default=PYTHONS, help="of the single file")
+    parser.add_argument("--machine", choices=MACHINES, default=platform.machine(), help="that is to run it")
+    parser.add_argument("--python", choices=PYTHONS, nargs="+", default=PYTHONS, help="of the .pyz")
+    parser.add_argument(
+        "--quick", action="store_true", help="a bigger single file without byte code: for tests"
+    )
+    parser.add_argument("--only-file", action="store_true", help="the single file, and the packages for it")
     arguments = parser.parse_args()
-    arguments.to.mkdir(parents=True, exist_ok=True)
+    to, machine = arguments.to.absolute(), arguments.machine
+    to.mkdir(parents=True, exist_ok=True)
     try:
-        made = packages(arguments.to)
-        made.append(single_file(made[0], arguments.to, machine=arguments.machine, pythons=arguments.python))
-        made.append(bill_of_materials(made[0], arguments.to))
+        wheel, source = packages(to)
+        file = to / f"thaiyyal-node-{machine}"
+        of_conda = single_file(wheel, file, machine=machine, quick=arguments.quick)
+        made = [file, wheel, source]
+        if not arguments.only_file:
+            made.append(zip_application(wheel, to, machine=machine, pythons=arguments.python))
+            made.append(bill_of_materials(wheel, to))
+            made.append(bill_of_single_file(file, made[-1], of_conda))
     except subprocess.CalledProcessError as error:
         sys.exit(f"{error.stderr}{' '.join(error.cmd[1:5])} … ended with {error.returncode}")
+    except executable.BuildFailed as error:
+        sys.exit(str(error))
     sums = [f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in made]
-    (arguments.to / "SHA256SUMS").write_text("".join(sums))
+    (to / "SHA256SUMS").write_text("".join(sums))
     for path in made:
-        print(f"{path.stat().st_size / 1e6:6.1f} MB  {path}")
+        print(f"{path.stat().st_size / 1e6:6.1f} MB  {arguments.to / path.name}")
 
 
 def packages(to: Path) -> list[Path]:
@@ -67,32 +80,21 @@ def packages(to: Path) -> list[Path]:
         return [Path(shutil.move(path, to / path.name)) for path in sorted(Path(folder).iterdir())]
 
 
-def single_file(wheel: Path, to: Path, *, machine: str, pythons: Sequence[str]) -> Path:
-    """A zip application (shiv) of the wheel and its dependencies. The first start unpacks it to ~/.shiv."""
+def single_file(wheel: Path, file: Path, *, machine: str, quick: bool) -> list[dict[str, Any]]:
+    """Returns what it has of conda-forge, for its bill."""
+
+    def install(site: Path) -> None:
+        _install(wheel, site, machine=machine, pythons=[executable.PYTHON])
+
+    return executable.build(file, machine=machine, install=install, quick=quick)
+
+
+def zip_application(wheel: Path, to: Path, *, machine: str, pythons: Sequence[str]) -> Path:
+    """What shiv makes of the wheel and its dependencies. The first start unpacks it to ~/.shiv."""
     file = to / f"thaiyyal-node-{wheel.name.split('-')[1]}-linux-{machine}.pyz"
     with tempfile.TemporaryDirectory(dir=to) as folder:
         site = Path(folder) / "site-packages"
-        for python in pythons:
-            one = Path(folder) / python
-            _run(
-                *(
-                    "uv",
-                    "pip",
-                    "install",
-                    "--quiet",
-                    "--no-deps",
-                    "--only-binary",
-                    ":all:",
-                    "--require-hashes",
-                ),
-                *("-r", ROOT / "requirements-release.lock", "--target", one),
-                *("--python-version", python, "--python-platform", f"{machine}-{GLIBC}"),
-            )
-            shutil.copytree(
-                one, site, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".lock", "*.pyx", "*.pxd")
-            )
-        with ZipFile(wheel) as archive:
-            archive.extractall(site)  # a wheel without compiled modules is laid out as it is installed
+        _install(wheel, site, machine=machine, pythons=pythons)
         preamble = Path(folder) / "check_python.py"
         preamble.write_text(_CHECK_PYTHON.format(pythons=tuple(pythons)))
         _run(
@@ -133,13 +135,43 @@ def bill_of_materials(wheel: Path, to: Path) -> Path:
     node = document["metadata"]["component"]
     node["purl"] = f"pkg:pypi/thaiyyal-node@{version}"
     node["hashes"] = [{"alg": "SHA-256", "content": hashlib.sha256(wheel.read_bytes()).hexdigest()}]
-    del document["metadata"]["timestamp"]  # it would be CHANGED_AT
+    del document["metadata"]["timestamp"]  # it would be that of SOURCE_DATE_EPOCH
     [needs] = [each for each in document["dependencies"] if each["ref"] == node["bom-ref"]]
     needs["dependsOn"].append(console["components"][0]["bom-ref"])
     document["components"] += console["components"]
     document["dependencies"] += console["dependencies"]
     file.write_text(json.dumps(document, indent=2, sort_keys=True) + "\n")
     return file
+
+
+def bill_of_single_file(file: Path, of_release: Path, of_conda: list[dict[str, Any]]) -> Path:
+    """That of the release, and Python with its libraries."""
+    document = json.loads(of_release.read_bytes())
+    node = document["metadata"]["component"]
+    node["hashes"] = [{"alg": "SHA-256", "content": hashlib.sha256(file.read_bytes()).hexdigest()}]
+    [needs] = [each for each in document["dependencies"] if each["ref"] == node["bom-ref"]]
+    needs["dependsOn"] += [each["bom-ref"] for each in of_conda]
+    document["components"] += of_conda
+    bill = file.with_name(f"{file.name}.cdx.json")
+    bill.write_text(json.dumps(document, indent=2, sort_keys=True) + "\n")
+    return bill
+
+
+def _install(wheel: Path, site: Path, *, machine: str, pythons: Sequence[str]) -> None:
+    """The wheel and what is locked, into one folder for all these Pythons."""
+    for python in pythons:
+        with tempfile.TemporaryDirectory(dir=wheel.parent) as one:
+            _run(
+                *("uv", "pip", "install", "--quiet", "--no-deps", "--only-binary", ":all:"),
+                *("--require-hashes", "-r", ROOT / "requirements-release.lock", "--target", one),
+                *("--python-version", python, "--python-platform", f"{machine}-{GLIBC}"),
+            )
+            os.chmod(one, 0o755)  # noqa: S103 - it becomes that of `site`
+            shutil.copytree(
+                one, site, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".lock", "*.pyx", "*.pxd")
+            )
+    with ZipFile(wheel) as archive:
+        archive.extractall(site)  # a wheel without compiled modules is laid out as it is installed
 
 
 def _environment(folder: Path, lock: Path, *options: str) -> Path:
@@ -172,7 +204,7 @@ if "%d.%d" % sys.version_info[:2] not in {pythons!r}:
 
 def _run(module: str, *arguments: str | Path, python: str | Path = sys.executable) -> None:
     command = [str(python), "-m", module, *map(str, arguments)]
-    environment = {**os.environ, "SOURCE_DATE_EPOCH": CHANGED_AT}
+    environment = {**os.environ, "SOURCE_DATE_EPOCH": str(executable.CHANGED_AT)}
     subprocess.run(command, cwd=ROOT, env=environment, check=True, capture_output=True, text=True)  # noqa: S603
 
 
