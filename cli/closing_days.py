@@ -233,7 +233,7 @@ def _holidays(text: str, since: date, last: date) -> _Source:
     try:
         import holidays
     except ImportError:
-        missing = "--country needs the package holidays: pip install 'thaiyyal-node[calendars]'"
+        missing = "--country needs the package holidays: thaiyyal-node python -m pip install 'thaiyyal-node[calendars]'"
         raise exits.Stop(missing, exits.USAGE) from None
     code, part = _country(text)
     country = holidays.country_holidays(code)

@@ -94,7 +94,10 @@ def _events(path: str, calendars: Iterable[_Calendar], wanted: tzinfo | None) ->
     try:
         import icalendar
     except ImportError:
-        text = f"{path}: .ics files need the package icalendar: pip install 'thaiyyal-node[calendars]'"
+        text = (
+            f"{path}: .ics files need the package icalendar: "
+            "thaiyyal-node python -m pip install 'thaiyyal-node[calendars]'"
+        )
         raise exits.Stop(text, exits.USAGE) from None
     events: list[Event] = []
     wrong: list[str] = []

@@ -67,7 +67,8 @@ class Tracer:
             from node.telemetry.otlp import Collector, Span
         except ImportError as error:
             raise TracingUnavailable(
-                f"--otlp needs OpenTelemetry, which is not installed ({error}): pip install 'thaiyyal-node[otel]'"
+                f"--otlp needs OpenTelemetry, which is not installed ({error}): "
+                "thaiyyal-node python -m pip install 'thaiyyal-node[otel]'"
             ) from error
         self._span = Span
         self._collector = Collector(settings.endpoint, identity, settings.export_timeout_s)

@@ -184,7 +184,7 @@ def _store(name: str, fields: dict[str, Any], here: Path, environment: Mapping[s
 
 def _vault(store: VaultStore, here: Path) -> VaultStore:
     if find_spec("hvac") is None:
-        raise StoresInvalid("Vault needs hvac: pip install 'thaiyyal-node[vault]'")
+        raise StoresInvalid("Vault needs hvac: thaiyyal-node python -m pip install 'thaiyyal-node[vault]'")
     try:
         parts = urlsplit(store.address)
         is_address = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0

@@ -170,7 +170,7 @@ class Obstacles:
         if step.type == "http":
             self._ask(takers, lambda means: self._of_http(step, means))
         elif level == 2 and str(data.get(_EXCEL_FIELDS.get(step.type, ""))).upper() == "EXCEL":
-            advice = "Run `pip install 'thaiyyal-node[excel]'` there, and start the node again."
+            advice = "Run `thaiyyal-node python -m pip install 'thaiyyal-node[excel]'` there, and start the node again."
             text = "Excel files need openpyxl, which is not installed on {where}"
             missing = Finding(f"{path}.{_EXCEL_FIELDS[step.type]}", text, "extra_missing", advice)
             self._ask(takers, lambda means: iter(() if "excel" in means.extras else [missing]))

@@ -45,7 +45,10 @@ def _openpyxl() -> Any:
     try:
         import openpyxl
     except ImportError:
-        text = "Excel files need openpyxl on the nodes that run this step: pip install 'thaiyyal-node[excel]'"
+        text = (
+            "Excel files need openpyxl on the nodes that run this step: "
+            "thaiyyal-node python -m pip install 'thaiyyal-node[excel]'"
+        )
         raise StepFailed(text, code="excel_missing") from None
     return openpyxl
 
