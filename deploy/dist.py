@@ -27,7 +27,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 from zipfile import ZipFile
 
 import executable
@@ -57,12 +57,12 @@ def main() -> None:
     try:
         wheel, source = packages(to)
         file = to / f"thaiyyal-node-{machine}"
-        of_conda = single_file(wheel, file, machine=machine, quick=arguments.quick)
+        content = single_file(wheel, file, machine=machine, quick=arguments.quick)
         made = [file, wheel, source]
         if not arguments.only_file:
             made.append(zip_application(wheel, to, machine=machine, pythons=arguments.python))
             made.append(bill_of_materials(wheel, to))
-            made.append(bill_of_single_file(file, made[-1], of_conda))
+            made.append(bill_of_single_file(file, made[-1], content))
     except subprocess.CalledProcessError as error:
         sys.exit(f"{error.stderr}{' '.join(error.cmd[1:5])} … ended with {error.returncode}")
     except executable.BuildFailed as error:
@@ -80,8 +80,8 @@ def packages(to: Path) -> list[Path]:
         return [Path(shutil.move(path, to / path.name)) for path in sorted(Path(folder).iterdir())]
 
 
-def single_file(wheel: Path, file: Path, *, machine: str, quick: bool) -> list[dict[str, Any]]:
-    """Returns what it has of conda-forge, for its bill."""
+def single_file(wheel: Path, file: Path, *, machine: str, quick: bool) -> executable.Content:
+    """With its own Python. Returns what it is made of, for its bill."""
 
     def install(site: Path) -> None:
         _install(wheel, site, machine=machine, pythons=[executable.PYTHON])
@@ -144,14 +144,25 @@ def bill_of_materials(wheel: Path, to: Path) -> Path:
     return file
 
 
-def bill_of_single_file(file: Path, of_release: Path, of_conda: list[dict[str, Any]]) -> Path:
-    """That of the release, and Python with its libraries."""
+def bill_of_single_file(file: Path, of_release: Path, content: executable.Content) -> Path:
+    """That of the release, with Python and its libraries, and without what only older Pythons need."""
     document = json.loads(of_release.read_bytes())
+    absent = {
+        each["bom-ref"]
+        for each in document["components"]
+        if each.get("purl", "").startswith("pkg:pypi/") and each["name"] not in content.of_pypi
+    }
+    document["components"] = [each for each in document["components"] if each["bom-ref"] not in absent]
+    document["dependencies"] = [
+        {"ref": each["ref"], "dependsOn": [ref for ref in each.get("dependsOn", ()) if ref not in absent]}
+        for each in document["dependencies"]
+        if each["ref"] not in absent
+    ]
     node = document["metadata"]["component"]
     node["hashes"] = [{"alg": "SHA-256", "content": hashlib.sha256(file.read_bytes()).hexdigest()}]
     [needs] = [each for each in document["dependencies"] if each["ref"] == node["bom-ref"]]
-    needs["dependsOn"] += [each["bom-ref"] for each in of_conda]
-    document["components"] += of_conda
+    needs["dependsOn"] += [each["bom-ref"] for each in content.of_conda]
+    document["components"] += content.of_conda
     bill = file.with_name(f"{file.name}.cdx.json")
     bill.write_text(json.dumps(document, indent=2, sort_keys=True) + "\n")
     return bill

@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from importlib.metadata import distributions
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.request import urlopen
 
 from conda_package_streaming.extract import extract
@@ -70,8 +70,15 @@ class BuildFailed(Exception):
     """The text says why."""
 
 
-def build(file: Path, *, machine: str, install: Callable[[Path], None], quick: bool) -> list[dict[str, Any]]:
-    """`install` puts the wheels into a folder. Returns conda's packages in it, as components of CycloneDX."""
+class Content(NamedTuple):
+    """What a file is made of."""
+
+    of_conda: list[dict[str, Any]]  # components of CycloneDX
+    of_pypi: set[str]  # names, as their metadata spell them
+
+
+def build(file: Path, *, machine: str, install: Callable[[Path], None], quick: bool) -> Content:
+    """`install` puts the wheels into a folder. `quick`: no byte code, and little compression."""
     with tempfile.TemporaryDirectory(dir=file.parent) as folder:
         work = Path(folder).absolute()
         tree = work / "tree"
@@ -84,7 +91,7 @@ def build(file: Path, *, machine: str, install: Callable[[Path], None], quick: b
         whole = work / file.name
         assemble(whole, pack(tree, 1 if quick else 6), machine=machine, unpacked_mb=round(size / 1e6))
         whole.replace(file)  # never written in place: a shell may be reading the one before
-    return components
+        return Content(components, {each.name for each in distributions(path=[str(tree / SITE)])})
 
 
 def assemble(file: Path, payload: bytes, *, machine: str, unpacked_mb: int) -> None:

@@ -13,6 +13,7 @@ import click
 from cli import exits
 from cli.options import Group, json_option
 from cli.output import note, print_json, print_table
+from node.interpreter import single_file
 
 SECTION = "Run workflows"
 ORDER = 20
@@ -86,7 +87,7 @@ def _next_steps(chosen: list[Example]) -> Iterator[str]:
     options = [f"--load examples.{module}" for module in modules]
     if any(example.calls_services for example in chosen):
         yield "\nWith stand-ins for the services that it calls, in two terminals:"
-        yield "  python3 examples/services.py"
+        yield f"  {'thaiyyal-node python' if single_file() else 'python3'} examples/services.py"
         options += ["--http-clients examples/clients.json", "--allow-http", "--allow-localhost"]
     if options:
         yield f"  thaiyyal-node start {' '.join(options)}"
