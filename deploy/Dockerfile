@@ -1,19 +1,19 @@
 # make dist && docker build -f deploy/Dockerfile -t thaiyyal-node .
 #
-# For the same bytes each time, name the base by its digest: --build-arg PYTHON=python:3.13-slim-bookworm@sha256:…
-ARG PYTHON=python:3.13-slim-bookworm
+# For the same bytes each time, name the base by its digest: --build-arg BASE=debian:bookworm-slim@sha256:…
+# PYTHON is another name for it. The node runs on the Python of the single file, whatever the base has.
+ARG PYTHON=debian:bookworm-slim
+ARG BASE=${PYTHON}
 
-FROM ${PYTHON} AS build
-# Of several wheels in dist/, SHA256SUMS names the one that was made last.
-COPY requirements-release.lock dist/SHA256SUMS dist/thaiyyal_node-*.whl /build/
-RUN python -m venv --without-pip /opt/thaiyyal \
-    && pip --python /opt/thaiyyal install --no-cache-dir --require-hashes --only-binary :all: -r /build/requirements-release.lock \
-    && pip --python /opt/thaiyyal install --no-cache-dir --no-deps --no-index "/build/$(grep -o 'thaiyyal_node-.*\.whl' /build/SHA256SUMS)"
+FROM ${BASE} AS build
+COPY dist/thaiyyal-node-*64 /build/
+RUN "/build/thaiyyal-node-$(uname -m)" install /opt/thaiyyal
 
-FROM ${PYTHON}
-# For walls around steps. Debian keeps only the newest version of a package, so none is named.
+FROM ${BASE}
+# bubblewrap is for walls around steps. Debian keeps only the newest version of a package, so none is named.
 # hadolint ignore=DL3008
-RUN apt-get update && apt-get install --yes --no-install-recommends bubblewrap && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install --yes --no-install-recommends bubblewrap ca-certificates netbase tzdata \
+    && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/thaiyyal /opt/thaiyyal
 RUN useradd --uid 10001 --home-dir /var/lib/thaiyyal --no-create-home --shell /usr/sbin/nologin thaiyyal \
     && install --directory --owner thaiyyal --group thaiyyal --mode 0700 /var/lib/thaiyyal /run/thaiyyal

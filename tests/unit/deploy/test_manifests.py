@@ -99,18 +99,16 @@ def test_the_image_runs_a_node_that_is_not_root_with_settings_that_exist() -> No
     assert found["EXPOSE"].split() == [f"{API}/tcp", f"{CLUSTER}/tcp", f"{CLUSTER}/udp"]
 
 
-def test_the_image_gets_the_wheel_that_was_made_last(tmp_path: Path) -> None:
-    """pip refuses two versions, and an upgrade leaves the older one in dist/."""
+def test_the_image_gets_the_single_file_of_its_machine(tmp_path: Path) -> None:
+    """dist/ may hold that of another machine too, and files of older versions."""
     dockerfile = (DEPLOY / "Dockerfile").read_text()
-    [wheel] = re.findall(r"--no-deps --no-index (.+)", dockerfile)
-    for version in ("0.1.0", "0.2.0", "0.10.0"):
-        (tmp_path / f"thaiyyal_node-{version}-py3-none-any.whl").touch()
-    (tmp_path / "SHA256SUMS").write_text(
-        f"{'a' * 64}  thaiyyal_node-0.2.0-py3-none-any.whl\n{'b' * 64}  thaiyyal_node-0.2.0.tar.gz\n"
-    )
-    shell = ["sh", "-c", f"ls {wheel.replace('/build', str(tmp_path))}"]
+    [command] = re.findall(r'^RUN ("/build/.+)', dockerfile, re.MULTILINE)
+    for name in ("x86_64", "aarch64", "0.1.0-linux-x86_64.pyz"):
+        (tmp_path / f"thaiyyal-node-{name}").write_text(f'#!/bin/sh\necho {name} "$@"\n')
+        (tmp_path / f"thaiyyal-node-{name}").chmod(0o755)
+    shell = ["sh", "-c", command.replace("/build", str(tmp_path))]
     done = subprocess.run(shell, capture_output=True, text=True, check=True)
-    assert done.stdout == f"{tmp_path}/thaiyyal_node-0.2.0-py3-none-any.whl\n"
+    assert done.stdout == f"{os.uname().machine} install /opt/thaiyyal\n"
     sent = (DEPLOY / "Dockerfile.dockerignore").read_text().split()
     [copied] = re.findall(r"^COPY (?!--from)(.+) /build/$", dockerfile, re.MULTILINE)
     assert {f"!{source}" for source in copied.split()} <= set(sent)
