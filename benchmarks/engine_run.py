@@ -88,7 +88,8 @@ async def _with_node(
 ) -> dict[str, Any]:
     async with _node(options) as node:
         report = await measure(options, node)
-        return {**report, "node_started_s": round(node.started_s, 2), "machine": machine()}
+        at = machine() | ({} if node.pids else {"python_of_nodes": "that of --url"})
+        return {**report, "node_started_s": round(node.started_s, 2), "machine": at}
 
 
 @asynccontextmanager

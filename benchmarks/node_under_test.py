@@ -1,4 +1,4 @@
-"""Real nodes, started for a run: `python -m cli.main start`, each with a data directory of its own."""
+"""Real nodes, started for a run: each with a data directory of its own. From what: nodes_from.py."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -18,6 +17,7 @@ from time import monotonic
 from typing import Any
 
 from benchmarks.load_client import ask, get, post
+from benchmarks.nodes_from import program_and_folder
 from benchmarks.report import children_of
 from node.process.founding import free_port
 
@@ -60,14 +60,15 @@ class _Process:
     def __init__(self, directory: Path, name: str, options: Sequence[str], tree: Path | None) -> None:
         self.api_port, self.cluster_port = free_port("127.0.0.1"), free_port("127.0.0.1")
         self.log = directory / f"{name}.log"
+        program, folder = program_and_folder(tree)
         with self.log.open("wb") as output:
             self.process = subprocess.Popen(
                 [
-                    *(sys.executable, "-m", "cli.main", "start", "--data-dir", str(directory / name)),
+                    *(*program, "start", "--data-dir", str(directory / name)),
                     *("--api", f"127.0.0.1:{self.api_port}", "--cluster", f"127.0.0.1:{self.cluster_port}"),
                     *("--load", "benchmarks.steps", "--log-level", "warning", *options),
                 ],
-                cwd=tree,
+                cwd=folder,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,

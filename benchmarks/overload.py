@@ -29,6 +29,7 @@ import uvloop
 
 from benchmarks.load_client import Connection, ask, get, logged_in, post
 from benchmarks.node_under_test import Node, NodeFailed, running_nodes
+from benchmarks.report import machine
 
 TASK_S: Final = 0.02
 SLOTS: Final = 2
@@ -212,6 +213,7 @@ async def measure(arguments: argparse.Namespace) -> dict[str, Any]:
         "rss_after_overload_mb": round(peak, 1),
         "recovery_s": round(recovery_s(after, ended, normal.p99_ms()), 2),
         "not_sent": load.not_sent,
+        "machine": machine(),
     }
 
 

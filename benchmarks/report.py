@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from benchmarks.nodes_from import python_of_nodes
+
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 
 
@@ -51,6 +53,7 @@ def machine() -> dict[str, Any]:
         "memory_gib": round(memory_kib / 2**20, 1),
         "kernel": platform.release().partition("-")[0],
         "python": platform.python_version(),
+        "python_of_nodes": python_of_nodes(),
         "commit": _commit(),
         "load_before": round(os.getloadavg()[0], 2),
     }

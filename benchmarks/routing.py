@@ -23,7 +23,7 @@ import uvloop
 
 from benchmarks.load_client import Connection, logged_in, post
 from benchmarks.node_under_test import Node, NodeFailed, running_nodes
-from benchmarks.report import CpuMeter, latency_figures, print_table
+from benchmarks.report import CpuMeter, latency_figures, machine, print_table
 
 STEPS: Final = 5
 TARGET_MS: Final = 15.0
@@ -98,6 +98,7 @@ async def measure(arguments: argparse.Namespace) -> dict[str, Any]:
         "tasks_per_s": round(len(load.took) / (STEPS - 1) * STEPS / seconds, 1),
         **latency_figures(load.took),
         **use,
+        "machine": machine(),
     }
 
 

@@ -16,6 +16,7 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
+from benchmarks.nodes_from import program_and_folder
 from tests import login as login  # urlopen is logged in from here on
 from thaiyyal.client import RetrySettings, SyncClient
 
@@ -32,8 +33,9 @@ class NodeProcess:
         self.options = options
         self.log_path = data_dir.with_name(data_dir.name + ".log")
         self.env = {**os.environ, "THAIYYAL_CONFIG": os.devnull, **(env or {})}
-        self.cwd = ROOT
-        self.program: Sequence[str | Path] = (sys.executable, "-m", "cli.main")
+        program, folder = program_and_folder()
+        self.cwd = folder or ROOT
+        self.program: Sequence[str | Path] = program
         self.process: subprocess.Popen[bytes] | None = None
         self.address = ""
 

@@ -6,6 +6,8 @@
 What a peer needs is installed into build/peers first. A run that was interrupted goes on where it was when the same
 command is given again. The table is printed and written to build/peers/table.md, and with --docs into
 docs/comparison.md.
+
+Thaiyyal Node runs as its single file: that of THAIYYAL_BENCH_FILE, or else one that is built into build/single-file.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import os
 import shutil
 import signal
 import tempfile
@@ -24,6 +27,7 @@ import uvloop
 
 from benchmarks.load_client import WrongAnswer
 from benchmarks.node_under_test import NodeFailed
+from benchmarks.nodes_from import VARIABLE, built_file, chosen_file, python_of_nodes
 from benchmarks.peers import celery_redis, dbos_sql, restate, thaiyyal_node
 from benchmarks.peers.children import PeerFailed
 from benchmarks.peers.installed import install
@@ -128,6 +132,9 @@ def main() -> None:
         "commit": machine()["commit"],
     }
     install(DIRECTORY)
+    if chosen_file() is None and any(system in thaiyyal_node.SYSTEMS for system in systems):
+        os.environ[VARIABLE] = str(built_file(Path("build/single-file")))
+    settings["python_of_nodes"] = python_of_nodes()
     try:
         report = uvloop.run(run_all(systems, settings))
     except (KeyboardInterrupt, asyncio.CancelledError):

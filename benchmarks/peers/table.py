@@ -37,6 +37,7 @@ def _circumstances(report: Mapping[str, Any]) -> str:
     text = (
         f"{settings['rounds']} x {settings['seconds']:g} s for each figure, in turn, at commit {at['commit']};"
         f" {at['cores']} cores ({at['cpu']}), {at['memory_gib']:.0f} GiB, Linux {at['kernel']}."
+        f" Thaiyyal Node ran on Python {at['python_of_nodes']}, the peers in Python on {at['python']}."
         f" Others took {min(others):.0f} to {max(others):.0f} % of the processors between the runs"
     )
     if median(others) > BUSY_PERCENT:
