@@ -8,16 +8,24 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
+import tempfile
+import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
 
 import pytest
 
+from tests import single_file
+from tests.door_rig import one_step, put_rules
+from tests.door_rig import run as run_workflow
 from tests.node_process import ROOT, NodeProcess
 from tests.unit.test_locks import pins
+from tests.walls import WALLED, WHY_NO_WALLS
 
 ORDER = (ROOT / "examples" / "order.json").read_text()
 UV = (sys.executable, "-m", "uv")
@@ -34,7 +42,7 @@ for path in sys.argv[1:]:
 
 def run(*command: str | Path, cwd: Path | None = None) -> str:
     done = subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=200, cwd=cwd)
-    if "error sending request" in done.stderr:
+    if "error sending request" in done.stderr or "cannot fetch https:" in done.stderr:
         pytest.skip("the package registry does not answer")
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
@@ -53,7 +61,7 @@ def interpreter(version: str) -> Path:
 def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder that `make dist` fills."""
     folder = tmp_path_factory.mktemp("dist")
-    run(sys.executable, ROOT / "deploy" / "dist.py", "--to", folder)
+    run(sys.executable, ROOT / "deploy" / "dist.py", "--quick", "--to", folder)
     return folder
 
 
@@ -97,21 +105,98 @@ def test_uv_installs_the_source_archive_with_what_traces_need(dist: Path, tmp_pa
     assert_it_works((python.with_name("thaiyyal-node"),), tmp_path, "--otlp", "http://127.0.0.1:9")
 
 
-def test_the_single_file_needs_nothing_but_python_and_is_made_of_what_its_bill_says(
+def test_the_zip_application_needs_nothing_but_python_and_is_made_of_what_its_bill_says(
     dist: Path, tmp_path: Path
 ) -> None:
     [file] = dist.glob("*.pyz")
     assert os.access(file, os.X_OK)
     (tmp_path / "own_steps.py").write_text("")
     assert_it_works((interpreter("3.11"), "-S", file), tmp_path, "--load", "own_steps")
-    [release], running = dist.glob("*.cdx.json"), tmp_path / "node.cdx.json"
-    run(ROOT / "build" / "sbom" / "bin" / "python", "-c", VALIDATE, release, running)
+    [release], running = dist.glob("thaiyyal-node-[0-9]*.cdx.json"), tmp_path / "node.cdx.json"
+    run(ROOT / "build" / "sbom" / "bin" / "python", "-c", VALIDATE, running, *dist.glob("*.cdx.json"))
     assert release.name in (dist / "SHA256SUMS").read_text()
     assert str(ROOT) not in release.read_text()
     locked = {f"pkg:pypi/{name}@{version}" for name, version in pins("requirements-release.lock").items()}
     listed = packages_in(json.loads(release.read_bytes()))
     assert {each for each in listed if each.startswith("pkg:pypi/")} == locked
     assert packages_in(json.loads(running.read_bytes())) == listed
+
+
+@pytest.fixture
+def place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """For the single file: one that other users can enter, among the settings of another Python."""
+    with tempfile.TemporaryDirectory(prefix="thaiyyal file ") as name:
+        folder = Path(name).resolve()
+        folder.chmod(0o755)
+        for theirs in ("theirs", ".local/lib/python3.13/site-packages"):
+            (folder / theirs).mkdir(parents=True)
+        for module in (
+            "theirs/click.py",
+            "theirs/ssl.py",
+            ".local/lib/python3.13/site-packages/usercustomize.py",
+        ):
+            (folder / module).write_text("raise SystemExit('of another Python')")
+        (folder / "theirs" / "own_steps.py").write_text(single_file.STEPS)
+        places = {"THAIYYAL_CACHE": "cache", "THAIYYAL_PACKAGES": "packages", "PYTHONPATH": "theirs"}
+        for variable, below in {**places, "PYTHONHOME": "theirs", "PYTHONUSERBASE": ".local"}.items():
+            monkeypatch.setenv(variable, str(folder / below))
+        (folder / "sync").symlink_to("/bin/true")  # it would wait for what all other tests write
+        monkeypatch.setenv("PATH", str(folder), prepend=":")
+        monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "")  # a quick build has none
+        for variable in [name for name in os.environ if name.startswith(("PIP_", "SSL_CERT_"))]:
+            monkeypatch.delenv(variable)
+        yield folder
+
+
+def test_the_single_file_runs_steps_with_their_packages_and_goes_on_when_a_newer_one_replaces_it(
+    dist: Path, place: Path
+) -> None:
+    """One story, since each unpacking takes seconds."""
+    file = Path(shutil.copy(dist / single_file.NAME, place))
+    pip = (file, "python", "-m", "pip", "install", "--no-index", "--find-links", place)
+    run(*pip, single_file.wheel(place))
+    single_file.wheel(place, "click")
+    refused = subprocess.run([*pip, "click==1.0"], capture_output=True, text=True)
+    assert refused.returncode == 1
+    assert "(constraint) click==" in refused.stdout
+
+    is_root = os.geteuid() == 0
+    options = ("--slots", "1", "--load", "own_steps", *(("--runner-user", "nobody") if is_root else ()))
+    node = NodeProcess(place / "data", *options)
+    node.program, node.cwd = (file,), place
+    try:
+        status = node.start().request("GET", "/v1/status")
+        assert status["pid"] == node.pid
+        assert (status["python"]["fast"], status["python"]["single_file"]) == (True, True)
+        seen = run_workflow(node, "look", one_step("it", "look"))["final_output"]
+        assert (seen["greeting"], seen["has_roots"], seen["uid"] != 0) == ("vanakkam", True, True)
+        with node.client() as client:
+            running = packages_in(client.sbom())
+        listed = packages_in(json.loads((dist / f"{file.name}.cdx.json").read_bytes()))
+        assert {each.partition("@")[0] for each in running ^ listed} == {"pkg:pypi/greeting", "pkg:pypi/pip"}
+        assert any(each.startswith("pkg:conda/openssl@") for each in listed)
+
+        older = Path(seen["tree"])
+        assert (older / "licenses" / "python" / "LICENSE").exists()
+        os.utime(older / "lib/thaiyyal-node/started", (0, 0))
+        single_file.replace_by_newer(file)
+        run(file, "python", "-c", "import greeting")
+        assert run(place / "packages" / "bin" / "greet").strip() not in ("", str(older))
+        os.kill(status["runners"]["runner_pids"][0], signal.SIGKILL)
+        while node.request("GET", "/v1/status")["runners"]["runners_lost"] == 0:
+            time.sleep(0.01)
+        assert run_workflow(node, "look")["final_output"] == seen
+        if not WHY_NO_WALLS:
+            put_rules(node, WALLED)
+            assert run_workflow(node, "look")["final_output"] == seen | {"is_walled": True}
+        assert node.stop() == 0
+    finally:
+        node.kill()
+    run(file, "python", "-m", "pip", "uninstall", "--yes", "greeting", "click")
+    assert not older.exists()
+    assert not (place / "packages" / "bin" / "greet").exists()
+    [newer] = (place / "cache").glob("*/lib/python3*/site-packages/click")
+    assert (newer / "core.py").exists()
 
 
 def packages_in(bill: Any) -> set[str]:

@@ -1,0 +1,147 @@
+"""The folders of the single file: which versions are removed, and what is written among the user's packages."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from cli import hints
+from cli.main import commands
+from cli.single_file import packages, startup, versions
+from node.worker.running_as import RunnerUser, closed_to
+
+OWN = "lib/thaiyyal-node"
+
+
+def version(folder: Path, digit: str, *, started_s_ago: float = 2 * versions.UNUSED_S_MIN) -> Path:
+    tree = folder / (digit * 32)
+    (tree / OWN).mkdir(parents=True)
+    (tree / OWN / "in-use").write_text("x")
+    (tree / OWN / "start.sh").write_text(f'echo {digit} "$THAIYYAL_PACKAGES" "$@"\n')
+    (tree / OWN / "started").touch()
+    os.utime(tree / OWN / "started", (time.time() - started_s_ago,) * 2)
+    return tree
+
+
+def digits(folder: Path) -> str:
+    return "".join(sorted(path.name[0] for path in folder.iterdir() if not path.name.startswith(".")))
+
+
+def output(*command: str | Path) -> str:
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
+
+
+def test_only_versions_go_that_are_neither_in_use_nor_started_lately(tmp_path: Path) -> None:
+    own, used, _ = (version(tmp_path, digit) for digit in "123")
+    version(tmp_path, "4", started_s_ago=versions.UNUSED_S_MIN - 60)
+    (tmp_path / ("5" * 32)).mkdir()  # somebody else's
+    held = startup.hold(str(used))
+    assert held is not None
+    versions.remove_unused(tmp_path, kept={own.name})
+    assert digits(tmp_path) == "1245"
+    held.close()
+    versions.remove_unused(tmp_path, kept={own.name})
+    assert digits(tmp_path) == "145"
+
+
+def test_nothing_is_removed_while_another_start_unpacks(tmp_path: Path) -> None:
+    version(tmp_path, "1")
+    (tmp_path / ".unpacking").mkdir()
+    with (tmp_path / ".lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        versions.remove_unused(tmp_path, kept=())
+        assert (digits(tmp_path), (tmp_path / ".unpacking").exists()) == ("1", True)
+    versions.remove_unused(tmp_path, kept=())
+    assert [path.name for path in tmp_path.iterdir()] == [".lock"]
+
+
+def test_an_installation_keeps_the_version_before_and_those_in_use(tmp_path: Path) -> None:
+    folder, held = tmp_path / "it's here", None
+    for digit in "1234":
+        command = versions.install(version(tmp_path, digit), folder)
+        assert output(command, "a b") == f"{digit} {folder} a b"
+        held = held or startup.hold(str(folder / "versions" / (digit * 32)))
+    assert digits(folder / "versions") == "134"
+
+
+def test_the_python_of_scripts_is_that_of_the_file_once_its_version_is_gone(tmp_path: Path) -> None:
+    for name in (f"tree/bin/{packages.PYTHON}", "file"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f'#!/bin/sh\necho {name[:4]} "$@"\n')
+        (tmp_path / name).chmod(0o755)
+    packages.prepare(tmp_path / "own", tmp_path / "tree", command=tmp_path / "file")
+    assert output(tmp_path / "own/bin/python", "script") == "tree script"
+    (tmp_path / "tree/bin" / packages.PYTHON).unlink()
+    assert output(tmp_path / "own/bin/python", "script") == "file python script"
+
+
+@pytest.mark.parametrize("has", ["pyvenv.cfg", "bin/python3"])
+def test_the_folder_of_another_python_is_left_as_it_is(tmp_path: Path, has: str) -> None:
+    (tmp_path / "bin").mkdir()
+    (tmp_path / has).write_text("theirs")
+    packages.prepare(tmp_path, Path("/tree"), command=Path("/file"))
+    assert [path.read_text() for path in tmp_path.rglob("*") if path.is_file()] == ["theirs"]
+
+
+def test_packages_of_another_python_are_named_until_they_are_installed_again(tmp_path: Path) -> None:
+    old = tmp_path / "lib/python3.9/site-packages"
+    for name in ("pandas-2.2.0", "numpy-2.0.1"):
+        (old / f"{name}.dist-info").mkdir(parents=True)
+    (old / "pandas-2.2.0.dist-info/REQUESTED").touch()
+    assert "./file python -m pip install pandas==2.2.0; or remove" in packages.left_behind(tmp_path, "./file")
+    (tmp_path / "lib" / packages.PYTHON / "site-packages/pandas-2.3.0.dist-info").mkdir(parents=True)
+    assert packages.left_behind(tmp_path, "./file") == ""
+
+
+def test_tls_trusts_the_roots_of_the_system_if_it_has_any(tmp_path: Path) -> None:
+    (tmp_path / "empty").touch()
+    places = tuple(str(tmp_path / name) for name in ("empty", "roots"))
+    assert startup.roots("/tree", places) == "/tree/ssl/cacert.pem"
+    (tmp_path / "roots").write_text("-")
+    assert startup.roots("/tree", places) == places[1]
+
+
+def test_the_folder_is_named_that_keeps_the_user_of_runners_out() -> None:
+    stranger = RunnerUser("steps", 54321, 54321, "/")
+    assert closed_to(stranger, Path("/usr/bin")) is None
+    assert closed_to(stranger, Path("/proc/self/fd")) == Path("/proc/self/fd")
+
+
+def test_commands_in_messages_name_the_file_as_it_is_called(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file, text = tmp_path / "node-x86_64", "`thaiyyal-node python -m pip install 'thaiyyal-node[otel]'`"
+    file.touch(0o755)
+    monkeypatch.setattr(hints, "single_file", lambda: tmp_path)
+    monkeypatch.setattr(sys, "argv", [str(file)])
+    monkeypatch.setenv("PATH", "/nowhere")
+    assert hints.with_node(hints.with_node(text)) == f"`{file} python -m pip install 'thaiyyal-node[otel]'`"
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert hints.program() == "node-x86_64"
+    (tmp_path / "thaiyyal-node").symlink_to(file)
+    assert hints.with_node(text) == text
+
+
+def test_python_of_any_installation_is_the_one_that_the_node_runs_on_and_gets_every_argument() -> None:
+    code = "import sys; print(sys.prefix, sys.argv[1:])"
+    said = output(sys.executable, "-m", "cli.main", "python", "-c", code, "--", "--help")
+    assert said == f"{sys.prefix} ['--', '--help']"
+
+
+def test_an_environment_without_pip_tells_the_words_for_uv(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cli.commands.python.find_spec", lambda name: None)
+    done = CliRunner().invoke(commands, ["python", "-m", "pip", "install", "pandas"])
+    assert done.exit_code == 1
+    assert "uv pip install pandas --python " in done.output
+
+
+def test_only_the_single_file_installs_itself(tmp_path: Path) -> None:
+    done = CliRunner().invoke(commands, ["install", str(tmp_path / "to")])
+    assert (done.exit_code, list(tmp_path.iterdir())) == (2, [])

@@ -1,0 +1,309 @@
+"""deploy/launcher.sh, with a payload whose "Python" is a script that tells how it was started."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import random
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from deploy import executable
+from tests.small_disk import mounted
+
+MACHINE = os.uname().machine
+NOBODY = 65534
+TELLS = '#!/bin/sh\necho "pid=$$"; echo "python=$0"; shift 3; for each; do echo "argument=$each"; done; env\n'
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+
+
+@pytest.fixture(scope="module")
+def payload(tmp_path_factory: pytest.TempPathFactory) -> bytes:
+    tree = tmp_path_factory.mktemp("tree")
+    (tree / executable.OWN).mkdir(parents=True)
+    (tree / "bin").mkdir()
+    (tree / "bin" / f"python{executable.PYTHON}").write_text(TELLS)
+    (tree / "bin" / f"python{executable.PYTHON}").chmod(0o755)
+    (tree / "bin" / "python3").symlink_to(f"python{executable.PYTHON}")
+    (tree / "ballast").write_bytes(random.Random(1).randbytes(200_000))
+    shutil.copy(executable.DEPLOY / "start.sh", tree / executable.OWN)
+    return executable.pack(tree, 1)
+
+
+class Machine:
+    """A folder with the file, a cache, and programs that stand in for the system's."""
+
+    def __init__(self, folder: Path, payload: bytes) -> None:
+        self.folder, self.file, self.cache = folder, folder / "thaiyyal-node-x", folder / "the cache"
+        executable.assemble(self.file, payload, machine=MACHINE, unpacked_mb=1)
+        (folder / "bin").mkdir()
+        self.env = {"PATH": f"{folder}/bin:/usr/bin:/bin", "THAIYYAL_CACHE": str(self.cache)}
+        self.env["THAIYYAL_PACKAGES"] = str(folder / "the packages")
+        self.user: int | None = None
+        self.stand_in("sync", "")  # it would wait for what all other tests write
+
+    def launch(self, *command: str | Path) -> subprocess.Popen[str]:
+        pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        return subprocess.Popen(
+            command or [self.file],
+            env=self.env,
+            cwd=self.folder,
+            text=True,
+            user=self.user,
+            group=self.user,
+            umask=0o077,
+            start_new_session=True,
+            **pipes,
+        )
+
+    def run(self, *command: str | Path) -> dict[str, str]:
+        return told(self.launch(*command))
+
+    def refusal(self) -> str:
+        """What failed and why, and in a second line what to do."""
+        process = self.launch()
+        output, errors = process.communicate(timeout=30)
+        assert (process.returncode, output, len(errors.splitlines())) == (5, "", 2), errors
+        return errors
+
+    def stand_in(self, program: str, script: str) -> None:
+        (self.folder / "bin" / program).write_text(f"#!/bin/sh\n{script}\n")
+        (self.folder / "bin" / program).chmod(0o755)
+
+    def unpacked(self) -> list[Path]:
+        return [path for path in self.cache.iterdir() if path.name != ".lock"]
+
+    def become_nobody(self, *, home: str | None) -> None:
+        os.chown(self.folder, NOBODY, NOBODY)
+        self.user, self.env = NOBODY, {"PATH": self.env["PATH"], **({} if home is None else {"HOME": home})}
+
+
+def told(process: subprocess.Popen[str]) -> dict[str, str]:
+    output, errors = process.communicate(timeout=30)
+    assert (process.returncode, errors) == (0, "")
+    lines = [line.partition("=") for line in output.splitlines()]
+    arguments = "|".join(value for name, _, value in lines if name == "argument")
+    return {name: value for name, _, value in lines} | {"arguments": arguments}
+
+
+@pytest.fixture
+def machine(payload: bytes) -> Iterator[Machine]:
+    with tempfile.TemporaryDirectory(
+        prefix="thaiyyal launcher "
+    ) as folder:  # another user cannot enter pytest's
+        yield Machine(Path(folder).resolve(), payload)
+
+
+def test_it_becomes_its_python_under_the_same_pid_with_the_arguments_as_they_were(machine: Machine) -> None:
+    for _ in ("first", "later"):
+        process = machine.launch(machine.file, "a b", "", "*", "--")
+        found = told(process)
+        assert (found["pid"], found["arguments"]) == (str(process.pid), f"{machine.file}|a b||*|--")
+        assert found["THAIYYAL_PACKAGES"] == machine.env["THAIYYAL_PACKAGES"]
+
+
+def test_it_unpacks_once_and_for_all_to_read_whatever_the_umask(machine: Machine) -> None:
+    machine.run()
+    machine.stand_in("tar", "exit 1")
+    [tree] = machine.unpacked()
+    assert machine.run()["python"] == f"{tree}/bin/python3"
+    assert {path.stat().st_mode & 0o777 for path in [machine.cache, tree, *tree.rglob("*")]} == {0o644, 0o755}
+
+
+@pytest.mark.parametrize("way", ["link", "path", "relative", "sh", "bash", "no path"])
+def test_it_finds_itself_however_it_is_called(machine: Machine, way: str) -> None:
+    (machine.folder / "bin" / "thaiyyal-node").symlink_to(machine.file)
+    command = {
+        "link": [machine.folder / "bin" / "thaiyyal-node"],
+        "path": ["thaiyyal-node"],
+        "relative": [f"./{machine.file.name}"],
+        "no path": [machine.file],
+    }.get(way, [way, machine.file.name])
+    if way == "no path":
+        (machine.folder / "bin" / "env").symlink_to("/usr/bin/env")
+        machine.env["PATH"] = str(machine.folder / "bin")
+    assert machine.run(*command)["python"].startswith(str(machine.cache))
+
+
+def test_settings_of_another_python_are_put_aside_and_other_variables_stay(machine: Machine) -> None:
+    machine.env |= {"PYTHONHOME": "/other", "PYTHONPATH": "/steps", "name": "mine", "TAR_OPTIONS": "--bad"}
+    found = machine.run()
+    assert not {"PYTHONHOME", "PYTHONPATH", "LC_ALL"} & found.keys()
+    assert (found["THAIYYAL_PYTHONPATH"], found["name"], found["TAR_OPTIONS"]) == ("/steps", "mine", "--bad")
+
+
+def test_first_starts_at_once_unpack_once(machine: Machine) -> None:
+    machine.stand_in("tar", 'echo >> unpacked; exec /bin/tar "$@"')
+    processes = [machine.launch() for _ in range(6)]
+    assert len({told(process)["python"] for process in processes}) == 1
+    assert (machine.folder / "unpacked").read_text() == "\n"
+
+
+def test_what_a_killed_start_has_unpacked_is_never_run_and_is_cleared_away(machine: Machine) -> None:
+    machine.stand_in("tar", '/bin/tar "$@"; touch halfway; sleep 60')
+    process = machine.launch()
+    while not (machine.folder / "halfway").exists():
+        assert process.poll() is None
+        time.sleep(0.01)
+    os.killpg(process.pid, signal.SIGKILL)
+    process.communicate()
+    assert [path.name for path in machine.unpacked()] == [".unpacking"]
+    (machine.folder / "bin" / "tar").unlink()
+    python = machine.run()["python"]
+    assert machine.unpacked() == [Path(python).parents[1]]
+
+
+def test_a_version_that_has_lost_its_python_is_unpacked_again(machine: Machine) -> None:
+    python = machine.run()["python"]
+    shutil.rmtree(Path(python).parent)
+    assert machine.run()["python"] == python
+    assert len(machine.unpacked()) == 1
+
+
+@pytest.mark.parametrize(("damage", "said"), [("cut", "is cut short"), ("changed", "is damaged")])
+def test_a_bad_download_is_told_and_nothing_of_it_is_kept(machine: Machine, damage: str, said: str) -> None:
+    whole = machine.file.read_bytes()
+    machine.file.write_bytes(whole[:-1000] + (b"" if damage == "cut" else bytes(1000)))
+    refusal = machine.refusal()
+    assert said in refusal
+    assert "Download it again" in refusal
+    assert machine.unpacked() == []
+
+
+@contextlib.contextmanager
+def cache_on_disk(machine: Machine, size: str) -> Iterator[Path]:
+    with mounted(size) as disk:
+        machine.cache = disk / "cache"
+        machine.env["THAIYYAL_CACHE"] = str(machine.cache)
+        yield disk
+
+
+def remount(disk: Path, options: str) -> None:
+    subprocess.run(["mount", "-o", f"remount,{options}", disk], check=True)
+
+
+def test_a_full_disk_is_told_and_left_as_it_was(machine: Machine) -> None:
+    with cache_on_disk(machine, "100k") as disk:
+        assert "No space left on device\nIt takes 1 MB" in machine.refusal()
+        assert machine.unpacked() == []
+        remount(disk, "size=1m")
+        machine.run()
+
+
+def test_a_read_only_cache_serves_what_it_has_and_one_with_noexec_is_told(machine: Machine) -> None:
+    with cache_on_disk(machine, "1m") as disk:
+        remount(disk, "ro")
+        assert "Read-only file system\nName another folder: THAIYYAL_CACHE=" in machine.refusal()
+        remount(disk, "rw,noexec")
+        assert "mounted with noexec" in machine.refusal()
+        remount(disk, "exec")
+        machine.run()
+        remount(disk, "ro")
+        machine.run()
+        remount(disk, "rw,noexec")
+        assert "mounted with noexec" in machine.refusal()
+
+
+@pytest.mark.parametrize("which", ["above", "cache", "version", "packages"])
+@pytest.mark.parametrize("fault", ["writable", pytest.param("foreign", marks=as_root)])
+def test_nothing_is_run_from_where_another_user_can_write(machine: Machine, which: str, fault: str) -> None:
+    tree = Path(machine.run()["python"]).parents[1]
+    packages = Path(machine.env["THAIYYAL_PACKAGES"])
+    path = {"above": machine.folder, "cache": machine.cache, "version": tree, "packages": packages}[which]
+    if fault == "writable":
+        path.chmod(0o757)
+        assert f"other users can write to {path} " in machine.refusal()
+    else:
+        os.chown(path, NOBODY, -1)
+        assert f"{path} belongs to another user" in machine.refusal()
+
+
+def test_a_sticky_folder_may_be_above_the_cache_but_is_none_itself(machine: Machine) -> None:
+    machine.folder.chmod(0o1777)
+    machine.run()
+    machine.cache.chmod(0o1777)
+    assert "other users can write" in machine.refusal()
+
+
+@as_root
+def test_a_group_with_other_users_may_not_write_above_the_cache(machine: Machine) -> None:
+    machine.folder.chmod(0o770)
+    machine.run()  # the user's private group
+    os.chown(machine.folder, -1, NOBODY)
+    assert "other users can write" in machine.refusal()
+
+
+def test_a_link_to_the_cache_is_followed_once_so_that_nobody_can_turn_it_later(machine: Machine) -> None:
+    machine.cache.mkdir(0o755)
+    (machine.folder / "link").symlink_to(machine.cache)
+    machine.env["THAIYYAL_CACHE"] = "link"
+    assert machine.run()["python"].startswith(str(machine.cache))
+
+
+@as_root
+def test_a_user_has_cache_and_packages_at_home_or_where_xdg_says(machine: Machine) -> None:
+    home = machine.folder
+    machine.become_nobody(home=str(home))
+    found = machine.run()
+    assert found["python"].startswith(f"{home}/.cache/thaiyyal-node/")
+    assert found["THAIYYAL_PACKAGES"] == f"{home}/.local/share/thaiyyal-node/packages"
+    machine.env |= {"XDG_CACHE_HOME": f"{home}/c", "XDG_DATA_HOME": f"{home}/d"}
+    found = machine.run()
+    assert found["python"].startswith(f"{home}/c/thaiyyal-node/")
+    assert found["THAIYYAL_PACKAGES"] == f"{home}/d/thaiyyal-node/packages"
+
+
+@as_root
+def test_without_home_it_asks_the_system_and_then_the_user(machine: Machine) -> None:
+    machine.become_nobody(home=None)
+    machine.stand_in("getent", f"echo 'nobody:x:1:1::{machine.folder}:/bin/sh'")
+    assert machine.run()["python"].startswith(f"{machine.folder}/.cache/")
+    machine.stand_in("getent", "exit 2")
+    assert "HOME is not set" in machine.refusal()
+    machine.env["THAIYYAL_CACHE"] = str(machine.cache)
+    assert machine.run()["THAIYYAL_PACKAGES"] == ""
+
+
+def test_a_path_that_python_cannot_run_from_is_told(machine: Machine) -> None:
+    machine.env["THAIYYAL_CACHE"] = "a:b"
+    assert "has a colon" in machine.refusal()
+
+
+@pytest.mark.parametrize(
+    ("programs", "said"),
+    [
+        ({"uname": "echo Linux riscv64"}, f"for Linux {MACHINE}, and this machine is Linux riscv64"),
+        ({"uname": f"echo Darwin {MACHINE}"}, "this machine is Darwin"),
+        ({"getconf": "echo glibc 2.27"}, "needs glibc 2.28 or newer, and this machine has glibc 2.27"),
+        ({"getconf": "exit 1", "ldd": "echo musl libc >&2"}, "musl"),
+    ],
+)
+def test_a_machine_that_cannot_run_it_is_told(machine: Machine, programs: dict[str, str], said: str) -> None:
+    for name, script in programs.items():
+        machine.stand_in(name, script)
+    assert said in machine.refusal()
+
+
+def test_an_archive_that_is_not_the_locked_one_stops_the_build(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(executable, "ARCHIVES", tmp_path / "archives")
+    (tmp_path / "python.conda").write_bytes(b"other")
+    with pytest.raises(executable.BuildFailed, match="does not have the SHA-256 that is locked"):
+        executable.fetch((tmp_path / "python.conda").as_uri(), "0" * 64)
+    assert not (tmp_path / "archives").exists()
+
+
+@pytest.mark.parametrize("name", ["x86_64", "aarch64"])
+def test_python_is_locked_to_conda_forge(name: str) -> None:
+    lock = executable.locked(name)
+    assert all(url.startswith("https://conda.anaconda.org/conda-forge/") for url in lock)
+    assert {len(sha256) for sha256 in lock.values()} == {64}
+    assert any(f"/python-{executable.PYTHON}." in url for url in lock)
