@@ -224,6 +224,8 @@ def _make_it_ours(tree: Path, components: list[dict[str, Any]]) -> None:
     for name in ("RECORD", "REQUESTED", "direct_url.json"):  # without RECORD pip neither removes nor replaces
         for file in site.glob(f"*.dist-info/{name}"):
             file.unlink()
+    for file in site.glob("*.dist-info/INSTALLER"):  # whom pip names when it refuses
+        file.write_text("the single file of Thaiyyal Node\n")
     shutil.copy(site / "cli" / "single_file" / "startup.py", site / "_thaiyyal_startup.py")
     (site / "thaiyyal-node.pth").write_text("import _thaiyyal_startup; _thaiyyal_startup.run()\n")
     (site.parent / "EXTERNALLY-MANAGED").write_text(_MANAGED)

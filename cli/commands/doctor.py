@@ -16,6 +16,7 @@ from rich.text import Text
 from cli import exits
 from cli.findings import Finding
 from cli.health import examine, gather
+from cli.hints import as_called
 from cli.options import json_option, node_option
 from cli.output import out_console, plain_table, print_json
 
@@ -68,4 +69,6 @@ def _print(findings: Sequence[Finding]) -> None:
         console.print(Text("the cluster is well", style="green"))
     advice = [found for found in findings if found.what_to_do and found.verdict != "ok"]
     for found in advice:
-        console.print(Text.assemble((f"{found.check}: ", _MARKS[found.verdict][1]), found.what_to_do))
+        console.print(
+            Text.assemble((f"{found.check}: ", _MARKS[found.verdict][1]), as_called(found.what_to_do))
+        )
