@@ -7,11 +7,14 @@ Where a benchmark compares checkouts (`--against`), each runs its own code on th
 
 from __future__ import annotations
 
+import atexit
 import json
 import os
 import platform
+import shutil
 import subprocess
 import sys
+import tempfile
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -36,13 +39,7 @@ def program_and_folder(tree: Path | None = None) -> tuple[tuple[str, ...], Path 
         return (sys.executable, "-m", "cli.main"), tree
     if tree is not None:
         return (str(file), "python", "-m", "cli.main"), tree
-    # Runners import from the working directory first: it has the steps, and none of the checkout's engine.
-    folder = ROOT / "build" / "steps-only"
-    folder.mkdir(parents=True, exist_ok=True)
-    for name in ("benchmarks", "examples", "tests"):
-        if not (folder / name).is_symlink():
-            (folder / name).symlink_to(Path("..", "..", name))
-    return (str(file),), folder
+    return (str(file),), _steps_only()
 
 
 def python_of_nodes() -> str:
@@ -76,3 +73,17 @@ def built_file(folder: Path) -> Path:
 @cache
 def _about(file: Path) -> Any:
     return json.loads(subprocess.run([file, "version", "--json"], stdout=subprocess.PIPE, check=True).stdout)
+
+
+@cache
+def _steps_only() -> Path:
+    """Runners import from the working directory first: this one has the steps, and none of the checkout's engine.
+
+    Not in the checkout: hatchling would follow the links, and leave the real examples out of the source archive.
+    """
+    folder = Path(tempfile.mkdtemp(prefix="thaiyyal-steps-"))
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    folder.chmod(0o755)  # for --runner-user
+    for name in ("benchmarks", "examples", "tests"):
+        (folder / name).symlink_to(ROOT / name)
+    return folder
