@@ -28,7 +28,6 @@ class Window:
     __slots__ = (
         "_cut_at",
         "_ended_at",
-        "_io_at",
         "_least",
         "_run_s",
         "_slots",
@@ -47,7 +46,6 @@ class Window:
         self._cut_at = float("-inf")
         self._slow_at = float("-inf")  # when something had waited too long last
         self._ended_at = float("inf")
-        self._io_at = float("-inf")  # when one has reported last that awaited something
         self.size = self._start
 
     def resize(self, slots: int) -> None:
@@ -84,16 +82,9 @@ class Window:
     def io_ended(self, handed_at: float, under_way: int, now: float) -> None:
         """An attempt has reported that awaited something, and so began at once: what it was away for longer than it ran
         was the way there and back. On a busy machine that is long, and fewer attempts would not make it shorter."""
-        self._ended_at = self._io_at = now
+        self._ended_at = now
         if under_way >= self.size - 1.0 and handed_at > self._slow_at:
             self.size += 2.0
-
-    @property
-    def busy_with(self) -> float:
-        """So many keep its slots busy, with half of the wait that `size` allows; where I/O goes on, `size`."""
-        if not self._run_s or self._ended_at - self._io_at < IDLE_S:
-            return self.size
-        return min(self.size, max(self._least, self._slots * (1.0 + self._target_s / 2 / self._run_s)))
 
     def idle(self, now: float) -> None:
         """Something is handed out to a worker that has nothing."""

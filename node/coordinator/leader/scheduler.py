@@ -645,17 +645,13 @@ class Scheduler:
         """Attempts handed out per queue, since it was first heard of; one that was long without work begins anew."""
         return {name: queue.handed_total for name, queue in self._queues.items()}
 
-    def room_for(self, queues: Iterable[str]) -> tuple[int, int]:
-        """How many attempts those workers are given at once that take one of these queues, and how many of these keep
-        them busy."""
-        room = enough = 0
-        for worker in self.workers.values():
-            if worker.queues is None or not worker.queues.isdisjoint(queues):
-                room += worker.room
-                enough += (
-                    worker.room if worker.window is None else min(worker.room, int(worker.window.busy_with))
-                )
-        return room, enough
+    def room_for(self, queues: Iterable[str]) -> int:
+        """How many attempts those workers are given at once that take one of these queues."""
+        return sum(
+            worker.room
+            for worker in self.workers.values()
+            if worker.queues is None or not worker.queues.isdisjoint(queues)
+        )
 
     def oldest(self) -> dict[str, float]:
         """Cluster time since which the attempt of each queue waits that has waited longest."""

@@ -10,8 +10,7 @@ times what the workers take, each second of overload would add two to everybody'
   has waited for longer than BURST_S, or those under way get fewer: then a pause of the machine is being made up for.
 
 What workers are given at once (ahead.py) is what they run within some 50 ms, or one task more than they have runners.
-While many are refused half of that wait is enough, as long as it keeps the workers busy. So the wait of who is let in
-is bounded by the tasks' own time, and nothing has to be set for it.
+So the wait of who is let in is bounded by the tasks' own time, and nothing has to be set for it.
 
 Starts in a batch are bulk: they queue, also when their client waits. Pure but for what it reads of scheduler and log.
 """
@@ -30,10 +29,6 @@ BURST_S: Final = 0.03
 """As in CoDel: a queue that is gone after so long is a burst."""
 TREND_S: Final = 0.1
 """One that stands longer is too much work, unless fewer are under way than so long before."""
-SCARCE_SHARE: Final = 0.4
-"""Of the last clients were refused: so many come that a short line does not run empty."""
-SHARE_OF: Final = 50
-"""About so many are the last."""
 ROOM_FOR_S: Final = 0.01
 """The room at the workers is counted anew after so long: it costs a look at each of them."""
 IDLE_MAX: Final = 256
@@ -52,23 +47,12 @@ class Commands(Protocol):
 class _Line:
     """Clients whose workflows use the same queues."""
 
-    __slots__ = (
-        "counted",
-        "counted_at",
-        "enough",
-        "is_too_much",
-        "refused_at",
-        "refused_share",
-        "room",
-        "room_at",
-        "under_way",
-    )
+    __slots__ = ("counted", "counted_at", "is_too_much", "refused_at", "room", "room_at", "under_way")
 
     def __init__(self) -> None:
         self.under_way = 0
         self.refused_at = float("-inf")
-        self.refused_share = 0.0
-        self.room = self.enough = 0
+        self.room = 0
         self.room_at = float("-inf")
         self.counted = 0  # under way at `counted_at`; 0: nothing has waited for long
         self.counted_at = 0.0
@@ -110,9 +94,7 @@ class WaitingClients:
             if len(self._lines) >= IDLE_MAX:
                 self._lines = {names: line for names, line in self._lines.items() if line.under_way}
             line = self._lines[queues] = _Line()
-        has_room = self._has_room(line, queues, now, cluster_time)
-        line.refused_share += ((not has_room) - line.refused_share) / SHARE_OF
-        if not has_room:
+        if not self._has_room(line, queues, now, cluster_time):
             line.refused_at = now
             self._refused[LIMIT] = self._refused.get(LIMIT, 0) + 1
             raise Overloaded(
@@ -129,16 +111,12 @@ class WaitingClients:
         if is_calm and line.under_way < self._min:
             return True
         if now - line.room_at > ROOM_FOR_S:
-            line.room, line.enough = self._scheduler.room_for(queues)
-            line.room_at = now
-        # With few tasks at the workers, those under way are in a log that is slow.
-        is_scarce = line.refused_share > SCARCE_SHARE and 2 * self._scheduler.running > line.enough
-        room = line.enough if is_scarce and not is_calm else line.room
-        if line.under_way < room:
+            line.room, line.room_at = self._scheduler.room_for(queues), now
+        if line.under_way < line.room:
             return True
         oldest = self._scheduler.oldest()
         since = min([oldest[queue] for queue in queues if queue in oldest], default=cluster_time)
         if is_calm:
             return not line.stands(cluster_time - since, now)
         coming = self._scheduler.running + self._commands.commands_under_way
-        return since == cluster_time and coming < room
+        return since == cluster_time and coming < line.room

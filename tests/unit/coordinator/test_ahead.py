@@ -56,16 +56,6 @@ def test_slots_stay_busy_and_nothing_waits_long_at_the_worker(task_s, slots):
     assert wait <= 2 * TARGET + 2 * task_s
 
 
-@pytest.mark.parametrize(("task_s", "count"), [(0.02, 4.5), (2.0, 3.0)])
-def test_fewer_than_a_window_keep_slots_busy_unless_something_awaits(task_s, count):
-    window = Window(2, TARGET)
-    assert window.busy_with == window.size, "nothing is known yet"
-    worked(window, slots=2, task_s=task_s, tasks=300)
-    assert window.busy_with == pytest.approx(min(count, window.size))
-    window.io_ended(0.0, 1, 1000.0)
-    assert window.busy_with == window.size
-
-
 def test_short_tasks_keep_their_window_when_reports_are_taken_late():
     """A busy leader sees every wait too long by its own delay; small batches would make it busier."""
     window = Window(2, TARGET)

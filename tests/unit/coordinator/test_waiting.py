@@ -29,11 +29,10 @@ class Cluster:
     def __init__(self) -> None:
         self.running = 0
         self.commands_under_way = 0
-        self.enough = 8
         self.waits_since: float | None = None
 
-    def room_for(self, queues: object) -> tuple[int, int]:
-        return 8, self.enough
+    def room_for(self, queues: object) -> int:
+        return 8
 
     def oldest(self) -> dict[str, float]:
         return {} if self.waits_since is None else {"default": self.waits_since}
@@ -111,42 +110,6 @@ def test_in_an_overload_an_empty_queue_lets_in_no_more_than_workers_have_room_fo
     assert rig.come(1) == 1, "those under way wait for timers or signals"
     rig.cluster.commands_under_way = 3
     assert rig.come(1) == 0
-
-
-def overloaded() -> Rig:
-    """Most are refused, and nobody is under way; five keep the workers busy."""
-    rig = Rig(least=0)
-    rig.cluster.enough = rig.cluster.running = 5
-    assert rig.after(0.0, waits_s=1.0, count=9) == 9
-    assert rig.after(LOOK_S, waits_s=1.0, count=100) == 0
-    rig.go(9)
-    return rig
-
-
-def test_while_many_are_refused_no_more_are_let_in_than_keep_the_workers_busy():
-    rig = overloaded()
-    assert rig.come(9) == 5
-    rig.cluster.waits_since = None
-    assert rig.come(9) == 0
-    rig.cluster.waits_since, rig.cluster.running = 0.0, 2
-    assert rig.come(9) == 3, "slots stand empty while those under way are in the log"
-
-
-def test_when_few_are_refused_again_all_of_the_workers_room_counts():
-    rig = overloaded()
-    for _ in range(20):
-        rig.go(rig.come(6))
-    assert rig.come(9) == 8
-
-
-@virtual
-async def test_enough_for_the_workers_is_less_than_their_room_once_their_tasks_are_known(tmp_path):
-    async with cluster_of(tmp_path, PLANS) as cluster:
-        await asyncio.sleep(1)
-        scheduler = cluster.coordinator.leader.scheduler
-        assert scheduler.room_for(DEFAULT) == (10, 10)
-        scheduler.workers["v1"].window.ended(0.0, 0.02, 0.0, 1, 1.0)
-        assert scheduler.room_for(DEFAULT) == (10, 4)
 
 
 def test_who_uses_other_queues_does_not_suffer():
