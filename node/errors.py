@@ -24,7 +24,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import ClassVar, TypeVar
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,3 +182,16 @@ class OutcomeUnknown(ThaiyyalError):
     code = "outcome_unknown"
     definite = False
     http_status = 503
+
+
+_E = TypeVar("_E", bound=ThaiyyalError)
+
+
+def without_frames(error: _E) -> _E:
+    """For one that has become an answer. Frames that hold an error which holds them are freed by the collector alone,
+    and under a flood of refusals that stops the node for a tenth of a second at a time."""
+    error.__traceback__ = None
+    for earlier in (error.__cause__, error.__context__):
+        if earlier is not None:
+            earlier.__traceback__ = None
+    return error

@@ -40,7 +40,7 @@ from node.api.router import FOUND, Route, Router
 from node.api.short_ids import whole_id
 from node.caller import DEFAULT_TENANT, RECOVERY, Caller, acting_as, current_caller, set_caller
 from node.cluster.questions import A, Change, Question
-from node.errors import AgreementNeeded, Forbidden, NotFound, Overloaded, ThaiyyalError
+from node.errors import AgreementNeeded, Forbidden, NotFound, Overloaded, ThaiyyalError, without_frames
 from node.listening import Listener, listen
 from node.rights.judge import SENT_ALONG, Thing
 from node.rights.permissions import Permission, permits, refusal
@@ -380,7 +380,7 @@ class ApiServer:
             reply = await self._hold(request, route, parameters, error)
             is_held = reply.status < 400
         except ThaiyyalError as error:
-            reply = error_reply(error, request.request_id)
+            reply = error_reply(without_frames(error), request.request_id)
         except asyncio.CancelledError:  # the client has gone, or the server stops
             self.counters.count(route.path if route else "none", 499, time.monotonic() - started)
             raise

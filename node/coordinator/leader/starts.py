@@ -19,7 +19,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.request_keys import place_of
 from node.coordinator.state.effects import Accepted, Refused
 from node.coordinator.state.program import key_expressions
-from node.errors import Overloaded, RequestInvalid, ThaiyyalError
+from node.errors import Overloaded, RequestInvalid, ThaiyyalError, without_frames
 from node.rights.judge import TENANT
 from node.rights.permissions import Permission, permits
 from node.telemetry.trace_ids import from_outside
@@ -42,7 +42,7 @@ async def start(
         leave = coordinator.let_in(requests, wait_s)
     except Overloaded as refusal:
         coordinator._counts["refused"] += len(requests)
-        return [refusal] * len(requests)
+        return [without_frames(refusal)] * len(requests)
     try:
         return await _start_all(coordinator, requests, wait_s)
     finally:
@@ -83,7 +83,7 @@ async def _start_all(
                 raise refusal
             await _submit_start(coordinator, call, slot, request)
         except ThaiyyalError as error:
-            call.settle(slot, error)
+            call.settle(slot, without_frames(error))
     await coordinator._wait(call, wait_s)
     results = call.results
     for slot, result in enumerate(results):
