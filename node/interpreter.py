@@ -9,9 +9,11 @@ Stands alone: the Makefile has each Python of the machine run it, to find the be
 from __future__ import annotations
 
 import json
+import os
 import platform
 import sys
 import sysconfig
+from collections.abc import Sequence
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
@@ -31,6 +33,13 @@ def single_file() -> Path | None:
     """Where the single file is unpacked whose Python runs this; None for any other Python."""
     tree = Path(sys.base_prefix)
     return tree if (tree / _ABOUT).exists() else None
+
+
+def keep_path_from_other_pythons(import_path: Sequence[str]) -> None:
+    """A runner is started with its node's path, and programs that steps call would inherit it. The single file's has a
+    standard library that no Python of the machine can read; its own children find the path under another name."""
+    if single_file() is not None and os.environ.get("PYTHONPATH") == os.pathsep.join(import_path):
+        os.environ["THAIYYAL_PYTHONPATH"] = os.environ.pop("PYTHONPATH")
 
 
 def bundled() -> list[dict[str, Any]]:

@@ -12,7 +12,7 @@ from deploy import executable
 
 NAME = f"thaiyyal-node-{os.uname().machine}"
 STEPS = """
-import os, sys
+import os, subprocess, sys
 from thaiyyal import step_type
 
 @step_type("look", effect="write")
@@ -24,6 +24,11 @@ def look():
         "uid": os.getuid(),
         "is_walled": os.getpid() < 10,
         "has_roots": ssl.create_default_context().cert_store_stats()["x509_ca"] > 0,
+        "children": [
+            subprocess.run([python, "-c", code], stderr=subprocess.DEVNULL).returncode
+            for python, code in ((sys.executable, "import own_steps"), ("/usr/bin/python3", "import json, re"))
+            if os.path.exists(python)
+        ],
         "zone": zoneinfo.ZoneInfo("Asia/Bangkok").key,
     }
 """

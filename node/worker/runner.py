@@ -31,6 +31,7 @@ from typing import Final, NoReturn, TypeVar
 import msgspec
 
 from node.caller import DEFAULT_TENANT
+from node.interpreter import keep_path_from_other_pythons
 from node.values.in_runner import BigValues, PayloadLost, RunnerPayloads
 from node.values.sealing import SALT_BYTES, SealBroken, Sealer
 from node.worker.access import NO_ACCESS, Access
@@ -433,6 +434,7 @@ def main() -> None:
             user=settings.user,
         )
         sys.path[:] = settings.import_path
+        keep_path_from_other_pythons(settings.import_path)
         language = Settings(
             **{**settings.language, "allowed_domains": tuple(settings.language["allowed_domains"])}
         )
