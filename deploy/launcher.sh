@@ -1,4 +1,5 @@
 #!/bin/sh
+{ # read as a whole: a download that ends within it is an error
 # Thaiyyal Node with its own Python, for Linux on @MACHINE@. Behind this script follows a .tar.gz. The first start
 # unpacks it into a cache; every start ends by becoming that Python, under the same process id.
 #
@@ -181,3 +182,4 @@ THAIYYAL_PACKAGES=${thaiyyal_tree#*:} thaiyyal_tree=${thaiyyal_tree%%:*}
 # shellcheck source=deploy/start.sh
 . "$thaiyyal_tree/lib/thaiyyal-node/start.sh"
 exit
+}

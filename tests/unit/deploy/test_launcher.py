@@ -177,6 +177,14 @@ def test_a_bad_download_is_told_and_nothing_of_it_is_kept(machine: Machine, dama
     assert machine.unpacked() == []
 
 
+@pytest.mark.parametrize("size", [200, 1000, 4000])
+def test_a_download_that_ends_within_the_script_does_not_end_well(machine: Machine, size: int) -> None:
+    machine.file.write_bytes(machine.file.read_bytes()[:size])
+    process = machine.launch()
+    assert process.communicate(timeout=30)[1]
+    assert process.returncode != 0
+
+
 @contextlib.contextmanager
 def cache_on_disk(machine: Machine, size: str) -> Iterator[Path]:
     with mounted(size) as disk:
