@@ -226,8 +226,9 @@ def _make_it_ours(tree: Path, components: list[dict[str, Any]]) -> None:
             file.unlink()
     for file in site.glob("*.dist-info/INSTALLER"):  # whom pip names when it refuses
         file.write_text("the single file of Thaiyyal Node\n")
-    shutil.copy(site / "cli" / "single_file" / "startup.py", site / "_thaiyyal_startup.py")
-    (site / "thaiyyal-node.pth").write_text("import _thaiyyal_startup; _thaiyyal_startup.run()\n")
+    shutil.copy(site / "cli" / "single_file" / "startup.py", site.parent / "_thaiyyal_startup.py")
+    for file in (site / "thaiyyal-node.pth", site.parent / "sitecustomize.py"):
+        file.write_text("import _thaiyyal_startup; _thaiyyal_startup.run()\n")
     (site.parent / "EXTERNALLY-MANAGED").write_text(_MANAGED)
     (tree / "pyvenv.cfg").write_text("include-system-site-packages = false\n")  # so no ~/.local/lib either
     own.mkdir()

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from cli import exits
-from cli.single_file import packages, versions
+from cli.single_file import owners, packages, versions
 from node.interpreter import single_file
 
 SECTION = "About"
@@ -37,6 +37,14 @@ def command(folder: Path) -> None:
                 f"({shlex.quote(str(folder))}/bin/python -m pip freeze), move the folder away, and install again",
                 exits.USAGE,
             )
+        if versions.has_other_things(folder):
+            raise exits.Stop(
+                f"{folder} is not empty, and would get a `python` and a `pip` too. Name a folder for the node alone, "
+                "such as /opt/thaiyyal; for the command alone, copy this file",
+                exits.USAGE,
+            )
+        if others := owners.why_not_own(folder):
+            raise exits.Stop(f"will not install into {folder}: {others}. Name another folder", exits.USAGE)
         installed = versions.install(tree, folder)
     except OSError as error:
         why = error.args[0][0][2] if isinstance(error, shutil.Error) else error.strerror

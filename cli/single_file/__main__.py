@@ -3,19 +3,32 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import sys
 from pathlib import Path
 
-from cli.main import main
-from cli.single_file import packages, versions
+from cli.single_file import owners, packages, versions
 
-if __name__ == "__main__":
-    del sys.argv[0]
-    tree = Path(sys.base_prefix)
+
+def run(tree: Path) -> None:
+    """Put the folders in order, then the command."""
+    from cli.main import main
+
     if sys.prefix != sys.base_prefix and not versions.is_installation(Path(sys.prefix)):
         with contextlib.suppress(OSError):  # it may be read-only, and is of use as it is
-            packages.prepare(Path(sys.prefix), tree, command=Path(os.path.abspath(sys.argv[0])))
+            called = Path(sys.argv[0]).resolve()
+            is_own = not owners.why_not_own(called, may_be_in_tmp=False)
+            packages.prepare(Path(sys.prefix), tree, command=called if is_own else None)
     if not versions.is_installation(tree.parent.parent):
         versions.remove_unused(tree.parent, kept={tree.name})
     main()
+
+
+if __name__ == "__main__":
+    del sys.argv[0]
+    try:
+        run(Path(sys.base_prefix))
+    except ModuleNotFoundError as error:
+        sys.exit(
+            f"Error: {error}\nIf files of {sys.base_prefix} were deleted, as by a cleaner of caches, remove that "
+            "folder, and start or install the single file again."
+        )

@@ -23,17 +23,20 @@ def is_foreign(folder: Path) -> bool:
     return any(os.path.lexists(folder / "bin" / name) for name in ("python", "python3", "pip", "pip3"))
 
 
-def prepare(folder: Path, tree: Path, *, command: Path) -> None:
+def prepare(folder: Path, tree: Path, *, command: Path | None) -> None:
     """Let its Python be that of `tree`, or where that is gone, that of `command`. Writes only what differs, and
     nothing into a foreign folder. Raises OSError."""
     if is_foreign(folder):
         return
     python, packages = shlex.quote(f"{tree}/bin/{PYTHON}"), shlex.quote(str(folder))
+    otherwise = 'echo "Error: this Python is not unpacked. Run the single file once." >&2; exit 5'
+    if command is not None:
+        otherwise = f'exec {shlex.quote(str(command))} python "$@"'
     script = f"""#!/bin/sh
 export THAIYYAL_PACKAGES={packages}
 unset PYTHONHOME
 [ -x {python} ] && exec {python} "$@"
-exec {shlex.quote(str(command))} python "$@"
+{otherwise}
 """
     before = os.umask(0o022)
     try:

@@ -1,4 +1,5 @@
 """Runs at the start of every Python of the single file, by a .pth file: in nodes, runners, pip and the user's scripts.
+In a virtual environment that somebody has made of it, by `sitecustomize`.
 
 Stands alone, as the module `_thaiyyal_startup`, and imports little: its time is part of every start.
 """
@@ -20,7 +21,7 @@ _held: list[mmap.mmap | None] = []
 
 
 def run() -> None:
-    """`site` calls it twice."""
+    """`site` calls it more than once."""
     if _held:
         return
     tree = sys.base_prefix
@@ -30,10 +31,9 @@ def run() -> None:
     os.environ.setdefault(
         "TERMINFO_DIRS", f"/etc/terminfo:/lib/terminfo:/usr/share/terminfo:{tree}/share/terminfo"
     )
-    packages = os.environ.get("THAIYYAL_PACKAGES")
-    if (
-        packages and sys.prefix == tree
-    ):  # else it is a virtual environment that somebody has made of this Python
+    if sys.prefix != tree:  # a virtual environment has packages of its own
+        return
+    if packages := os.environ.get("THAIYYAL_PACKAGES"):
         _use(packages, tree)
     if not sys.flags.ignore_environment:
         theirs = map(os.path.abspath, filter(None, os.environ.get("THAIYYAL_PYTHONPATH", "").split(":")))
@@ -70,8 +70,17 @@ def _use(packages: str, tree: str) -> None:
     sys.executable = (
         f"{packages}/bin/python"  # for the first lines of scripts: the tree goes with its version
     )
+    os.umask(os.umask(0) & 0o022)  # runners, and a service, may be another user
+    if not installs_here(sys.argv[1:]):
+        return
     locked = f"file://{quote(os.fsencode(tree))}/lib/thaiyyal-node/constraints.txt"
     os.environ["PIP_CONSTRAINT"] = f"{os.environ.get('PIP_CONSTRAINT', '')} {locked}".strip()
+
+
+def installs_here(arguments: list[str]) -> bool:
+    """Do these arguments of pip put packages beside the node's?"""
+    elsewhere = ("-t", "--target", "--prefix", "--root")
+    return "install" in arguments and not any(each.partition("=")[0] in elsewhere for each in arguments)
 
 
 def _is_pip() -> bool:

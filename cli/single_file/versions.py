@@ -33,6 +33,13 @@ def is_installation(folder: Path) -> bool:
     return os.path.exists(folder / "versions" / _INSTALLED)
 
 
+def has_other_things(folder: Path) -> bool:
+    """As ~/.local has: its `bin` would get a `python` and a `pip` that nobody has asked for."""
+    if not folder.exists() or is_installation(folder):
+        return False
+    return any(each.name not in ("versions", "lost+found") for each in folder.iterdir())
+
+
 def install(tree: Path, folder: Path) -> Path:
     """Copy `tree` into `folder`, and turn its command to the copy, at once. Returns the command. Raises OSError."""
     versions, command = folder / "versions", folder / "bin" / "thaiyyal-node"
@@ -59,7 +66,8 @@ THAIYYAL_PACKAGES={shlex.quote(str(folder))}
 . "$thaiyyal_tree/{_OWN}/start.sh"
 """
         packages.write(command, script, 0o755)
-    remove_unused(versions, kept={copy.name, *before})
+    if copy.name not in before:  # else it is no update, and the version before is not known
+        remove_unused(versions, kept={copy.name, *before})
     return command
 
 

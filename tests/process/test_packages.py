@@ -160,6 +160,10 @@ def test_the_single_file_runs_steps_with_their_packages_and_goes_on_when_a_newer
     assert refused.returncode == 1
     assert "(constraint) click==" in refused.stdout
 
+    run(file, "python", "-m", "venv", "--without-pip", place / "theirs" / "venv")
+    roots = "import ssl; print(ssl.create_default_context().cert_store_stats()['x509_ca'] > 0)"
+    assert run(place / "theirs" / "venv" / "bin" / "python", "-E", "-c", roots).strip() == "True"
+
     is_root = os.geteuid() == 0
     options = ("--slots", "1", "--load", "own_steps", *(("--runner-user", "nobody") if is_root else ()))
     node = NodeProcess(place / "data", *options)
@@ -170,6 +174,7 @@ def test_the_single_file_runs_steps_with_their_packages_and_goes_on_when_a_newer
         assert (status["python"]["fast"], status["python"]["single_file"]) == (True, True)
         seen = run_workflow(node, "look", one_step("it", "look"))["final_output"]
         assert (seen["greeting"], seen["has_roots"], seen["uid"] != 0) == ("vanakkam", True, True)
+        assert set(seen["children"]) == {0}, "its own Python has the node's path, the machine's is left alone"
         with node.client() as client:
             running = packages_in(client.sbom())
         listed = packages_in(json.loads((dist / f"{file.name}.cdx.json").read_bytes()))

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 from cli import hints
 from cli.main import commands
-from cli.single_file import packages, startup, versions
+from cli.single_file import owners, packages, startup, versions
 from node.worker.running_as import RunnerUser, closed_to
 
 OWN = "lib/thaiyyal-node"
@@ -69,6 +69,45 @@ def test_an_installation_keeps_the_version_before_and_those_in_use(tmp_path: Pat
         assert output(command, "a b") == f"{digit} {folder} a b"
         held = held or startup.hold(str(folder / "versions" / (digit * 32)))
     assert digits(folder / "versions") == "134"
+    versions.install(tmp_path / ("4" * 32), folder)
+    assert digits(folder / "versions") == "134", "the same again is no update"
+
+
+@pytest.mark.parametrize(
+    ("fault", "said"), [("has a bin", "is not empty"), ("is open", "other users can write")]
+)
+def test_it_is_installed_only_into_a_folder_of_its_own(tmp_path, monkeypatch, fault, said) -> None:
+    monkeypatch.setattr("cli.commands.install.single_file", lambda: version(tmp_path, "1"))
+    folder = tmp_path / "above" / "to"
+    (folder / "bin" if fault == "has a bin" else folder).mkdir(parents=True)
+    folder.parent.chmod(0o757 if fault == "is open" else 0o755)
+    done = CliRunner().invoke(commands, ["install", str(folder)])
+    assert (done.exit_code, said in done.output, (folder / "versions").exists()) == (2, True, False)
+
+
+def test_scripts_never_fall_back_to_a_file_that_anybody_could_put_there(tmp_path: Path) -> None:
+    tmp_path.chmod(0o1777)
+    assert owners.why_not_own(tmp_path / "file") == ""
+    assert (
+        owners.why_not_own(tmp_path / "file", may_be_in_tmp=False) == f"other users can write to {tmp_path}"
+    )
+    assert owners.why_not_own(Path("/usr/bin/env"), may_be_in_tmp=False) == ""
+    packages.prepare(tmp_path / "own", tmp_path / "gone", command=None)
+    done = subprocess.run([tmp_path / "own/bin/python"], capture_output=True, text=True)
+    assert (done.returncode, "Run the single file once" in done.stderr) == (5, True)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "is_bound"),
+    [
+        ("install click", True),
+        ("install -t x click", False),
+        ("install --target=x a", False),
+        ("wheel a", False),
+    ],
+)
+def test_pip_is_bound_to_the_nodes_versions_only_beside_them(arguments: str, is_bound: bool) -> None:
+    assert startup.installs_here(arguments.split()) is is_bound
 
 
 def test_the_python_of_scripts_is_that_of_the_file_once_its_version_is_gone(tmp_path: Path) -> None:
