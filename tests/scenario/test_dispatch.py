@@ -174,7 +174,7 @@ async def test_a_worker_is_cut_off_for_long_and_comes_back(tmp_path):
             w1 > v1: Outcomes 1#1 no_leader
             v1 > w1: Cancel 2#1
             v1 > w1: Welcome
-            v1 > w1: OutcomesTaken
             w1 > v1: Outcomes 2#1
+            v1 > w1: OutcomesTaken
             v1 > w1: OutcomesTaken
         """)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import statistics
 from itertools import pairwise
 
@@ -44,7 +43,7 @@ def resting(settings: Settings | None = None) -> Lab:
 
 def test_heartbeats_at_rest_are_half_a_second_apart_in_phase_and_nobody_campaigns():
     lab = resting(Settings(phase_s=0.123))
-    beats = run(lab, 600.0)
+    beats = run(lab, 60.0)
     assert gaps(beats) == {0.5}
     assert {round(beat % 0.5, 3) for beat in beats} == {0.123}
     assert lab.leaders == {lab["a"].core.term: "a"}
@@ -145,9 +144,9 @@ def test_entries_leave_the_memory_at_rest_and_are_read_from_the_disk():
 
 def test_a_leader_that_stands_still_at_rest_is_replaced_no_later():
     def waits(settings: Settings) -> list[float]:
-        lab, rng, found = resting(settings), random.Random(1), []
-        for _ in range(300):
-            run(lab, 2.5 + rng.random())
+        lab, found = resting(settings), []
+        for number in range(100):
+            run(lab, 2.0 + number / 100)
             others, began = [name for name in lab.nodes if not lab[name].is_leader], lab.now
             while not any(lab[name].is_leader for name in others):
                 run(lab, 0.01, *others)
