@@ -140,7 +140,7 @@ def strangers_are_adopted_by_nobody() -> Patches:
 # ---- sessions and leases
 
 
-@mutant(first=150)
+@mutant(first=15)
 def tasks_of_an_earlier_epoch_are_taken() -> Patches:
     """A worker runs what was sent before its report said that it does not have it."""
     real = WorkerAgent._take
@@ -165,7 +165,7 @@ def tasks_of_a_deposed_leader_are_taken() -> Patches:
     return [(WorkerAgent, "on_message", on_message)]
 
 
-@mutant(seeds=120)
+@mutant(seeds=120, first=54)
 def a_worker_without_a_leader_goes_on_writing() -> Patches:
     """The worker's lease is not looked at."""
     return [(WorkerAgent, "_lease_may_be_over", lambda self: setattr(self, "_lease", None))]
@@ -289,7 +289,7 @@ def writes_are_handed_out_before_their_grant() -> Patches:
     return [(Dispatching, "_ask_for", ask_for)]
 
 
-@mutant(first=55)
+@mutant(first=15)
 def what_never_arrived_is_forgotten() -> Patches:
     """Tasks that were on a link when it broke are not handed out again."""
 
@@ -333,7 +333,7 @@ def idempotency_keys_are_not_looked_at() -> Patches:
     return [(executions, "repeated", lambda state, command: None)]
 
 
-@mutant(first=170)
+@mutant(first=72)
 def a_start_in_doubt_is_not_looked_for() -> Patches:
     """A repetition is proposed without a look for the first one."""
     return [(EngineServer, "_start_in_doubt", lambda self, request: self._start_all([request]))]
@@ -375,7 +375,7 @@ def _made_up(request: Any) -> Any:
     )
 
 
-@mutant(first=30)
+@mutant(first=15)
 def signals_are_not_deduplicated() -> Patches:
     """A repeated signal is another one."""
     real = c.Signal.apply

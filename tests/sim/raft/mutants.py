@@ -10,6 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from msgspec.structs import replace
+
 from raft.core import Core
 from raft.effects import Role
 from raft.errors import MembershipRefused
@@ -147,9 +149,9 @@ class CommitIsNotCapped(Core):
             self._follow_commit(message.commit)
         super()._on_heartbeat(now, sender, message)
 
-    def _heartbeat(self, peer: str, progress: Any) -> None:
+    def _heartbeat(self, peer: str, progress: Any, *, is_due: bool = False) -> None:
         match, progress.match = progress.match, self.commit_index
-        super()._heartbeat(peer, progress)
+        super()._heartbeat(peer, progress, is_due=is_due)
         progress.match = match
 
 
@@ -242,7 +244,7 @@ class NeverVerifiesByHeartbeat(Core):
     """A follower that was restarted within a term waits for an Append before it believes any commit index."""
 
     def _on_heartbeat(self, now: float, sender: str, message: Heartbeat) -> None:
-        super()._on_heartbeat(now, sender, Heartbeat(message.term, message.commit, -1, message.round))
+        super()._on_heartbeat(now, sender, replace(message, commit_term=-1))
 
 
 class StaysWithAnOldSnapshot(Core):
