@@ -33,9 +33,8 @@ log = logging.getLogger(__name__)
 
 _COMMAND_BYTES: Final = 150  # of a command without its values
 _CALLER_BYTES: Final = 150
-_SLOWER_SHARE: Final = (
-    0.02  # of a slower commit in the estimate: most of them have only waited for this process
-)
+_SLOWER_SHARE: Final = 0.02
+"""Of a slower commit in the estimate: most of them have only waited for this process."""
 _UNFIT: Final = (ValueError, TypeError, OverflowError, msgspec.MsgspecError)
 """Of a command that cannot be written, or not be read again."""
 
