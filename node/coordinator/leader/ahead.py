@@ -65,7 +65,8 @@ class Window:
         self._ended_at = now
         self._run_s += (ran_s - self._run_s) * (_SHARE if self._run_s else 1.0)
         run_s = self._run_s if self._run_s > RUN_S_MIN else RUN_S_MIN
-        least = self._slots * (1.0 + self._target_s / run_s) / 2  # half of what they do meanwhile
+        most = self._slots * (1.0 + self._target_s / run_s)  # what they do meanwhile
+        least = most / 2
         if least < self._least:
             least = self._least
         if self.size < least:
@@ -77,7 +78,9 @@ class Window:
                 fitting = min(self.size, float(under_way)) * max(self._target_s / wait_s, 0.25)
                 self.size = max(least, fitting)
         elif under_way >= self.size - 1.0 and wait_s < self._target_s / 2 and handed_at > self._slow_at:
-            self.size += 2.0
+            # This wait is that of a smaller window. Where tasks queue for the slots, it would lead past the aim.
+            do_queue = now - self._slow_at < IDLE_S and run_s > RUN_S_MIN and self.size < 2 * most
+            self.size = max(self.size, min(self.size + 2.0, most)) if do_queue else self.size + 2.0
 
     def io_ended(self, handed_at: float, under_way: int, now: float) -> None:
         """An attempt has reported that awaited something, and so began at once: what it was away for longer than it ran

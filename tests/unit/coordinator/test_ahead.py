@@ -56,6 +56,15 @@ def test_slots_stay_busy_and_nothing_waits_long_at_the_worker(task_s, slots):
     assert wait <= 2 * TARGET + 2 * task_s
 
 
+@pytest.mark.parametrize("task_s", [0.002, 0.01, 0.02])
+def test_a_window_does_not_grow_past_its_aim_by_the_waits_of_a_smaller_one(task_s):
+    window = Window(2, TARGET)
+    window.ended(4 * TARGET, task_s, 0.0, 16, 1.0)
+    for _ in range(40):
+        window.ended(0.0, task_s, 2.0, int(window.size), 2.0)
+    assert window.size == pytest.approx(2 * (1 + TARGET / task_s))
+
+
 def test_short_tasks_keep_their_window_when_reports_are_taken_late():
     """A busy leader sees every wait too long by its own delay; small batches would make it busier."""
     window = Window(2, TARGET)
