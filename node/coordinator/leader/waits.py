@@ -29,6 +29,8 @@ BURST_S: Final = 0.03
 """As in CoDel: a queue that is gone after so long is a burst."""
 TREND_S: Final = 0.1
 """One that stands longer is too much work, unless fewer are under way than so long before."""
+STEEP: Final = 1.25
+"""If so many times as many are under way, that is known after BURST_S."""
 ROOM_FOR_S: Final = 0.01
 """The room at the workers is counted anew after so long: it costs a look at each of them."""
 IDLE_MAX: Final = 256
@@ -64,7 +66,7 @@ class _Line:
             self.counted, self.is_too_much = 0, False
         elif not self.counted:
             self.counted, self.counted_at = self.under_way, now
-        elif now - self.counted_at >= TREND_S:
+        elif now - self.counted_at >= (BURST_S if self.under_way > STEEP * self.counted else TREND_S):
             self.is_too_much = self.under_way >= self.counted
             self.counted, self.counted_at = self.under_way, now
         return self.is_too_much

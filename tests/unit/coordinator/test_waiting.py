@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.leader.waits import CALM_S, TREND_S, WaitingClients
+from node.coordinator.leader.waits import BURST_S, CALM_S, TREND_S, WaitingClients
 from node.errors import Overloaded
 from tests.unit.coordinator.dispatch_rig import Cluster as Workers
 from tests.unit.coordinator.dispatch_rig import cluster_of, stays, virtual
@@ -78,6 +78,14 @@ def test_a_burst_is_let_in_and_what_lasts_is_refused():
     assert rig.after(0.1, waits_s=0.05, count=5) == 5
     assert rig.after(LOOK_S, waits_s=0.05, count=5) == 0
     assert rig.refused == {"clients_waiting_min": 5}
+
+
+@pytest.mark.parametrize(("more", "let_in"), [(10, 5), (20, 0)])
+def test_a_line_that_grows_steeply_is_known_for_too_much_sooner(more, let_in):
+    rig = Rig(least=0)
+    assert rig.after(0.0, waits_s=0.0, count=60) == 60
+    assert rig.after(0.0, waits_s=0.05, count=more) == more
+    assert rig.after(1.01 * BURST_S, waits_s=0.08, count=5) == let_in
 
 
 def test_after_a_pause_of_the_machine_all_are_let_in_while_those_under_way_get_fewer():
