@@ -14,8 +14,10 @@ from typing import Final
 SILENT_INTERVALS_MAX: Final = 3
 _LATE_INTERVALS: Final = 1.5
 """Ticks are an interval apart at most."""
+_QUIET_INTERVALS: Final = 1.1
+"""So long is nothing heard before a ping asks: heartbeats that are an interval apart need none between them."""
 _RTT_WEIGHT: Final = 0.25
-_RTT_INTERVALS: Final = 10
+_RTT_INTERVALS: Final = 30
 """A busy link is asked all the same after so many ping intervals: for its round trip time."""
 
 
@@ -58,7 +60,8 @@ class Liveness:
             self._ping_at = self._measure_at = now
         elif now - self._heard_at > SILENT_INTERVALS_MAX * self._interval_s:
             return Verdict.DEAD
-        is_silent = now - min(self._heard_at, self._said_at) >= self._interval_s
+        is_unheard = now - self._heard_at >= _QUIET_INTERVALS * self._interval_s
+        is_silent = is_unheard or now - self._said_at >= self._interval_s
         return Verdict.PING if now >= (self._ping_at if is_silent else self._measure_at) else Verdict.FINE
 
     def ping(self, now: float) -> int:

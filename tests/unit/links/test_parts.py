@@ -138,13 +138,21 @@ def test_pings_that_the_system_takes_prove_nothing() -> None:
 def test_a_busy_link_is_asked_for_its_round_trip_time_alone() -> None:
     live = Liveness(now=0.0, interval_s=1.0)
     asked_at = []
-    for now in steps(0.25, 45.0):
-        if now <= 40.0:
+    for now in steps(0.25, 65.0):
+        if now <= 60.0:
             live.heard(now - 0.1)
         if live.tick(now, handed_bytes=int(now * 100), clogged_bytes=0) is Verdict.PING:
             live.ping(now)
             asked_at.append(now)
-    assert asked_at[:7] == [0.25, 10.25, 20.25, 30.25, 40.25, 41.25, 42.25]
+    assert asked_at[:5] == [0.25, 30.25, 60.25, 61.25, 62.25]
+
+
+def test_heartbeats_that_come_just_after_each_tick_need_no_pings() -> None:
+    live = Liveness(now=0.0, interval_s=1.0)
+    live.ping(0.0)
+    for second in range(1, 20):
+        assert live.tick(second + 0.01 * (second % 3), handed_bytes=second, clogged_bytes=0) is Verdict.FINE
+        live.heard(second + 0.02 * (second % 2))
 
 
 def test_who_only_hears_says_something_in_every_interval() -> None:
