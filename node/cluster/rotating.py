@@ -14,9 +14,9 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from node.beat import until_beat
+from node.beat import next_beat, until_beat
 from node.cluster.facts import CallFace
-from node.cluster.rotation import Seen, Standing, explain, name_of, next_step
+from node.cluster.rotation import Seen, Standing, explain, is_moving, name_of, next_step
 from node.cluster.signing import Signing
 from node.cluster.trust_wire import FOLLOW, REMOVED_MAX, Follow, Trusted, decode, encode
 from node.coordinator.state.members import Member
@@ -91,8 +91,9 @@ class Rotating:
             tuple(asked.authorities), asked.issuer, tuple(asked.gossip), tuple(asked.held), asked.expires_at
         )
         self._news.set()
+        until = next_beat(asyncio.get_running_loop(), min(max(asked.hold_s, 0.0), HOLD_S_MAX))
         try:
-            async with asyncio.timeout(min(max(asked.hold_s, 0.0), HOLD_S_MAX)):
+            async with asyncio.timeout_at(until):
                 while self._coordinator.trust().revision == asked.revision:
                     await self._changed.wait()
         except TimeoutError:
@@ -149,6 +150,8 @@ class Rotating:
         trust, now = self._coordinator.trust(), self._clock()
         if (trust.authority, trust.gossip) != (self._since[0].authority, self._since[0].gossip):
             self._since = (trust, now)
+        if not (is_moving(trust.gossip) or is_moving(trust.authority)):
+            return False
         waited_s = now - self._since[1]
         gossip, authority = trust.gossip, trust.authority
         lost = gossip.next and gossip.next not in self._gossip_keys()

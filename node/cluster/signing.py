@@ -197,9 +197,10 @@ class Signing:
         """While this node votes: have the keys of the CAs that sign, now or next, on the disk here. What cannot be
         had now is asked for again by `run`."""
         identity = self._keeper.identity
-        if identity.node_id not in self._voters() or identity.is_external:
+        lacking = [each for each in (identity.ca_cert, *identity.also_trusted) if not self._is_kept(each)]
+        if not lacking or identity.is_external or identity.node_id not in self._voters():
             return
-        for ca_cert in (identity.ca_cert, *identity.also_trusted):
+        for ca_cert in lacking:
             if ca_cert == self._trust().authority.before:
                 continue
             try:
@@ -209,6 +210,9 @@ class Signing:
                     "the key of the CA is not here yet",
                     extra={"event": "security.ca_key_missing", "reason": error.message},
                 )
+
+    def _is_kept(self, ca_cert: bytes) -> bool:
+        return ca_cert in self._authorities and ca_cert in self._stored
 
     async def _keep(self, ca_cert: bytes) -> None:
         """On the disk here, whoever has made it."""

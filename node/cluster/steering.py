@@ -35,6 +35,9 @@ log = logging.getLogger(__name__)
 
 ACTIONS_PER_LOOK_MAX: Final = 16
 """Each action is followed by another look at once: two promotions follow each other as fast as the log takes them."""
+RESTING_LOOKS: Final = 5
+"""One in so many looks is taken while the log rests and nothing is left to do: all its members answer then."""
+_NOTHING_TO_DO: Final = Decision(None, "")
 
 
 class Steering:
@@ -54,11 +57,12 @@ class Steering:
         self._clock = clock
         self._log: LogFace | None = None
         self._memory = Memory()
-        self._poked = asyncio.Event()
+        self._wake = asyncio.Event()
+        self._is_poked = False
         self._heirs: list[str] = []  # at the last look, while the disk is full
         self._full_since: float | None = None
         self._gave_way_at = float("-inf")
-        self.last_decision = Decision(None, "")
+        self.last_decision = _NOTHING_TO_DO
 
     def attach_log(self, log: LogFace) -> None:
         """The log is open: from now on this node may lead."""
@@ -66,7 +70,8 @@ class Steering:
 
     def poke(self) -> None:
         """Something has changed that the autopilot may want to see before the second is over."""
-        self._poked.set()
+        self._is_poked = True
+        self._wake.set()
 
     def leads(self) -> bool:
         """Does this node lead, with a state that has caught up?"""
@@ -119,9 +124,9 @@ class Steering:
         return True
 
     async def run(self) -> None:
-        """Until cancelled: look at least every `interval_s`, and act while this node leads."""
+        """Until cancelled: look every `interval_s`, less often at rest, and act while this node leads."""
         while True:
-            self._poked.clear()
+            self._is_poked = False
             if self.leads():
                 await self._raise_level()
                 await self._steer()
@@ -129,8 +134,17 @@ class Steering:
             else:
                 self._memory = Memory()
                 self._full_since = None
-                self.last_decision = Decision(None, "")
-            await until_beat(self._settings.autopilot.interval_s, unless=self._poked)
+                self.last_decision = _NOTHING_TO_DO
+            await self._until_next_look()
+
+    async def _until_next_look(self) -> None:
+        for _ in range(RESTING_LOOKS):
+            if self._is_poked:
+                return
+            self._wake.clear()
+            await until_beat(self._settings.autopilot.interval_s, unless=self._wake)
+            if self._log is None or not self._log.rests or self.last_decision != _NOTHING_TO_DO:
+                return
 
     async def _steer(self) -> None:
         """Look and act until there is nothing to do at once."""

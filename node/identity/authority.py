@@ -267,6 +267,7 @@ def split_keys(pem: bytes) -> list[bytes]:
     return [part + end for part in pem.split(end)[:-1]]
 
 
+@lru_cache(maxsize=16)  # a node reads its own every few seconds
 def read_certificate(pem: bytes) -> x509.Certificate:
     """Exactly one certificate. Raises ValueError."""
     found = x509.load_pem_x509_certificates(_bounded(pem))

@@ -154,6 +154,8 @@ def cluster_level(coordinator: Coordinator) -> int:
 async def raise_level(coordinator: Coordinator) -> bool:
     """Raise the level to what all members speak, if that is higher. Has it been raised?"""
     state = coordinator.replica.state
+    if state.level >= coordinator.settings.feature_level:
+        return False
     target = min(outlook(state.membership.members.values()).reachable, coordinator.settings.feature_level)
     if target <= state.level:
         return False

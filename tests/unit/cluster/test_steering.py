@@ -6,6 +6,10 @@ import asyncio
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
+from node.beat import until_beat
+from node.cluster.autopilot import decide
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import Overloaded, StorageFull
 from tests.cluster_rig import AUTOPILOT, Rig
@@ -73,3 +77,30 @@ async def test_a_leader_with_a_wish_for_five_says_what_is_missing(tmp_path: Path
         await rig.until(lambda: "4 more nodes" in node.control.steering.last_decision.next)
     finally:
         await rig.close()
+
+
+async def test_at_rest_fewer_looks_are_taken_and_a_voter_that_goes_is_seen_all_the_same(
+    three: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leader = await three.leader()
+    steering = leader.control.steering
+    await three.until(lambda: leader.raft.rests and not steering.last_decision.next)
+    beats, looks = [], []
+
+    async def counted_beat(*within_s, **unless):
+        beats.append(leader.raft.rests)
+        await until_beat(*within_s, **unless)
+
+    def counted_look(*seen):
+        looks.append(leader.raft.rests)
+        return decide(*seen)
+
+    monkeypatch.setattr("node.cluster.steering.until_beat", counted_beat)
+    monkeypatch.setattr("node.cluster.steering.decide", counted_look)
+    await three.until(lambda: sum(beats) >= 3 * 20)
+    assert len(looks) >= 2
+    assert sum(looks) <= 10
+
+    gone = next(name for name in three.nodes if name != leader.name)
+    await three.nodes[gone].stop()
+    await three.until(lambda: gone in steering.last_decision.next)
