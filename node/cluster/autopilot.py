@@ -1,7 +1,7 @@
 """Who votes: decides one step at a time how the set of voters gets to where it should be.
 
 Pure: `observe` keeps what must be remembered from one look to the next in a `Memory`, `decide` says what to do now.
-Nothing here reads a clock or does anything; `control.py` looks each second while this node leads, and acts.
+Nothing here reads a clock or does anything; `steering.py` looks again and again while this node leads, and acts.
 
 The rules, in the order of their weight
  1. No change leaves fewer working voters than a majority of the voters after it. Working: alive, and its log within
@@ -38,7 +38,7 @@ class AutopilotSettings:
     voters: int = 3
     """3 survive the loss of one, 5 of two, 7 of three; more only make each commit slower."""
     interval_s: float = 1.0
-    """Between two looks: well below what it waits for (10 s and more)."""
+    """Between two looks: well below what it waits for (10 s and more). Five times as long at rest, when all is well."""
     stable_s: float = 10.0
     """A learner that was ready for so long may vote."""
     first_stable_s: float = 2.0

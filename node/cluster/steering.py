@@ -145,6 +145,8 @@ class Steering:
             await until_beat(self._settings.autopilot.interval_s, unless=self._wake)
             if self._log is None or not self._log.rests or self.last_decision != _NOTHING_TO_DO:
                 return
+            if self._full_since is not None or self.is_full():  # a log rests when it can take nothing, too
+                return
 
     async def _steer(self) -> None:
         """Look and act until there is nothing to do at once."""

@@ -104,3 +104,14 @@ async def test_at_rest_fewer_looks_are_taken_and_a_voter_that_goes_is_seen_all_t
     gone = next(name for name in three.nodes if name != leader.name)
     await three.nodes[gone].stop()
     await three.until(lambda: gone in steering.last_decision.next)
+
+
+async def test_a_leader_at_rest_whose_disk_is_full_gives_way_without_waiting_for_a_look(
+    three: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.cluster.steering.RESTING_LOOKS", 10**6)
+    leader = await three.leader()
+    await three.until(lambda: leader.raft.rests and not leader.control.steering.last_decision.next)
+    await asyncio.sleep(3 * AUTOPILOT.interval_s)
+    leader.coordinator.has_no_room = "disk is full"
+    await three.until(lambda: not leader.raft.is_leader)
