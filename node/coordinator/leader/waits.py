@@ -31,6 +31,8 @@ TREND_S: Final = 0.1
 """One that stands longer is too much work, unless fewer are under way than so long before."""
 STEEP: Final = 1.25
 """If so many times as many are under way, that is known after BURST_S."""
+LONG: Final = 2
+"""So many times what the workers are given at once is a long line."""
 ROOM_FOR_S: Final = 0.01
 """The room at the workers is counted anew after so long: it costs a look at each of them."""
 IDLE_MAX: Final = 256
@@ -66,10 +68,14 @@ class _Line:
             self.counted, self.is_too_much = 0, False
         elif not self.counted:
             self.counted, self.counted_at = self.under_way, now
-        elif now - self.counted_at >= (BURST_S if self.under_way > STEEP * self.counted else TREND_S):
+        elif now - self.counted_at >= (BURST_S if self._is_steep() else TREND_S):
             self.is_too_much = self.under_way >= self.counted
             self.counted, self.counted_at = self.under_way, now
         return self.is_too_much
+
+    def _is_steep(self) -> bool:
+        """Long, too: the starts of a pause come in over several turns of the loop, and short ones are soon done."""
+        return self.under_way > max(STEEP * self.counted, LONG * self.room)
 
     def leave(self) -> None:
         """One of them waits no more."""

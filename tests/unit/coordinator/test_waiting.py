@@ -88,6 +88,12 @@ def test_a_line_that_grows_steeply_is_known_for_too_much_sooner(more, let_in):
     assert rig.after(1.01 * BURST_S, waits_s=0.08, count=5) == let_in
 
 
+def test_the_starts_of_a_pause_may_come_bit_by_bit_while_the_line_is_short():
+    rig = Rig(least=0)
+    assert rig.after(0.0, waits_s=0.2, count=10) == 10
+    assert rig.after(1.01 * BURST_S, waits_s=0.2, count=6) == 6
+
+
 def test_after_a_pause_of_the_machine_all_are_let_in_while_those_under_way_get_fewer():
     rig = Rig()
     assert rig.after(0.0, waits_s=0.0, count=500) == 500
