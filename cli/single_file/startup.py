@@ -71,7 +71,8 @@ def _use(packages: str, tree: str) -> None:
         f"{packages}/bin/python"  # for the first lines of scripts: the tree goes with its version
     )
     os.umask(os.umask(0) & 0o022)  # runners, and a service, may be another user
-    if not installs_here(sys.argv[1:]):
+    passes_on = sys.argv[0] == "-m" and any(each.partition("=")[0] == "--python" for each in sys.argv)
+    if passes_on or not installs_here(sys.argv[1:]):  # the pip that it starts knows whose Python that is
         return
     locked = f"file://{quote(os.fsencode(tree))}/lib/thaiyyal-node/constraints.txt"
     os.environ["PIP_CONSTRAINT"] = f"{os.environ.get('PIP_CONSTRAINT', '')} {locked}".strip()
