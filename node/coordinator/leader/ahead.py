@@ -34,6 +34,7 @@ class Window:
         "_slow_at",
         "_start",
         "_target_s",
+        "aim",
         "size",
     )
 
@@ -47,6 +48,8 @@ class Window:
         self._slow_at = float("-inf")  # when something had waited too long last
         self._ended_at = float("inf")
         self.size = self._start
+        self.aim = 0.0
+        """What its slots run within `target_s`, with what runs; 0: not known."""
 
     def resize(self, slots: int) -> None:
         """The worker has so many slots now."""
@@ -65,8 +68,8 @@ class Window:
         self._ended_at = now
         self._run_s += (ran_s - self._run_s) * (_SHARE if self._run_s else 1.0)
         run_s = self._run_s if self._run_s > RUN_S_MIN else RUN_S_MIN
-        most = self._slots * (1.0 + self._target_s / run_s)  # what they do meanwhile
-        least = most / 2
+        self.aim = aim = self._slots * (1.0 + self._target_s / run_s)
+        least = aim / 2
         if least < self._least:
             least = self._least
         if self.size < least:
@@ -79,8 +82,8 @@ class Window:
                 self.size = max(least, fitting)
         elif under_way >= self.size - 1.0 and wait_s < self._target_s / 2 and handed_at > self._slow_at:
             # This wait is that of a smaller window. Where tasks queue for the slots, it would lead past the aim.
-            do_queue = now - self._slow_at < IDLE_S and run_s > RUN_S_MIN and self.size < 2 * most
-            self.size = max(self.size, min(self.size + 2.0, most)) if do_queue else self.size + 2.0
+            do_queue = now - self._slow_at < IDLE_S and run_s > RUN_S_MIN and self.size < 2 * aim
+            self.size = max(self.size, min(self.size + 2.0, aim)) if do_queue else self.size + 2.0
 
     def io_ended(self, handed_at: float, under_way: int, now: float) -> None:
         """An attempt has reported that awaited something, and so began at once: what it was away for longer than it ran
@@ -93,5 +96,5 @@ class Window:
         """Something is handed out to a worker that has nothing."""
         if now - self._ended_at > IDLE_S:
             self.size = self._start
-            self._run_s = 0.0
+            self._run_s = self.aim = 0.0
             self._ended_at = float("inf")

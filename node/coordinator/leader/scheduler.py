@@ -646,9 +646,10 @@ class Scheduler:
         return {name: queue.handed_total for name, queue in self._queues.items()}
 
     def room_for(self, queues: Iterable[str]) -> int:
-        """How many attempts those workers are given at once that take one of these queues."""
+        """How many attempts those workers are given at once that take one of these queues. A window that a pause has
+        cut counts with its aim: it grows again only when enough is there to fill it."""
         return sum(
-            worker.room
+            max(worker.room, min(worker.capacity, int(worker.window.aim)) if worker.window else 0)
             for worker in self.workers.values()
             if worker.queues is None or not worker.queues.isdisjoint(queues)
         )

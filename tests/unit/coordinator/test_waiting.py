@@ -126,6 +126,16 @@ def test_in_an_overload_an_empty_queue_lets_in_no_more_than_workers_have_room_fo
     assert rig.come(1) == 0
 
 
+@virtual
+async def test_a_window_that_a_pause_has_cut_does_not_keep_out_those_who_would_fill_it(tmp_path):
+    async with cluster_of(tmp_path, PLANS) as cluster:
+        await asyncio.sleep(1)
+        scheduler = cluster.coordinator.leader.scheduler
+        worker = scheduler.workers["v1"]
+        worker.window.ended(1.0, 0.02, 0.0, 1, 1.0)
+        assert (worker.room, scheduler.room_for(DEFAULT)) == (3, 7)
+
+
 def test_who_uses_other_queues_does_not_suffer():
     rig = Rig(least=3)
     assert rig.after(0.0, waits_s=60.0, count=20) == 20
