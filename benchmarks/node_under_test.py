@@ -59,6 +59,8 @@ class _Process:
 
     def __init__(self, directory: Path, name: str, options: Sequence[str], tree: Path | None) -> None:
         self.api_port, self.cluster_port = free_port("127.0.0.1"), free_port("127.0.0.1")
+        while self.cluster_port == self.api_port:
+            self.cluster_port = free_port("127.0.0.1")
         self.log = directory / f"{name}.log"
         program, folder = program_and_folder(tree)
         with self.log.open("wb") as output:
