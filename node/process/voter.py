@@ -24,8 +24,8 @@ from raft.driver import Raft
 from raft.effects import RoleChanged
 from raft.machine import Event, Status
 
-AHEAD_S: Final = 0.004
-"""The heartbeats of a log that rests leave so long before the beat: no chore holds them up."""
+AHEAD_S: Final = 0.001
+"""The heartbeats of a log that rests leave so long before the beat: ahead of the chores, and with no sleep between."""
 
 
 class Voter:
