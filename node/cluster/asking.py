@@ -68,11 +68,12 @@ class Asker:
         *,
         patience_s: float,
         repeatable: bool,
+        try_s: float | None = None,
         once_unknown: Callable[[], None] | None = None,
         final: tuple[type[ThaiyyalError], ...] = (),
     ) -> bytes:
         """The leader's answer. `once_unknown` is called before a repetition that may come second. After an error of
-        `final` it is not asked again.
+        `final` it is not asked again. `try_s`: instead of TRY_TIMEOUT_S, for a question that waits at the leader.
 
         Raises what the leader raised; Unavailable or NotLeader, definite, when no leader took it in `patience_s`;
         OutcomeUnknown.
@@ -86,9 +87,8 @@ class Asker:
             hint = None
             try:
                 call = self._ask_repeatable if repeatable else self._calls.call
-                return await call(
-                    leader, method, payload, timeout_s=max(min(left_s, TRY_TIMEOUT_S), PAUSE_MIN_S)
-                )
+                timeout_s = max(min(left_s, try_s or TRY_TIMEOUT_S), PAUSE_MIN_S)
+                return await call(leader, method, payload, timeout_s=timeout_s)
             except final:
                 raise
             except NotLeader as error:

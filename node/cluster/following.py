@@ -42,8 +42,8 @@ from node.identity.renewal import is_overdue, renewal_at, retry_s
 
 log = logging.getLogger(__name__)
 
-HOLD_S: Final = 5.0
-"""A question waits so long at the leader; shorter than one try of `Asker`."""
+HOLD_S: Final = 10.0
+"""A question waits so long at the leader, if nothing changes and no other node is elected."""
 PATIENCE_S: Final = 3.0
 """For a leader. Twice in vain, and the remembered addresses are asked."""
 PAUSE_S: Final = 0.5
@@ -99,8 +99,9 @@ class TrustFollower:
                 await self._watch.wait(PATIENCE_S)
                 await self._renew_if_due()
                 await self._signing.keep_keys()
+                patience_s = HOLD_S + PATIENCE_S
                 answer = await self._asker.ask(
-                    FOLLOW, encode(self._report()), patience_s=HOLD_S + PATIENCE_S, repeatable=True
+                    FOLLOW, encode(self._report()), patience_s=patience_s, try_s=patience_s, repeatable=True
                 )
                 await self._adopt(decode(answer, Trusted))
                 in_vain = 0
