@@ -93,7 +93,9 @@ class Membership:
         "_counters",
         "_event_order",
         "_exchange_at",
+        "_exchange_digest",
         "_exchanges_open",
+        "_exchanges_same",
         "_gossip_at",
         "_instance",
         "_leaving",
@@ -153,6 +155,8 @@ class Membership:
         self._tombstones: dict[NodeId, float] = {}  # since when
         self._outsiders: set[NodeId] = set()
         self._exchanges_open = 0
+        self._exchange_digest = 0  # of the table, when an exchange was due last
+        self._exchanges_same = 0  # how many were due since that has changed
         self._gossip_at = self._exchange_at = self._rejoin_at = self._reap_at = NEVER
 
     # What may be read.
@@ -657,6 +661,11 @@ class Membership:
 
     def _exchange(self, now: float, effects: list[Effect]) -> None:
         self._exchange_at = self._in_phase(now, self._exchange_interval_s())
+        digest, one_in = self._table.digest, self._settings.rest_exchanges
+        self._exchanges_same = self._exchanges_same + 1 if digest == self._exchange_digest else 0
+        self._exchange_digest = digest
+        if self._exchanges_same > one_in and self._exchanges_same % one_in:
+            return
         for node_id in self._table.pick(self._rng, 1, self._is_live_other):
             row = self._table.get(node_id)
             assert row is not None

@@ -62,6 +62,9 @@ class Settings:
     exchange_period_s: float = 5.0
     """Anti-entropy by stream, stretched above `exchange_large_from` members. Two tables that are equal
     compare a digest and send nothing more."""
+    rest_exchanges: int = 1
+    """Once the table has stayed the same for so many periods of exchange, only one in so many has an exchange. Who has
+    missed news is still asked as often by those who have it."""
     exchange_large_from: int = 32
     """Up to here every member exchanges each period; memberlist's value."""
 
@@ -112,6 +115,7 @@ class Settings:
             "gossip_fanout",
             "members_max",
             "rest_periods",
+            "rest_exchanges",
         ):
             if getattr(self, name) < 1:
                 raise SettingsInvalid(f"{name} must be at least 1, is {getattr(self, name)}")

@@ -87,7 +87,7 @@ class Neighbours:
             meta=encode_meta(meta),
             streams=streams,
             on_event=self._on_event,
-            settings=Settings(phase_s=phase_s(asyncio.get_running_loop()), rest_periods=2),
+            settings=Settings(phase_s=phase_s(asyncio.get_running_loop()), rest_periods=2, rest_exchanges=4),
         )
         for cls in (LinkClass.RAFT, LinkClass.TASK):
             mesh.handle(cls, on_down=self._link_down)

@@ -68,7 +68,7 @@ def test_in_a_small_cluster_a_killed_member_is_dead_for_all_within_3_to_5_second
     assert found.dead_last[-1] <= 6.0
 
 
-AT_REST = Settings(phase_s=0.0, rest_periods=2)
+AT_REST = Settings(phase_s=0.0, rest_periods=2, rest_exchanges=4)
 
 
 def test_at_rest_a_member_sends_half_as_many_datagrams() -> None:

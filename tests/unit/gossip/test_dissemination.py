@@ -322,6 +322,14 @@ def test_a_small_cluster_exchanges_every_few_seconds() -> None:
     assert 11 <= len(compares) <= 13
 
 
+def test_a_table_that_stays_the_same_is_compared_less_often_until_it_changes() -> None:
+    core = membership(PEERS, settings=Settings(rest_exchanges=4))
+    assert len(asked(acked(core, 25.0), Compare)) == 5
+    assert len(asked(acked(core, 105.0), Compare)) == 4
+    core.handle(105.0, alive("n3", 7, b"new"), address_of("n3"))
+    assert len(asked(acked(core, 130.0), Compare)) == 5
+
+
 # Rejoin.
 
 
