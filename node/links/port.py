@@ -14,8 +14,9 @@ from node.listening import listen
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
-KEPT_S: Final = 30.0
-"""A connection for requests that nobody uses is kept so long."""
+KEPT_S: Final = 180.0
+"""A connection for requests that nobody uses is kept so long: a handshake costs as much as several of gossip's
+exchanges. Firewalls of clouds forget a silent connection after four minutes at the earliest."""
 _REQUEST_BYTES_MAX: Final = 16 * 1024 * 1024
 """Body of a request."""
 
