@@ -53,7 +53,9 @@ class Window:
 
     def resize(self, slots: int) -> None:
         """The worker has so many slots now."""
-        self.size *= slots / max(self._slots, 1)
+        factor = slots / max(self._slots, 1)
+        self.size *= factor
+        self.aim *= factor
         self._slots = slots
         self._least = slots + 1.0
         self._start = max(float(slots * START_PER_SLOT), self._least)

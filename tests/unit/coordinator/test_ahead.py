@@ -102,6 +102,14 @@ def test_a_change_from_short_tasks_to_long_ones_is_noticed_with_the_first_that_w
     assert window.size <= 5
 
 
+def test_with_more_slots_the_aim_grows_before_the_next_report():
+    window = Window(2, TARGET)
+    worked(window, slots=2, task_s=0.01, tasks=100)
+    before = window.aim
+    window.resize(6)
+    assert window.aim == 3 * before > 0
+
+
 def test_after_a_rest_nothing_is_known():
     window = Window(2, TARGET)
     worked(window, slots=2, task_s=0.0002, tasks=3000)
