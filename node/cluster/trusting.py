@@ -156,9 +156,13 @@ class TrustParts:
         self._neighbours.set_gossip_keys(now.gossip_keys)
         trusted = (now.ca_cert, *now.also_trusted)
         if not now.is_external and not {before.ca_cert, *before.also_trusted} <= set(trusted):
-            self._mesh.renew_links(
-                lambda der: any(is_issued_by(x509.load_der_x509_certificate(der), each) for each in trusted)
-            )
+            self._mesh.renew_links(self._is_trusted)
+
+    def _is_trusted(self, der: bytes) -> bool:
+        """By the CAs of this moment: another may have come since the last one went."""
+        identity, certificate = self._keeper.identity, x509.load_der_x509_certificate(der)
+        authorities = (identity.ca_cert, *identity.also_trusted)
+        return identity.is_external or any(is_issued_by(certificate, each) for each in authorities)
 
     async def _tell_member(self, request: web.Request) -> web.Response:
         """For a node that was away while keys were replaced: it has a certificate, and finds no leader."""

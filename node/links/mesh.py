@@ -131,6 +131,7 @@ class Mesh:
         self._addresses: dict[str, str] = {}
         self._pairs: dict[tuple[str, LinkClass], _Pair] = {}
         self._refused: set[str] = set()
+        self._is_trusted: Callable[[bytes], bool] | None = None  # once a CA was replaced
         self._door: Door | None = None
         self._told: set[tuple[str, str]] = set()  # refusals by others, in the log and still so
         self._handlers = {cls: _Handlers() for cls in LinkClass}
@@ -328,7 +329,8 @@ class Mesh:
     def renew_links(self, is_trusted: Callable[[bytes], bool]) -> None:
         """Certificates (DER) that made links may count no more. Links that we dialled are dialled anew, and stay
         until the new ones are there. So do the others with theirs: what is left of a peer that is not trusted is then
-        closed."""
+        closed. `is_trusted` is asked of every later request, since a kept connection has no new handshake."""
+        self._is_trusted = is_trusted
         for pair in list(self._pairs.values()):
             if pair.link is not None and pair.link.outgoing and pair.dialler is None:
                 pair.dialler = self._spawn(self._renew(pair, pair.link), f"renew {pair.peer}/{pair.cls}")
@@ -387,12 +389,24 @@ class Mesh:
     def caller_id(self, request: web.Request) -> str | None:
         """Who asks, as its certificate says; None without a certificate (or without TLS). Raises 403 for a removed
         node."""
-        caller = _certified(request)
+        caller = self._certified(request)
         if caller is None:
             return None
         if caller.node_id in self._refused:
             raise web.HTTPForbidden(text=removed_text(caller.node_id))
         return caller.node_id
+
+    def _certified(self, request: web.Request) -> PeerName | None:
+        """Raises 403 when the certificate's CA counts no more, and ends the connection: a member comes anew."""
+        transport = request.transport
+        if transport is None:
+            return None
+        session = transport.get_extra_info("ssl_object")
+        name = peer_name(session)
+        if name and self._is_trusted and not self._is_trusted(session.getpeercert(True)):
+            transport.abort()
+            raise web.HTTPForbidden(text="the certificate is of a CA that was replaced")
+        return name
 
     # ---- pairs ------------------------------------------------------------------------------------------------
 
@@ -676,7 +690,7 @@ class Mesh:
 
     async def _accept(self, request: web.Request) -> web.StreamResponse:
         """GET /cluster/link: a websocket; its first message is a hello."""
-        certified = _certified(request)
+        certified = self._certified(request)
         if self.tls and certified is None:
             raise web.HTTPForbidden(text="a link needs a certificate of this cluster")
         if len(self._greeting) >= self.settings.hellos_max or self._closing:
@@ -882,11 +896,6 @@ class Mesh:
             self._failure.add_done_callback(lambda failure: failure.cancelled() or failure.exception())
         if not self._failure.done():
             self._failure.set_exception(error)
-
-
-def _certified(request: web.Request) -> PeerName | None:
-    transport = request.transport
-    return None if transport is None else peer_name(transport.get_extra_info("ssl_object"))
 
 
 def _gone() -> web.Response:

@@ -733,6 +733,24 @@ async def test_routes_of_others_are_served_and_know_their_caller(tls: bool) -> N
                 await a.mesh.client.ask(end.address, "/cluster/who", b"", answer_bytes_max=10)
 
 
+@pytest.mark.parametrize(("method", "path"), [("POST", "/cluster/who"), ("GET", "/cluster/link")])
+async def test_a_kept_connection_is_worth_nothing_once_its_ca_is_replaced(method: str, path: str) -> None:
+    async def who(request: web.Request) -> web.Response:
+        return web.Response(text=str(b.caller_id(request)))
+
+    b = mesh("b", tls=True)
+    b.add_route("POST", "/cluster/who", who)
+    async with strangers(mesh("a", tls=True), b) as (a, end):
+        host, port = end.address.split(":")
+        reader, writer = await asyncio.open_connection(host, port, ssl=a.mesh.client._tls)
+        writer.write(b"POST /cluster/who HTTP/1.1\r\nHost: b\r\n\r\n")
+        await reader.readuntil(b"\r\n\r\na")
+        b.renew_links(lambda certificate: False)
+        writer.write(f"{method} {path} HTTP/1.1\r\nHost: b\r\n\r\n".encode())
+        assert await reader.read(100) == b""
+        writer.close()
+
+
 async def test_a_mesh_can_stop_listening_and_listen_again_and_keeps_its_links() -> None:
     async with ends("a", "b", "c") as (a, b, c):
         a.mesh.want("b", TASK)
