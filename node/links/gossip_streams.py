@@ -55,9 +55,10 @@ class MeshStreams:
         try:
             try:
                 answer = await self._ask(place, request)
-            except (
-                aiohttp.ServerDisconnectedError
-            ):  # a kept connection that was closed meanwhile; asking twice is harmless
+            except aiohttp.ClientConnectorError:
+                raise
+            except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError):
+                # A kept connection that was closed meanwhile, or whose host has restarted; asking twice is harmless.
                 answer = await self._ask(place, request)
             self._foreign.discard(place)
             self._silent.discard(place)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import socket
+import struct
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -150,6 +153,24 @@ async def test_gossip_joins_a_mesh_that_listens_and_leaves_it_listening() -> Non
             await streams.ask(Address("127.0.0.1", port), b"hello")
     finally:
         await own.close()
+
+
+async def test_gossip_asks_again_when_a_restarted_host_resets_a_kept_connection() -> None:
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"hello")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi")
+        await reader.read(1)
+        linger = struct.pack("ii", 1, 0)
+        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+        writer.transport.abort()
+
+    own = mesh("a")
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        address, streams = Address(*server.sockets[0].getsockname()), MeshStreams(own)
+        try:
+            assert [await streams.ask(address, b"hello") for _ in range(2)] == [b"hi", b"hi"]
+        finally:
+            await own.close()
 
 
 async def test_another_cluster_at_an_old_address_counts_only_for_who_has_met_no_member() -> None:
