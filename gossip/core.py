@@ -715,6 +715,7 @@ class Membership:
         if isinstance(m.request, StreamPing):  # its probe ends by its own deadline
             return
         self._exchanges_open = max(0, self._exchanges_open - 1)
+        self._exchanges_same = 0  # the next one is not left out
         self._counters.exchanges_failed += 1
 
     def _on_table(self, now: float, m: TableHeard, source: Address | None, effects: list[Effect]) -> None:

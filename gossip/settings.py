@@ -63,8 +63,8 @@ class Settings:
     """Anti-entropy by stream, stretched above `exchange_large_from` members. Two tables that are equal
     compare a digest and send nothing more."""
     rest_exchanges: int = 1
-    """Once the table has stayed the same for so many periods of exchange, only one in so many has an exchange. Who has
-    missed news is still asked as often by those who have it."""
+    """Once the table has stayed the same for so many periods of exchange, only one in so many has an exchange. News, or
+    an exchange that fails, ends that."""
     exchange_large_from: int = 32
     """Up to here every member exchanges each period; memberlist's value."""
 

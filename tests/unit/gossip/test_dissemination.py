@@ -328,6 +328,8 @@ def test_a_table_that_stays_the_same_is_compared_less_often_until_it_changes() -
     assert len(asked(acked(core, 105.0), Compare)) == 4
     core.handle(105.0, alive("n3", 7, b"new"), address_of("n3"))
     assert len(asked(acked(core, 130.0), Compare)) == 5
+    core.handle(130.0, AskFailed(core.open_exchange()))
+    assert len(asked(acked(core, 150.0), Compare)) == 4
 
 
 # Rejoin.
