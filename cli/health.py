@@ -340,7 +340,10 @@ def _certificates(facts: Facts) -> Finding:
 
 
 def _versions(facts: Facts) -> Finding:
-    versions = sorted({member.version for member in facts.members if member.version})
+    versions = sorted(
+        {member.version for member in facts.members if member.version},
+        key=lambda version: [(len(part), part) for part in version.split(".")],
+    )
     if len(versions) > 1:
         return Finding(
             "versions",

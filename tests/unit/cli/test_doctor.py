@@ -276,6 +276,11 @@ def test_what_could_not_be_checked_gets_no_tick(facts: Facts, ticked: set[str]) 
     assert {finding.check for finding in examine(facts) if finding.verdict == "ok"} == ticked
 
 
+def test_versions_are_named_from_the_oldest_to_the_newest() -> None:
+    members = (member("n1", version="0.10.0"), member("n2", version="0.9.0"))
+    assert found(replace(WELL, members=members), "versions").text == "mixed: 0.9.0, 0.10.0"
+
+
 def test_without_a_leader_doctor_tells_what_the_node_sees() -> None:
     assert found(ALONE, "leader").text == "nobody leads; n1 sees 1 of 3 voters"
     nodes = found(ALONE, "nodes")
