@@ -66,9 +66,14 @@ def stale_reads() -> None:
 
 def lost_tail() -> None:
     """What was acknowledged last was never synced: each start finds a log without its end."""
+    from node.coordinator.replica import Replica
     from raft.journal import FileJournal
 
     whole = FileJournal.__init__
+
+    async def never(self: Any) -> None:
+        """With stores that are ahead of its log a node does not start, and nothing would be left to convict."""
+        await asyncio.Event().wait()
 
     def cut(self: Any, directory: Any, *arguments: Any, **options: Any) -> None:
         segments = sorted(Path(directory).glob("*.seg"))
@@ -81,6 +86,7 @@ def lost_tail() -> None:
         whole(self, directory, *arguments, **options)
 
     FileJournal.__init__ = cut  # type: ignore[method-assign]
+    Replica.run_flushes = never  # type: ignore[method-assign]
 
 
 def lost_events() -> None:
