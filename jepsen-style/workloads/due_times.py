@@ -21,6 +21,8 @@ STEP: Final = 7  # from the second of one version to that of the next; 60 versio
 TOLD_S: Final = 20.0
 """So long a leader may go by what a clock has shown before it was set right: a voter that was killed meanwhile tells
 nothing until it is back."""
+COUNT_S: Final = 2.0
+"""Within so long it is seen that fewer vote."""
 NEVER: Final = float("inf")
 
 
@@ -59,11 +61,15 @@ class Walls:
 
     began: float
     clocks: dict[int, list[tuple[float, float, float]]]  # host -> (since when, offset, drift)
+    fewer: Sequence[
+        tuple[float, int]
+    ] = ()  # when a leader had fewer voters than there should be, and how many
 
     def latest(self, first_at: float, last_at: float) -> float:
-        """A majority shows no more than this, up to `last_at`."""
+        """A majority shows no more than this, up to `last_at`. Where fewer voted, it may be those that were ahead."""
         offsets = sorted((max(each) for each in self._offsets(first_at, last_at)), reverse=True)
-        return self.began + last_at + (offsets[len(offsets) // 2] if offsets else 0.0)
+        counts = [voters for at, voters in self.fewer if first_at - TOLD_S <= at <= last_at + COUNT_S]
+        return self.began + last_at + (offsets[min([len(offsets), *counts]) // 2] if offsets else 0.0)
 
     def earliest(self, first_at: float, last_at: float) -> float:
         """No majority shows less than this, from `first_at` on: it may be one that the slowest belongs to."""
@@ -88,7 +94,7 @@ def walls(events: Sequence[Event]) -> Walls:
         if event["type"] == "clock":
             clocks[event["key"]].append(tuple(event["value"]))
     began = next((event["value"] for event in events if event["type"] == "wall"), 0.0)
-    return Walls(began, clocks)
+    return Walls(began, clocks, [(e["at"], e["value"]) for e in events if e["type"] == "voters"])
 
 
 @dataclass(slots=True)

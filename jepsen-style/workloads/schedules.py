@@ -23,7 +23,18 @@ from lab.api import ApiFailed
 from lab.record import Unknown
 
 from workloads.base import Event, Run
-from workloads.due_times import Life, lives, moment_of, name_of, second_of, text_of, times_of, walls
+from workloads.due_times import (
+    COUNT_S,
+    NEVER,
+    Life,
+    lives,
+    moment_of,
+    name_of,
+    second_of,
+    text_of,
+    times_of,
+    walls,
+)
 
 WAIT_S: Final = 60.0
 PATIENCE_S: Final = 15.0
@@ -45,6 +56,22 @@ class Schedules:
         self._there: set[str] = set()
 
     async def client(self, run: Run, number: int) -> None:
+        """Beside the first one the voters are counted."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._change(run, number))
+            for node in run.nodes if number == 0 else ():
+                tasks.create_task(self._count_voters(run, node))
+
+    async def _count_voters(self, run: Run, node: int) -> None:
+        """Two that cannot become three are made one, and then dates go by one clock."""
+        while not run.stopping.is_set():
+            with contextlib.suppress(ApiFailed, Unknown):
+                log = (await run.api.call(node, "GET", "/v1/status", timeout_s=COUNT_S)).get("raft") or {}
+                if log.get("role") == "leader" and len(log["voters"]) < run.voters:
+                    run.record.write(self.name, "voters", value=len(log["voters"]))
+            await run.pause(COUNT_S / 4)
+
+    async def _change(self, run: Run, number: int) -> None:
         """Nobody else touches its schedules. Of one that may have changed or not it keeps away, and makes another."""
         rng = run.rng(self.name, number)
         await run.register(WORKFLOW, workflow(), rng)
@@ -159,7 +186,8 @@ class Schedules:
             while True:
                 asked, now = run.record.now(), time.time()
                 coming = (await run.ask("GET", path))["next"]
-                starts = moment_of(coming[0].get("starts_at", coming[0]["time"]))
+                # A majority of clocks that was hours ahead has used up a list.
+                starts = moment_of(coming[0].get("starts_at", coming[0]["time"])) if coming else NEVER
                 if starts > now or asked > until:
                     break
                 await asyncio.sleep(0.2)
@@ -231,12 +259,12 @@ def workflow() -> dict[str, Any]:
 def _decided_once(name: str, found: list[Life], log: list[dict[str, Any]]) -> list[str]:
     """Each due time has one line, or is one of the several that a line stands for."""
     wrong = []
-    may = sorted(due for life in found for due in life.may(name))
+    may = [life.may(name) for life in found]
     must = {due for life in found for due in life.must(name)}
     decided: Counter[float] = Counter()
     for line in log:
         first, last = moment_of(line["time"]), moment_of(line.get("until", line["time"]))
-        among, count = [due for due in may if first <= due <= last], line.get("count", 1)
+        among, count = _among(may, first, last), line.get("count", 1)
         if not sum(due in must for due in among) <= count <= len(among):
             said = f"{line['what']} for {line['time']} to {line.get('until', line['time'])}"
             wrong.append(f"{name}: {count} due times are {said}, where {len(among)} were due")
@@ -246,6 +274,14 @@ def _decided_once(name: str, found: list[Life], log: list[dict[str, Any]]) -> li
             wrong.append(f"{name}: what was due at {text_of(due)} was decided {count} times")
     missing = sorted(must - decided.keys())
     return wrong + [f"{name}: what was due at {text_of(due)} was never decided" for due in missing]
+
+
+def _among(may: list[list[int]], first: float, last: float) -> list[int]:
+    """What a line stands for, of the due times of each version. Clocks that were ahead have decided the future of one
+    version, and not that of later ones."""
+    ends = [number for number, dues in enumerate(may) if last in dues]
+    versions = may[: ends[-1] + 1] if ends else may
+    return [due for dues in versions for due in dues if first <= due <= last]
 
 
 def _late(events: list[Event]) -> Iterator[float]:

@@ -52,7 +52,7 @@ def run(directory: Path, *options: str) -> subprocess.CompletedProcess[str]:
     return done
 
 
-@pytest.mark.parametrize("which", ["11", "another"] if SOAK else ["11"])
+@pytest.mark.parametrize("which", ["11", "13100498", "770746446", "another"] if SOAK else ["11"])
 def test_every_promise_holds_through_faults(which: str, tmp_path: Path) -> None:
     seed = int(which) if which.isdigit() else random.SystemRandom().randrange(1 << 30)
     faults = "all" if SOAK else MIX

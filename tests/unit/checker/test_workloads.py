@@ -94,6 +94,12 @@ def wrong_clocks(count: int) -> list[Any]:
     return [(host, [5.0, 60.0 if host <= count else 0.0, 0.0]) for host in (1, 2, 3)]
 
 
+def early_while_voting(voters: int, *, at: float) -> list[Event]:
+    """One clock of three is ahead, a run is early, and at some moment only so many have voted."""
+    seen = {"type": "voters", "value": voters, "at": at}
+    return [*scheduled(due(11, **RUN), due(71), changes=[seen], clocks=wrong_clocks(1)), *ran(11, at=9.0)]
+
+
 def due(second: int, what: str = "skipped", **more: Any) -> dict[str, Any]:
     return {"what": what, "time": text_of(MINUTE + second), **more}
 
@@ -196,6 +202,19 @@ CANCELLED: list[Event] = [
             [*scheduled(due(11, **RUN), due(71), clocks=wrong_clocks(1)), *ran(11, at=9.0)],
             "ran 2.000 s early",
         ),
+        (
+            Schedules,
+            scheduled(
+                due(11, "missed", until=text_of(MINUTE + 131), count=3),
+                due(78),
+                changes=asked("put", 62.0, 2),
+                clocks=[(host, jump) for host in (1, 2, 3) for jump in ([12.0, 120.0, 0.0], [14.0, 0.0, 0.0])],
+            ),
+            "",
+        ),
+        (Schedules, early_while_voting(1, at=8.0), ""),
+        (Schedules, early_while_voting(2, at=8.0), "ran 2.000 s early"),
+        (Schedules, early_while_voting(1, at=30.0), "ran 2.000 s early"),
         (
             Schedules,
             [
