@@ -115,7 +115,9 @@ class MeshStreams:
         if (self._mesh.tls and caller is None) or respond is None:
             self.refused += 1
             raise web.HTTPForbidden(text="gossip is for members")
-        answer = respond(await request.read())
+        body = await request.read()
+        self._mesh.caller_id(request)  # who holds back a body may be removed meanwhile, or its CA replaced
+        answer = respond(body)
         if answer is None:
             self.refused += 1
             raise web.HTTPForbidden(text="this is not a member's request")

@@ -404,6 +404,10 @@ class Mesh:
         session = transport.get_extra_info("ssl_object")
         name = peer_name(session)
         if name and self._is_trusted and not self._is_trusted(session.getpeercert(True)):
+            log.info(
+                "a connection is ended: its certificate is of a CA that was replaced",
+                extra={"event": "links.untrusted", "peer": name.node_id},
+            )
             transport.abort()
             raise web.HTTPForbidden(text="the certificate is of a CA that was replaced")
         return name

@@ -734,7 +734,9 @@ async def test_routes_of_others_are_served_and_know_their_caller(tls: bool) -> N
 
 
 @pytest.mark.parametrize(("method", "path"), [("POST", "/cluster/who"), ("GET", "/cluster/link")])
-async def test_a_kept_connection_is_worth_nothing_once_its_ca_is_replaced(method: str, path: str) -> None:
+async def test_a_kept_connection_is_worth_nothing_once_its_ca_is_replaced(method, path, caplog) -> None:
+    caplog.set_level(logging.INFO)
+
     async def who(request: web.Request) -> web.Response:
         return web.Response(text=str(b.caller_id(request)))
 
@@ -749,6 +751,7 @@ async def test_a_kept_connection_is_worth_nothing_once_its_ca_is_replaced(method
         writer.write(f"{method} {path} HTTP/1.1\r\nHost: b\r\n\r\n".encode())
         assert await reader.read(100) == b""
         writer.close()
+    assert [line.peer for line in caplog.records if getattr(line, "event", "") == "links.untrusted"] == ["a"]
 
 
 async def test_a_mesh_can_stop_listening_and_listen_again_and_keeps_its_links() -> None:

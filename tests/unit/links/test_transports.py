@@ -15,6 +15,7 @@ from gossip import Address, Gossip, Keyring, Settings
 from gossip.errors import StreamFailed
 from gossip.stream import Streams
 from node.links import LinkClass, Mesh, MeshStreams, MeshTransport
+from node.links.gossip_streams import GOSSIP_PATH
 from raft.transport import Transport
 from tests.unit.links.rig import mesh, until
 
@@ -171,6 +172,29 @@ async def test_gossip_asks_again_when_a_restarted_host_resets_a_kept_connection(
             assert [await streams.ask(address, b"hello") for _ in range(2)] == [b"hi", b"hi"]
         finally:
             await own.close()
+
+
+@pytest.mark.parametrize("change", ["removed", "ca_replaced"])
+async def test_gossip_does_not_hear_who_lost_its_trust_while_its_body_was_on_the_way(change: str) -> None:
+    own, other, heard = mesh("a", tls=True), mesh("b", tls=True), []
+    try:
+        port = await MeshStreams(other).serve("127.0.0.1", 0, lambda body: heard.append(body) or b"keys")
+        reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=own.client._tls)
+        checked = []
+        other.renew_links(lambda certificate: checked.append(certificate) or True)
+        writer.write(f"POST {GOSSIP_PATH} HTTP/1.1\r\nHost: b\r\nContent-Length: 2\r\n\r\na".encode())
+        await until(lambda: checked)
+        if change == "removed":
+            other.refuse("a")
+        else:
+            other.renew_links(lambda certificate: False)
+        writer.write(b"b")
+        assert b"200 OK" not in await reader.read(100)
+        assert heard == []
+        writer.close()
+    finally:
+        await own.close()
+        await other.close()
 
 
 async def test_another_cluster_at_an_old_address_counts_only_for_who_has_met_no_member() -> None:
