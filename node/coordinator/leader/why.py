@@ -405,8 +405,8 @@ def _of_ready(
     window = state.limits.write_window
     if attempt.stage == Stage.QUEUED and state.granted.get(queue, 0) >= window:
         text = (
-            f"{window} writes of queue {queue} run or may run, which is the most at once (write_window); it is granted "
-            f"leave when one of them ends; {ahead} before it"
+            f"{window} writes of queue {queue} run or may run (write_window), so it is granted leave when a slot is "
+            f"free for it; {slots} take them, {ahead} before it"
         )
         return reason("grant_window", text, since=since, detail=detail)
     if ahead:
