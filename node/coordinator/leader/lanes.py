@@ -21,6 +21,7 @@ IDLE_ACCOUNTS_MAX: Final = 1024
 """Flows without work that are kept although they have nothing to remember."""
 STALE_MAX: Final = 1024  # withdrawn attempts that a list may hold beside as many as wait in it
 AGED: Final = -PRIORITIES  # rank of what has waited long enough; that of priority p is -p
+OWED: Final = AGED - 1  # rank of a write that had its turn
 
 Labels = tuple[tuple[str, str], ...]
 """Sorted (name, value) pairs."""
@@ -120,6 +121,7 @@ class Waiting(Struct, eq=False):
     number: int
     since: float
     front: bool
+    is_owed: bool  # a write that had its turn: it is granted, so a crash leaves it in doubt while it waits
 
 
 class Line:
@@ -195,7 +197,7 @@ class Level:
 class Lane:
     """Attempts of one queue that ask for the same labels."""
 
-    __slots__ = ("ages", "count", "key", "levels", "mask", "older", "queue")
+    __slots__ = ("ages", "count", "key", "levels", "mask", "older", "owed", "queue")
 
     def __init__(self, key: LaneKey, queue: Queue) -> None:
         self.key = key
@@ -205,6 +207,7 @@ class Lane:
         self.count = 0
         self.ages: deque[Waiting] = deque()  # in the order of `since`, as attempts become ready
         self.older: list[tuple[float, int, Waiting]] = []  # heap of those that came later than their equals
+        self.owed: deque[Waiting] = deque()  # these go before all others; the first one still waits
 
     def push(self, entry: Waiting) -> None:
         """One more."""
@@ -215,6 +218,8 @@ class Lane:
         level.push(entry)
         self.mask |= 1 << priority
         self.count += 1
+        if entry.is_owed:
+            self.owed.append(entry)
         ages = self.ages
         if not ages or ages[-1].since <= entry.since:
             ages.append(entry)
@@ -231,6 +236,8 @@ class Lane:
         level.count -= 1
         if not level.count:
             self.mask &= ~(1 << entry.priority)
+        while self.owed and self.owed[0].ready is None:
+            self.owed.popleft()
         ages = self.ages
         while ages and ages[0].ready is None:
             ages.popleft()
@@ -270,6 +277,8 @@ class Lane:
 
     def next(self, horizon: float, aging_every: int) -> Waiting | None:
         """Who is next of all: it may be the turn of what waits since before `horizon`."""
+        if self.owed:
+            return self.owed[0]
         if self.queue.since_aged + 1 >= aging_every:
             ages, older = self.ages, self.older
             if (ages and ages[0].since <= horizon) or (older and older[0][0] <= horizon):
@@ -284,6 +293,8 @@ class Lane:
         entry = self.next(horizon, aging_every)
         if entry is None:
             return None
+        if entry.is_owed:
+            return (OWED, 0, 0, 0.0, entry.number)
         turn = self.queue.turn
         if entry.since <= horizon and self.queue.since_aged + 1 >= aging_every:
             return (AGED, turn, 0, entry.since, entry.number)

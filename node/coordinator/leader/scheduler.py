@@ -2,12 +2,14 @@
 
 Attempts of one queue that ask for the same labels wait in one lane. What a worker gets next, of all that it may take:
 
-1. Of each queue one hand-out in `aging_every` goes to what has waited `aging_s`, the longest waiting first.
-2. Else the highest priority, in whatever lane it waits. Queues that have work of it take turns.
-3. Within a queue and priority the *flow* that has had least: hand-outs of a flow, divided by its weight, are counted in
+1. A write that had its turn and was granted for it. Were its slot given to the next, more and more would be granted
+   that do not run (docs/adr/0005-write-attempts-are-granted-by-a-window.md).
+2. Of each queue one hand-out in `aging_every` goes to what has waited `aging_s`, the longest waiting first.
+3. Else the highest priority, in whatever lane it waits. Queues that have work of it take turns.
+4. Within a queue and priority the *flow* that has had least: hand-outs of a flow, divided by its weight, are counted in
    an `Account`; a flow that comes back after a pause starts with what the flow served last has (start-time fair
    queueing, as in stride schedulers), so that nobody saves up. Whoever pushes an attempt names its flow.
-4. Within a flow first in, first out. Attempts whose grant was asked for come back in front: they had their turn.
+5. Within a flow first in, first out. Attempts that could not be started come back in front: they had their turn.
 
 Each hand-out costs the logarithm of the number of lanes and flows, however much waits. docs/adr/0013-flow.md says why.
 
@@ -427,7 +429,8 @@ class Scheduler:
         weight: float = 1.0,
         in_front: bool = False,
     ) -> None:
-        """Queue an attempt. One that was granted, and with `in_front` one that had its turn, goes before its equals."""
+        """Queue an attempt. One that was granted, and with `in_front` one that had its turn, goes before its equals;
+        if it writes, before all."""
         key = key_of(ready)
         asked = self._asked.pop(key, None) if self._asked else None
         if asked is not None:
@@ -444,7 +447,8 @@ class Scheduler:
         self._number += 1
         self._by_tenant[ready.execution.tenant] += 1
         since = ready.attempt.since
-        entry = Waiting(key, ready, lane, priority, account, self._number, since, in_front)
+        is_owed = in_front and ready.program.writes[key[1]]
+        entry = Waiting(key, ready, lane, priority, account, self._number, since, in_front, is_owed)
         self._waiting[key] = entry
         lane.push(entry)
 
@@ -591,6 +595,7 @@ class Scheduler:
             best.work_s += work_s
             self._where[key] = best
             self.dispatched_total += 1
+            lane.queue.handed_total += 1
             batch = batches.get(best.id)
             if batch is None:
                 batches[best.id] = [ready]
@@ -618,8 +623,11 @@ class Scheduler:
         """It is handed out: count it. True: ranks may have become more urgent, as it is the turn of what has aged."""
         lane = entry.lane
         queue = lane.queue
-        queue.handed_total += 1
-        self._turn = queue.turn = self._turn + 1
+        self._turn += 1
+        if entry.is_owed:  # its turn is counted already
+            self._remove(entry)
+            return False
+        queue.turn = self._turn
         since_aged = queue.since_aged
         was_due = since_aged + 1 >= self._aging_every
         if not was_due:
@@ -699,13 +707,14 @@ class Scheduler:
             for priority, level in enumerate(lane.levels)
             if level is not None
         ]
+        higher = sum(level.count for priority, level in levels if priority > entry.priority)
         fitting = [worker for worker in self.workers.values() if worker.accepts(name, required)]
         return Standing(
             queue=name,
             labels=dict(with_walls(required, False)),
             priority=entry.priority,
             flow=entry.account.key,
-            ahead_priority=sum(level.count for priority, level in levels if priority > entry.priority),
+            ahead_priority=0 if entry.is_owed else higher,
             ahead_flow=self._ahead_in_flow(entry),
             waiting_priority=sum(level.count for priority, level in levels if priority == entry.priority),
             since=entry.since,

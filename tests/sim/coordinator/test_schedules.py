@@ -44,6 +44,7 @@ def test_each_due_time_is_decided_once_while_the_leader_fails_in_that_second(blo
         747025577,  # two clocks are ahead, one of them by a step of the leader's
         454827722,  # a leader that was elected again took its time from its wall clock, which was behind
         368618057,  # a restarted leader's time was behind, and its successor went on with that of the one before
+        618678931,  # writes of a higher priority were granted for the slots of those that were granted before
     ],
 )
 def test_seeds_that_have_failed(seed: int) -> None:

@@ -188,6 +188,62 @@ def test_an_ungranted_write_asks_for_a_grant_keeps_a_slot_and_goes_first_when_it
     assert assigned(made) == {"a": ["0", "1"]}
 
 
+def backlog_of_writes(made: Scheduler, name: str, *, since: float = 1000.0, **options) -> list[Ready]:
+    """Four writes above the window."""
+    plan = make_plan([Seg(effect="write")])
+    machine = Machine(plan, now=since)
+    items = [ready(machine, plan, f"{name}{number}") for number in range(4)]
+    for item in items:
+        item.attempt.stage = Stage.QUEUED
+        made.push(item, **{"queue": "default", "priority": 5, **options})
+    return items
+
+
+@pytest.mark.parametrize(
+    "rival",
+    [
+        {"priority": 9},
+        {"priority": 9, "labels": labels_of({"prefer:zone": "a"})},
+        {"queue": "other"},
+        {"priority": 0, "since": 1.0},
+    ],
+    ids=["priority", "lane", "queue", "aged"],
+)
+def test_the_slot_that_a_write_was_granted_for_goes_to_nothing_that_came_meanwhile(rival):
+    made = scheduler(a=2)
+    asked = backlog_of_writes(made, "first")[:2]
+    assert made.assign()[1] == [key_of(item) for item in asked]
+    backlog_of_writes(made, "rival", **rival)
+    for item in asked:
+        item.attempt.stage = Stage.ACTIVE
+        made.push(item, "default", 5)
+    assert made.standing(key_of(asked[0])).ahead_priority == 0
+    ((_, batch),), grants = made.assign(1000.0)
+    assert (batch, grants) == (asked, [])
+    assert made.handed_out()["default"] == 2, "asking for a grant is no hand-out"
+
+
+def test_a_write_that_could_not_be_started_goes_before_one_that_would_need_a_grant():
+    plan = make_plan([Seg(effect="write")])
+    machine, made = Machine(plan), scheduler(a=1)
+    backlog_of_writes(made, "rival", priority=9)
+    made.push(ready(machine, plan, "back"), "default", 0, in_front=True)
+    assert assigned(made) == {"a": ["back"]}
+
+
+def test_writes_that_are_granted_and_gone_leave_the_order_to_the_others():
+    plan = make_plan([Seg(effect="write")])
+    machine, made = Machine(plan), scheduler(a=3)
+    items = [ready(machine, plan, name) for name in ("0", "1", "2")]
+    for item in items:
+        made.push(item, "default", 0, in_front=True)
+    made.push(ready(machine, plan, "low"), "default", 0)
+    made.push(ready(machine, plan, "high"), "default", 9)
+    made.withdraw(key_of(items[1]))
+    items[0].attempt.number += 1
+    assert assigned(made) == {"a": ["2", "high", "low"]}
+
+
 def test_what_a_lost_worker_had_is_given_back():
     plan = chain(1)
     machine = Machine(plan)
