@@ -255,9 +255,10 @@ class Leader:
         if takeover is None:
             return
         verdict = takeover.decide()
+        had_their_turn = verdict.above_window(self.state.limits.write_window)
         for ready in verdict.again:
             if self.wants(ready):
-                self.dispatching.push(ready)
+                self.dispatching.push(ready, again=key_of(ready) in had_their_turn)
             elif ready.attempt.number == ready.number and ready.attempt.stage == Stage.ACTIVE:
                 self.proposing.submit(c.Withdrawn(*key_of(ready)), receipt=receipt)
         for ready in verdict.doubtful:

@@ -2,14 +2,14 @@
 
 Attempts of one queue that ask for the same labels wait in one lane. What a worker gets next, of all that it may take:
 
-1. A write that had its turn and was granted for it. Were its slot given to the next, more and more would be granted
-   that do not run (docs/adr/0005-write-attempts-are-granted-by-a-window.md).
+1. A write that had its turn: it was granted for a slot, or could not be started. Were the slot given to the next,
+   more and more would be granted that do not run (docs/adr/0005-write-attempts-are-granted-by-a-window.md).
 2. Of each queue one hand-out in `aging_every` goes to what has waited `aging_s`, the longest waiting first.
 3. Else the highest priority, in whatever lane it waits. Queues that have work of it take turns.
 4. Within a queue and priority the *flow* that has had least: hand-outs of a flow, divided by its weight, are counted in
    an `Account`; a flow that comes back after a pause starts with what the flow served last has (start-time fair
    queueing, as in stride schedulers), so that nobody saves up. Whoever pushes an attempt names its flow.
-5. Within a flow first in, first out. Attempts that could not be started come back in front: they had their turn.
+5. Within a flow first in, first out. Others than writes that could not be started come back in front of their priority.
 
 Each hand-out costs the logarithm of the number of lanes and flows, however much waits. docs/adr/0013-flow.md says why.
 
@@ -708,6 +708,8 @@ class Scheduler:
             if level is not None
         ]
         higher = sum(level.count for priority, level in levels if priority > entry.priority)
+        owed = (other for lane in lanes for other in lane.owed if other.ready is not None)
+        higher += sum(other.priority < entry.priority for other in owed)
         fitting = [worker for worker in self.workers.values() if worker.accepts(name, required)]
         return Standing(
             queue=name,

@@ -14,6 +14,7 @@ ACTIVE each leave a doubt.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
@@ -28,6 +29,18 @@ class Verdict:
 
     again: list[Ready] = field(default_factory=list)  # certainly not running
     doubtful: list[Ready] = field(default_factory=list)
+
+    def above_window(self, write_window: int) -> set[AttemptKey]:
+        """Of those that go again, the writes that are more than the window: so many were granted for a slot."""
+        counts: Counter[str] = Counter()
+        above = set()
+        for ready in self.again:
+            program, segment = ready.program, ready.attempt.segment
+            if program.writes[segment]:
+                counts[program.queues[segment]] += 1
+                if counts[program.queues[segment]] > write_window:
+                    above.add(key_of(ready))
+        return above
 
 
 class TakeOver:

@@ -226,8 +226,9 @@ def test_the_slot_that_a_write_was_granted_for_goes_to_nothing_that_came_meanwhi
 def test_a_write_that_could_not_be_started_goes_before_one_that_would_need_a_grant():
     plan = make_plan([Seg(effect="write")])
     machine, made = Machine(plan), scheduler(a=1)
-    backlog_of_writes(made, "rival", priority=9)
+    rivals = backlog_of_writes(made, "rival", priority=9)
     made.push(ready(machine, plan, "back"), "default", 0, in_front=True)
+    assert made.standing(key_of(rivals[0])).ahead_priority == 1
     assert assigned(made) == {"a": ["back"]}
 
 

@@ -153,6 +153,29 @@ async def test_what_certainly_does_not_run_goes_again_without_burning_an_attempt
         assert (await cluster.ended(id)).status == "completed"
 
 
+@pytest.mark.parametrize(("window", "first"), [(0, "low"), (1, "high")])
+@virtual
+async def test_what_was_granted_above_the_window_keeps_its_turn_under_a_new_leader(tmp_path, window, first):
+    async with cluster_of(
+        tmp_path, PLANS, voters=3, workers=("w1",), behave=stays, limits=Limits(write_window=window)
+    ) as cluster:
+        pool = cluster.workers["w1"].pool
+        pool.credits_max = 1
+        await only(cluster, "w1")
+        await asyncio.sleep(1)
+        cluster.net.deaf.add(("v1", "w1"))  # the task never arrives
+        ids = {"low": await cluster.start("write", priority=0)}
+        await cluster.until(lambda: cluster.remote.running_of("w1") == 1)
+        ids["high"] = await cluster.start("write", priority=9)
+        pool.credits_max = 0
+        cluster.elect("v2")
+        await asyncio.sleep(1)
+        pool.credits_max = 1
+        cluster.workers["w1"].agent.use(pool)
+        await cluster.until(lambda: pool.frames, 1.0)
+        assert [key[0] for key in pool.frames] == [ids[first]]
+
+
 @virtual
 async def test_a_write_on_a_member_that_does_not_report_is_in_doubt_after_two_seconds(tmp_path):
     async with cluster_of(tmp_path, PLANS, voters=3, workers=("w1",), behave=stays) as cluster:
