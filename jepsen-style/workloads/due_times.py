@@ -61,15 +61,22 @@ class Walls:
 
     began: float
     clocks: dict[int, list[tuple[float, float, float]]]  # host -> (since when, offset, drift)
-    fewer: Sequence[
-        tuple[float, int]
-    ] = ()  # when a leader had fewer voters than there should be, and how many
+    fewer: Sequence[tuple[float, int, int]] = ()
+    """(when, its host, how many), of a leader that had fewer voters than there should be."""
 
     def latest(self, first_at: float, last_at: float) -> float:
-        """A majority shows no more than this, up to `last_at`. Where fewer voted, it may be those that were ahead."""
-        offsets = sorted((max(each) for each in self._offsets(first_at, last_at)), reverse=True)
-        counts = [voters for at, voters in self.fewer if first_at - TOLD_S <= at <= last_at + COUNT_S]
-        return self.began + last_at + (offsets[min([len(offsets), *counts]) // 2] if offsets else 0.0)
+        """A majority shows no more than this, up to `last_at`. Where fewer voted, it may be those that were ahead;
+        a sole voter is the leader."""
+        ahead = dict(zip(self.clocks, map(max, self._offsets(first_at, last_at)), strict=True))
+        if not ahead:
+            return self.began + last_at
+        offsets = sorted(ahead.values(), reverse=True)
+        of_fewer = [
+            ahead.get(leader, 0.0) if voters == 1 else offsets[min(voters, len(offsets)) // 2]
+            for at, leader, voters in self.fewer
+            if first_at - TOLD_S <= at <= last_at + COUNT_S
+        ]
+        return self.began + last_at + max([offsets[len(offsets) // 2], *of_fewer])
 
     def earliest(self, first_at: float, last_at: float) -> float:
         """No majority shows less than this, from `first_at` on: it may be one that the slowest belongs to."""
@@ -94,7 +101,7 @@ def walls(events: Sequence[Event]) -> Walls:
         if event["type"] == "clock":
             clocks[event["key"]].append(tuple(event["value"]))
     began = next((event["value"] for event in events if event["type"] == "wall"), 0.0)
-    return Walls(began, clocks, [(e["at"], e["value"]) for e in events if e["type"] == "voters"])
+    return Walls(began, clocks, [(e["at"], e["key"], e["value"]) for e in events if e["type"] == "voters"])
 
 
 @dataclass(slots=True)

@@ -37,6 +37,8 @@ from workloads.due_times import (
 )
 
 WAIT_S: Final = 60.0
+LIST_S: Final = 7200.0
+"""So far ahead a list has a due time in each minute."""
 PATIENCE_S: Final = 15.0
 """Longer than nodes wait for a leader: they say whether it is done."""
 EARLY_S: Final = 0.05
@@ -68,7 +70,7 @@ class Schedules:
             with contextlib.suppress(ApiFailed, Unknown):
                 log = (await run.api.call(node, "GET", "/v1/status", timeout_s=COUNT_S)).get("raft") or {}
                 if log.get("role") == "leader" and len(log["voters"]) < run.voters:
-                    run.record.write(self.name, "voters", value=len(log["voters"]))
+                    run.record.write(self.name, "voters", key=node, value=len(log["voters"]))
             await run.pause(COUNT_S / 4)
 
     async def _change(self, run: Run, number: int) -> None:
@@ -107,7 +109,7 @@ class Schedules:
         }
         if name.startswith("list"):
             now = time.time()
-            body["when"] = {"at": list(map(text_of, times_of(name, version, now, now + 7200)))}
+            body["when"] = {"at": list(map(text_of, times_of(name, version, now, now + LIST_S)))}
         else:
             body |= {"when": {"cron": "* * * * *"}, "spread": "1m"}
         await self._until_known(run, number, "put", name, rng, "PUT", "", body, value=version)
@@ -186,13 +188,14 @@ class Schedules:
             while True:
                 asked, now = run.record.now(), time.time()
                 coming = (await run.ask("GET", path))["next"]
-                # A majority of clocks that was hours ahead has used up a list.
                 starts = moment_of(coming[0].get("starts_at", coming[0]["time"])) if coming else NEVER
                 if starts > now or asked > until:
                     break
                 await asyncio.sleep(0.2)
             late = "" if starts > now else f"what was due at {coming[0]['time']} is not decided"
             run.record.write(self.name, "looked", key=name, value=asked, error=late)
+            if not coming:
+                run.record.write(self.name, "used_up", key=name)
             await run.ask("POST", f"{path}/pause", {"reason": "the end"})
             lines: list[Any] = []
             cursor: str | None = ""
@@ -223,6 +226,7 @@ class Schedules:
         """The log of each schedule against what was due, then the executions and payments against the logs."""
         wrong = [f"{e['key']}: {e['value']}: {e['error']}" for e in events if e["type"] == "refused"]
         wrong += [f"{e['key']}: {e['error']}" for e in events if e["type"] == "looked" and e["error"]]
+        wrong += _used_up_too_soon(events)
         found = lives(events)
         logs = {event["key"]: event["value"] for event in events if event["type"] == "log"}
         for name, log in logs.items():
@@ -254,6 +258,19 @@ def workflow() -> dict[str, Any]:
         {"id": "time", "type": "expression", "data": {"expression": "inputs.time"}},
     ]
     return {"language": 2, "nodes": nodes, "edges": [{"source": "pay", "target": "time"}]}
+
+
+def _used_up_too_soon(events: list[Event]) -> list[str]:
+    """Only a list has an end, and only clocks that were hours ahead reach it."""
+    clocks = walls(events)
+    return [
+        f"{event['key']}: nothing is due any more"
+        for event in events
+        if event["type"] == "used_up"
+        and not (
+            event["key"].startswith("list") and clocks.latest(0.0, event["at"]) >= clocks.began + LIST_S - 60
+        )
+    ]
 
 
 def _decided_once(name: str, found: list[Life], log: list[dict[str, Any]]) -> list[str]:
