@@ -2,7 +2,8 @@
 rules and workflows that change, leaders that change, and two nodes that carry out the same call at any pace.
 
 Questions are answered as the leader answers them, and commands go through the log. What people have said is kept beside
-it in the plainest way, `Said`: a call has its effect when that permits it, once, and never after its end.
+it in the plainest way, `Said`: a call has its effect when that permits it, once, and never after its end. But an
+urgent one that has begun is not left half done by a refusal: that comes too late.
 """
 
 from __future__ import annotations
@@ -331,7 +332,8 @@ class Play:
     def has_effect(self, said: Said, carrier: str, before: Request | None) -> None:
         """The laws."""
         assert before is not None
-        assert said.ended in ("", "done"), f"it was {said.ended} before"
+        comes_late = said.is_urgent and said.ended == "refused" and carrier in said.carriers
+        assert said.ended in ("", "done") or comes_late, f"it was {said.ended} before"
         assert said.is_urgent or said.is_enough(), f"{said} is carried out without its agreements"
         assert said.carriers or said.version == self.version, f"{said} is carried out after a change"
         said.carriers.add(carrier)
