@@ -6,7 +6,8 @@
     python -m tests --list          the stages
 
 Exit status 0 when every stage passed. A skipped test is never silent: its reason is printed at the end. A test that
-failed is run once more, alone: if it passes then, the stage goes on, and the summary names it as unsteady.
+failed is run once more, alone and with the same seeds: if it passes then, the stage goes on, and the summary names it
+as unsteady.
 
 Stages that mostly wait run beside the one before them, so that two cores have something to do. What such a stage prints
 comes when it has ended.
@@ -29,6 +30,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO
+
+from tests import seeds
 
 ROOT = Path(__file__).resolve().parent.parent
 BIN = Path(sys.executable).parent
@@ -339,6 +342,7 @@ def main() -> int:
         parser.error(f"no stage {', '.join(unknown)}; there are {', '.join(names)}")
     # A node that compiles all its modules at its start takes twice as long for it, and there are a thousand starts.
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}
+    environment[seeds.VARIABLE] = str(seeds.fresh_seed())
     if arguments.soak:
         environment["THAIYYAL_SOAK"] = "1"
         environment["PYTEST_TIMEOUT"] = str(SOAK_TEST_S)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import random
 import subprocess
 import sys
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.node_process import ROOT
+from tests.seeds import fresh_seed
 
 SOAK = os.environ.get("THAIYYAL_SOAK") == "1"
 RUN = [sys.executable, str(ROOT / "jepsen-style" / "run.py")]
@@ -54,7 +54,7 @@ def run(directory: Path, *options: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.parametrize("which", ["11", "13100498", "770746446", "another"] if SOAK else ["11"])
 def test_every_promise_holds_through_faults(which: str, tmp_path: Path) -> None:
-    seed = int(which) if which.isdigit() else random.SystemRandom().randrange(1 << 30)
+    seed = int(which) if which.isdigit() else fresh_seed()
     faults = "all" if SOAK else MIX
     done = run(tmp_path / "run", "--faults", faults, "--time", "90", "--seed", str(seed))
     assert done.returncode == 0, f"seed {seed}:\n{done.stdout}\n{done.stderr}"

@@ -1,6 +1,6 @@
 """What was acknowledged survives kill -9 of the node at a random moment: it ends once, with the right result.
 
-CI runs 5 kills; `THAIYYAL_SOAK=1` 20. The seed is printed; THAIYYAL_SEED replays it.
+CI runs 5 kills; `THAIYYAL_SOAK=1` 20. The seed is printed; FRESH_SEED replays it.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Any
 import aiohttp
 
 from tests import login
+from tests.seeds import fresh_seed
 
 ROOT = Path(__file__).resolve().parents[2]
 EXECUTIONS = 1000
@@ -124,8 +125,7 @@ async def terminal_events(session: aiohttp.ClientSession, node: Node, execution_
 
 
 async def test_every_acknowledged_execution_ends_once_with_the_right_result(tmp_path: Path) -> None:
-    seed = int(os.environ.get("THAIYYAL_SEED", "0")) or random.SystemRandom().randrange(1, 1 << 32)
-    print(f"replay with THAIYYAL_SEED={seed}")
+    seed = fresh_seed()
     chance = random.Random(seed)
     node = Node(tmp_path)
     acknowledged: dict[str, int] = {}

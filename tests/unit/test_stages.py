@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.__main__ import Stage, pytest_command, run_stages
+from tests import seeds
+from tests.__main__ import ROOT, Stage, main, pytest_command, run_stages
 
 MEETS = """
 import sys, time
@@ -82,3 +83,31 @@ def test_what_fails_is_run_again_once_nothing_else_runs(
     assert totals.passed == 2
     printed = capfd.readouterr().out
     assert printed.index("=== first") < printed.index("=== second") < printed.index("a second look at 2")
+
+
+FAILS_WITH_ITS_FIRST_SEED = """
+from pathlib import Path
+from tests.seeds import fresh_seed
+
+def test_seed():
+    seed, first = str(fresh_seed()), Path("first")
+    if not first.exists():
+        first.write_text(seed)
+    assert seed != first.read_text()
+"""
+
+
+def test_a_fresh_seed_that_fails_is_not_taken_for_unsteady(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "test_some.py").write_text(FAILS_WITH_ITS_FIRST_SEED)
+    command = pytest_command("-p", "no:cacheprovider", "--rootdir=.", "test_some.py")
+    monkeypatch.setattr("tests.__main__.ROOT", tmp_path)
+    monkeypatch.setattr("tests.__main__.STAGES", [Stage("seeds", "draws one", 60, (command,))])
+    monkeypatch.setattr("sys.argv", ["tests"])
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    monkeypatch.delenv(seeds.VARIABLE, raising=False)
+    assert main() == 1
+    printed = capfd.readouterr().out
+    assert "a second look at 1" in printed
+    assert f"FRESH_SEED={(tmp_path / 'first').read_text()}" in printed.splitlines()[0]

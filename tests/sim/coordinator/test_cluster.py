@@ -7,12 +7,12 @@ command that repeats it. A soak: `python -m tests.sim.coordinator --seeds 1000`.
 from __future__ import annotations
 
 import os
-import random
 import tempfile
 from pathlib import Path
 
 import pytest
 
+from tests.seeds import fresh_seed
 from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
 
 BLOCK = 8
@@ -42,8 +42,7 @@ def test_seeds_that_found_something_keep_every_promise() -> None:
 
 
 def test_fresh_seeds_keep_every_promise() -> None:
-    first = random.SystemRandom().randrange(10**6, 10**9)
-    print(f"fresh seeds from {first}")
+    first = fresh_seed()
     for seed in range(first, first + FRESH):
         play(seed)
 

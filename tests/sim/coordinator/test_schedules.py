@@ -8,12 +8,12 @@
 from __future__ import annotations
 
 import os
-import random
 import tempfile
 from pathlib import Path
 
 import pytest
 
+from tests.seeds import fresh_seed
 from tests.sim.coordinator.cluster_world import simulate
 from tests.sim.coordinator.scheduled_world import ScheduledWorld
 
@@ -52,8 +52,7 @@ def test_seeds_that_have_failed(seed: int) -> None:
 
 
 def test_fresh_seeds_decide_each_due_time_once() -> None:
-    first = random.SystemRandom().randrange(10**6, 10**9)
-    print(f"fresh seeds from {first}")
+    first = fresh_seed()
     for seed in range(first, first + FRESH):
         play(seed)
 

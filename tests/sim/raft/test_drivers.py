@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import random
 from pathlib import Path
 
 import pytest
 
+from tests.seeds import fresh_seed
 from tests.sim.raft.drivers import run_drivers
 
 
@@ -22,8 +22,7 @@ def test_recorded_seeds_lose_nothing(block: int, tmp_path: Path) -> None:
 
 
 def test_fresh_seeds_lose_nothing(tmp_path: Path) -> None:
-    first = random.SystemRandom().randrange(10**6, 10**9)
-    print(f"fresh driver seeds from {first}")
+    first = fresh_seed()
     for seed in range(first, first + 20):
         run_drivers(seed, tmp_path / str(seed))
 

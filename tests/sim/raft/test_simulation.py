@@ -6,12 +6,12 @@ A soak: `python -m tests.sim.raft --seeds 1000`.
 from __future__ import annotations
 
 import os
-import random
 import subprocess
 import sys
 
 import pytest
 
+from tests.seeds import fresh_seed
 from tests.sim.raft.world import Plan, plan_for, run
 
 RECORDED = 300
@@ -28,8 +28,7 @@ def test_recorded_seeds_keep_every_promise(block: int) -> None:
 
 
 def test_fresh_seeds_keep_every_promise() -> None:
-    first = random.SystemRandom().randrange(10**6, 10**9)
-    print(f"fresh seeds from {first}")
+    first = fresh_seed()
     for seed in range(first, first + int(os.environ.get("RAFT_SIM_FRESH", FRESH))):
         run(plan_for(seed))
 
