@@ -25,6 +25,12 @@ async def still_works(under_test: PoolUnderTest) -> None:
     await until(lambda: under_test.pool.stats().runners_ready == under_test.pool.stats().slots)
 
 
+def freeze(pid: int) -> None:
+    """Returns when all its threads stand still: until one of them takes the signal, the others go on."""
+    os.kill(pid, signal.SIGSTOP)
+    os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOWAIT)
+
+
 def lost_of(under_test: PoolUnderTest, key: TaskKey) -> Lost:
     lost = under_test.outcomes[key].lost
     assert lost is not None
@@ -262,7 +268,7 @@ async def test_a_runner_that_is_only_slow_is_not_killed_for_a_cancel(tmp_path: P
         await until(running.exists)
         await under_test.result(under_test.submit("sleep_awaiting", data={"seconds": 0}))  # by now it awaits
         (pid,) = under_test.pool.stats().runner_pids
-        os.kill(pid, signal.SIGSTOP)  # as where there is no CPU time for it
+        freeze(pid)  # as where there is no CPU time for it
         under_test.pool.cancel(*key)
         await asyncio.sleep(0.1)  # ten times the grace
         os.kill(pid, signal.SIGCONT)
@@ -378,7 +384,7 @@ async def test_a_cancelled_write_of_a_slow_runner_has_no_more_patience_once_the_
         key = under_test.submit("touch_and_await", data={"file": str(running)})
         await until(running.exists)
         (pid,) = under_test.pool.stats().runner_pids
-        os.kill(pid, signal.SIGSTOP)
+        freeze(pid)
         under_test.pool.cancel(*key)
         assert under_test.pool.lose_writes("no_leader", "no leader for 1.5 s") == 1
         await under_test.outcome(key)
