@@ -122,6 +122,7 @@ class Waiting(Struct, eq=False):
     since: float
     front: bool
     is_owed: bool  # a write that had its turn: it is granted, so a crash leaves it in doubt while it waits
+    granted_for: str = ""  # the worker whose slot was kept for it
 
 
 class Line:

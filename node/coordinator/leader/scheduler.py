@@ -449,6 +449,8 @@ class Scheduler:
         since = ready.attempt.since
         is_owed = in_front and ready.program.writes[key[1]]
         entry = Waiting(key, ready, lane, priority, account, self._number, since, in_front, is_owed)
+        if asked is not None:
+            entry.granted_for = asked.id
         self._waiting[key] = entry
         lane.push(entry)
 
@@ -580,6 +582,8 @@ class Scheduler:
             if best is None:
                 heapq.heappop(order)
                 continue
+            if entry.granted_for and len(order) > 1:  # the best slot may be the only one for another lane
+                best = self._kept_for(entry) or best
             if self._take(entry, horizon) and len(order) > 1:
                 order = self._in_order([lane for _, _, lane in order], horizon)
             del self._waiting[key]
@@ -602,6 +606,12 @@ class Scheduler:
             else:
                 batch.append(ready)
         return [(self.workers[worker_id], batch) for worker_id, batch in batches.items()], grants
+
+    def _kept_for(self, entry: Waiting) -> Worker | None:
+        """The worker that a write was granted for, while it can still take it."""
+        worker = self.workers.get(entry.granted_for)
+        queue, required, _ = entry.lane.key
+        return worker if worker is not None and worker.left > 0 and worker.accepts(queue, required) else None
 
     def _open_lanes(self) -> Iterable[Lane]:
         """Those with work whose queue is not paused."""

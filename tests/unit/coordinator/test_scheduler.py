@@ -223,6 +223,29 @@ def test_the_slot_that_a_write_was_granted_for_goes_to_nothing_that_came_meanwhi
     assert made.handed_out()["default"] == 2, "asking for a grant is no hand-out"
 
 
+@pytest.mark.parametrize(
+    ("capacity", "expected"),
+    [(1, {"plain": ["any0"], "gpu": ["big0"]}), (0, {"gpu": ["any0"]}), (None, {"gpu": ["any0"]})],
+    ids=["kept", "drains", "gone"],
+)
+def test_a_granted_write_takes_the_slot_of_another_only_when_its_own_is_gone(capacity, expected):
+    made = scheduler(gpu=0)
+    made.add_worker(Worker("plain", Nowhere(), 1, frozenset({"default"})))
+    anywhere = backlog_of_writes(made, "any")[0]
+    assert made.assign()[1] == [key_of(anywhere)]
+    made.workers["gpu"].capacity = 1
+    big = backlog_of_writes(made, "big", queue="gpu", priority=9)[0]
+    assert made.assign()[1] == [key_of(big)]
+    anywhere.attempt.stage = big.attempt.stage = Stage.ACTIVE
+    made.push(anywhere, "default", 5)
+    made.push(big, "gpu", 9)
+    if capacity is None:
+        made.remove_worker("plain")
+    else:
+        made.workers["plain"].capacity = capacity
+    assert assigned(made) == expected
+
+
 def test_a_write_that_could_not_be_started_goes_before_one_that_would_need_a_grant():
     plan = make_plan([Seg(effect="write")])
     machine, made = Machine(plan), scheduler(a=1)
