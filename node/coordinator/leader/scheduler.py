@@ -74,7 +74,8 @@ class Standing(Struct, frozen=True, kw_only=True):
     labels: dict[str, str]
     priority: int
     flow: str
-    ahead_priority: int  # attempts of a higher priority in the queue
+    ahead_granted: int  # writes that had their turn, of whatever priority
+    ahead_priority: int  # other attempts of a higher priority in the queue
     ahead_flow: int  # of its own flow and priority that came before it
     waiting_priority: int  # of its priority, all flows, itself included
     since: float  # cluster time
@@ -718,16 +719,17 @@ class Scheduler:
             if level is not None
         ]
         higher = sum(level.count for priority, level in levels if priority > entry.priority)
-        owed = (other for lane in lanes for other in lane.owed if other.ready is not None)
-        higher += sum(other.priority < entry.priority for other in owed)
+        owed = [other for lane in lanes for other in lane.owed if other.ready is not None]
+        higher -= sum(other.priority > entry.priority for other in owed)
         fitting = [worker for worker in self.workers.values() if worker.accepts(name, required)]
         return Standing(
             queue=name,
             labels=dict(with_walls(required, False)),
             priority=entry.priority,
             flow=entry.account.key,
+            ahead_granted=sum(not entry.is_owed or other.number < entry.number for other in owed),
             ahead_priority=0 if entry.is_owed else higher,
-            ahead_flow=self._ahead_in_flow(entry),
+            ahead_flow=0 if entry.is_owed else self._ahead_in_flow(entry),
             waiting_priority=sum(level.count for priority, level in levels if priority == entry.priority),
             since=entry.since,
             ages_at=entry.since + self._aging_s if self._aging_s < float("inf") else None,
@@ -756,7 +758,7 @@ class Scheduler:
         for other in (*level.front, *(line.entries if line is not None else ())):
             if other is entry:
                 break
-            ahead += other.ready is not None and other.account is entry.account
+            ahead += other.ready is not None and other.account is entry.account and not other.is_owed
         return ahead
 
     def why_not_taken(self, queue: str, required: Labels) -> str:

@@ -393,10 +393,12 @@ def _of_ready(
         return reason(
             code, f"{text}; ready since {moment(since)}", since=since, to_change=to_change, detail=detail
         )
-    ahead = standing.ahead_priority + standing.ahead_flow
+    by_priority = standing.ahead_priority + standing.ahead_flow
+    ahead = standing.ahead_granted + by_priority
     detail = {
         "queue": queue,
         "priority": standing.priority,
+        "ahead_granted": standing.ahead_granted,
         "ahead_higher_priority": standing.ahead_priority,
         "ahead_same_priority": standing.ahead_flow,
         "of_this_priority": standing.waiting_priority,
@@ -409,14 +411,19 @@ def _of_ready(
             f"free for it; {slots} take them, {ahead} before it"
         )
         return reason("grant_window", text, since=since, detail=detail)
-    if ahead:
-        text = (
-            f"in queue {queue} behind {standing.ahead_priority} of higher priority and {standing.ahead_flow} of its "
-            f"own priority {standing.priority}; {slots} take them"
+    change = "more slots or workers, or a higher priority"
+    before = [_count(standing.ahead_granted, "granted write")] if standing.ahead_granted else []
+    if by_priority:
+        before.append(
+            f"{standing.ahead_priority} of higher priority and {standing.ahead_flow} of its own priority "
+            f"{standing.priority}"
         )
+    elif before:
+        change = "more slots or workers"
+    if before:
+        text = f"in queue {queue} behind {', '.join(before)}; {slots} take them"
     else:
         text = f"next in queue {queue} (priority {standing.priority}); {slots} are busy with other steps"
-    change = "more slots or workers, or a higher priority"
     return reason("behind" if ahead else "workers_full", text, since=since, to_change=change, detail=detail)
 
 

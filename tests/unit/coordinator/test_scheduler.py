@@ -251,7 +251,7 @@ def test_a_write_that_could_not_be_started_goes_before_one_that_would_need_a_gra
     machine, made = Machine(plan), scheduler(a=1)
     rivals = backlog_of_writes(made, "rival", priority=9)
     made.push(ready(machine, plan, "back"), "default", 0, in_front=True)
-    assert made.standing(key_of(rivals[0])).ahead_priority == 1
+    assert made.standing(key_of(rivals[0])).ahead_granted == 1
     assert assigned(made) == {"a": ["back"]}
 
 

@@ -67,6 +67,24 @@ async def test_a_step_behind_others_counts_them_by_priority(tmp_path):
         assert reason.to_change == "more slots or workers, or a higher priority"
 
 
+async def test_writes_that_had_their_turn_are_counted_once_whatever_their_priority(tmp_path):
+    async with running(tmp_path, {"plan": make_plan([Seg(effect="write")])}, behave=never, capacity=1) as rig:
+        await started(rig)
+        ids = [await started(rig, priority=priority) for priority in (1, 5, 9, 9, 5)]
+        leader = rig.engine.leader
+        for key in leader.scheduler.waiting_keys()[:3]:
+            leader.dispatching.push(leader.scheduler.withdraw(key), again=True)
+        reasons = [await only(rig, id) for id in ids]
+        assert [reason.text.partition(";")[0] for reason in reasons] == [
+            "next in queue default (priority 1)",
+            "in queue default behind 1 granted write",
+            "in queue default behind 2 granted writes",
+            "in queue default behind 3 granted writes",
+            "in queue default behind 3 granted writes, 1 of higher priority and 0 of its own priority 5",
+        ]
+        assert reasons[3].to_change == "more slots or workers"
+
+
 async def test_the_next_one_waits_for_a_slot(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=never, capacity=1) as rig:
         await started(rig)
