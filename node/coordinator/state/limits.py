@@ -68,7 +68,7 @@ class SignerLimits(Struct, array_like=True, frozen=True, kw_only=True):
 class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside `apply`, so they are replicated: changed by the command Configure only."""
 
-    write_window: int = 64  # write attempts granted ahead of free slots: what a crash can leave in doubt
+    write_window: int = 64  # writes granted ahead of free slots: in doubt after a crash, as those with a slot
     runner_kills_max: int = 3  # a task that kills its runner this often fails
     dedupe_keep_s: float = 86_400.0  # an idempotency key is known for so long: who repeats later starts anew
     dedupe_keys_max: int = 1_000_000  # per tenant; about 250 bytes each
