@@ -11,7 +11,8 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from node.coordinator.leader.scheduler import Scheduler, Worker
+from node.coordinator.leader.scheduler import Scheduler
+from node.coordinator.leader.workers import Worker
 from node.coordinator.operations import QueueDemand
 
 LOOK_S: Final = 1.0

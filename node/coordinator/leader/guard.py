@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.coordinator.engine import is_trial
-from node.coordinator.leader.scheduler import Worker, key_of
+from node.coordinator.leader.scheduler import key_of
+from node.coordinator.leader.workers import Worker
 from node.coordinator.operations import BreakerState, BreakerView
 from node.coordinator.run import commands as c
 from node.coordinator.state.breakers import (

@@ -29,10 +29,11 @@ from node.coordinator.leader.guard import Guard
 from node.coordinator.leader.hedges import Hedging
 from node.coordinator.leader.proposals import Log, Proposing, Receipt
 from node.coordinator.leader.reports import Reporting
-from node.coordinator.leader.scheduler import Scheduler, Worker, Workers, is_current, key_of
+from node.coordinator.leader.scheduler import Scheduler, is_current, key_of
 from node.coordinator.leader.takeover import TakeOver
 from node.coordinator.leader.waits import WaitingClients
 from node.coordinator.leader.why import LeaderView
+from node.coordinator.leader.workers import Worker, Workers
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding

@@ -12,10 +12,7 @@ Attempts of one queue that ask for the same labels wait in one lane. What a work
 5. Within a flow first in, first out. Others than writes that could not be started come back in front of their priority.
 
 Each hand-out costs the logarithm of the number of lanes and flows, however much waits. docs/adr/0013-flow.md says why.
-
-A label is asked for with `name: value`, and preferred with `prefer:name: value`: of the workers that fit, those with
-most of the preferred labels are taken first, and of these the one with most room. But a task that is known to take less
-than its way to another node stays on the leader's own while little is to be done there.
+workers.py tells who gets it.
 
 Nothing here is durable, and nothing needs to be: the state says which attempts are ACTIVE, workers say which they run.
 """
@@ -25,11 +22,9 @@ from __future__ import annotations
 import heapq
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import Final, Protocol
 
 from msgspec import Struct
 
-from node.coordinator.leader.ahead import Window
 from node.coordinator.leader.lanes import (
     IDLE_LANES_MAX,
     PREFER,
@@ -42,16 +37,9 @@ from node.coordinator.leader.lanes import (
     Rank,
     Waiting,
 )
+from node.coordinator.leader.workers import Candidates, Worker
 from node.coordinator.state.effects import Ready
-from node.coordinator.state.state import Attempt, AttemptKey, Stage
-from node.worker.means import Means
-from node.worker.messages import TaskFrame
-
-SHORT_S: Final = 0.0002
-"""What sending a task to another node, and its report back, takes of all processors together: a task that takes less
-stays here."""
-NEAR_WORK_S: Final = 0.004
-"""… while so much is to be done here for each slot. It waits no longer than it would be under way."""
+from node.coordinator.state.state import AttemptKey, Stage
 
 
 class WaitingReason(Struct, frozen=True, kw_only=True):
@@ -87,21 +75,6 @@ class Standing(Struct, frozen=True, kw_only=True):
     without_walls: dict[str, str] = {}  # workers that would take it otherwise, and what each one lacks
 
 
-class Workers(Protocol):
-    """Where tasks go: a pool of runners here, or a link to another node's."""
-
-    def submit(self, tasks: list[TaskFrame]) -> None:
-        """Run these. Each ends in exactly one outcome, given to the coordinator."""
-        ...
-
-    def cancel(
-        self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
-    ) -> None:
-        """Stop this attempt; its outcome still comes. Nothing if it is unknown. `gently`: it may run to its end rather
-        than take its runner with it."""
-        ...
-
-
 def labels_of(labels: Mapping[str, str]) -> tuple[Labels, Labels]:
     """(required, preferred) of the labels in a step's policy."""
     if not labels:
@@ -135,146 +108,6 @@ def is_current(ready: Ready) -> bool:
         and not ready.execution.ending
         and not ready.execution.status
     )
-
-
-class Worker:
-    """Somebody with runner slots. `capacity`: how many attempts it takes at once (its credits); `window`: how many of
-    these it is given, as it orders nothing."""
-
-    __slots__ = (
-        "busy",
-        "capacity",
-        "handed",
-        "id",
-        "is_near",
-        "labels",
-        "left",
-        "means",
-        "queues",
-        "reserved",
-        "running",
-        "sink",
-        "slots",
-        "stopping",
-        "votes",
-        "waiting",
-        "window",
-        "work_s",
-    )
-
-    def __init__(
-        self,
-        id: str,
-        sink: Workers,
-        capacity: int,
-        queues: frozenset[str] | None,
-        labels: Mapping[str, str] | None = None,
-        window: Window | None = None,
-    ) -> None:
-        self.id = id
-        self.sink = sink
-        self.capacity = capacity
-        self.queues = queues  # None: all
-        self.labels = dict(labels or {})
-        self.means: Means | None = None
-        self.running: dict[AttemptKey, Ready] = {}
-        self.reserved: dict[AttemptKey, None] = {}  # grants asked for: they will need a slot
-        self.window = window  # None: all that it takes
-        self.stopping: dict[AttemptKey, bool] = {}  # of these: what is to stop -> whether it was asked gently
-        self.handed: dict[AttemptKey, tuple[float, float]] = {}
-        """(when, how much work it is likely to be), of what it was given by `assign`."""
-        self.work_s = 0.0  # the latter together
-        self.waiting: dict[AttemptKey, tuple[str, float]] = {}
-        """(for which store, when that was heard), of those that wait: they are ahead of nothing, and in no window."""
-        self.is_near = False  # it is on this node: nothing that goes there takes a link
-        self.left = 0  # what `free` was, less what it was given since: while attempts are handed out
-        self.slots = 1  # runners
-        self.busy: float | None = None  # how many of them, in the mean; None: it does not tell
-        self.votes = False  # may vote: it is here for more than its runners
-
-    @property
-    def room(self) -> int:
-        """How many it is given at once."""
-        if self.window is not None and self.window.size < self.capacity:
-            return int(self.window.size)
-        return self.capacity
-
-    @property
-    def free(self) -> int:
-        """How many more it is given now."""
-        room = self.capacity
-        if self.window is not None and self.window.size < room:
-            room = int(self.window.size)
-            if self.waiting:
-                room = min(room + len(self.waiting), self.capacity)
-        return room - len(self.running) - len(self.reserved)
-
-    def accepts(self, queue: str, required: Labels = ()) -> bool:
-        """May attempts of this queue that ask for these labels go here?"""
-        if self.queues is not None and queue not in self.queues:
-            return False
-        return not required or all(
-            self.has_walls if label == WALLS else self.labels.get(label[0]) == label[1] for label in required
-        )
-
-    @property
-    def has_walls(self) -> bool:
-        """Can it put steps behind them?"""
-        return self.means is not None and self.means.has_walls
-
-    @property
-    def why_no_walls(self) -> str:
-        """What it lacks for that, if anything."""
-        if self.has_walls:
-            return ""
-        return (self.means.why_no_walls if self.means is not None else "") or "its release knows no walls"
-
-    def liking(self, preferred: Labels) -> int:
-        """How many of the preferred labels it has."""
-        return sum(self.labels.get(name) == value for name, value in preferred)
-
-
-class _Candidates:
-    """Workers that take a lane's attempts, best first, with what they had left when they were put there."""
-
-    __slots__ = ("_heap", "_near")
-
-    def __init__(self, workers: list[Worker], lane: LaneKey) -> None:
-        queue, required, preferred = lane
-        self._heap = [
-            (-worker.liking(preferred), -worker.left, number, worker)
-            for number, worker in enumerate(workers)
-            if worker.accepts(queue, required)
-        ]
-        heapq.heapify(self._heap)
-        self._near: Worker | None = None
-        """The one on this node, if none is liked better and it has nothing of unknown length from another leader."""
-        for liking, _, _, worker in self._heap:
-            if worker.is_near and liking == self._heap[0][0] and len(worker.handed) == len(worker.running):
-                self._near = worker
-
-    def best(self, attempt: Attempt, cost_s: float) -> Worker | None:
-        """Who gets this one, which is likely to take so long; None when nobody has room."""
-        near = self._near
-        if (
-            near is not None
-            and near.left
-            and cost_s <= SHORT_S
-            and near.work_s + cost_s <= NEAR_WORK_S * near.slots
-            and not (attempt.failures or attempt.lost)  # else it may be the node that it fails for
-        ):
-            return near
-        heap = self._heap
-        while heap:
-            liking, busy, number, worker = heap[0]
-            left = worker.left
-            if not left:
-                heapq.heappop(heap)
-            elif left == -busy:
-                return worker
-            else:
-                heapq.heapreplace(heap, (liking, -left, number, worker))
-        return None
 
 
 class Scheduler:
@@ -551,7 +384,7 @@ class Scheduler:
             if worker.left > 0:
                 free.append(worker)
         horizon = now - self._aging_s
-        candidates: dict[LaneKey, _Candidates] = {}
+        candidates: dict[LaneKey, Candidates] = {}
         order = self._in_order(self._open_lanes(), horizon) if free else []
         last_turn = self._turn + count_max if count_max is not None else -1
         while order and self._turn != last_turn:
@@ -577,7 +410,7 @@ class Scheduler:
                 continue
             found = candidates.get(lane.key)
             if found is None:
-                found = candidates[lane.key] = _Candidates(free, lane.key)
+                found = candidates[lane.key] = Candidates(free, lane.key)
             cost_s = ready.program.costs_s[ready.attempt.segment]
             best = found.best(ready.attempt, cost_s)
             if best is None:

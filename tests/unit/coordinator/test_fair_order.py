@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.coordinator.leader.scheduler import Scheduler, Worker, key_of, labels_of
+from node.coordinator.leader.scheduler import Scheduler, key_of, labels_of
+from node.coordinator.leader.workers import Worker
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
 from node.coordinator.state.effects import Ready

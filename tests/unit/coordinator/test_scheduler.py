@@ -6,8 +6,9 @@ import time
 
 import pytest
 
-from node.coordinator.leader.scheduler import NEAR_WORK_S, SHORT_S, Scheduler, Worker, key_of, labels_of
+from node.coordinator.leader.scheduler import Scheduler, key_of, labels_of
 from node.coordinator.leader.timers import TimerWheel
+from node.coordinator.leader.workers import NEAR_WORK_S, SHORT_S, Worker
 from node.coordinator.state.effects import Ready, TimerKey
 from node.coordinator.state.program import OVERHEAD_S
 from node.coordinator.state.state import Stage
