@@ -33,7 +33,7 @@ BROKEN = {  # what a node does wrong -> the run that must see it, and whose verd
     "lost-tail": ("--nodes 3 --faults kill-all --time 12 --workloads executions", "executions"),
     "early-acknowledgement": ("--nodes 1 --faults kill-all --time 12 --workloads executions", "executions"),
     "applied-twice": ("--nodes 3 --faults none --time 8 --workloads executions", "replicas"),
-    "late-mark": ("--nodes 3 --faults kill-leader --time 25 --workloads schedules", "schedules"),
+    "late-mark": ("--nodes 3 --faults kill-leader --time 50 --workloads schedules", "schedules"),
     "double-dispatch": ("--nodes 3 --faults pause-leader --time 25 --workloads effects", "effects"),
     "no-attempt-check": (
         "--nodes 1 --workers 1 --faults pause-random --time 25 --workloads effects",
