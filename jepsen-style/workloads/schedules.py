@@ -20,6 +20,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from lab.api import ApiFailed
+from lab.faults.disks import JUMP_S_MAX
 from lab.record import Unknown
 
 from workloads.base import Event, Run
@@ -37,8 +38,8 @@ from workloads.due_times import (
 )
 
 WAIT_S: Final = 60.0
-LIST_S: Final = 7200.0
-"""So far ahead a list has a due time in each minute."""
+LIST_S: Final = JUMP_S_MAX + 3600.0
+"""So far ahead a list has a due time in each minute. No wrong clock reaches its end, where it would be refused."""
 PATIENCE_S: Final = 15.0
 """Longer than nodes wait for a leader: they say whether it is done."""
 EARLY_S: Final = 0.05
@@ -226,7 +227,7 @@ class Schedules:
         """The log of each schedule against what was due, then the executions and payments against the logs."""
         wrong = [f"{e['key']}: {e['value']}: {e['error']}" for e in events if e["type"] == "refused"]
         wrong += [f"{e['key']}: {e['error']}" for e in events if e["type"] == "looked" and e["error"]]
-        wrong += _used_up_too_soon(events)
+        wrong += [f"{e['key']}: nothing is due any more" for e in events if e["type"] == "used_up"]
         found = lives(events)
         logs = {event["key"]: event["value"] for event in events if event["type"] == "log"}
         for name, log in logs.items():
@@ -258,19 +259,6 @@ def workflow() -> dict[str, Any]:
         {"id": "time", "type": "expression", "data": {"expression": "inputs.time"}},
     ]
     return {"language": 2, "nodes": nodes, "edges": [{"source": "pay", "target": "time"}]}
-
-
-def _used_up_too_soon(events: list[Event]) -> list[str]:
-    """Only a list has an end, and only clocks that were hours ahead reach it."""
-    clocks = walls(events)
-    return [
-        f"{event['key']}: nothing is due any more"
-        for event in events
-        if event["type"] == "used_up"
-        and not (
-            event["key"].startswith("list") and clocks.latest(0.0, event["at"]) >= clocks.began + LIST_S - 60
-        )
-    ]
 
 
 def _decided_once(name: str, found: list[Life], log: list[dict[str, Any]]) -> list[str]:

@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+from typing import Final
 
 from lab.faults.field import Field
 from lab.faults.processes import killed
+
+JUMP_S_MAX: Final = 7200.0
 
 
 async def clocks(field: Field) -> None:
     """Wall clocks jump by minutes and hours, or run 10 % too fast."""
     for host, shim in field.shims.items():
-        offset_s = field.rng.choice((0.0, -7200.0, 7200.0, 60.0, -60.0))
+        offset_s = field.rng.choice((0.0, -JUMP_S_MAX, JUMP_S_MAX, 60.0, -60.0))
         drift = field.rng.choice((0.0, 0.1))
         field.note(f"clock: node {host} {offset_s:+g} s, {drift:.0%} fast")
         shim.clock(offset_s=offset_s, drift=drift)
@@ -25,7 +28,7 @@ async def clocks(field: Field) -> None:
 async def clock_one(field: Field) -> None:
     """One voter's clock is wrong, often that of who leads: what the others' clocks show counts."""
     node = field.rng.choice([await field.leader(), field.rng.choice(field.nodes.voters)])
-    offset_s = field.rng.choice((-7200.0, 7200.0, 60.0, -60.0, 3.0, -3.0))
+    offset_s = field.rng.choice((-JUMP_S_MAX, JUMP_S_MAX, 60.0, -60.0, 3.0, -3.0))
     field.note(f"clock: node {node.host} alone {offset_s:+g} s")
     field.shims[node.host].clock(offset_s=offset_s)
     await field.hold()

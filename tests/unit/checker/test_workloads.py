@@ -100,16 +100,6 @@ def early_while_voting(voters: int, *, at: float, leader: int = 1) -> list[Event
     return [*scheduled(due(11, **RUN), due(71), changes=[seen], clocks=wrong_clocks(1)), *ran(11, at=9.0)]
 
 
-def used_up(name: str, *, ahead_s: float) -> list[Event]:
-    """A schedule has nothing coming, after all clocks have jumped."""
-    clocks = [{"type": "clock", "key": host, "value": [5.0, ahead_s, 0.0], "at": 80.0} for host in (1, 2, 3)]
-    return [
-        {"type": "wall", "value": MINUTE, "at": 0.0},
-        *clocks,
-        {"type": "used_up", "key": name, "at": 80.1},
-    ]
-
-
 def due(second: int, what: str = "skipped", **more: Any) -> dict[str, Any]:
     return {"what": what, "time": text_of(MINUTE + second), **more}
 
@@ -224,9 +214,7 @@ CANCELLED: list[Event] = [
         ),
         (Schedules, early_while_voting(1, at=8.0), ""),
         (Schedules, early_while_voting(1, at=8.0, leader=2), "ran 2.000 s early"),
-        (Schedules, used_up(LIST, ahead_s=7200.0), ""),
-        (Schedules, used_up(LIST, ahead_s=600.0), "nothing is due any more"),
-        (Schedules, used_up("each4.0", ahead_s=7200.0), "nothing is due any more"),
+        (Schedules, [{"type": "used_up", "key": LIST, "at": 80.1}], "nothing is due any more"),
         (Schedules, early_while_voting(2, at=8.0), "ran 2.000 s early"),
         (Schedules, early_while_voting(1, at=30.0), "ran 2.000 s early"),
         (
