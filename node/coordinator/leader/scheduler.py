@@ -62,6 +62,7 @@ class Standing(Struct, frozen=True, kw_only=True):
     labels: dict[str, str]
     priority: int
     flow: str
+    is_owed: bool  # a write that had its turn: its priority counts no more
     ahead_granted: int  # writes that had their turn, of whatever priority
     ahead_priority: int  # other attempts of a higher priority in the queue
     ahead_flow: int  # of its own flow and priority that came before it
@@ -560,6 +561,7 @@ class Scheduler:
             labels=dict(with_walls(required, False)),
             priority=entry.priority,
             flow=entry.account.key,
+            is_owed=entry.is_owed,
             ahead_granted=sum(not entry.is_owed or other.number < entry.number for other in owed),
             ahead_priority=0 if entry.is_owed else higher,
             ahead_flow=0 if entry.is_owed else self._ahead_in_flow(entry),

@@ -411,15 +411,13 @@ def _of_ready(
             f"free for it; {slots} take them, {ahead} before it"
         )
         return reason("grant_window", text, since=since, detail=detail)
-    change = "more slots or workers, or a higher priority"
+    change = "more slots or workers" + ("" if standing.is_owed else ", or a higher priority")
     before = [_count(standing.ahead_granted, "granted write")] if standing.ahead_granted else []
     if by_priority:
         before.append(
             f"{standing.ahead_priority} of higher priority and {standing.ahead_flow} of its own priority "
             f"{standing.priority}"
         )
-    elif before:
-        change = "more slots or workers"
     if before:
         text = f"in queue {queue} behind {', '.join(before)}; {slots} take them"
     else:

@@ -82,7 +82,7 @@ async def test_writes_that_had_their_turn_are_counted_once_whatever_their_priori
             "in queue default behind 3 granted writes",
             "in queue default behind 3 granted writes, 1 of higher priority and 0 of its own priority 5",
         ]
-        assert reasons[3].to_change == "more slots or workers"
+        assert ["priority" in reason.to_change for reason in reasons] == [False, False, False, True, True]
 
 
 async def test_the_next_one_waits_for_a_slot(tmp_path):
