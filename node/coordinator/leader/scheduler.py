@@ -12,7 +12,7 @@ Attempts of one queue that ask for the same labels wait in one lane. What a work
 5. Within a flow first in, first out. Others than writes that could not be started come back in front of their priority.
 
 Each hand-out costs the logarithm of the number of lanes and flows, however much waits. docs/adr/0013-flow.md says why.
-workers.py tells who gets it.
+workers.py tells who gets it; but while other lanes have work, a granted write goes where a slot was kept for it.
 
 Nothing here is durable, and nothing needs to be: the state says which attempts are ACTIVE, workers say which they run.
 """
