@@ -406,9 +406,14 @@ def _voter_changes(
     now: ClusterNow, memory: Memory, at: float, settings: AutopilotSettings, plan: _Plan
 ) -> Iterable[Action]:
     standings = memory.standings
-    if not plan.target:
-        return
     leaving = [seat for seat in plan.voters if seat.id not in plan.target and seat.id != now.leader_id]
+    spare = sorted(leaving, key=lambda seat: (not standings[seat.id].working, seat.id), reverse=True)
+    is_long_even = memory.even_since is not None and at - memory.even_since >= settings.even_after_s
+    is_too_many = len(plan.voters) > settings.voters or is_long_even
+    if not plan.target:  # all drain: an odd number of them keep their votes
+        if is_too_many:
+            yield from (Remove(seat.id) for seat in spare if _safe(plan, memory, without=seat))
+        return
     for seat in leaving:
         unwanted = not may_take_votes(seat) and _failing_for(seat, memory, at) >= settings.settle_s
         if (seat.id in plan.lost or unwanted) and _safe(plan, memory, without=seat):
@@ -424,9 +429,8 @@ def _voter_changes(
             if _heir_is_on_its_way(now, memory, at, settings, plan, seat):
                 continue
             yield Remove(seat.id)
-    too_many = len(plan.voters) > settings.voters
-    if too_many or (memory.even_since is not None and at - memory.even_since >= settings.even_after_s):
-        for seat in sorted(leaving, key=lambda seat: (not standings[seat.id].working, seat.id), reverse=True):
+    if is_too_many:
+        for seat in spare:
             if may_take_votes(seat) and _safe(plan, memory, without=seat):
                 yield Remove(seat.id)
 

@@ -230,6 +230,8 @@ EXAMPLES = 200 if os.environ.get("THAIYYAL_SOAK") else 15  # each takes a second
 
 @settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @example(voters=3, first=5, events=[("drain", "a", 0), ("drain", "b", 0)])
+@example(voters=3, first=3, events=[("drain", "c", 2), ("drain", "a", 0), ("drain", "b", 0)])
+@example(voters=5, first=5, events=[("drain", "e", 2), *[("drain", name, 0) for name in "abcd"]])
 @given(voters=st.sampled_from([1, 3, 3, 5]), first=st.sampled_from([1, 2, 3, 3, 4, 5, 6, 7]), events=story)
 def test_it_stays_above_quorum_and_comes_to_rest_where_it_should(
     voters: int, first: int, events: list[tuple[str, str, int]]
