@@ -13,6 +13,7 @@ Both of the first two mean something in one machine only, where all its processe
 from __future__ import annotations
 
 import time
+from functools import partial
 from typing import Final
 
 LOOK_S: Final = 1.0
@@ -20,8 +21,5 @@ LOOK_S: Final = 1.0
 
 awake: Final = time.monotonic
 wall: Final = time.time
-
-
-def elapsed() -> float:
-    """Seconds since the machine was started."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+elapsed: Final = partial(time.clock_gettime, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+"""Seconds since the machine was started. Only Linux has the first name, and commands import this elsewhere too."""
