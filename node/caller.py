@@ -67,6 +67,10 @@ class Caller(Known, frozen=True, array_like=True, gc=False):
     """Unix seconds at which an issuer has said role and groups: of two logins of a person the later one knows more."""
     signers: tuple[str, ...] | None = None
     """Who has signed the workflow that this call registers (node/features/workflows); None: it registers none."""
+    reason: str = ""
+    """Why they look at marked data: it is in the record of what they have seen."""
+    wants_masks: bool = False
+    """They ask for masks, also where they may see the values."""
 
     def as_logged(self) -> Known:
         """As the log has it."""

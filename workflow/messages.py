@@ -74,6 +74,42 @@ class Ask(Struct, frozen=True, array_like=True):
     deputies: tuple[str, ...] = ()  # who may answer too after `escalate_s`; (): nobody
 
 
+BUILT_IN_CLASSES: Final = ("health", "payment", "personal")
+
+
+class Marks(Struct, frozen=True, array_like=True):
+    """What a workflow says of the people in its values. Classes are sorted."""
+
+    subjects: tuple[str, ...] = ()  # expressions of `inputs`; `context` is the same
+    inputs: dict[str, tuple[str, ...]] = {}  # by name; "*": of every input
+    steps: dict[
+        str, tuple[str, ...]
+    ] = {}  # by id: what a step brings in, also by the signal that it waits for
+    hosts: dict[str, str] = {}  # by id: where a step sends something marked to, if the host is written out
+
+
+class NewKey(Struct, frozen=True, array_like=True, gc=False):
+    """A row of keys, from whoever has sealed the first values under it."""
+
+    id: bytes
+    seed: bytes
+    subjects: bytes = b""  # digests, joined
+    classes: tuple[str, ...] = ()
+    uploads: tuple[bytes, ...] = ()  # payloads that its values came as
+
+    def __repr__(self) -> str:
+        return f"NewKey({self.id.hex()})"
+
+
+class Marked(Struct, frozen=True, array_like=True):
+    """What a task has done with marked values, where the rows of its execution do not say so yet."""
+
+    classes: tuple[str, ...] = ()  # that it has sealed with
+    hosts: tuple[str, ...] = ()  # that it has sent them to
+    items: list[tuple[bytes, bytes]] = []  # (row, subjects) of the items of its loop
+    seed: bytes = b""  # for an execution that has no row, and is about to start one that has
+
+
 class Wait(Struct, frozen=True, array_like=True):
     """A step that cannot go on before something outside happens."""
 
@@ -84,6 +120,7 @@ class Wait(Struct, frozen=True, array_like=True):
     name: str | None = None
     data: bytes | None = None
     ask: Ask | None = None  # of an approval; in the log from feature level 6 on
+    key: NewKey | None = None  # of the execution that it starts; from feature level 8 on
 
 
 class Spawn(Struct, frozen=True, array_like=True):
@@ -129,6 +166,7 @@ class SegmentResult(Struct, frozen=True, array_like=True):
     retry_after_s: int = (
         0  # with `error`: no sooner, says whoever refused; in the log from feature level 2 on
     )
+    marked: Marked | None = None  # from feature level 8 on
 
 
 class Edge(Struct, frozen=True, array_like=True):
@@ -250,3 +288,4 @@ class ControlPlan(Struct, frozen=True, array_like=True):
     deciders: dict[
         int, Deciders
     ] = {}  # by step: approvals that ask for more than one decision; from level 5 on
+    marks: Marks | None = None  # None: it has no `class` and no `subject`; from level 8 on

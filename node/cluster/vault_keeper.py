@@ -41,9 +41,11 @@ SECRET_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,99}")
 SECRET_CHARS_MIN: Final = 6
 """A shorter one could not be told from ordinary text, and is guessed quickly."""
 SECRET_BYTES_MAX: Final = 64 * 1024
+_KEY_IDS: Final = 0xFF000000  # what begins higher is marked (node/values/marked.py)
 _STALE_S: Final = 5.0
 """A node without a replica looks again after so long whether a tenant's values are sealed."""
 
+_CLASS_KEY: Final[tuple[RowKind, str]] = ("classes", "key")
 _LINK_KEY: Final = "key of links"
 """A secret of no tenant. One that is not sealed is as long as the key."""
 
@@ -103,6 +105,7 @@ class VaultKeeper(VaultRows):
         self.encrypts = encrypts
         self._rng = rng or random.SystemRandom()
         self._keys: dict[str, _Opened] = {}
+        self._class_keys: dict[str, bytes] = {}
         self._making: dict[str, asyncio.Lock] = {}
 
     # ---- data keys --------------------------------------------------------------------------------------------
@@ -165,7 +168,7 @@ class VaultKeeper(VaultRows):
         """From here on the tenant's values are sealed under a new key; the older ones stay, to open with. Its id."""
         first = self.keys(tenant) is None
         # of two nodes that make the first key of a tenant at once, one must win: it marks what is compared
-        name = "00" * KEY_ID_BYTES if first else self._rng.randbytes(KEY_ID_BYTES).hex()
+        name = "00" * KEY_ID_BYTES if first else f"{self._rng.randrange(1, _KEY_IDS):08x}"
         value = self._wrap(tenant, "key", name, self._rng.randbytes(KEY_BYTES))
         try:
             await self._put(PutCall(tenant, "key", name, value, b""))
@@ -174,6 +177,37 @@ class VaultKeeper(VaultRows):
                 raise
         await self.catch_up(tenant)
         return name
+
+    # ---- the key of classes -----------------------------------------------------------------------------------
+
+    def has_class_key(self, tenant: str) -> bool:
+        """Has the tenant ever marked something, as far as is known here?"""
+        return _CLASS_KEY in self._known(tenant)[1]
+
+    def class_key(self, tenant: str) -> bytes | None:
+        """What every marked value of the tenant needs; None: it has none. Raises KeyMissing."""
+        row = self._known(tenant)[1].get(_CLASS_KEY)
+        if row is None:
+            return None
+        if tenant not in self._class_keys:  # it never changes
+            self._class_keys[tenant] = self._unwrap(tenant, *_CLASS_KEY, row.value)
+        return self._class_keys[tenant]
+
+    async def ready_class_key(self, tenant: str) -> bytes:
+        """The same, made if there is none; the cluster has feature level 8. Raises RequestInvalid without a master
+        key, KeyMissing, Unavailable."""
+        while (key := self.class_key(tenant)) is None:
+            with acting_as(None):  # whoever is served now has not asked for it
+                await self.catch_up(tenant)
+                if self.has_class_key(tenant):
+                    continue
+                if self._masters is None:
+                    text = f"what has a `class` or a `subject` is sealed, and {_NO_MASTER}"
+                    raise RequestInvalid(text, code="master_key_needed", status=409)
+                value = self._wrap(tenant, *_CLASS_KEY, self._rng.randbytes(KEY_BYTES))
+                with contextlib.suppress(Conflict):  # another node was faster
+                    await self._put(PutCall(tenant, *_CLASS_KEY, value, b""))
+        return key
 
     # ---- secrets ----------------------------------------------------------------------------------------------
 
@@ -200,7 +234,7 @@ class VaultKeeper(VaultRows):
         return [
             SecretView(name, row.created_at, row.changed_at, links.get(name))
             for (kind, name), row in sorted(rows.items(), key=lambda each: each[0][1])
-            if kind != "key"
+            if kind in ("secret", "link")
         ]
 
     def secrets(self, tenant: str, names: Iterable[str]) -> dict[str, str]:

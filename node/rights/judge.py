@@ -24,7 +24,7 @@ _NOWHERE: Final = "0.0.0.0"  # noqa: S104 - of a call that came over no network
 
 
 class Thing(NamedTuple):
-    """What something is done to. `kind`: Workflow (with its executions), Secret, Queue, Tenant, Cluster."""
+    """What something is done to. `kind`: Workflow (with its executions), Secret, Class, Queue, Tenant, Cluster."""
 
     kind: str
     name: str = ""
@@ -198,7 +198,11 @@ def _required(policy: Any) -> Iterator[Any]:
 
 def _things_in(policy: Any) -> Iterator[Thing]:
     for part in parts_of(policy):
-        if isinstance(part, dict) and part.get("type") in ("Workflow", "Secret", "Queue") and "id" in part:
+        if (
+            isinstance(part, dict)
+            and part.get("type") in ("Workflow", "Secret", "Class", "Queue")
+            and "id" in part
+        ):
             yield Thing(part["type"], part["id"])
 
 
@@ -221,7 +225,9 @@ def _question(
     if role in ROLES:
         parents.append({"type": "Role", "id": role})
     tenant = {"type": "Tenant", "id": caller.tenant}
-    above = {"Workflow": [tenant], "Secret": [tenant], "Queue": [_CLUSTER_ENTITY]}.get(thing.kind, [])
+    above = {"Workflow": [tenant], "Secret": [tenant], "Class": [tenant], "Queue": [_CLUSTER_ENTITY]}.get(
+        thing.kind, []
+    )
     what = {"type": thing.kind, "id": thing.name or (caller.tenant if thing.kind == "Tenant" else "")}
     attributes = {"name": name, "login": caller.method, "everywhere": caller.everywhere}
     entities = [*_ROLE_ENTITIES, _entity(who, parents, attributes), _entity(what, above)]

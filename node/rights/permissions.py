@@ -15,7 +15,9 @@ from node.caller import Caller
 
 ROLES: Final = ("guest", "viewer", "operator", "author", "admin")
 """A guest gets in, and may do what rules permit (rules.py)."""
-_HEIGHTS: Final = {role: place for place, role in enumerate(ROLES)}
+BY_RULE: Final = "a rule"
+"""In the place of the role for what no role may do."""
+_HEIGHTS: Final = {role: place for place, role in enumerate((*ROLES, BY_RULE))}
 
 
 class Permission(StrEnum):
@@ -30,6 +32,10 @@ class Permission(StrEnum):
     WRITE = "workflows:write"
     ACCESS = "access:manage"
     AUDIT = "audit:read"
+    DATA_READ = "data:read"
+    DATA_HELD = "data:held"
+    DATA = "data:manage"
+    DATA_ERASE = "data:erase"
     CLUSTER = "cluster:read"
     CLUSTER_OPERATE = "cluster:operate"
     CLUSTER_ADMIN = "cluster:admin"
@@ -64,6 +70,12 @@ RULES: Final[dict[Permission, Rule]] = {
     ),
     Permission.ACCESS: Rule("admin", "make, list and revoke the tenant's API tokens"),
     Permission.AUDIT: Rule("admin", "read the audit log"),
+    Permission.DATA_READ: Rule("admin", "see the values of a class of data, where others see a mask"),
+    Permission.DATA_HELD: Rule(BY_RULE, "see data that would be erased but for a hold"),
+    Permission.DATA: Rule(
+        "admin", "find and export a person's data, see who has read it; classes, marks and holds"
+    ),
+    Permission.DATA_ERASE: Rule("admin", "erase a person's data"),
     Permission.CLUSTER: Rule("viewer", "nodes, queues, figures, metrics", everywhere=True),
     Permission.CLUSTER_OPERATE: Rule(
         "operator", "pause queues; drain and pause nodes; move leadership", everywhere=True

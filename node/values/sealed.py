@@ -12,7 +12,8 @@ in clear the phrases of it that a coordinator looks for, and a letter code that 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from itertools import groupby
 from typing import Final
 
 from node.values.references import MARK, elements, replaced, specimen, text_element, text_of_element
@@ -27,7 +28,8 @@ _BODY_BYTES_MIN: Final = 40  # so that no number (9 bytes, any of them) looks li
 TEXT_MARK: Final = "⟦sealed:"
 _TEXT: Final = re.compile(r"⟦sealed:(?:([a-p]{16})\.([A-Za-z0-9_-]*)(?:\|[^⟧]*)?⟧|[^⟧]*⟧?)")
 TEXT_MARK_BYTES: Final = TEXT_MARK.encode()
-_CANNOT: Final = "(sealed text)"
+_RUN: Final = re.compile(r"(?:⟦sealed:[^⟧]*⟧?)+")
+CANNOT: Final = "(sealed text)"
 
 
 def extension(body: bytes) -> bytes:
@@ -99,12 +101,25 @@ def sealed_text(likeness: str, token: str, phrases: list[str]) -> str:
     return f"{TEXT_MARK}{likeness}.{token}{shown}⟧"
 
 
-def texts_replaced(text: str, by: Callable[[str], str | None]) -> str:
-    """With something else in the place of each sealed text, given its token. One that was cut, or that `by` cannot
-    open (None), is said to be sealed."""
+def rewritten_texts(
+    text: str, by: Callable[[Sequence[str]], str | None], *, key: Callable[[str], object]
+) -> str:
+    """With something else in the place of each sealed text, given the tokens of its pieces: neighbours with the same
+    `key`. None leaves it as it is. A piece that was cut is said to be sealed."""
     if TEXT_MARK not in text:
         return text
-    return _TEXT.sub(lambda found: (by(found[2]) if found[2] else None) or _CANNOT, text)
+
+    def replaced_run(run: re.Match[str]) -> str:
+        parts = []
+        for (is_whole, _), group in groupby(
+            _TEXT.finditer(run[0]), lambda piece: (bool(piece[2]), key(piece[2] or ""))
+        ):
+            pieces = list(group)
+            new = by([piece[2] for piece in pieces]) if is_whole else CANNOT
+            parts.append("".join([piece[0] for piece in pieces]) if new is None else new)
+        return "".join(parts)
+
+    return _RUN.sub(replaced_run, text)
 
 
 def tokens_in(text: str) -> list[str]:
@@ -115,3 +130,8 @@ def tokens_in(text: str) -> list[str]:
 def likeness(text: str) -> str:
     """What stays of sealed texts where errors are compared."""
     return _TEXT.sub(lambda found: found[1] or "", text) if TEXT_MARK in text else text
+
+
+def without_texts(text: str) -> str:
+    """For who can open none of them."""
+    return _RUN.sub(CANNOT, text) if TEXT_MARK in text else text

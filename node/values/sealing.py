@@ -18,10 +18,11 @@ import binascii
 import hmac
 from collections.abc import Callable, Sequence
 from itertools import count
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from msgspec import Struct
 
+from node.values.marked import HEAD_BYTES, MARKED, TOKEN_MARK, token_bytes
 from node.values.references import (
     MARK,
     array_of,
@@ -32,7 +33,7 @@ from node.values.references import (
     reference_of,
     specimen,
 )
-from node.values.sealed import SEAL_MARK, body_of, extension, rewritten, sealed_text, texts_replaced
+from node.values.sealed import CANNOT, SEAL_MARK, body_of, extension, rewritten, rewritten_texts, sealed_text
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -42,8 +43,7 @@ KEY_ID_BYTES: Final = 4
 SALT_BYTES: Final = 12
 _COUNTER_BYTES: Final = 8
 _BEGIN: Final = KEY_ID_BYTES + SALT_BYTES + _COUNTER_BYTES
-_TEXT_PIECE_BYTES: Final = 300
-"""Of an error text in one piece: sealed, it fits into what lists show (500 characters)."""
+_WHOSE_CHARS: Final = 20  # of a token: its data key and most of its salt
 _OPENERS_MAX: Final = 4096  # derived keys remembered; one for each process that has sealed
 
 
@@ -73,7 +73,68 @@ class TenantKeys(Struct, frozen=True):
         return Sealer(self.keys, self.current, salt, self.tenant)
 
 
-class Sealer:
+class Seals:
+    """What is the same under every kind of key: a tenant's (`Sealer`), or those of classes (class_keys.py)."""
+
+    text_piece_bytes: ClassVar[int] = 300
+    """Of an error text in one piece: sealed, it fits into what lists show (500 characters)."""
+    _first: bytes
+    """The key of what is compared."""
+
+    def _sealed(self, plain: bytes, head: bytes) -> bytes:
+        raise NotImplementedError
+
+    def seal(self, value: bytes) -> bytes:
+        """The sealed value of an encoded one. References stay outside: whoever keeps payloads must see them."""
+        if SEAL_MARK in value and body_of(value) is not None:
+            return value
+        if MARK in value:
+            fields, items = fields_of(value), items_of(value)
+            if fields is not None:
+                return self.seal_fields(fields)
+            if items is not None:
+                return array_of([self.seal(item) for item in items])
+            if reference_of(value) is not None:
+                return value
+        head = bytes((specimen(head_of(value))[0],)) + SEAL_MARK
+        return extension(head + self._sealed(value, head))
+
+    def seal_fields(self, fields: Sequence[tuple[bytes, bytes]]) -> bytes:
+        """An object of these fields (encoded name, encoded value), whose names stay readable."""
+        return object_of([(name, self.seal(value)) for name, value in fields])
+
+    def seal_text(self, text: str, *, phrases: Sequence[str] = (), like: Callable[[str], str] = str) -> str:
+        """An error text that shows nothing but those of `phrases` that are in it. Texts for which `like` gives the
+        same have the same likeness."""
+        if not text:
+            return text
+        shown = [phrase for phrase in phrases if phrase and phrase in text]
+        digest = self._hmac(b"error", like(text).encode("utf-8", "replace"))[:8].hex()
+        letters = digest.translate(_LETTERS)
+        data = text.encode("utf-8", "replace")
+        pieces = []
+        for at in range(0, len(data), self.text_piece_bytes):
+            token = self._sealed(data[at : at + self.text_piece_bytes], b"text")
+            pieces.append(sealed_text(letters, base64.urlsafe_b64encode(token).decode().rstrip("="), shown))
+            shown = []
+        return "".join(pieces)
+
+    # ---- what is compared and never read ----------------------------------------------------------------------
+
+    def mark(self, purpose: str, text: str) -> str:
+        """Stands for a text: the same for the same one, and tells nothing of it."""
+        digest = self._hmac(purpose.encode(), text.encode("utf-8", "surrogatepass"))
+        return "~" + base64.urlsafe_b64encode(digest[:18]).decode()
+
+    def digest(self, data: bytes) -> bytes:
+        """Of a whole request."""
+        return self._hmac(b"request", data)[:16]
+
+    def _hmac(self, purpose: bytes, data: bytes) -> bytes:
+        return hmac.digest(self._first, b"thaiyyal " + purpose + b"\0" + data, "sha256")
+
+
+class Sealer(Seals):
     """Seals and opens for one tenant. Methods may be called by several threads."""
 
     def __init__(self, keys: Sequence[DataKey], current: bytes, salt: bytes, tenant: str = "default") -> None:
@@ -95,33 +156,15 @@ class Sealer:
 
     # ---- values -----------------------------------------------------------------------------------------------
 
-    def seal(self, value: bytes) -> bytes:
-        """The sealed value of an encoded one. References stay outside: whoever keeps payloads must see them."""
-        if SEAL_MARK in value and body_of(value) is not None:
-            return value
-        if MARK in value:
-            fields, items = fields_of(value), items_of(value)
-            if fields is not None:
-                return self.seal_fields(fields)
-            if items is not None:
-                return array_of([self.seal(item) for item in items])
-            if reference_of(value) is not None:
-                return value
-        head = bytes((specimen(head_of(value))[0],)) + SEAL_MARK
-        return extension(head + self._sealed(value, head))
-
-    def seal_fields(self, fields: Sequence[tuple[bytes, bytes]]) -> bytes:
-        """An object of these fields (encoded name, encoded value), whose names stay readable."""
-        return object_of([(name, self.seal(value)) for name, value in fields])
-
     def open(self, value: bytes) -> bytes:
-        """The encoded value with everything in it opened. Raises SealBroken, ReferenceInvalid."""
+        """The encoded value with all in it opened that is not marked. Raises SealBroken, ReferenceInvalid."""
         body = body_of(value)  # the usual value is sealed as a whole
         return rewritten(value, self._open_body, self.open_text) if body is None else self._open_body(body)
 
     def _open_body(self, body: bytes) -> bytes:
-        head = body[: 1 + len(SEAL_MARK)]
-        return self._opened(body[len(head) :], head)
+        if body.startswith(MARKED, HEAD_BYTES):
+            return extension(body)
+        return self._opened(body[HEAD_BYTES:], body[:HEAD_BYTES])
 
     def _sealed(self, plain: bytes, head: bytes) -> bytes:
         number = next(self._numbers).to_bytes(_COUNTER_BYTES, "big")
@@ -151,25 +194,9 @@ class Sealer:
 
     # ---- texts ------------------------------------------------------------------------------------------------
 
-    def seal_text(self, text: str, *, phrases: Sequence[str] = (), like: Callable[[str], str] = str) -> str:
-        """An error text that shows nothing but those of `phrases` that are in it. Texts for which `like` gives the
-        same have the same likeness."""
-        if not text:
-            return text
-        shown = [phrase for phrase in phrases if phrase and phrase in text]
-        digest = self._hmac(b"error", like(text).encode("utf-8", "replace"))[:8].hex()
-        letters = digest.translate(_LETTERS)
-        data = text.encode("utf-8", "replace")
-        pieces = []
-        for at in range(0, len(data), _TEXT_PIECE_BYTES):
-            token = self._sealed(data[at : at + _TEXT_PIECE_BYTES], b"text")
-            pieces.append(sealed_text(letters, base64.urlsafe_b64encode(token).decode().rstrip("="), shown))
-            shown = []
-        return "".join(pieces)
-
     def open_text(self, text: str) -> str:
         """With the sealed texts in it opened, as far as they are whole."""
-        return texts_replaced(text, self._open_token)
+        return rewritten_texts(text, self._open_tokens, key=lambda token: token[:_WHOSE_CHARS])
 
     def knows(self, token: str) -> bool:
         """Is the data key of a sealed text here? Of one that only looks sealed there is none."""
@@ -178,26 +205,15 @@ class Sealer:
         except binascii.Error:
             return False
 
-    def _open_token(self, token: str) -> str | None:
-        try:
-            sealed = base64.urlsafe_b64decode(token + "=" * (-len(token) % 4))
-            return self._opened(sealed, b"text").decode("utf-8", "replace")
-        except (SealBroken, binascii.Error, ValueError):
+    def _open_tokens(self, tokens: Sequence[str]) -> str | None:
+        if tokens[0].startswith(TOKEN_MARK):
             return None
-
-    # ---- what is compared and never read ----------------------------------------------------------------------
-
-    def mark(self, purpose: str, text: str) -> str:
-        """Stands for a text: the same for the same one, and tells nothing of it."""
-        digest = self._hmac(purpose.encode(), text.encode("utf-8", "surrogatepass"))
-        return "~" + base64.urlsafe_b64encode(digest[:18]).decode()
-
-    def digest(self, data: bytes) -> bytes:
-        """Of a whole request."""
-        return self._hmac(b"request", data)[:16]
-
-    def _hmac(self, purpose: bytes, data: bytes) -> bytes:
-        return hmac.digest(self._first, b"thaiyyal " + purpose + b"\0" + data, "sha256")
+        try:  # together: a piece may end in the middle of a character
+            return b"".join([self._opened(token_bytes(each), b"text") for each in tokens]).decode(
+                "utf-8", "replace"
+            )
+        except SealBroken:
+            return CANNOT
 
 
 _LETTERS: Final = str.maketrans("0123456789abcdef", "abcdefghijklmnop")

@@ -8,7 +8,7 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from node.values.sealed import texts_replaced
+from node.values.sealed import without_texts
 from node.worker.messages import (
     FromHeartbeat,
     FromLog,
@@ -130,7 +130,7 @@ def log_to_logger(lines: Iterable[LogLine]) -> None:
             }
         if line.fields:
             extra["fields"] = {
-                name: texts_replaced(value, lambda _: None) if isinstance(value, str) else value
+                name: without_texts(value) if isinstance(value, str) else value
                 for name, value in line.fields.items()
             }
-        log.log(level, "%s", texts_replaced(line.text, lambda _: None), extra=extra)
+        log.log(level, "%s", without_texts(line.text), extra=extra)

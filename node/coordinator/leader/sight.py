@@ -88,7 +88,8 @@ class Sight:
 
     def is_possible(self, permission: Permission) -> bool:
         """May it do that to something, if others agree or after a fresh login? Where that is long to tell: perhaps."""
-        things = [TENANT, CLUSTER, *self.workflows(permission)]
+        things = [TENANT, CLUSTER, *self.workflows(permission), Thing("Class", UNNAMED)]
+        things += [thing for thing in self._named_for(permission) if thing.kind == "Class"]
         things = [thing for thing in things if thing.kind in THINGS[permission]]
         found = (self.verdict(permission, thing) for thing in things[:_TRIED_FOR_LOOKS_MAX])
         is_found = any(each.answer != "no" or each.max_age_s is not None for each in found)

@@ -11,7 +11,9 @@ from node.coordinator.state.access import API_TOKENS, QUOTAS
 from node.coordinator.state.audit_chain import AUDIT_HEAD
 from node.coordinator.state.breakers import BREAKERS
 from node.coordinator.state.commands import Batch, Command, Part
+from node.coordinator.state.data_classes import CLASSES, KEPT_MARKS
 from node.coordinator.state.deadletters import LETTERS, TOTALS
+from node.coordinator.state.key_rows import KEY_ROWS, SUBJECTS
 from node.coordinator.state.keyed import CACHE, RATES
 from node.coordinator.state.levels import LEVEL as LEVEL_OF_CORE
 from node.coordinator.state.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TRUST
@@ -50,6 +52,10 @@ CORE: Final[Tables] = (
     RULE_TEXTS,
     GRANTS,
     REQUESTS,
+    CLASSES,
+    KEPT_MARKS,
+    KEY_ROWS,
+    SUBJECTS,
 )
 
 

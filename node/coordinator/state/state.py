@@ -21,8 +21,10 @@ from node.coordinator.state.access import Access
 from node.coordinator.state.asked import Asked
 from node.coordinator.state.audit_chain import AuditChain
 from node.coordinator.state.breakers import Breakers
+from node.coordinator.state.data_classes import DataClasses
 from node.coordinator.state.deadletters import DeadLetters, Failure
 from node.coordinator.state.journal import Entry
+from node.coordinator.state.key_rows import KeyRows
 from node.coordinator.state.keyed import Keyed
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.members import Membership
@@ -36,7 +38,7 @@ from node.coordinator.state.starter import Starter
 from node.coordinator.state.tables import Columns, Rows, Single, Stored, Table, encode
 from node.coordinator.state.usage import UsageTable
 from node.coordinator.state.vault import Vault
-from workflow.messages import ControlPlan, StepError
+from workflow.messages import ControlPlan, Marks, StepError
 
 ScopeKey = tuple[int, tuple[int, ...]]  # (body, loop path)
 AttemptKey = tuple[str, int, tuple[int, ...], int]  # (execution, segment, loop path, attempt)
@@ -257,6 +259,9 @@ class Execution(_Run, array_like=True, kw_only=True):
     )
     by_admin: bool = False  # one of them may make API tokens, and so be several logins
     closed: list[Asked] | None = None  # its last questions that are not open any more, oldest first
+    key_rows: list[bytes] | None = (
+        None  # its own, then those of what it was forked from; None: nothing is marked
+    )
 
 
 Scope = Execution | Body
@@ -314,6 +319,7 @@ class State:
         "audit",
         "breakers",
         "changed",
+        "classes",
         "deadletters",
         "dedupe",
         "dedupe_counts",
@@ -324,9 +330,11 @@ class State:
         "granted",
         "held",
         "images",
+        "key_rows",
         "keyed",
         "level",
         "limits",
+        "marks",
         "membership",
         "more",
         "now",
@@ -371,6 +379,9 @@ class State:
         self.deadletters = DeadLetters()
         self.breakers = Breakers()
         self.vault = Vault()
+        self.key_rows = KeyRows()
+        self.classes = DataClasses()
+        self.marks: Rows[tuple[str, str], Marks] = Rows()
         self.audit = AuditChain()
         self.usage = UsageTable()
         self.access = Access()

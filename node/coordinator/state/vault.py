@@ -4,7 +4,8 @@ Nothing here can be opened by a replica: a row is bytes that were sealed under a
 (node/identity/master_keys.py). Data keys are never removed, since history is sealed under them.
 
 A row of the kind `link` is not sealed: it says where a secret lives outside (from feature level 7 on). One name is one
-secret, so each of the two kinds takes the place of the other.
+secret, so each of the two kinds takes the place of the other. One of the kind `classes` is the tenant's key
+of classes (node/values/class_keys.py; from level 8 on): unlike a data key it seals nothing that is not marked.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from msgspec import Struct
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 
-RowKind = Literal["key", "secret"]
+RowKind = Literal["key", "secret", "classes"]
 RowName = tuple[str, str, str]  # (tenant, kind, name)
 _OTHER_KIND: Final = {"secret": "link", "link": "secret"}
 
@@ -61,7 +62,7 @@ class Vault:
     ) -> VaultRow:
         """Keep a value. `instead_of`: only in the place of this one, b"": only where there is none (`conflict`)."""
         known = self.rows.get(name)
-        if name[1] == "key" and instead_of is None:
+        if name[1] in ("key", "classes") and instead_of is None:
             raise Refusal("conflict", "a data key is only put in the place of a known one, or of none")
         if instead_of is not None and instead_of != (known.value if known is not None else b""):
             raise Refusal("conflict", f"the {name[1]} {name[2]!r} was changed by somebody else")

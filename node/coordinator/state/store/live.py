@@ -18,6 +18,7 @@ from node.coordinator.state.limits import Limits
 from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import EXECUTIONS, State, decode_execution
 from node.coordinator.state.store.flush import FlushJob
+from node.coordinator.state.store.shelf import LiveShelf
 from node.coordinator.state.store.sqlite import StoreDamaged, open_database, open_reader
 from node.coordinator.state.tables import Stored
 
@@ -48,9 +49,11 @@ class LiveStore:
         self._stored: dict[str, Stored] = {table.name: table for table in (*tables, *_BESIDE)}
         schema = ";".join([table.schema for table in self._stored.values()])
         self._connection = open_database(path, schema, version=_FORMAT, reads=_FORMATS_READ)
+        self.shelf = LiveShelf(path)
 
     def close(self) -> None:
         """Let go of the file."""
+        self.shelf.close()
         self._connection.close()
 
     def load(self) -> tuple[State, int, int]:
@@ -61,6 +64,7 @@ class LiveStore:
         check_spoken(level, self._level)  # before anything is read that this version may not know
         self._check_known()
         state = State(self._tables)
+        state.key_rows.shelf = self.shelf
         meta = self._connection.execute(_META.select).fetchone()
         if meta is None:
             return state, 0, 0

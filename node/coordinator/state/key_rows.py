@@ -1,0 +1,268 @@
+"""The rows that marked values are sealed under (docs/adr/0043-a-key-is-a-row.md). Part of the replicated state.
+
+There are millions, so they are in `live.db` and not in memory: what has changed since the last flush lies over what the
+`Shelf` reads there. Both together are the same on every replica at one index, whenever it has flushed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import TYPE_CHECKING, Final, Protocol
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.state.tables import Columns, Rows, Table, encode
+from node.values.class_keys import part_of, part_of_item
+from node.values.marked import ITEM_BYTES, ROW_BYTES, Classes, classes_from, classes_text
+from node.values.subjects import DIGEST_BYTES, digests_in, people_in, together
+
+if TYPE_CHECKING:
+    from node.coordinator.state.state import State
+
+_INNER_MAX: Final = 5  # one more than there are kinds of subjects: enough to tell that it is several people
+
+
+class KeyRow(Struct, array_like=True, frozen=True, omit_defaults=True, gc=False):
+    """The keys of one execution, of the items of its loops that are about one person, or of one kept value. It belongs
+    to the slice of that execution or key.
+
+    An item has no keys of its own while its execution has them: they follow from those. Its classes, workflow, hosts
+    and times are those of its execution, too (`KeyRows.owner`).
+    """
+
+    tenant: str
+    names: str = ""  # see `classes`
+    seed: bytes = b""  # b"": one class at least is erased; `parts` has the others
+    subjects: bytes = b""  # digests, joined (node/values/subjects.py)
+    workflow: str = ""
+    ended: int = 0  # cluster time at which the last of its users has ended
+    users: int = 0  # live executions that need it: its own and its forks; 1 while a kept value lives
+    hosts: tuple[str, ...] = ()  # that marked values were sent to
+    execution: str = ""  # where that is not its own id: see `execution_of`
+    feeds: tuple[bytes, ...] = ()  # rows whose values may tell of its own: they are erased with it
+    inner: bytes = b""  # some subjects of the rows that feed it
+    uploads: tuple[bytes, ...] = ()  # payloads that its marked values came as
+    steps: dict[str, Classes] = {}  # classes of steps, by marks that are kept beside the workflow
+    kept: str = ""  # the name of the kept value that it is of
+    parts: dict[str, bytes] = {}
+    erased: dict[str, int] = {}  # class -> since when
+    is_barred: bool = False  # it would be erased but for a hold: it opens with `data:held` only
+
+    @property
+    def classes(self) -> Classes:
+        """Those that values were sealed with, and that still open."""
+        return classes_from(self.names)
+
+    @property
+    def is_shared(self) -> bool:
+        """Is it about several people?"""
+        return people_in(self.subjects + self.inner) > 1
+
+
+def execution_of(id: bytes, owner: KeyRow) -> str:
+    """The execution of a row, given `KeyRows.owner` of it; "": it is of a kept value."""
+    return "" if owner.kept else owner.execution or id[:ROW_BYTES].hex()
+
+
+class Shelf(Protocol):
+    """The rows as the last flush has left them. Each call takes some microseconds for a row."""
+
+    def row(self, id: bytes) -> bytes | None:
+        """Encoded."""
+        ...
+
+    def rows(self, after: bytes, up_to: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+        """(id, encoded row), in order."""
+        ...
+
+    def about(self, subject: bytes) -> list[bytes]:
+        """Ids of the rows that have this digest."""
+        ...
+
+
+decode_row: Final = msgspec.msgpack.Decoder(KeyRow).decode
+LAST: Final = b"\xff" * (ROW_BYTES + ITEM_BYTES)
+
+
+class KeyRows:
+    """Owner of both tables. Without a shelf all rows stay in memory."""
+
+    __slots__ = ("_changed", "_flushing", "_indexed", "none", "shelf")
+
+    def __init__(self) -> None:
+        self.shelf: Shelf | None = None
+        self._changed: dict[bytes, KeyRow | None] = {}
+        self._flushing: dict[bytes, KeyRow | None] = {}
+        self._indexed: dict[tuple[bytes, bytes], bool] = {}  # (subject, id) -> whether it comes or goes
+        self.none: Rows[bytes, KeyRow] = Rows()
+        """What the tables have in memory."""
+
+    # ---- reading ----------------------------------------------------------------------------------------------
+
+    def get(self, id: bytes) -> KeyRow | None:
+        """None: there never was one, or it is forgotten."""
+        if id in self._changed:
+            return self._changed[id]
+        if id in self._flushing:
+            return self._flushing[id]
+        found = self.shelf.row(id) if self.shelf is not None else None
+        return None if found is None else decode_row(found)
+
+    def owner(self, id: bytes) -> KeyRow | None:
+        """Of an item the row of its execution; of any other row itself."""
+        return self.get(id[:ROW_BYTES])
+
+    def page(
+        self, after: bytes = b"", *, up_to: bytes = LAST, limit: int = 1000
+    ) -> list[tuple[bytes, KeyRow]]:
+        """Rows in the order of ids, which is that of their making; fewer than `limit` only at the end."""
+        newer = {id: row for id, row in (self._flushing | self._changed).items() if after < id <= up_to}
+        gone = list(newer.values()).count(None)
+        shelved = self.shelf.rows(after, up_to, limit + gone) if self.shelf is not None else []
+        rows = {id: decode_row(row) for id, row in shelved if id not in newer} | newer
+        return [(id, row) for id in sorted(rows) if (row := rows[id]) is not None][:limit]
+
+    def items(self, id: bytes) -> Iterator[tuple[bytes, KeyRow]]:
+        """The rows of an execution's items."""
+        owner, after = self.get(id), id
+        while owner is not None and owner.inner and (page := self.page(after, up_to=id + LAST[ROW_BYTES:])):
+            yield from page
+            after = page[-1][0]
+
+    def about(self, subject: bytes) -> list[bytes]:
+        """Ids of the rows that name the subject with this digest, in order. Digests of two tenants differ."""
+        newer = self._flushing | self._changed
+        ids = [id for id in (self.shelf.about(subject) if self.shelf is not None else ()) if id not in newer]
+        return sorted(ids + [id for id, row in newer.items() if row is not None and subject in row.subjects])
+
+    def reached(self, ids: Iterable[bytes]) -> dict[bytes, KeyRow]:
+        """These rows, and all that they feed: what has to go for them to be gone."""
+        found: dict[bytes, KeyRow] = {}
+        left = list(ids)
+        while left:
+            id = left.pop()
+            if id not in found and (row := self.get(id)) is not None:
+                found[id] = row
+                left += row.feeds
+        return found
+
+    def part(self, id: bytes, name: str) -> bytes:
+        """What a row gives to the keys of a class; b"": it is gone."""
+        row = self.get(id)
+        if row is None or name in row.erased:
+            return b""
+        if row.seed:
+            return part_of(row.seed, name)
+        if name in row.parts or len(id) == ROW_BYTES:
+            return row.parts.get(name, b"")
+        outer = self.part(id[:ROW_BYTES], name)
+        return outer and part_of_item(outer, id)
+
+    # ---- part of `apply` --------------------------------------------------------------------------------------
+
+    def add(self, id: bytes, row: KeyRow) -> None:
+        """A new one. The rows that it feeds learn of its subjects."""
+        self._changed[id] = row
+        for subject in digests_in(row.subjects):
+            self._indexed[subject, id] = True
+        if row.feeds and row.subjects:
+            for each, fed in self.reached(row.feeds).items():
+                inner = together(fed.inner, row.subjects)[: _INNER_MAX * DIGEST_BYTES]
+                if fed.seed or fed.subjects:
+                    self._changed[each] = replace(fed, inner=inner)
+
+    def put(self, id: bytes, row: KeyRow) -> None:
+        """In the place of one with the same subjects."""
+        self._changed[id] = row
+
+    def erase(self, id: bytes, now: float) -> None:
+        """Its keys and subjects are gone; that and when they went stays. Whoever erases a row erases what it feeds
+        (`reached`). Items about others keep their keys."""
+        row = self.get(id)
+        if row is None:
+            return
+        owner = self.owner(id) or row
+        if len(id) == ROW_BYTES and row.classes:
+            for each, item in list(self.items(id)):
+                if item.subjects:
+                    self._changed[each] = replace(
+                        item, parts={name: self.part(each, name) for name in row.classes}
+                    )
+        erased = dict.fromkeys([*owner.classes, *owner.erased], int(now)) | row.erased
+        self._without(id, replace(row, names="", seed=b"", parts={}, erased=erased))
+
+    def expire(self, id: bytes, names: Collection[str], now: float) -> None:
+        """These classes of an execution or kept value have had their time, in its items too. With its last class a
+        row loses its subjects."""
+        owner = self.get(id)
+        if owner is None:
+            return
+        left = tuple([name for name in owner.classes if name not in names])
+        for each, row in [*self.items(id), (id, owner)]:
+            had = row.parts or owner.classes
+            kept = [name for name in had if name not in names and name not in row.erased]
+            parts = {name: self.part(each, name) for name in kept} if each == id or row.parts else {}
+            erased = {name: int(now) for name in had if name in names} | row.erased
+            after = replace(
+                row, names=classes_text(left) if each == id else "", seed=b"", parts=parts, erased=erased
+            )
+            if kept:
+                self._changed[each] = after
+            else:
+                self._without(each, after)
+
+    def forget(self, id: bytes) -> None:
+        """Nothing is left of a row and of those of its items."""
+        for each, row in [*self.items(id), (id, self.get(id))]:
+            if row is not None:
+                self._without(each, row)
+                self._changed[each] = None
+
+    def _without(self, id: bytes, row: KeyRow) -> None:
+        """Kept without what tells of people. That there are items is still to be seen."""
+        for subject in digests_in(row.subjects):
+            self._indexed[subject, id] = False
+        inner = bytes(DIGEST_BYTES) if row.inner else b""
+        self._changed[id] = replace(row, subjects=b"", inner=inner, uploads=(), is_barred=False)
+
+    # ---- the store --------------------------------------------------------------------------------------------
+
+    def take_rows(self) -> tuple[list[Columns], list[Columns]]:
+        """For a flush. The one before is on the shelf by then."""
+        changed, self._changed = self._changed, {}
+        self._flushing = changed if self.shelf is not None else self._flushing | changed
+        put = [(id, encode(row)) for id, row in changed.items() if row is not None]
+        return put, [(id,) for id, row in changed.items() if row is None]
+
+    def take_subjects(self) -> tuple[list[Columns], list[Columns]]:
+        """The same of the index."""
+        indexed, self._indexed = self._indexed, {}
+        return [key for key, comes in indexed.items() if comes], [
+            key for key, comes in indexed.items() if not comes
+        ]
+
+
+class _KeyRows(Table[Rows[bytes, KeyRow]]):
+    def take(self, state: State) -> tuple[list[Columns], list[Columns]]:
+        return state.key_rows.take_rows()
+
+    def load(self, state: State, found: Iterable[Columns]) -> None:
+        """They stay where they are."""
+
+
+class _Subjects(Table[Rows[tuple[bytes, bytes], None]]):
+    def take(self, state: State) -> tuple[list[Columns], list[Columns]]:
+        return state.key_rows.take_subjects()
+
+    def load(self, state: State, found: Iterable[Columns]) -> None:
+        """They stay where they are."""
+
+
+KEY_ROWS: Final = _KeyRows(
+    "key_rows", "id BLOB, row BLOB", Rows[bytes, KeyRow], home="slice", at="key_rows.none"
+)
+SUBJECTS: Final = _Subjects(
+    "key_subjects", "subject BLOB, id BLOB", Rows[tuple[bytes, bytes], None], home="slice", at="key_rows.none"
+)

@@ -1,0 +1,124 @@
+"""What a marked value looks like to those who cannot open it. No cryptography here (class_keys.py).
+
+It is a sealed value or text (sealed.py) that has MARKED in the place of a data key's id, and then its **lock**: the row
+that has its keys, and its classes.
+
+    MARKED · length · id of the row · length (2) · classes · nonce (12) · ciphertext and tag
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from node.values.sealed import SEAL_MARK, TEXT_MARK_BYTES, body_of, rewritten, tokens_in
+
+MARKED: Final = b"\xff\xff\xff\xff"
+VALUE_MARK: Final = SEAL_MARK + MARKED
+"""In every marked value: the quick look."""
+TOKEN_MARK: Final = "_____"  # noqa: S105 - MARKED in base64
+_TOKEN_MARK_BYTES: Final = f".{TOKEN_MARK}".encode()
+HEAD_BYTES: Final = 1 + len(SEAL_MARK)
+ROW_BYTES: Final = 13
+"""Of the id of a row. That of a loop's item begins with that of its execution, and has ITEM_BYTES more."""
+ITEM_BYTES: Final = 8
+_SHORT: Final = {"personal": "1", "payment": "2", "health": "3"}
+_LONG: Final = {short: name for name, short in _SHORT.items()}
+
+Classes = tuple[str, ...]
+"""Sorted, each once."""
+
+
+class Lock(NamedTuple):
+    """What it takes to open a value. One without classes opens for everybody: it only names its row."""
+
+    row: bytes
+    classes: Classes
+
+    def encoded(self) -> bytes:
+        """As a marked value begins."""
+        names = classes_text(self.classes).encode()
+        return b"%b%c%b%b%b" % (MARKED, len(self.row), self.row, len(names).to_bytes(2, "big"), names)
+
+
+def joined(*classes: Iterable[str]) -> Classes:
+    """All of these."""
+    return tuple(sorted(set().union(*classes)))
+
+
+@lru_cache(maxsize=1024)
+def classes_text(classes: Classes) -> str:
+    """As values and rows have them: the built-in ones take a byte each."""
+    return ",".join([_SHORT.get(name, name) for name in classes])
+
+
+@lru_cache(maxsize=1024)
+def classes_from(text: str) -> Classes:
+    """The other way."""
+    return tuple([_LONG.get(name, name) for name in text.split(",") if name])
+
+
+def lock_at(sealed: bytes, at: int = 0) -> tuple[Lock, int] | None:
+    """(the lock that begins here, where it ends); None: there is none."""
+    if not sealed.startswith(MARKED, at) or len(sealed) <= at + len(MARKED):
+        return None
+    row_at = at + len(MARKED) + 1
+    row_end = row_at + sealed[row_at - 1]
+    end = row_end + 2 + int.from_bytes(sealed[row_end : row_end + 2], "big")
+    return Lock(
+        sealed[row_at:row_end], classes_from(sealed[row_end + 2 : end].decode("ascii", "replace"))
+    ), end
+
+
+def lock_of(value: bytes) -> Lock | None:
+    """Of an encoded value that is marked as a whole."""
+    found = lock_at(body_of(value) or b"", HEAD_BYTES)
+    return None if found is None else found[0]
+
+
+def token_bytes(token: str) -> bytes:
+    """What a sealed text holds; nothing if it only looks like one."""
+    try:
+        return base64.urlsafe_b64decode(token + "=" * (-len(token) % 4))
+    except (binascii.Error, ValueError):
+        return b""
+
+
+def has_marks(value: bytes) -> bool:
+    """May there be a marked value or text in an encoded value?"""
+    return VALUE_MARK in value or (TEXT_MARK_BYTES in value and _TOKEN_MARK_BYTES in value)
+
+
+def locks_in_text(text: str) -> set[Lock]:
+    """Of the marked texts in it."""
+    found = [lock_at(token_bytes(token)) for token in tokens_in(text) if token.startswith(TOKEN_MARK)]
+    return {each[0] for each in found if each is not None}
+
+
+def locks_in(value: bytes) -> set[Lock]:
+    """Of all that is marked in an encoded value. Raises ReferenceInvalid."""
+    if not has_marks(value):
+        return set()
+    if (whole := lock_of(value)) is not None:
+        return {whole}
+    locks: set[Lock] = set()
+
+    def note(body: bytes) -> bytes:
+        if (found := lock_at(body, HEAD_BYTES)) is not None:
+            locks.add(found[0])
+        return b""
+
+    def note_text(text: str) -> str:
+        locks.update(locks_in_text(text))
+        return ""
+
+    rewritten(value, note, note_text)
+    return locks
+
+
+def mask(classes: Iterable[str], why: str = "") -> str:
+    """What a reader gets in the place of a value: `[payment]`, `[payment, personal, erased 2026-06-01]`."""
+    return f"[{', '.join([*classes, why] if why else classes)}]"

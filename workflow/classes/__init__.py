@@ -1,0 +1,1 @@
+"""Classes of data: what a workflow marks, and the way that each class takes through its steps."""
