@@ -1,0 +1,10 @@
+"""A person's data: find it, hand it out, erase it, hold it; its classes and marks."""
+
+from __future__ import annotations
+
+from cli.options import Group
+
+SECTION = "Look after security"
+ORDER = 90
+
+command = Group()
