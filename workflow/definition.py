@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
+from typing import Final
 
 from workflow.errors import WorkflowError
 from workflow.policy import NO_POLICY, WorkflowPolicy
@@ -58,6 +59,21 @@ class InputSpec:
     new_keys: tuple[str, ...] = ()  # those of `inputs.LEVEL2_KEYS` that its declaration has
 
 
+@dataclass(frozen=True, slots=True)
+class Written:
+    """The `class` and `subject` of a payload. Classes are sorted; steps are there by id."""
+
+    subjects: tuple[str, ...] = ()
+    inputs: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # as `Marks.inputs`
+    steps: Mapping[str, tuple[str, ...]] = field(default_factory=dict)  # (): it lets go
+    item_subjects: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    places: tuple[str, ...] = ()  # of all these in the payload
+    passed_over: tuple[Problem, ...] = ()  # keys of these names that are taken for the editor's
+
+
+UNMARKED: Final = Written()
+
+
 @dataclass(frozen=True)
 class Definition:
     """What a payload says. `steps` keep the order of the payload; ids may repeat until check_graph has looked."""
@@ -70,6 +86,7 @@ class Definition:
     step_types: Mapping[str, StepType] = field(repr=False, compare=False)
     canonical: bytes = field(repr=False)
     limits: WorkflowPolicy = NO_POLICY
+    written: Written = UNMARKED
 
     def parameters_of(self, step: Step) -> tuple[str, Parameters] | None:
         """The name of the user's function that a step runs, and what it takes; None for steps of other types."""

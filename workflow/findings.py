@@ -27,7 +27,8 @@ from workflow.level2.findings import (
 )
 from workflow.level2.formats.findings import odd_formats
 from workflow.level2.types import SHAPES
-from workflow.plan import Plan, ReferenceFinder
+from workflow.plan import Plan
+from workflow.references import ReferenceFinder
 from workflow.steps.base import Step
 from workflow.steps.registry import LEVEL1
 

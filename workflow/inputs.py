@@ -50,7 +50,10 @@ def parse_inputs(data: Any) -> dict[str, InputSpec]:
     if len(data) > inputs_max:
         raise LoadError(f"too many inputs: {len(data)} (limit: {inputs_max})")
     problems: list[Problem] = []
-    specs = {name: read_field(name, spec, f"inputs.{name}", problems) for name, spec in data.items()}
+    specs = {
+        name: read_field(name, spec, f"inputs.{name}", problems, also=("class",))
+        for name, spec in data.items()
+    }
     if problems:
         raise LoadError(f"{problems[0].path}: {problems[0].message}", problems)
     return specs

@@ -11,18 +11,19 @@ everything else runs in parallel, and a segment is a chain of steps that nothing
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, Final
+from typing import Final
 
+from workflow.classes.way import marks_in
 from workflow.definition import Definition
 from workflow.graph import execution_order, inputs_of
 from workflow.level2 import plan as level2
 from workflow.level2.decisions import deciders_of
 from workflow.level2.types import SHAPES
-from workflow.messages import BodyPlan, ControlPlan, Deciders, Edge, SegmentPlan, StepPolicy
+from workflow.messages import BodyPlan, ControlPlan, Deciders, Edge, Marks, SegmentPlan, StepPolicy
+from workflow.references import ReferenceFinder
 from workflow.state_uses import StateUse
 from workflow.steps.base import Settings, Step, StepType
 from workflow.values import Value
@@ -83,6 +84,11 @@ class Plan:
         """Whether running the whole plan involves awaiting anything."""
         return bool(self.async_segments) or any(segment.effect == "wait" for segment in self.segments)
 
+    @cached_property
+    def marks(self) -> Marks | None:
+        """What its `class` and `subject` come to; None: they mark nothing."""
+        return marks_in(self)
+
     def _is_async(self, index: int) -> bool:
         step_type = self.steps[index].step_type
         return step_type is not None and step_type.is_async
@@ -102,6 +108,7 @@ class Plan:
             concurrency=self.definition.limits.concurrency,
             rate=self.definition.limits.rate,
             deciders=self._deciders() if self.level > 1 else {},
+            marks=self.marks,
         )
 
     def _deciders(self) -> dict[int, Deciders]:
@@ -208,58 +215,6 @@ def _terminals(definition: Definition, steps: Sequence[StepPlan]) -> tuple[int, 
     inner = {edge.source for edge in definition.edges}
     ends = [step for step in steps if step.id not in inner]
     return tuple(step.index for step in sorted(ends, key=lambda step: step.type in _CONTEXT_TYPES))
-
-
-# --- references in step data ----------------------------------------------------------------------------------
-
-_REFERENCE = re.compile(r"node\.([A-Za-z0-9_-]*)", re.ASCII)
-_PLAIN_ID = re.compile(r"[A-Za-z0-9_-]*", re.ASCII)
-_odd_references_max: Final = 20  # in one text; with more, every step counts as referred to
-
-
-class ReferenceFinder:
-    """Finds the steps whose results an expression in a step's data may read as `node.<id>`.
-
-    An id in an expression ends at the first dot, but may hold any other character: where ids are odd, every id
-    that a text could mean counts.
-    """
-
-    def __init__(self, ids: Iterable[str]) -> None:
-        self._ids = frozenset(ids)
-        odd = [step_id for step_id in self._ids if not _PLAIN_ID.fullmatch(step_id)]
-        self._odd_lengths = sorted({len(step_id) for step_id in odd})
-
-    def find(self, step: Step) -> set[str]:
-        """Ids that `step` refers to, its own perhaps among them."""
-        found: set[str] = set()
-        for text in _texts(step.raw):
-            if "node." in text:
-                self._find_in(text, found)
-        return found
-
-    def _find_in(self, text: str, found: set[str]) -> None:
-        matches = list(_REFERENCE.finditer(text))
-        found.update(self._ids.intersection([match[1] for match in matches]))
-        if not self._odd_lengths:
-            return
-        if len(matches) > _odd_references_max:
-            found.update(self._ids)
-            return
-        for match in matches:
-            start = match.start(1)
-            candidates = [text[start : start + length] for length in self._odd_lengths]
-            found.update(self._ids.intersection(candidates))
-
-
-def _texts(data: Any) -> Iterable[str]:
-    if type(data) is str:
-        yield data
-    elif isinstance(data, dict):
-        for value in data.values():
-            yield from _texts(value)
-    elif type(data) is list:
-        for value in data:
-            yield from _texts(value)
 
 
 # --- level 1: a chain -----------------------------------------------------------------------------------------

@@ -80,6 +80,7 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         for step in approvals
         if step.id in reminded
     ]
+    needs += [Need(8, place, "it has `class` or `subject`") for place in definition.written.places[:1]]
     if GIVEN in definition.step_types:
         needs.append(Need(6, TRIAL, "it is a trial"))
     return tuple(needs)

@@ -10,6 +10,7 @@ from difflib import get_close_matches
 from itertools import islice
 from typing import Any, Final
 
+from workflow.classes.written import read_marks
 from workflow.definition import Definition, FlowEdge, InputSpec, LoadError, Problem
 from workflow.infer import infer_type
 from workflow.inputs import parse_inputs
@@ -94,7 +95,8 @@ class _Loader:
             edge for index, item in enumerate(edges) if (edge := self.edge(index, item, seen)) is not None
         )
         inputs, limits = self.inputs(tree.get("inputs")), self.limits(tree.get("policy"))
-        return Definition(2, workflow_id or "", steps, flows, inputs, self.types, canonical, limits)
+        written = read_marks(tree, steps, self.problems)
+        return Definition(2, workflow_id or "", steps, flows, inputs, self.types, canonical, limits, written)
 
     def limits(self, policy: Any) -> WorkflowPolicy:
         if policy is None:
@@ -155,6 +157,9 @@ class _Loader:
                 self.problem(f"{path}.type", f"unknown step type {_shown(type_name)}{hint}")
             return None
         shape = SHAPES.get(type_name, _OPEN)
+        raw = data
+        if type_name == "for_each":
+            data = {name: value for name, value in raw.items() if name != "subject"}  # read_marks takes it
         for field, message in problems_of(type_name, shape, data):
             self.problem(f"{path}.data.{field}", message)
         named = data.get("step") if type_name == "task" else None
@@ -172,7 +177,7 @@ class _Loader:
             named = ", ".join(f"secrets.{name}" for name in sorted(fields.secrets))
             text = f"{named}: only http steps and Python steps may read a secret; a {type_name} step would show it"
             self.problem(f"{path}.data", text)
-        return Step(step_id, type_name, fields, data, self.policy(path, node), index)
+        return Step(step_id, type_name, fields, raw, self.policy(path, node), index)
 
     def own_fields(self, path: str, name: str, given: Any) -> None:
         """What a Python step cannot do without; a template may give all of it."""

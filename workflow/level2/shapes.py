@@ -176,6 +176,9 @@ def problems_of(type_name: str, shape: Shape, data: Mapping[str, Any]) -> list[t
             if name != "label" and not name.startswith("_") and not shape.open:
                 near = get_close_matches(name, known, n=1)
                 hint = f"; did you mean {near[0]!r}?" if near else f"; {type_name} has {_listed(known)}"
+                hint = (
+                    "; it stands beside the step's id and type, not in its data" if name == "class" else hint
+                )
                 found.append((name, f"unknown field {name!r}{hint}"))
         elif value is not None:
             text = _problem(field, value)

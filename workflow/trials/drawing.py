@@ -19,7 +19,7 @@ from workflow.infer import infer_type
 from workflow.inputs import looks_declared, parse_inputs
 from workflow.level2.plan import LOOP_DEPTH_MAX, compile_layout, gather, gather_guarded
 from workflow.level2.types import LEVEL2, SHAPES
-from workflow.plan import ReferenceFinder
+from workflow.references import ReferenceFinder
 from workflow.steps.base import Step, StepType
 from workflow.steps.registry import LEVEL1
 from workflow.trials.given import GIVEN, TRIAL

@@ -12,7 +12,7 @@ from workflow.level2.grammar import Compiled, compile_expression
 from workflow.level2.scope import ExpressionError
 from workflow.level2.templates import pieces_of
 from workflow.level2.types import SHAPES
-from workflow.plan import ReferenceFinder
+from workflow.references import ReferenceFinder
 from workflow.steps.base import Step
 
 _WITHOUT_INPUT: Final = frozenset(

@@ -17,7 +17,8 @@ from workflow.execute import run_local, run_local_async, run_segment, run_segmen
 from workflow.graph import CYCLE_TEXT, GraphInvalid, check_graph, is_satisfied
 from workflow.messages import Task
 from workflow.payload import load
-from workflow.plan import Plan, ReferenceFinder, compile_plan
+from workflow.plan import Plan, compile_plan
+from workflow.references import ReferenceFinder
 from workflow.steps.base import RunState, Services, Settings, StepType, Suspend
 from workflow.steps.registry import LEVEL1
 

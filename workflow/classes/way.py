@@ -1,0 +1,236 @@
+"""The way of classes through one workflow, worked out before anything runs.
+
+A step has seen its own classes, those of all that it reads, and those of what ends its wait. Its result has these,
+or none if it lets go; its failure has them always, and so have the items of a loop. The shared state has those of all
+inputs and of every step that has written it. Runners follow the same rule with the values at hand: they find less
+where a branch is not taken, and more where a parent, a sub-workflow or the cache brings classes along.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, Literal
+from urllib.parse import urlsplit
+
+from workflow.classes.reads import Reads, Sight
+from workflow.classes.written import EVERY_INPUT, PERSONAL, Classes, MarkReader, with_personal
+from workflow.definition import LoadError
+from workflow.level2.plan import ERROR_PORT
+from workflow.level2.types import SHAPES
+from workflow.messages import Marks
+from workflow.steps.registry import LEVEL1
+from workflow.trials.given import TRIAL_TYPES
+
+if TYPE_CHECKING:
+    from workflow.plan import Plan, StepPlan
+
+COMPUTED: Final = "computed"
+_ORIGIN: Final = re.compile(
+    r"\s*[A-Za-z][A-Za-z0-9+.-]*://[^/?#{]*(?=[/?#]|(?<=:)\{\{[^{}@]*\}\}(?:/|\Z)|\Z)"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Exit:
+    """Where classes leave the workflow. `to`: the host, the named client, the Python step or the workflow; COMPUTED
+    where a template gives it; empty for the cache."""
+
+    step: str
+    kind: Literal["http", "client", "python", "sub_workflow", "cache"]
+    to: str
+    classes: Classes
+
+
+@dataclass(frozen=True, slots=True)
+class Way:
+    """Steps are there by id, all of them, in the order of the plan."""
+
+    inputs: Mapping[str, Classes]  # those that have any; "*": every input has these too
+    results: Mapping[str, Classes]
+    seen: Mapping[str, Classes]
+    state: Classes  # at the end; () where no step uses it
+    letting_go: tuple[str, ...]
+    exits: tuple[Exit, ...]
+
+    @property
+    def classes(self) -> Classes:
+        """All that it has."""
+        return _sorted(set().union(*self.inputs.values(), *self.seen.values()))
+
+    @property
+    def hosts(self) -> dict[str, str]:
+        """As `Marks.hosts`."""
+        return {each.step: each.to for each in self.exits if each.kind == "http" and each.to != COMPUTED}
+
+
+def way_of(plan: Plan, marks: Marks | None) -> Way:
+    """With the plan's own marks and these, which may be kept beside it."""
+    return Spread(plan, [each for each in (plan.marks, marks) if each is not None]).way()
+
+
+def marks_in(plan: Plan) -> Marks | None:
+    """What a coordinator has to know of a plan's `class` and `subject`; None: nothing gets a class by them."""
+    written = plan.definition.written
+    steps = {step_id: classes for step_id, classes in written.steps.items() if classes}
+    if not (written.subjects or written.inputs or steps or written.item_subjects):
+        return None
+    spread = Spread(plan, [Marks(written.subjects, dict(written.inputs), steps)])
+    own = {step.id: _sorted(spread.own[step.index]) for step in plan.steps if spread.own[step.index]}
+    return Marks(written.subjects, dict(written.inputs), own, spread.way().hosts)
+
+
+def checked_marks(
+    subjects: Sequence[str],
+    inputs: Mapping[str, str | Sequence[str]],
+    steps: Mapping[str, str | Sequence[str]],
+) -> Marks:
+    """Marks to be kept beside a workflow, without `hosts`. A subject may say `context` for `inputs`. Raises LoadError
+    with every problem."""
+    reader = MarkReader()
+    texts = reader.subjects("subject", subjects, ("inputs", "context"))
+    given = {name: reader.classes(f"inputs.{name}.class", each) or () for name, each in inputs.items()}
+    own: dict[str, Classes] = {}
+    for step_id, each in sorted(steps.items()):
+        classes = reader.classes(f"steps.{step_id}.class", each)
+        if classes == ():
+            text = 'a step lets go only by "class": "none" in the workflow itself, at language level 2'
+            reader.wrong(f"steps.{step_id}.class", text)
+        own[step_id] = classes or ()
+    marks = Marks(texts, with_personal(given, texts), own)
+    reader.are_few([*marks.inputs.values(), *own.values()])
+    if reader.problems:
+        raise LoadError(f"{reader.problems[0].path}: {reader.problems[0].message}", reader.problems)
+    return marks
+
+
+class Spread:
+    """The classes at every place of a plan. Lists are by index of the step; their sets only grow."""
+
+    def __init__(self, plan: Plan, marks: Sequence[Marks]) -> None:
+        self._plan = plan
+        self.sight = Sight(plan)
+        self.flows = [self.sight.flow_of(step, ()) for step in plan.steps]
+        self.own = [{name for each in marks for name in each.steps.get(step.id, ())} for step in plan.steps]
+        self._inputs: dict[str, set[str]] = {}
+        for each in marks:
+            for name, classes in each.inputs.items():
+                self._inputs.setdefault(name, set()).update(classes)
+        self._of_all_inputs = frozenset[str]().union(*self._inputs.values())
+        self._seen: list[set[str]] = [set() for _ in plan.steps]
+        self._failures: list[set[str]] = [set() for _ in plan.steps]
+        self._items: list[set[str]] = [set() for _ in plan.steps]  # with those of the loops around
+        self._states = [self._of_all_inputs] * (len(plan.steps) + 1)  # before each step, and at the end
+        loops = {segment.body: segment.steps[0] for segment in plan.segments if segment.body is not None}
+        self._loop_of = {at: loops[each.scope] for each in plan.segments if each.scope for at in each.steps}
+        self._ends = {index for body in plan.bodies for index in body.terminals}
+        self._caught = {source for step in plan.steps for source in self._watched(step)}
+        self._order = sorted(plan.steps, key=lambda step: self._place(step.index))
+        size = -1
+        while size < (size := sum(map(len, [*self._seen, *self._failures, *self._items]))):
+            self._pass()
+
+    def classes_of(self, step: StepPlan, reads: Reads) -> set[str]:
+        """Of what a step, or a part of it, reads."""
+        found = set(self._states[step.index]) if reads.state else set()
+        if reads.inputs is None:
+            found |= self._of_all_inputs
+        elif reads.inputs:
+            found.update(*[self._inputs.get(name, ()) for name in (*reads.inputs, EVERY_INPUT)])
+        if reads.item:
+            found |= self._items[self._loop_of[step.index]]
+        sources = {source for source, _ in step.sources}
+        succeeded = sources - self._watched(step) if len(sources) == 1 else ()
+        for index in reads.steps:
+            found |= self._result(index)
+            source = self._plan.steps[index].id
+            if source in self._caught and source not in succeeded:
+                found |= self._failures[index]
+        return found
+
+    def way(self) -> Way:
+        steps = self._plan.steps
+        has_state = any(flow.writes_state or flow.reads.state for flow in self.flows)
+        return Way(
+            {name: _sorted(classes) for name, classes in self._inputs.items() if classes},
+            {step.id: _sorted(self._result(step.index)) for step in steps},
+            {step.id: _sorted(self._seen[step.index]) for step in steps},
+            _sorted(self._states[-1]) if has_state else (),
+            tuple(step.id for step in steps if self.flows[step.index].lets_go),
+            tuple(found for step in steps if (found := self._exit(step)) is not None and found.classes),
+        )
+
+    def _place(self, index: int) -> tuple[int, ...]:
+        """Puts a body right behind its loop, so that a row of loops takes one pass and not one for each."""
+        return (*self._place(self._loop_of[index]), index) if index in self._loop_of else (index,)
+
+    def _pass(self) -> None:
+        state = self._of_all_inputs
+        for step in self._order:
+            at, flow = step.index, self.flows[step.index]
+            self._states[at] = state
+            read = self.classes_of(step, flow.reads)
+            if flow.subjects and not read and not self.own[at]:
+                self.own[at].update(PERSONAL)
+            self._seen[at] |= read | self.own[at]
+            around = self._items[self._loop_of[at]] if at in self._loop_of else set()
+            self._items[at] |= around | (self._seen[at] if step.type == "while_loop" else read | self.own[at])
+            self._failures[at] |= self._seen[at] | around  # a failure names its item
+            if flow.writes_state:
+                state |= self._seen[at]
+            self._hand_back(at)
+        self._states[-1] = state
+
+    def _hand_back(self, at: int) -> None:
+        """From a step of a body to the loops around it. Nothing comes back from a reminder."""
+        while (loop := self._loop_of.get(at)) is not None and self._plan.steps[loop].type != "approval":
+            if at in self._ends:
+                self._seen[loop] |= self._result(at)
+            if (self._plan.steps[loop].step.data or {}).get("tolerated_failures"):
+                self._seen[loop] |= self._failures[at]
+            self._failures[loop] |= self._failures[at] | self._seen[loop]
+            at = loop
+
+    def _result(self, index: int) -> set[str]:
+        return set() if self.flows[index].lets_go else self._seen[index]
+
+    @staticmethod
+    def _watched(step: StepPlan) -> set[str]:
+        """The steps whose failure comes to it by an edge."""
+        is_guard = step.type in SHAPES and SHAPES[step.type].guard
+        return {source for source, handle in step.sources if is_guard or handle == ERROR_PORT}
+
+    def _exit(self, step: StepPlan) -> Exit | None:
+        data, level = step.step.data or {}, self._plan.level
+        classes = _sorted(self.classes_of(step, self.flows[step.index].reads))
+        if step.type not in (SHAPES if level > 1 else LEVEL1) and step.type not in TRIAL_TYPES:
+            return Exit(step.id, "python", step.type, classes)
+        match step.type:
+            case "task":
+                return Exit(step.id, "python", data["step"], classes)
+            case "http" if data.get("client") is not None:
+                return Exit(step.id, "client", _written_out(data["client"]), classes)
+            case "http":
+                return Exit(step.id, "http", _host_of(str(data.get("url"))), classes)
+            case "sub_workflow":
+                return Exit(step.id, "sub_workflow", _written_out(data["workflow_id"]), classes)
+            case "cache" if level > 1 and data["cache_op"] not in ("get", "delete"):
+                return Exit(step.id, "cache", "", _sorted(self._seen[step.index]))
+        return None
+
+
+def _sorted(classes: Iterable[str]) -> Classes:
+    return tuple(sorted(classes))
+
+
+def _written_out(name: object) -> str:
+    return COMPUTED if "{{" in str(name) else str(name)
+
+
+def _host_of(url: str) -> str:
+    origin = _ORIGIN.match(url)
+    try:
+        return (urlsplit(origin[0].strip()).hostname if origin else None) or COMPUTED
+    except ValueError:
+        return COMPUTED

@@ -1,0 +1,189 @@
+"""Reading and checking `class` and `subject`.
+
+Beside `nodes` and beside a step's `id` other keys are the editor's, so stored workflows may have a `"subject": "Weekly
+report"` or a `"class": "wide box"`. What is no mark is therefore refused only in a workflow that surely means to mark;
+in others it is passed over, and `validate` says so.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from workflow.definition import Problem, Written
+from workflow.level2.grammar import compile_expression, fields_read_in
+from workflow.level2.scope import ExpressionError
+from workflow.messages import BUILT_IN_CLASSES
+from workflow.policy import key_chars_max
+from workflow.steps.base import Step
+
+workflow_classes_max: Final = 8
+subject_expressions_max: Final = 16
+CLASS_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}")
+NONE: Final = "none"
+EVERY_INPUT: Final = "*"
+PERSONAL: Final = ("personal",)
+_MEANT_AS_SUBJECT: Final = re.compile(r"\b(?:inputs|context|item)(?:\??\.\w|\[)|\A(?:inputs|item)\Z")
+
+Classes = tuple[str, ...]
+"""Sorted, each once."""
+
+
+def read_marks(tree: Mapping[str, Any], steps: Sequence[Step], problems: list[Problem]) -> Written:
+    """What a payload of level 2 with these steps marks. What refuses it goes to `problems`."""
+    reader = MarkReader()
+    subjects = reader.subjects("subject", tree.get("subject"), ("inputs",))
+    if tree.get("class") is not None:
+        reader.wrong("class", "stands at a declared input or at a step, not at the workflow")
+    inputs: dict[str, Classes] = {}
+    declared = tree.get("inputs")
+    for name, spec in declared.items() if isinstance(declared, dict) else ():
+        if isinstance(spec, dict) and "class" in spec:
+            reader.surely_marks(f"inputs.{name}.class")
+            if (classes := reader.classes(f"inputs.{name}.class", spec["class"])) is not None:
+                inputs[name] = classes
+    own: dict[str, Classes] = {}
+    of_items: dict[str, tuple[str, ...]] = {}
+    for step in steps:
+        node = tree["nodes"][step.index]
+        if "class" not in node and "subject" not in node and step.type != "for_each":
+            continue
+        if (classes := reader.classes(f"nodes[{step.index}].class", node.get("class"))) is not None:
+            own[step.id] = classes
+        if found := _item_subjects(reader, step, node.get("subject")):
+            of_items[step.id] = found
+    inputs = with_personal(inputs, subjects)
+    if not reader.are_few([*inputs.values(), *own.values(), PERSONAL if of_items else ()]):
+        own = {}
+    if reader.is_sure:
+        problems += reader.problems
+    return Written(subjects, inputs, own, of_items, tuple(reader.places), tuple(reader.problems))
+
+
+def _item_subjects(reader: MarkReader, step: Step, given: Any) -> tuple[str, ...]:
+    path, data = f"nodes[{step.index}].subject", step.raw or {}
+    if step.type != "for_each":
+        if given is not None:
+            reader.wrong(path, f"stands at the workflow or at a for_each, not at a {step.type} step")
+        return ()
+    if "subject" in data:
+        reader.surely_marks(f"nodes[{step.index}].data.subject")
+    if data.get("subject") is not None:
+        if given is not None:
+            reader.wrong(path, "stands in the step's data too; one of the two must go")
+        path, given = f"nodes[{step.index}].data.subject", data["subject"]
+    return reader.subjects(path, given, ("item", "index"))
+
+
+def with_personal(inputs: Mapping[str, Classes], subjects: Iterable[str]) -> dict[str, Classes]:
+    """The inputs that have a class: what a subject is computed of is `personal` unless `inputs` says otherwise."""
+    read = [field for text in subjects for _, field in fields_read_in(text, ("inputs", "context"))]
+    found = {EVERY_INPUT if field is None else field.step_id: PERSONAL for field in read} | dict(inputs)
+    return {name: classes for name, classes in sorted(found.items()) if classes}
+
+
+def is_meant_as_class(given: Any) -> bool:
+    """Whether it names a built-in class, however it is spelt."""
+    return any(type(name) is str and name.strip().lower() in BUILT_IN_CLASSES for name in _listed(given))
+
+
+def is_meant_as_subject(given: Any) -> bool:
+    """Whether it looks like an expression of inputs or of an item, and not like the subject of a letter."""
+    return any(
+        type(text) is str and "{{" not in text and _MEANT_AS_SUBJECT.search(text) for text in _listed(given)
+    )
+
+
+def _listed(given: Any) -> Sequence[Any]:
+    return given if isinstance(given, list | tuple) else [given]
+
+
+class MarkReader:
+    """Collects where marks stand and what is wrong with them. `is_sure`: one of them cannot be an editor's key."""
+
+    def __init__(self) -> None:
+        self.problems: list[Problem] = []
+        self.places: dict[str, None] = {}
+        self.is_sure = False
+
+    def wrong(self, path: str, message: str) -> None:
+        self.problems.append(Problem(path, message))
+
+    def surely_marks(self, path: str) -> None:
+        self.is_sure = True
+        self.places[path] = None
+
+    def classes(self, path: str, given: Any) -> Classes | None:
+        """() for `none`; None where nothing is said, or something wrong."""
+        if given is None:
+            return None
+        self.is_sure |= is_meant_as_class(given)
+        names = _listed(given)
+        if not names or not all(type(name) is str and CLASS_NAME.fullmatch(name) for name in names):
+            self.wrong(
+                path,
+                'must be the name of a class such as "personal" (a-z, then up to 31 of a-z, 0-9, _ and -), '
+                'an array of such names, or "none"',
+            )
+            return None
+        if NONE in names and len(names) > 1:
+            self.wrong(path, '"none" stands alone: it says that there is no class')
+            return None
+        self.places[path] = None
+        return tuple(sorted(set(names) - {NONE}))
+
+    def subjects(self, path: str, given: Any, names: Sequence[str]) -> tuple[str, ...]:
+        """Those that are expressions of `names`."""
+        if given is None:
+            return ()
+        self.is_sure |= is_meant_as_subject(given)
+        texts = _listed(given)
+        if len(texts) > subject_expressions_max:
+            self.wrong(path, f"has {len(texts)} expressions (limit: {subject_expressions_max})")
+            return ()
+        found: dict[str, None] = {}
+        for at, text in enumerate(texts):
+            if problem := _subject_problem(text, names):
+                self.wrong(f"{path}[{at}]" if texts is given else path, problem)
+            else:
+                self.surely_marks(path)
+                found[text] = None
+        return tuple(found)
+
+    def are_few(self, classes: Iterable[Collection[str]]) -> bool:
+        """Whether one workflow may have all of these."""
+        count = len(set().union(*classes))
+        if count > workflow_classes_max:
+            text = (
+                f"the workflow has {count} classes (limit: {workflow_classes_max}); let some values share one"
+            )
+            self.wrong(next(place for place in reversed(self.places) if place.endswith("class")), text)
+        return count <= workflow_classes_max
+
+
+def _subject_problem(text: Any, names: Sequence[str]) -> str:
+    example = f'such as "{names[0]}.email"'
+    if type(text) is not str or not 0 < len(text) <= key_chars_max:
+        return f"must be an expression of 1 to {key_chars_max} characters, {example}, or an array of them"
+    if text.lstrip().startswith("{{"):
+        return f"is an expression, {example}: write it without {{{{ }}}}"
+    try:
+        subject = compile_expression(text)
+    except ExpressionError as error:
+        return f"must be an expression {example}: {error}"
+    others = [
+        *sorted(subject.names - set(names)),
+        *[f"node.{step_id}" for step_id in sorted(subject.nodes)],
+        *[f"secrets.{name}" for name in sorted(subject.secrets)],
+        *["input"] * subject.begins_with_sign,
+    ]
+    if others:
+        return f"sees {' and '.join(names)} only, {example}; not {others[0]!r}"
+    if not subject.names:
+        return f"must say who it is by the values, {example}: a name that is written out is never erased"
+    for name, has_zone in sorted((call.name, call.has_zone()) for call in subject.calls):
+        if name in ("now", "link") or has_zone:
+            what = f"{name}() with a time zone" if has_zone else f"{name}()"
+            return f"{what} is not to be had here: the same values must always name the same person"
+    return ""
