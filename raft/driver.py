@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from time import perf_counter
 from typing import Any
@@ -379,6 +379,14 @@ class Raft:
     async def snapshot(self) -> int:
         """Store a snapshot of the applied state now and drop the log below it. Returns its index."""
         return await self._snapshotting.make()
+
+    async def scrub(self, make_durable: Callable[[], Awaitable[None]], *, wait_s: float) -> None:
+        """Take every entry that is applied now, and every snapshot from before, off the disk and out of memory; a new
+        snapshot stands for them. Members that lack these entries get that. It may be cancelled, and repeated.
+
+        `make_durable` returns when the state machine's store and snapshots have what is applied at its call. Raises
+        Unavailable when the end of the log is not committed within `wait_s`; StorageFull, StorageFailed, Stopped."""
+        await self._snapshotting.scrub(make_durable, wait_s)
 
     async def wait_leader(self) -> str:
         """The leader's id, as soon as one is known here."""

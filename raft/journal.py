@@ -215,6 +215,11 @@ class FileJournal:
         """Index of the newest entry; `base_index` if there is none."""
         return self._last_index
 
+    @property
+    def first_segment(self) -> int:
+        """Sequence of the oldest segment."""
+        return self._segments[0].sequence
+
     def term_runs(self) -> list[tuple[int, int]]:
         """[(first index of the run, term)], ascending, covering base_index+1..last_index."""
         base, *runs = self._term_runs
@@ -338,6 +343,16 @@ class FileJournal:
             self._put(FrameKind.RESET, 0, index, term, b"")
             self._buffered_cuts.append((self._end_position(), self._segments[0].sequence))
             self._forget_all(index, term)
+
+    def roll(self) -> int:
+        """Go on in a new segment, so that `compact` can drop all that was written so far. Returns its sequence.
+        Buffered. Raises StorageFull."""
+        with self._lock:
+            self._raise_if_unusable()
+            self._reserve_spares(1)
+            segment = self._roll()
+            self._put(FrameKind.STATE, 0, 0, self._term, self._vote)  # it gets its name with its first frame
+            return segment.sequence
 
     def has_room(self, size: int, *, use_reserve: bool = False) -> bool:
         """Whether `size` more payload bytes certainly fit on the disk.
@@ -541,7 +556,7 @@ class FileJournal:
         self._cache_first = base_index + 1
 
     def _roll(self) -> _Segment:
-        """Go on in a spare segment (there is one: _reserve_space saw to it)."""
+        """Go on in a spare segment (there is one: _reserve_spares saw to it)."""
         old = self._segments[-1]
         new = self._spares.pop(0)
         new.sequence = old.sequence + 1
@@ -577,11 +592,14 @@ class FileJournal:
                 rolls += 1
                 offset, limit = fmt.HEAD_BYTES, capacity
             offset += size
-        while len(self._spares) < rolls:
+        self._reserve_spares(rolls)
+
+    def _reserve_spares(self, count: int) -> None:
+        while len(self._spares) < count:
             if not self._make_spare():
                 raise StorageFull(
                     f"the disk of {self._directory} has no room for another segment of the journal "
-                    f"({capacity} bytes); free some space, and it goes on"
+                    f"({self._settings.segment_bytes} bytes); free some space, and it goes on"
                 )
 
     def _room(self) -> int:

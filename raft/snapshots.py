@@ -125,7 +125,7 @@ class FileSnapshotStore:
         What is held is checked chunk by chunk; it counts up to the first that is not sound. Partial files of other
         snapshots are removed. Raises StorageFull, StorageFailed.
         """
-        path = self._path(f"receiving-{meta.digest.hex()}.part")
+        path = self._path(_partial_name(meta))
         try:
             for name in self._files.list_directory(self._directory):
                 if name.endswith(".part") and self._path(name) != path:
@@ -133,6 +133,21 @@ class FileSnapshotStore:
             return FileSnapshotReceiver(self, meta, path)
         except OSError as error:
             raise _storage_error(f"the snapshot at index {meta.index} cannot be received", error) from error
+
+    def drop_before(self, index: int, receiving: SnapshotMeta | None) -> None:
+        """*(thread)* Remove, durably, the snapshots older than the kept one of `index`, damaged ones, and partial
+        files but that of `receiving`. Raises StorageFailed."""
+        kept = tuple(meta for meta in self._kept if meta.index >= index)
+        assert kept, "the log begins behind a snapshot"
+        self._kept = kept
+        needed = {_name(meta) for meta in kept} | ({_partial_name(receiving)} if receiving else set())
+        try:
+            for name in sorted(self._files.list_directory(self._directory)):
+                if name not in needed and name.endswith((".snap", ".part", ".tmp", ".damaged")):
+                    self._files.unlink(self._path(name))
+            self._files.sync_directory(self._directory)
+        except OSError as error:
+            raise _storage_error(f"the snapshots before index {index} were not removed", error) from error
 
     def _publish(self, path: str, meta: SnapshotMeta) -> None:
         """Give a whole, synced file its name, and drop what is over K."""
@@ -508,6 +523,10 @@ def _storage_error(what: str, error: OSError) -> StorageFull | StorageFailed:
 
 def _name(meta: SnapshotMeta) -> str:
     return f"{meta.index:020d}-{meta.term:020d}.snap"
+
+
+def _partial_name(meta: SnapshotMeta) -> str:
+    return f"receiving-{meta.digest.hex()}.part"
 
 
 def _age(meta: SnapshotMeta) -> tuple[int, int]:

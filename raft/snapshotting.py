@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from raft.core import Core
 from raft.effects import InstallSnapshot, ReadSnapshot, ReceiveSnapshot
-from raft.errors import SnapshotDamaged, StorageFull
+from raft.errors import SnapshotDamaged, StorageFull, Unavailable
 from raft.journal import FileJournal
 from raft.machine import Counters, StateMachine
 from raft.settings import Settings
@@ -17,6 +17,7 @@ from raft.workers import Worker
 
 _RECEIVE_JOBS_MAX = 64
 """Pieces of an incoming snapshot waiting for the disk; more are dropped, and sent again."""
+_LOOK_EVERY_S = 0.005
 log = logging.getLogger("raft")
 
 
@@ -77,7 +78,11 @@ class Snapshotting:
         """Store a snapshot of the applied state now and drop the log below it. Returns its index."""
         async with self._lock:
             self._raise_if_stopped()
-            return await self._make()
+            newest = self._core.snapshot
+            index = await self._make()
+            if self._core.snapshot is not newest:
+                await self._compact()
+            return index
 
     async def _make(self) -> int:
         """One at a time: the caller holds the lock."""
@@ -90,13 +95,24 @@ class Snapshotting:
         if index <= newest:
             return newest
         term, config = core.log.term_at(index), core.log.config_at(index)
-        meta: SnapshotMeta = await self._worker.run(lambda: self._store.write(index, term, config, chunks))
+
+        def tell_core(latest: SnapshotMeta | None, _: BaseException | None) -> None:
+            if latest is not None and latest.index == index:
+                core.snapshot_made(latest)
+
+        try:
+            meta: SnapshotMeta = await self._worker.run(
+                lambda: self._store.write(index, term, config, chunks)
+            )
+        except asyncio.CancelledError:
+            # The thread goes on, and may push the snapshot that the core would send out of the store.
+            self._worker.submit(self._store.latest, tell_core)
+            raise
         self._counters.snapshots_made += 1
         core.snapshot_made(meta)
         log.info(
             "snapshot stored", extra={"event": "raft.snapshot_stored", "log_index": index, "bytes": meta.size}
         )
-        await self._compact()
         return index
 
     async def _compact(self) -> None:
@@ -111,6 +127,60 @@ class Snapshotting:
             return
         self._core.compacted(index)
         await self._journal_worker.run(lambda: self._journal.compact(index))
+
+    async def scrub(self, make_durable: Callable[[], Awaitable[None]], wait_s: float) -> None:
+        """See `Raft.scrub`. Each step leaves what a start can go on from: snapshot, older snapshots, log."""
+        core, journal = self._core, self._journal
+        await self._wait_log_applied(wait_s)  # without a leader, each try would leave another segment
+        segment = journal.roll()
+        index = await self._wait_log_applied(wait_s)
+        if index == 0:
+            return  # it waits to be added, and has never had anything
+        await make_durable()
+        async with self._lock:
+            self._raise_if_stopped()
+            newest = await self._make()
+            if min(newest, self._machine.durable_index()) >= index:
+                # For a member that is a moment behind, the entries are far less than a snapshot.
+                await self._wait(
+                    lambda: all(progress.match >= index for progress in core.progress.values()),
+                    self._settings.election_timeout_max_s,
+                )
+                await self._worker.run(lambda: self._drop_before(newest))
+                self._raise_if_stopped()
+                core.compacted(index)
+                await self._journal_worker.run(lambda: journal.compact(index))
+                if journal.first_segment >= segment:
+                    return
+        raise Unavailable("the old log was not dropped: the leader's snapshot is taking its place; try again")
+
+    async def _wait_log_applied(self, wait_s: float) -> int:
+        """Until what the log has now is applied, or cut off by a new leader. Returns the last index of it."""
+        core = self._core
+        last = max(core.log.last_index, self._journal.last_index)
+        if not await self._wait(
+            lambda: not self.installing and core.applied_index >= min(last, core.log.last_index), wait_s
+        ):
+            raise Unavailable(
+                f"the old log was not dropped: entry {last} was not applied within {wait_s:g} s (leader: "
+                f"{core.leader_id or 'none'}); try again when this node hears a leader"
+            )
+        return min(last, core.applied_index)
+
+    async def _wait(self, is_reached: Callable[[], bool], wait_s: float) -> bool:
+        """Whether it came about in time. Raises Stopped."""
+        deadline = self._loop.time() + wait_s
+        while self._is_running() and not is_reached() and self._loop.time() < deadline:  # noqa: ASYNC110 - an event would cost every apply
+            await asyncio.sleep(_LOOK_EVERY_S)
+        self._raise_if_stopped()
+        return is_reached()
+
+    def _drop_before(self, index: int) -> None:
+        """(thread) A newer one on its way in stays: it has nothing that the state had forgotten by `index`."""
+        if self._receiver is not None and self._receiver.meta.index <= index:
+            self._receiver.abort()
+            self._receiver = None
+        self._store.drop_before(index, self._receiver.meta if self._receiver else None)
 
     def applied(self, entries: int, log_bytes: int) -> None:
         """So much of the log was applied: another snapshot may be due."""

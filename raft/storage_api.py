@@ -93,6 +93,11 @@ class Journal(Protocol):
     @property
     def last_index(self) -> int: ...
 
+    @property
+    def first_segment(self) -> int:
+        """Number of the oldest segment; see `roll`."""
+        ...
+
     def term_runs(self) -> list[tuple[int, int]]:
         """[(first index of the run, term)], ascending, covering base_index+1..last_index. Called once after
         open."""
@@ -146,6 +151,11 @@ class Journal(Protocol):
         until the next `sync` a crash may bring back the old log as a whole, never a mixture.
         Term and vote are kept.
         """
+        ...
+
+    def roll(self) -> int:
+        """Go on in a new segment, so that `compact` can drop all that was written so far. Returns its number.
+        Buffered like an append. Raises `StorageFull`."""
         ...
 
     def compact(self, index: int) -> None:
@@ -208,6 +218,11 @@ class SnapshotStore(Protocol):
 
         Chunk boundaries are preserved. Durable when it returns. An error leaves no visible file.
         """
+        ...
+
+    def drop_before(self, index: int, receiving: SnapshotMeta | None) -> None:
+        """*(thread)* Remove, durably, the snapshots older than the kept one of `index`, damaged ones, and partial
+        files but that of `receiving`. Raises StorageFailed."""
         ...
 
     def chunks(self, meta: SnapshotMeta) -> Iterator[bytes]:

@@ -11,7 +11,7 @@ import asyncio
 import builtins
 import logging
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -27,7 +27,7 @@ from node.coordinator.definitions import Compile, Definitions
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader import history as history_serving
 from node.coordinator.leader import reads as reading
-from node.coordinator.leader import registry, roster
+from node.coordinator.leader import registry, roster, scrubbing
 from node.coordinator.leader import starts as starting
 from node.coordinator.leader.calls import Call, refusal_error
 from node.coordinator.leader.leader import Leader
@@ -72,6 +72,10 @@ class RaftLog(Log, Protocol):
 
     async def read_barrier(self) -> int:
         """Everything acknowledged before the call is applied here."""
+        ...
+
+    async def scrub(self, make_durable: Callable[[], Awaitable[None]], *, wait_s: float) -> None:
+        """Drop every entry that is applied, and every snapshot from before."""
         ...
 
 
@@ -135,6 +139,7 @@ class Coordinator:
         self._leader_ready = False
         self._in_office = asyncio.Event()
         self._closing = False
+        self._scrubbing = asyncio.Lock()
         self._watchers: dict[str, list[tuple[Call, int]]] = {}
         self._followers: dict[str, list[asyncio.Event]] = {}
         self._waiting_clients = 0
@@ -647,6 +652,9 @@ class Coordinator:
     named_clients = roster.named_clients
     put_sealed = roster.put_sealed
     delete_secret = roster.delete_secret
+
+    # scrubbing.py
+    scrub = scrubbing.scrub
 
     # history.py
     set_history_sources = history_serving.set_history_sources

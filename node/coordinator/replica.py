@@ -11,7 +11,7 @@ import contextlib
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -26,8 +26,11 @@ from node.coordinator.state.levels import CommandUnknown, check_spoken
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.store.copies import Copy, begin_copy
 from node.coordinator.state.store.stores import Stores
+from node.errors import Unavailable
 
 OnApplied = Callable[[Batch[Any], Effects], None]
+
+_LOOK_EVERY_S: Final = 0.005
 
 
 class Replica:
@@ -119,6 +122,10 @@ class Replica:
         if len(data) <= self._settings.entry_bytes_max:
             self._read_ahead.append((data, entry))
 
+    def forget_read_ahead(self) -> None:
+        """What was proposed and never applied would stay in memory; the rest is decoded once more."""
+        self._read_ahead.clear()
+
     def _decode(self, data: bytes, index: int) -> Batch[Any] | Part:
         """Raises CommandUnknown: to go on without it would make another state than the others have."""
         while self._read_ahead:
@@ -206,6 +213,21 @@ class Replica:
         else:
             self._begin_flush()
         await self._stores.finish(self.state)
+
+    async def wait_durable(self, wait_s: float) -> None:
+        """Until the stores have what is applied now. `run_flushes` does the work, so this may be cancelled. Raises
+        Unavailable."""
+        target = self.applied_index
+        try:
+            async with asyncio.timeout(wait_s):
+                while self._stores.durable_index < target:
+                    self._flush_asked.set()
+                    await asyncio.sleep(_LOOK_EVERY_S)
+        except TimeoutError:
+            raise Unavailable(
+                f"the stores could not be written up to entry {target} within {wait_s:g} s "
+                f"({self._stores.problem or 'they are slow'}); look at the disk, then try again"
+            ) from None
 
     def _begin_flush(self) -> None:
         self._begin_wanted = False

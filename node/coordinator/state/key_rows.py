@@ -236,6 +236,11 @@ class KeyRows:
         put = [(id, encode(row)) for id, row in changed.items() if row is not None]
         return put, [(id,) for id, row in changed.items() if row is None]
 
+    def flushed(self) -> None:
+        """What `take_rows` gave is on the shelf."""
+        if self.shelf is not None:
+            self._flushing = {}
+
     def take_subjects(self) -> tuple[list[Columns], list[Columns]]:
         """The same of the index."""
         indexed, self._indexed = self._indexed, {}

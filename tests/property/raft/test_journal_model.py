@@ -158,6 +158,10 @@ class JournalMachine(RuleBasedStateMachine):
         self.model.reset(index, self.model.now.term)
 
     @rule()
+    def roll(self) -> None:
+        self.journal.roll()
+
+    @rule()
     def sync(self) -> None:
         self.journal.sync()
         self.model.synced()
@@ -258,6 +262,7 @@ def _script(journal: FileJournal, model: Model) -> None:
     vote(2, "")
     append(7, 2, [10, 900, 20])
     sync()
+    journal.roll()
     compact(4)
     append(8, 3, [500] * 6)
     vote(3, "n2")

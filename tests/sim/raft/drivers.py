@@ -1,8 +1,8 @@
 """Whole members in one process: the real driver, journal and snapshots, on simulated disks and a virtual clock.
 
 `world.py` tries the protocol with a shell of its own and is fast; this tries what is around the core: recovery, the
-order of writes and messages, snapshots made, sent and installed, the bytes on disk. A power loss keeps any prefix
-of the unsynced bytes, also in the middle of a write. `run_drivers(seed)` raises on any fault; so does
+order of writes and messages, snapshots made, sent and installed, scrubs, the bytes on disk. A power loss keeps any
+prefix of the unsynced bytes, also in the middle of a write. `run_drivers(seed)` raises on any fault; so does
 
     python -m tests.sim.raft.drivers --seed 7 [--voters 5]      # one again
     python -m tests.sim.raft.drivers --seeds 200                # a soak
@@ -14,6 +14,7 @@ import argparse
 import asyncio
 import logging
 import random
+import re
 import selectors
 import sys
 import tempfile
@@ -264,6 +265,7 @@ class DriverWorld:
         self.seen: dict[int, int] = {}
         self.acknowledged: list[bytes] = []
         self.crashes = 0
+        self.scrubs = 0
         self.calm = False
         self.network = FaultyNetwork(self.rng)
         self.settings = Settings(
@@ -309,8 +311,8 @@ class DriverWorld:
                     async with asyncio.timeout(1.0):
                         if rng.random() < 0.8:
                             self._number += 1
-                            name = b"%d" % self._number
-                            await member.raft.propose(name + b":" + bytes(rng.randint(0, 120)))
+                            name = b"#%d" % self._number
+                            await member.raft.propose(name + b":said" + bytes(rng.randint(0, 120)))
                             self.acknowledged.append(name)
                         else:
                             floor = set(self.acknowledged)
@@ -325,6 +327,33 @@ class DriverWorld:
                     if asyncio.current_task().cancelling():  # type: ignore[union-attr]
                         raise
             await asyncio.sleep(rng.uniform(0.0, 0.03))
+
+    async def scrubber(self) -> None:
+        """Anybody is told to drop what it has applied, and some are interrupted. Snapshots have only names."""
+        rng = self.rng
+        while not self.calm:
+            await asyncio.sleep(rng.uniform(0.0, 1.0))
+            member = rng.choice(list(self.members.values()))
+            raft, index = member.raft, member.ledger.applied_index
+            if raft is None:
+                continue
+            applied = set(member.ledger.names)
+            try:
+                async with asyncio.timeout(rng.choice((0.003, 0.01, 1.5, 1.5))):
+                    await raft.scrub(lambda: asyncio.sleep(0), wait_s=0.5)
+            except (RaftError, TimeoutError, SimulatedCrash):
+                continue
+            if raft is not member.raft:
+                continue
+            self.scrubs += 1
+            if not self.calm and rng.random() < 0.3:
+                member.crash()
+            for path in member.disk.names():
+                left = applied.intersection(re.findall(rb"#\d+(?=:said)", bytes(member.disk.content(path))))
+                assert not left, f"{path} of {member.name} still has {sorted(left)[:3]}"
+                assert not path.endswith(".snap") or int(path[3:23]) >= index, (
+                    f"{member.name} still has {path}"
+                )
 
     async def faults(self) -> None:
         rng = self.rng
@@ -365,6 +394,8 @@ class DriverWorld:
         for _ in range(4):
             self.later(0.5, self.client)
         self.later(1.0, self.faults)
+        if self.seed % 3 == 0:
+            self.later(0.5, self.scrubber)
         end = self.loop.time() + faults_s
         while self.loop.time() < end:
             await asyncio.sleep(0.05)

@@ -12,13 +12,15 @@ from tests.sim.raft.drivers import run_drivers
 
 @pytest.mark.parametrize("block", range(4))
 def test_recorded_seeds_lose_nothing(block: int, tmp_path: Path) -> None:
-    acknowledged = crashes = 0
+    acknowledged = crashes = scrubs = 0
     for seed in range(block * 10, block * 10 + 10):
         world = run_drivers(seed, tmp_path / str(seed))
         acknowledged += len(world.acknowledged)
         crashes += world.crashes
+        scrubs += world.scrubs
     assert acknowledged > 500
     assert crashes > 30
+    assert scrubs > 0
 
 
 def test_fresh_seeds_lose_nothing(tmp_path: Path) -> None:

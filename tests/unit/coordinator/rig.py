@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -67,6 +67,10 @@ class MemoryLog:
         for (_, future), result in zip(queue, results, strict=True):
             if not future.done():
                 future.set_result(result)
+
+    async def scrub(self, make_durable: Callable[[], Awaitable[None]], *, wait_s: float) -> None:
+        """It has no files."""
+        await make_durable()
 
     async def read_barrier(self) -> int:
         assert self.coordinator is not None

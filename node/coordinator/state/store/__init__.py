@@ -3,9 +3,11 @@
 - `stores.py`: opens both, flushes them in the background, says how far they are; read this first.
 - `flush.py`: one flush: what changed up to one applied index, encoded on the loop in slices, written in a thread.
 - `live.py`: `live.db`, a row per live execution and the tables beside it; snapshots are copies of it.
-- `history.py`: `history.db`, finished executions; searches, retention, the gap that a snapshot leaves.
+- `history.py`: `history.db`, finished executions; searches, the gap that a snapshot leaves.
 - `audit.py`: the records of the audit log, in `history.db` too; retention and gap of their own.
 - `history_copy.py`: closing both gaps from another node.
+- `retention.py`: what leaves `history.db`, and when; `spared.py`: what a hold keeps there.
+- `scrubbing.py`, `rebuilding.py`: both files written anew, without the bytes of what was deleted.
 
 The log is the truth: what a store has not written yet is replayed from there. `history.db` is always written first,
 so it is never behind `live.db`, and an execution that left the one is in the other.

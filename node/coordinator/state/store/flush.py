@@ -14,6 +14,7 @@ from node.coordinator.state.effects import Finished, Recorded
 from node.coordinator.state.journal import told
 from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import Execution, State, encode_execution
+from node.coordinator.state.store.spared import NOTHING, Spared
 from node.coordinator.state.tables import encode
 from node.tenants import key_of
 
@@ -70,6 +71,7 @@ class FlushJob:
         "recorded",
         "removed",
         "rows",
+        "spared",
         "tables",
         "term",
     )
@@ -85,6 +87,7 @@ class FlushJob:
         audited: list[AuditRow] | None = None,
         recorded: list[Recorded] | None = None,
         tables: Tables = CORE,
+        spared: Spared = NOTHING,
     ) -> None:
         """Fix the moment. `accepted_before`: executions accepted up to the flush before; later ones have no row."""
         assert not state.frozen, "one flush at a time"
@@ -97,6 +100,7 @@ class FlushJob:
         self.rows: list[tuple[int, bytes]] = []
         self.removed: list[tuple[int]] = []
         self.ended = ended
+        self.spared = spared.naming(state.executions.values())
         self.audited = audited or []
         self.recorded = recorded or []
         self.finished: list[FinishedRow] = []

@@ -25,6 +25,8 @@ from node.coordinator.state.audit_chain import AuditRow
 from node.coordinator.state.effects import Recorded
 from node.coordinator.state.store import audit, records
 from node.coordinator.state.store.flush import FlushJob
+from node.coordinator.state.store.retention import Retention
+from node.coordinator.state.store.spared import NOTHING, Spared
 from node.coordinator.state.store.sqlite import open_database, open_reader
 from node.tenants import key_of, name_of
 
@@ -50,8 +52,6 @@ _SUMMARY: Final = (
     "executions.number, id, workflow_id, status, created_at, started_at, finished_at, tags, error, steps_total, "
     "steps_done"
 )
-PLAN_REFRESH_S: Final = 3600.0
-"""How exactly the last use of a plan is known: a plan in use is written again so often."""
 RETENTION_ROWS_PER_FLUSH: Final = 2000
 """Rows looked at for removal with one flush, some 5 ms; or twice as many as it adds: what is kept has to be bounded."""
 
@@ -164,6 +164,7 @@ class HistoryStore:
         self.copies: set[object] = set()
         """Copies being made. Meanwhile the table `replaced` keeps the rows of executions that were retried and have
         ended anew: a copy of an earlier moment needs them."""
+        self._retention = Retention(self._connection, tags_of, keep_s=keep_s, keep_count_max=keep_count_max)
         self.audit = audit.AuditStore(self._connection, keep_s=audit_keep_s, keep_count_max=audit_keep_max)
 
     def close(self) -> None:
@@ -211,7 +212,8 @@ class HistoryStore:
                 [(plan, control, payload, job.now) for plan, (control, payload) in job.plans.items()],
             )
             records.write(connection, job.recorded)
-            self._forget_old(job.now, max(RETENTION_ROWS_PER_FLUSH, 2 * len(job.finished)))
+            count_max = max(RETENTION_ROWS_PER_FLUSH, 2 * len(job.finished))
+            self._retention.forget_old(job.now, count_max, job.spared, is_whole=self.gap is None)
             self.audit.write(job.audited, job.now)
             index = max(job.index, self.applied_index)
             connection.execute("INSERT OR REPLACE INTO meta VALUES (1, ?)", (index,))
@@ -219,6 +221,7 @@ class HistoryStore:
         except BaseException:
             if connection.in_transaction:
                 connection.execute("ROLLBACK")
+            self._retention.begin_again()
             raise
         self.applied_index = index
 
@@ -251,7 +254,7 @@ class HistoryStore:
         self.gap = None
         self.audit.give_up_gap()
 
-    def copy_in(self, page: HistoryPage, gap: Gap, *, now: float) -> int:
+    def copy_in(self, page: HistoryPage, gap: Gap, *, now: float, spared: Spared = NOTHING) -> int:
         """Add what is not here, and remember the place; all or nothing (sqlite3.Error). Returns the rows added.
 
         What retention would remove is left out. When the gap is not `gap` any more (another snapshot came), its place
@@ -266,7 +269,8 @@ class HistoryStore:
             rows = [
                 row
                 for row in page.rows
-                if row.finished_at >= now - self._keep_s and row.number > newest - self._keep_count_max
+                if (row.finished_at >= now - self._keep_s and row.number > newest - self._keep_count_max)
+                or spared.has(row.id, row.workflow_id)
             ]
             connection.executemany(
                 "DELETE FROM executions WHERE id = ? AND number < ?",  # retried since, and ended anew
@@ -289,7 +293,8 @@ class HistoryStore:
                 "DO UPDATE SET last_used = max(last_used, excluded.last_used)",
                 [(plan.hash, plan.control, plan.payload, now) for plan in page.plans],
             )
-            records.write(connection, [row for row in page.records if row.at >= now - self._keep_s])
+            # A record may come pages before its execution: which of them are spared is left to retention.
+            records.write(connection, [row for row in page.records if spared or row.at >= now - self._keep_s])
             if self.gap == gap:
                 if page.below is None:
                     connection.execute("DELETE FROM gap")
@@ -319,40 +324,12 @@ class HistoryStore:
             raise
         return added
 
-    def _forget_old(self, now: float, count_max: int) -> None:
-        """Retention, a bounded piece of it: the oldest go when they are too old or too many."""
-        connection = self._connection
-        last = connection.execute("SELECT max(number) FROM executions").fetchone()[0] or 0
-        up_to = last - self._keep_count_max
-        records.forget(connection, before=now - self._keep_s, up_to=up_to, count_max=count_max)
-        if not self._may_have_old(now):
-            return
-        gone = [
-            (number, tags_of(json.loads(tags or "{}"), workflow_id))
-            for number, workflow_id, tags in connection.execute(
-                "SELECT number, workflow_id, tags FROM (SELECT number, finished_at, workflow_id, tags FROM executions "
-                "ORDER BY number LIMIT ?) WHERE finished_at < ? OR number <= ?",
-                (count_max, now - self._keep_s, up_to),
-            )
-        ]
-        connection.executemany("DELETE FROM executions WHERE number = ?", [(number,) for number, _ in gone])
-        # up to the newest of them: an execution that was retried has left its tags under an earlier number, too
-        connection.executemany(
-            "DELETE FROM tags WHERE tag = ? AND number <= ? "
-            "AND NOT EXISTS (SELECT 1 FROM executions WHERE executions.number = tags.number)",
-            {tag: number for number, tags in gone for tag in tags}.items(),
-        )
-        connection.execute(
-            "DELETE FROM plans WHERE last_used < ?", (now - self._keep_s - 2 * PLAN_REFRESH_S,)
-        )
-        connection.execute("PRAGMA incremental_vacuum(256)")
-
-    def _may_have_old(self, now: float) -> bool:
-        """One look at the oldest row decides whether the others are looked at."""
-        row = self._connection.execute(
-            "SELECT number, finished_at, (SELECT max(number) FROM executions) FROM executions ORDER BY number LIMIT 1"
-        ).fetchone()
-        return row is not None and (row[1] < now - self._keep_s or row[0] <= row[2] - self._keep_count_max)
+    def forget_replaced(self) -> bool:
+        """Drop the rows that were kept aside for copies. False: one is still being made."""
+        if self.copies:
+            return False
+        self._connection.execute("DELETE FROM replaced")
+        return True
 
 
 class HistoryReader:
@@ -364,6 +341,10 @@ class HistoryReader:
     def close(self) -> None:
         """Let go of the file."""
         self._connection.close()
+
+    def forget_pages(self) -> None:
+        """Drop what is in memory of the file."""
+        self._connection.execute("PRAGMA shrink_memory")
 
     def record(self, execution_id: str) -> tuple[bytes, bytes] | None:
         """(encoded execution, encoded control plan) of one that has ended."""

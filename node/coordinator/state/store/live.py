@@ -124,7 +124,11 @@ class LiveStore:
         except BaseException:
             reader.close()
             raise
-        return (found[0] if found else 0), _chunks(reader, self._stored.values())
+        chunks = _chunks(reader, self._stored.values())
+        next(
+            chunks
+        )  # one that has not begun would keep its transaction, and so the WAL, when it is closed or dropped
+        return (found[0] if found else 0), chunks
 
     def install(self, chunks: Iterable[bytes]) -> tuple[State, int]:
         """Replace everything by a snapshot; all or nothing. Returns the state and its applied index."""
@@ -154,6 +158,7 @@ def _roll_back(connection: sqlite3.Connection) -> None:
 
 def _chunks(reader: sqlite3.Connection, tables: Iterable[Stored]) -> Iterator[bytes]:
     try:
+        yield b""
         for table in tables:
             rows: list[tuple[Any, ...]] = []
             size = 0

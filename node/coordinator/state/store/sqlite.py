@@ -25,6 +25,7 @@ def open_database(
     user can read the file: definitions and named clients may hold secrets.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
+    drop_rebuilt(path)
     os.close(
         os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     )  # sqlite's other files get this mode too
@@ -64,3 +65,14 @@ def open_reader(path: Path) -> sqlite3.Connection:
     )
     connection.execute("PRAGMA query_only=1")
     return connection
+
+
+def rebuilt_path(path: Path) -> Path:
+    """Where the copy of a file is while that is written anew (rebuilding.py)."""
+    return path.with_name(f"{path.name}-rebuilt")
+
+
+def drop_rebuilt(path: Path) -> None:
+    """Remove that copy; a process that was killed may have left it."""
+    for end in ("", "-journal"):
+        Path(f"{rebuilt_path(path)}{end}").unlink(missing_ok=True)

@@ -23,8 +23,10 @@ from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import State
 from node.coordinator.state.store.audit import AuditGap, AuditRange, Place
 from node.coordinator.state.store.flush import FlushJob
-from node.coordinator.state.store.history import PLAN_REFRESH_S, Gap, HistoryPage, HistoryReader, HistoryStore
+from node.coordinator.state.store.history import Gap, HistoryPage, HistoryReader, HistoryStore
 from node.coordinator.state.store.live import LiveStore
+from node.coordinator.state.store.retention import PLAN_REFRESH_S
+from node.coordinator.state.store.spared import Spared
 from node.coordinator.state.tables import encode
 
 log = logging.getLogger(__name__)
@@ -95,6 +97,8 @@ class Stores:
         self._flushed = asyncio.Event()  # replaced by each flush that ends
         self.problem: str | None = None
         """Why the last write failed; None when it succeeded."""
+        self.spared: Callable[[], Spared] = Spared
+        """What retention leaves alone. Asked on the loop when a flush begins: to be set before the first one."""
         self.flushes = 0
         self.rows_written = 0
         self.big_bytes = 0
@@ -183,7 +187,10 @@ class Stores:
 
     async def copy_in(self, page: HistoryPage, gap: Gap, *, now: float) -> int:
         """Write a page that was copied. Raises sqlite3.OperationalError when it cannot be written."""
-        return await self._write(lambda: self._exclusively(lambda: self._history.copy_in(page, gap, now=now)))
+        spared = self.spared()
+        return await self._write(
+            lambda: self._exclusively(lambda: self._history.copy_in(page, gap, now=now, spared=spared))
+        )
 
     async def copy_audit(self, found: AuditRange) -> int:
         """Write records that were copied. Raises Unavailable when they do not fit the chain."""
@@ -238,6 +245,7 @@ class Stores:
             audited=audited,
             recorded=recorded,
             tables=self._tables,
+            spared=self.spared(),
         )
         self._accepted_at_flush = state.accepted
         for finished in ended:
@@ -276,6 +284,7 @@ class Stores:
             self.problem = None
         self._job = None
         self._live_index = job.index
+        state.key_rows.flushed()
         for finished in job.ended:
             if self._by_id.get(finished.execution.id) is finished:  # else it was retried, and has ended again
                 del self._by_id[finished.execution.id]

@@ -1,0 +1,116 @@
+"""What is held falls to no limit of the history, holds nothing else up, and goes when it is let go."""
+
+from __future__ import annotations
+
+import pytest
+
+from node.coordinator.state.effects import Recorded
+from node.coordinator.state.store import history
+from node.coordinator.state.store.spared import Spared
+from node.coordinator.state.store.stores import Stores
+from node.tenants import key_of
+from tests.unit.coordinator.plans import chain, done
+from tests.unit.coordinator.test_history_copy import PLAN, Source, copy_all, known, opened, source
+
+HELD = Spared(frozenset({"named"}), frozenset({key_of("default", "held")}))
+OTHER = chain(1, effect="write")
+DAY_S = 86_400.0
+
+
+def start(origin: Source, id: str, workflow: str = "free", plan=PLAN):
+    x = origin.machine.start(plan, id, tags={"all": "of them"})
+    x.workflow_id = workflow
+    origin.stores.add_recorded([Recorded(f"read/{id}", 1, x.number, origin.machine.now, b"")])
+    return x
+
+
+def end(origin: Source, x, plan=PLAN, after: float = 1.0) -> None:
+    origin.stores.add_ended(origin.machine.report(x, 0, done(plan, 0), after=after).finished)
+    origin.index += 2
+
+
+async def read_ones(stores: Stores) -> set[str]:
+    rows = await stores.read_history(
+        lambda reader: reader._connection.execute("SELECT owner FROM records").fetchall()
+    )
+    return {owner.removeprefix("read/") for (owner,) in rows}
+
+
+async def flushes(origin: Source, count: int = 12) -> None:
+    for _ in range(count):
+        await origin.flush()
+
+
+@pytest.fixture(autouse=True)
+def small_pieces(monkeypatch):
+    monkeypatch.setattr(history, "RETENTION_ROWS_PER_FLUSH", 3)
+
+
+@pytest.mark.parametrize("settings", [{"history_keep_s": 100.0}, {"history_keep_max": 1}])
+async def test_held_ones_stay_with_tags_plans_and_reads_while_others_go(tmp_path, settings):
+    async with source(tmp_path, **settings) as origin:
+        stores = origin.stores
+        stores.spared = lambda: HELD
+        origin.machine = type(origin.machine)(PLAN, OTHER)
+        late = start(origin, "late")
+        start(origin, "live", "held")
+        held = {f"h{number}" for number in range(12)}
+        for id in held:
+            end(origin, start(origin, id, "held"))
+            end(origin, start(origin, f"beside {id}"))
+        end(origin, start(origin, "named", plan=OTHER), OTHER)
+        await origin.flush()
+        end(origin, late, after=DAY_S)
+        await flushes(origin)
+        for id in ("later", "last"):
+            end(origin, start(origin, id), after=DAY_S)
+            await flushes(origin)
+        assert (
+            set(await known(stores))
+            == set(await known(stores, ("all", "of them")))
+            == held | {"named", "last"}
+        )
+        assert await stores.read_history(lambda reader: reader.record("named"))
+        assert await read_ones(stores) - {"last"} == held | {"named", "live"}
+
+        stores.spared = lambda: Spared(HELD.executions)
+        await flushes(origin)
+        assert await known(stores) == ["last", "named"]
+        assert await read_ones(stores) - {"last"} == {"named"}
+        stores.spared = Spared
+        await origin.flush()
+        assert await known(stores) == ["last"]
+
+
+async def test_a_new_voter_copies_held_ones_however_old(tmp_path):
+    async with source(tmp_path) as origin:
+        for id, workflow in (("named", "free"), ("gone", "free"), ("h", "held"), ("last", "free")):
+            end(origin, start(origin, id, workflow), after=DAY_S)
+        await origin.flush()
+        index, snapshot = origin.snapshot()
+        with opened(tmp_path, history_keep_s=100.0) as stores:
+            stores.spared = lambda: HELD
+            state, _ = stores.install(index, [snapshot])
+            await copy_all(stores, origin)
+            assert await known(stores) == ["last", "h", "named"]
+            stores.begin(state, index + 1, 1)
+            await stores.finish(state)
+            assert await read_ones(stores) == {"named", "h"}
+
+
+async def test_a_flush_does_no_more_work_for_more_held_ones(tmp_path):
+    async def steps(count: int) -> int:
+        async with source(tmp_path / str(count), history_keep_max=1) as origin:
+            origin.stores.spared = lambda: HELD
+            for number in range(count):
+                end(origin, start(origin, str(number), "held"))
+            await origin.flush()
+            taken: list[None] = []
+            origin.stores._history._connection.set_progress_handler(lambda: taken.append(None), 1)
+            for id in "abc":
+                end(origin, start(origin, id))
+                await origin.flush()
+            assert (await known(origin.stores))[:2] == ["c", str(count - 1)]
+            return len(taken)
+
+    assert await steps(300) < 1.2 * await steps(30)
