@@ -73,7 +73,8 @@ _NAME_FIELD: Final = {
     "approval": "name",
     "sub_workflow": "workflow_id",
 }
-_NAMES: Final = frozenset({"inputs", "context", "variables", "execution"})
+_ROOTS: Final = frozenset({"inputs", "context", "variables"})
+_NAMES: Final = _ROOTS | {"execution"}
 _NAMES_IN_BODY: Final = _NAMES | {"item", "index", "loop"}
 """Any other name is the first input, or a field of it."""
 _PIECE: Final = re.compile(r"\w+|.", re.ASCII | re.DOTALL)
@@ -143,16 +144,18 @@ class Sight:
         in_body = step.index in self._in_body
         has_own_item = step.type in _WITH_OWN_ITEM and getattr(step.step.data, "template", None) is None
         of_loop = {"loop"} if has_own_item else {"loop", "item"}
-        found, sees_edge = [], False
+        found: list[Reads] = []
+        sees_edge = False
         for expression in expressions:
-            names = expression.names
+            names = expression.names | expression.unfilled
+            found += [self._of_name(root, None) for root in expression.unfilled & _ROOTS]
             sees_edge |= expression.begins_with_sign or not names <= (_NAMES_IN_BODY if in_body else _NAMES)
             steps = frozenset(self._indexes[step_id] for step_id in expression.nodes)
             found.append(Reads(steps=steps, item=in_body and bool(names & of_loop)))
-            if names & _NAMES:
+            if names & _ROOTS:
                 found += [
                     self._of_name(root, None if field is None else frozenset([field.step_id]))
-                    for root, field in fields_read_in(expression.text, ("inputs", "context", "variables"))
+                    for root, field in fields_read_in(expression.text, _ROOTS)
                 ]
         return together([*found, self._edges(step) if sees_edge else NOTHING])
 

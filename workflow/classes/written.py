@@ -173,7 +173,7 @@ def _subject_problem(text: Any, names: Sequence[str]) -> str:
     except ExpressionError as error:
         return f"must be an expression {example}: {error}"
     others = [
-        *sorted(subject.names - set(names)),
+        *sorted((subject.names - set(names)) | subject.unfilled),
         *[f"node.{step_id}" for step_id in sorted(subject.nodes)],
         *[f"secrets.{name}" for name in sorted(subject.secrets)],
         *["input"] * subject.begins_with_sign,

@@ -44,7 +44,7 @@ class Row(NamedTuple):
     """One function: least and most arguments (None: any number), positions that take `x => …`, and what it does.
 
     `newer_from`: release 0.1.0 refuses it with so many arguments or more, 0: it does not know it. `zone`: the position
-    of the argument that names a time zone.
+    of the argument that names a time zone. `passes`: how many values it gives to `x => …`.
     """
 
     least: int
@@ -54,6 +54,7 @@ class Row(NamedTuple):
     calls: tuple[int, ...] = ()
     newer_from: int | None = None
     zone: int | None = None
+    passes: int = 1
 
 
 link_to_chars_max = 254
@@ -673,12 +674,14 @@ FUNCTIONS: dict[str, Row] = {
     "sum": Row(1, None, lambda *a: operators.total(_numbers(a)), "sum of an array or of the arguments"),
     "avg": Row(1, None, _average, "average of an array or of the arguments"),
     # arrays
-    "map": Row(2, 2, _map, "each element through a function (element, index)", (1,)),
-    "filter": Row(2, 2, _filter, "elements for which a function is true", (1,)),
-    "find": Row(2, 2, _find, "first element for which a function is true, or null", (1,)),
-    "any": Row(2, 2, _any, "true for some element", (1,)),
-    "all": Row(2, 2, _all, "true for each element", (1,)),
-    "reduce": Row(3, 3, _reduce, "one value out of all: function (result, element, index), start", (1,)),
+    "map": Row(2, 2, _map, "each element through a function (element, index)", (1,), passes=2),
+    "filter": Row(2, 2, _filter, "elements for which a function is true", (1,), passes=2),
+    "find": Row(2, 2, _find, "first element for which a function is true, or null", (1,), passes=2),
+    "any": Row(2, 2, _any, "true for some element", (1,), passes=2),
+    "all": Row(2, 2, _all, "true for each element", (1,), passes=2),
+    "reduce": Row(
+        3, 3, _reduce, "one value out of all: function (result, element, index), start", (1,), passes=3
+    ),
     "sort": Row(1, 3, _sort, 'sorted, by a key function, "asc" or "desc"', (1,)),
     "unique": Row(1, 2, _unique, "first of each, by a key function", (1,)),
     "groupBy": Row(2, 2, _group_by, "object of arrays, by a key function", (1,)),

@@ -35,7 +35,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from workflow.level2 import operators
-from workflow.level2.functions import Call, bind
+from workflow.level2.functions import FUNCTIONS, Call, bind
 from workflow.level2.scope import Closure, ExpressionError, Function, Missing, SampleSecrets, Scope, as_before
 from workflow.values import INTEGER_EXACT_MAX, Bytes, Int64, Value, whole_of
 
@@ -89,7 +89,7 @@ class Compiled(NamedTuple):
     """An expression ready to run. `nodes`: ids that `node.<id>` names; `names`: other free names; `secrets`: names that
     `secrets.<name>` reads; `begins_with_sign`: it compares the current value, as `> 5` does; `words`: what stands
     behind the point of a first name and is no name, as `my-step` in `node.my-step`: (`node`, `my-step`); `joined`: how
-    its parts make texts of each other."""
+    its parts make texts of each other; `unfilled`: parameters that get no value, and mean what they mean outside."""
 
     text: str
     run: Closure
@@ -100,6 +100,7 @@ class Compiled(NamedTuple):
     calls: frozenset[Call] = frozenset()
     words: frozenset[tuple[str, str]] = frozenset()
     joined: Mapping[Closure, Joined] = MappingProxyType({})
+    unfilled: frozenset[str] = frozenset()
 
     def evaluate(self, scope: Scope) -> Value:
         """The value. Raises ExpressionError with the place in the text."""
@@ -136,6 +137,7 @@ def compile_expression(text: str) -> Compiled:
         frozenset(parser.calls),
         frozenset(parser.words),
         parser.joined,
+        frozenset(parser.unfilled),
     )
 
 
@@ -223,6 +225,7 @@ class _Parser:
         self.calls: set[Call] = set()
         self.words: set[tuple[str, str]] = set()
         self.joined: dict[Closure, Joined] = {}
+        self.unfilled: set[str] = set()
 
     def join(self, run: Closure, sign: str, *parts: Closure) -> Closure:
         self.joined[run] = Joined(sign, parts)
@@ -532,6 +535,9 @@ class _Parser:
                 self.expect(",")
         self.take()
         self.calls.add(Call(name.value, tuple(texts)))
+        for argument in arguments:
+            if isinstance(argument, Function) and name.value in FUNCTIONS:
+                self.unfilled.update(argument.parameters[FUNCTIONS[name.value].passes :])
         try:
             return bind(name.value, arguments, name.position)
         except ExpressionError as error:
