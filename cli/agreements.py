@@ -15,6 +15,7 @@ import click
 from cli.output import json_text, one_line
 from thaiyyal.client import WaitsForAgreement
 from thaiyyal.decisions import Decision
+from workflow.classes.changes import changes_of_marks
 
 _SAID: Final = {
     "grantRole": "asks for a role",
@@ -164,7 +165,8 @@ def _steps_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
         "changed": sum(new[id] != old[id] for id in new.keys() & old.keys()),
     }
     parts = [f"{count} step{'' if count == 1 else 's'} {what}" for what, count in counts.items() if count]
-    return ", ".join(parts) or "its steps are the same"
+    text = ", ".join(parts) or "its steps are the same"
+    return f"changes what is marked; {text}" if changes_of_marks(before, after) else text
 
 
 def _steps_of(workflow: Mapping[str, Any]) -> dict[str, Any]:
@@ -199,6 +201,8 @@ def _difference(decision: Decision) -> Iterable[str]:
     if field is not None and isinstance(after, dict) and field in after:
         others = {name: value for name, value in after.items() if name not in (field, *_PROOFS) and value}
         beside = [f"{name}: {json_text(value)}" for name, value in others.items()]
+        if field == "workflow":
+            beside += [f"! {line}" for line in changes_of_marks(before, after[field])]
         return [*beside, *_compared(decision.thing, decision.id, before, after[field])]
     if before is None or request.get("method") not in ("PUT", "DELETE"):
         return _lines(after)

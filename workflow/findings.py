@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, Final
 
+from workflow.classes.findings import odd_marks
 from workflow.definition import Definition, FlowEdge, Problem
 from workflow.level2.findings import (
     addresses,
@@ -64,6 +65,7 @@ def findings(plan: Plan) -> list[Problem]:
         *_without_input(plan),
         *_odd_parameters(plan),
         *_no_time(definition),
+        *odd_marks(plan),
     ]
     if plan.level == 1:
         found += [*_late_references(plan), *_ignored_fields(definition)]

@@ -56,6 +56,8 @@ def with_inputs_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -
     nodes = workflow.get("nodes")
     renaming = _InputRenaming(names, 2 if workflow.get("language") == 2 else 1, _set_by_steps(nodes))
     changed = renaming.with_keys("policy", renaming.declared(workflow))
+    if "subject" in changed:
+        changed["subject"] = renaming.subject("subject", changed["subject"])
     if "_samples" in changed:
         changed["_samples"] = renaming.declared(changed["_samples"])
     if isinstance(nodes, list):
@@ -197,6 +199,12 @@ class _InputRenaming(_Renaming):
             **holder,
             "inputs": {self.names.get(key, key): each for key, each in holder["inputs"].items()},
         }
+
+    def subject(self, path: str, given: Any) -> Any:
+        """The `subject` of a workflow: an expression, or an array of them."""
+        if isinstance(given, list):
+            return [self.subject(f"{path}[{at}]", each) for at, each in enumerate(given)]
+        return self._text(path, given, self._expression2) if self.level > 1 and type(given) is str else given
 
     def with_keys(self, path: str, holder: Any) -> Any:
         """A step or a workflow, whose `policy` has expressions as the keys of its limits."""

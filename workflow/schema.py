@@ -21,9 +21,11 @@ from workflow import inputs
 from workflow.catalogue import structure
 from workflow.catalogue.entry import Note
 from workflow.catalogue.steps import ENTRIES, note_of
+from workflow.classes.written import CLASS_NAME, NONE, subject_expressions_max
 from workflow.level2.load import ID_LENGTH_MAX
 from workflow.level2.shapes import COLUMN_TYPES, DataField, Shape
 from workflow.level2.types import SHAPES
+from workflow.messages import BUILT_IN_CLASSES
 from workflow.payload import edges_max, steps_max
 from workflow.policy_schema import limits_schema, policy_schema
 from workflow.steps.base import Field, StepType
@@ -253,6 +255,8 @@ def _level2() -> Json:
             },
             "data": {"type": ["object", "null"]},
             "policy": {"anyOf": [{"$ref": "#/$defs/policy"}, {"type": "null"}]},
+            "class": _or_an_editors(_classes()),
+            "subject": _or_an_editors(_subjects("item.email")),
         },
         "required": ["id"],
         "allOf": [
@@ -274,6 +278,7 @@ def _level2() -> Json:
         "properties": {
             "policy": limits_schema(),
             "language": {"const": 2},
+            "subject": _or_an_editors(_subjects("inputs.email")),
             "workflow_id": {"type": ["string", "null"]},
             "inputs": {"anyOf": [{"$ref": "#/$defs/inputs"}, {"type": "null"}]},
             "nodes": {"type": ["array", "null"], "items": _told(node, structure.STEP), "maxItems": steps_max},
@@ -281,6 +286,21 @@ def _level2() -> Json:
         }
     }
     return _told(payload, structure.WORKFLOW)
+
+
+def _classes() -> Json:
+    name = {"type": "string", "pattern": f"^{CLASS_NAME.pattern}$", "examples": [*BUILT_IN_CLASSES, NONE]}
+    return {**name, "type": ["string", "array", "null"], "items": name, "minItems": 1}
+
+
+def _subjects(example: str) -> Json:
+    one = {**_KINDS["expression"], "examples": [example]}
+    return {**one, "type": ["string", "array", "null"], "items": one, "maxItems": subject_expressions_max}
+
+
+def _or_an_editors(mark: Json) -> Json:
+    """Offered and not demanded: a key of this name that is no mark may load (workflow/classes/written.py)."""
+    return {"anyOf": [mark, {}]}
 
 
 def _has_required(shape: Shape) -> bool:
@@ -299,6 +319,9 @@ def _level2_data(name: str, shape: Shape) -> Json:
         "patternProperties": {"^_": {"description": "An editor's own."}},
         "additionalProperties": False,
     }
+    if name == "for_each":
+        note = Note(structure.STEP["subject"], rare=True)
+        schema["properties"]["subject"] = _subjects("item.email") | note.keywords("expression")
     required = [field.name for field in shape.fields if field.required]
     if required:
         schema["required"] = required
@@ -340,7 +363,7 @@ def _inputs() -> Json:
 
 
 def field_schema() -> Json:
-    """Of one declared field."""
+    """Of one declared input."""
     short: Json = {"maxLength": inputs.title_chars_max}
     declared = {
         "type": "object",
@@ -359,6 +382,7 @@ def field_schema() -> Json:
                 "uniqueItems": True,
             },
             "format": {"enum": [*inputs.FORMATS, None]},
+            "class": _classes(),
         },
         "additionalProperties": False,
     }

@@ -40,7 +40,7 @@ ORDER = 90
 
 _LOOKED_INTO_MAX: Final = 20
 """Calls of a list of which it is said what they change: each is a question of its own."""
-_COLOURS: Final = {"+": "green", "-": "red", "@": "cyan"}
+_COLOURS: Final = {"+": "green", "-": "red", "@": "cyan", "!": "bold yellow"}
 comment_option = click.option(
     "--comment", default="", metavar="TEXT", help="Whoever sees the decision sees it, too."
 )

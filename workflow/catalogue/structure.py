@@ -10,6 +10,7 @@ WORKFLOW: Final[Mapping[str, str]] = {
     "workflow_id": "A name of your own, which its executions carry.",
     "inputs": "What a start is asked for, by name. Steps read it as `inputs.NAME`.",
     "policy": "How many executions run at once, and how often one begins.",
+    "subject": "Whom an execution is about: an expression of `inputs`, or several. Their data is found by it.",
     "nodes": "The steps.",
     "edges": "What leads from one step to the next.",
 }
@@ -18,6 +19,8 @@ STEP: Final[Mapping[str, str]] = {
     "type": "A built-in type or one of the node's own (GET /v1/step-types). Without it the data tells.",
     "data": "The fields of its type.",
     "policy": "Its retries, limits and queue.",
+    "class": "The classes of data that it brings in. With `none` its result has no class, whatever it reads.",
+    "subject": "Of a `for_each`, whom each element is about: an expression of `item` and `index`, or several.",
 }
 EDGE: Final[Mapping[str, str]] = {
     "id": "An editor's own.",
@@ -36,4 +39,5 @@ DECLARED_FIELD: Final[Mapping[str, str]] = {
     "label": "An old name of `title`.",
     "choices": "The values that it may have.",
     "format": "Of a text: several lines, a date, or a date with a time.",
+    "class": "Its class of data, such as `personal`, or several: who may not read these sees a mask.",
 }

@@ -143,7 +143,7 @@ class Spread:
         sources = {source for source, _ in step.sources}
         succeeded = sources - self._watched(step) if len(sources) == 1 else ()
         for index in reads.steps:
-            found |= self._result(index)
+            found |= self.result_of(index)
             source = self._plan.steps[index].id
             if source in self._caught and source not in succeeded:
                 found |= self._failures[index]
@@ -154,7 +154,7 @@ class Spread:
         has_state = any(flow.writes_state or flow.reads.state for flow in self.flows)
         return Way(
             {name: _sorted(classes) for name, classes in self._inputs.items() if classes},
-            {step.id: _sorted(self._result(step.index)) for step in steps},
+            {step.id: _sorted(self.result_of(step.index)) for step in steps},
             {step.id: _sorted(self._seen[step.index]) for step in steps},
             _sorted(self._states[-1]) if has_state else (),
             tuple(step.id for step in steps if self.flows[step.index].lets_go),
@@ -186,13 +186,14 @@ class Spread:
         """From a step of a body to the loops around it. Nothing comes back from a reminder."""
         while (loop := self._loop_of.get(at)) is not None and self._plan.steps[loop].type != "approval":
             if at in self._ends:
-                self._seen[loop] |= self._result(at)
+                self._seen[loop] |= self.result_of(at)
             if (self._plan.steps[loop].step.data or {}).get("tolerated_failures"):
                 self._seen[loop] |= self._failures[at]
             self._failures[loop] |= self._failures[at] | self._seen[loop]
             at = loop
 
-    def _result(self, index: int) -> set[str]:
+    def result_of(self, index: int) -> set[str]:
+        """Of the result of a step."""
         return set() if self.flows[index].lets_go else self._seen[index]
 
     @staticmethod

@@ -350,3 +350,14 @@ async def test_all_of_it_waits_for_feature_level_7(tmp_path: Path, keys: Keys) -
             assert "feature level 7" in (await ask(node, ROOT, method, path, body))[1]["detail"]
         assert await done(node, ROOT, "GET", "/v1/access/keys") == {"keys": []}
         await register(node, {"workflow": workflow()}, 201)
+
+
+async def test_who_has_to_agree_is_told_that_a_step_lets_go(node: Deciding) -> None:
+    await register(node, {"workflow": workflow(1)})
+    await rules(node, FOUR_EYES)
+    nodes = [each | {"class": "none"} for each in workflow(1)["nodes"]]
+    waits = await register(node, {"workflow": workflow(1) | {"nodes": nodes}}, 202)
+    async with node.client("fay", "finance") as fay:
+        decision = await fay.decisions.get(waits["request"])
+    assert change_text(decision) == "changes what is marked; 1 step changed"
+    assert any(line.startswith("! class of step") for line in difference(decision))

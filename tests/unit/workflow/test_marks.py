@@ -1,0 +1,240 @@
+"""`class` and `subject`: what loads, what steps read, the way of classes, and what people are told."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from typing import Any
+
+import pytest
+from jsonschema import Draft202012Validator
+
+from node.coordinator.compiler import needs_of
+from workflow.classes.changes import changes_of_marks
+from workflow.classes.reads import NOTHING, Reads, flows_of
+from workflow.classes.way import COMPUTED, Exit, checked_marks, way_of
+from workflow.findings import findings
+from workflow.messages import Marks
+from workflow.payload import LoadError, load
+from workflow.plan import Plan, compile_plan
+from workflow.renaming import with_inputs_renamed
+from workflow.schema import workflow_schema
+
+Json = dict[str, Any]
+PERSONAL, PAYMENT, HEALTH = ("personal",), ("payment",), ("health",)
+MARKED: Json = {"subject": "inputs.email", "inputs": {"email": {}, "iban": {"class": "payment"}}}
+IBAN = "{{ inputs.iban }}"
+
+
+def step(id: str, type: str, mark: Any = None, /, **data: Any) -> Json:
+    return {"id": id, "type": type, "data": data} | ({} if mark is None else {"class": mark})
+
+
+def computes(id: str, text: str, mark: Any = None) -> Json:
+    return step(id, "expression", mark, expression=text)
+
+
+def workflow(*nodes: Json, edges: str = "", **top: Any) -> Json:
+    """`edges`: such as `a>b a>c>error`."""
+    links = [
+        dict(zip(("source", "target", "sourceHandle"), e.split(">"), strict=False)) for e in edges.split()
+    ]
+    return {"language": 2, "nodes": list(nodes), "edges": links, **top}
+
+
+def planned(*nodes: Json, **top: Any) -> Plan:
+    return compile_plan(load(workflow(*nodes, **top)))
+
+
+def warned(*nodes: Json, **top: Any) -> dict[str, str]:
+    return {found.path: found.message for found in findings(planned(*nodes, **top))}
+
+
+def test_the_coordinator_is_told_the_marks_and_needs_level_8() -> None:
+    payload = workflow(
+        step("pay", "http", ["health"], url="https://me@API.bank.example:8443/" + IBAN),
+        step("ping", "http", "health", url="https://other.example"),
+        step("each", "for_each", items="{{ inputs.rows }}", subject="item.email"),
+        computes("count", "1", "none"),
+        edges="each>count>item",
+        subject=["inputs.email", "inputs.iban", "inputs['no.']"],
+        inputs={"iban": {"class": "payment"}, "no.": {"class": "none"}},
+    )
+    Draft202012Validator(workflow_schema()).validate(payload)
+    plan = compile_plan(load(payload))
+    assert plan.control().marks == Marks(
+        tuple(payload["subject"]),
+        {"email": PERSONAL, "iban": PAYMENT},
+        {"each": PERSONAL, "pay": HEALTH, "ping": HEALTH},
+        {"pay": "api.bank.example"},
+    )
+    assert [need.level for need in needs_of(plan.definition, plan.control())] == [8]
+
+
+def test_items_that_have_a_class_do_not_become_personal() -> None:
+    loop = step("each", "for_each", items=IBAN) | {"subject": "item"}
+    flow = flows_of(planned(loop, computes("a", "1"), edges="each>a>item", **MARKED))[0]
+    assert (flow.own, flow.subjects) == ((), ("item",))
+
+
+@pytest.mark.parametrize(
+    ("more", "said"),
+    [
+        ({"subject": "node.a"}, "sees inputs only"),
+        ({"subject": "inputs.a + now()"}, r"now\(\) is not"),
+        ({"subject": "{{ inputs.a }}"}, "write it without"),
+        ({"subject": "'ann@example.org'"}, "never erased"),
+        ({"subject": ["inputs.a"] * 17}, "limit: 16"),
+        ({"class": "health"}, "not at the workflow"),
+        ({"inputs": {"a": {"class": "x" * 33}}}, "inputs.a.class: must be the name"),
+        ({"inputs": {"a": {"class": ["none", "health"]}}}, "stands alone"),
+        ({"inputs": {"a": {"class": list("abcdefgh")}}}, "9 classes"),
+        ({"nodes": [computes("a", "1", "Health")], "subject": None, "inputs": {}}, "must be the name"),
+        ({"nodes": [computes("a", "1") | {"subject": "item"}]}, "at a for_each"),
+        ({"nodes": [step("a", "fail", **{"class": "health"})]}, "beside the step's id"),
+        ({"nodes": [step("a", "for_each", subject="inputs.a")]}, "sees item and index only"),
+        ({"nodes": [step("a", "approval", form={"a": {"class": "health"}})]}, "unknown field"),
+    ],
+)
+def test_a_wrong_mark_is_refused(more: Json, said: str) -> None:
+    with pytest.raises(LoadError, match=said):
+        load(workflow(**MARKED) | more)
+
+
+def test_marks_at_their_limits_load() -> None:
+    plan = planned(subject=["inputs.a"] * 16, inputs={"a": {"class": [*"abcdefg", "x" * 32]}})
+    assert len(way_of(plan, None).classes) == 8
+
+
+@pytest.mark.parametrize("given", ["Weekly report", "Billing", "For {{ inputs.name }}", "", 7, {"a": 1}])
+def test_an_editors_keys_of_these_names_change_nothing(given: Any) -> None:
+    payload = workflow(computes("a", "1", given) | {"subject": given}, subject=given)
+    plan = compile_plan(load(payload))
+    assert plan.hash == hashlib.sha256(json.dumps(payload, separators=(",", ":")).encode()).digest()
+    assert (plan.marks, needs_of(plan.definition, plan.control())) == (None, ())
+    assert [found.path for found in findings(plan)] == ["subject", "nodes[0].class", "nodes[0].subject"]
+
+
+def test_level_1_passes_marks_over_and_says_where_they_go() -> None:
+    plan = planned(step("a", "number", "health", value=1), language=1, **MARKED)
+    assert (plan.marks, plan.definition.inputs) == (None, {})
+    told = [found.path for found in findings(plan) if "data mark" in found.message]
+    assert told == ["subject", "inputs.iban.class", "nodes[0].class"]
+
+
+@pytest.mark.parametrize(
+    ("text", "classes"),
+    [
+        ("inputs.amount + context.amount + execution.id", ()),
+        ("map([1], (input, i) => input + i)", ()),
+        ("inputs?.iban", PAYMENT),
+        ("context['iban']", PAYMENT),
+        ("inputs['ib' + 'an']", PAYMENT + PERSONAL),
+        ("inputs.values()", PAYMENT + PERSONAL),
+        ("keyBy([1], (x, inputs) => inputs.iban)", PAYMENT + PERSONAL),
+        *[(text, HEALTH) for text in ("input", "item", "index", "items", "diagnosis", "> 5", "node.a")],
+        ("map([1], (x, i, diagnosis) => diagnosis)", HEALTH),
+    ],
+)
+def test_a_result_has_the_classes_of_what_its_expression_can_see(text: str, classes: Any) -> None:
+    plan = planned(computes("a", "1", "health"), computes("b", text), edges="a>b", **MARKED)
+    assert way_of(plan, None).results["b"] == classes
+
+
+def test_a_step_lets_go_of_its_result_and_not_of_its_failure() -> None:
+    nodes = computes("a", "inputs.iban", "none"), computes("ok", "input"), computes("bad", "input")
+    way = way_of(planned(*nodes, edges="a>ok a>bad>error", **MARKED), None)
+    assert (way.results, way.seen["a"], way.letting_go) == (
+        {"a": (), "ok": (), "bad": PAYMENT},
+        PAYMENT,
+        ("a",),
+    )
+
+
+@pytest.mark.parametrize(
+    ("loop", "port", "of_loop", "of_item"),
+    [
+        (step("l", "while_loop", condition="index < 2"), "body", HEALTH, HEALTH),
+        (step("l", "for_each", items=[1]), "item", HEALTH, ()),
+        (step("l", "approval", title=IBAN, remind="1h"), "remind", PAYMENT, PAYMENT),
+    ],
+)
+def test_what_comes_back_from_a_body(loop: Json, port: str, of_loop: Any, of_item: Any) -> None:
+    plan = planned(
+        loop, computes("a", "item"), computes("b", "1", "health"), edges=f"l>a>{port} a>b", **MARKED
+    )
+    assert way_of(plan, None).results == {"l": of_loop, "a": of_item, "b": HEALTH}
+
+
+def test_the_parts_of_a_question_read_less_than_it() -> None:
+    (flow,) = flows_of(planned(step("ask", "approval", title="Pay?", show={"to": IBAN, "fee": 1})))
+    plain = dict.fromkeys(("name", "title", "text", "approvers", "escalate", "show.fee"), NOTHING)
+    assert flow.parts == plain | {"show.to": Reads(frozenset({"iban"}))}
+
+
+@pytest.mark.parametrize(
+    ("node", "kind", "to"),
+    [
+        (step("a", "http", url="https://a.example" + IBAN), "http", COMPUTED),
+        (step("a", "http", url="/pay", client="bank", body=IBAN), "client", "bank"),
+        (step("a", "sub_workflow", workflow_id="pay", inputs={"to": IBAN}), "sub_workflow", "pay"),
+        (step("a", "cache", cache_op="set", cache_key=IBAN), "cache", ""),
+    ],
+)
+def test_the_way_tells_where_a_class_leaves(node: Json, kind: Any, to: str) -> None:
+    assert way_of(planned(node, **MARKED), None).exits == (Exit("a", kind, to, PAYMENT),)
+
+
+def test_kept_marks_go_through_level_1() -> None:
+    marks = checked_marks(["context.email"], {"bank no": "payment"}, {})
+    texts = {"a": "context.email", "b": "context.bank no", "c": "context.emails"}
+    plan = planned(*[computes(*each) for each in texts.items()], language=1)
+    assert way_of(plan, marks).results == {"a": PERSONAL, "b": PAYMENT, "c": ()}
+    assert checked_marks(["values(context)"], {}, {}).inputs == {"*": PERSONAL}
+    with pytest.raises(LoadError) as refused:
+        checked_marks(["email"], {"a": "A"}, {"b": "none"})
+    assert [each.path for each in refused.value.problems] == ["subject[0]", "inputs.a.class", "steps.b.class"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "field", "value"),
+    [
+        ("condition", "condition", "inputs.iban == ''"),
+        ("switch", "cases", [{"when": "inputs.iban == ''", "output_path": "a"}, {"is_default": True}]),
+        ("wait_signal", "name", IBAN),
+        ("sub_workflow", "workflow_id", IBAN),
+        ("fail", "code", IBAN),
+        ("delay", "until", IBAN),
+    ],
+)
+def test_validate_warns_of_what_stays_readable(kind: str, field: str, value: Any) -> None:
+    node = step("b", kind, **{field: value})
+    assert "reads payment, and" in warned(node, **MARKED)[f"nodes[0].data.{field}"]
+    harmless = json.loads(json.dumps(node).replace("iban", "amount"))
+    assert warned(computes("a", "inputs.iban"), harmless, edges="a>b", **MARKED) == {}
+
+
+def test_validate_warns_of_data_that_nobody_would_find() -> None:
+    assert "no `subject`" in warned(computes("a", "1", "health"))["nodes[0].class"]
+    assert "not declared" in warned(**MARKED | {"subject": "inputs.emial"})["subject"]
+    loop = step("l", "for_each", items="{{ inputs.rows }}", subject="item")
+    assert "never erased" in warned(loop, computes("a", "1"), edges="l>a>item")["nodes[0]"]
+
+
+def test_a_subject_follows_its_input_to_a_new_name() -> None:
+    for before, after in (("inputs.a", "inputs.b"), (["inputs.a", 1], ["inputs.b", 1])):
+        assert with_inputs_renamed(workflow(subject=before), {"a": "b"}).workflow["subject"] == after
+
+
+def test_changes_of_marks_are_told_with_steps_that_let_go_first() -> None:
+    before = workflow(computes("a", "input"), computes("b", "len(input)", "none"), **MARKED)
+    after = workflow(
+        computes("b", "input", "none"), computes("a", "input", ["none"]), subject=["inputs.email"]
+    )
+    assert [line.partition(";")[0] for line in changes_of_marks(before, after)] == [
+        "class of step b is none, and the step has changed",
+        'class of step a: not given -> "none"',
+        'class of input iban: "payment" -> not given',
+    ]
+    assert changes_of_marks(before, before) == changes_of_marks(None, {"language": 2, "nodes": [7]}) == []
+    assert len(changes_of_marks(before, before | {"language": 1})) == 3
