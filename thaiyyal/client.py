@@ -66,6 +66,7 @@ from thaiyyal.held import AnswerLost, HeldCalls, NotDone, WhenHeld
 from thaiyyal.letters import LetterCalls, SyncLetters
 from thaiyyal.logins import LoginCalls, SyncLogins
 from thaiyyal.logs import StepLine, line_of
+from thaiyyal.marks import MarkCalls, SyncMarks
 from thaiyyal.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
 from thaiyyal.signing import signed_fields
 from thaiyyal.starts import (
@@ -144,6 +145,7 @@ class Client:
         self.dead_letters = LetterCalls(self._connection)
         self.values = ValueCalls(self._connection)
         self.drafts = DraftCalls(self._connection)
+        self.marks = MarkCalls(self._connection)
         self.trials = TrialCalls(self._connection)
         self.schedules = ScheduleCalls(self._connection)
         self.calendars = CalendarCalls(self._connection)
@@ -621,6 +623,7 @@ class SyncClient:
         self.decisions = SyncDecisions(self._client.decisions, self._wait)
         self.dead_letters = SyncLetters(self._client.dead_letters, self._wait)
         self.drafts = SyncDrafts(self._client.drafts, self._wait)
+        self.marks = SyncMarks(self._client.marks, self._wait)
         self.values = SyncValues(self._client.values, self._wait)
         self.trials = SyncTrials(self._client.trials, self._wait)
         self.schedules = SyncSchedules(self._client.schedules, self._wait)

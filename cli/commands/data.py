@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from cli.data_marks import mark_command
 from cli.options import Group
 
 SECTION = "Look after security"
 ORDER = 90
 
 command = Group()
+command.add_command(mark_command)

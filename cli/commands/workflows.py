@@ -10,14 +10,16 @@ from typing import Any
 import click
 
 from cli import exits
+from cli.data_way import way_lines, way_warnings
 from cli.files import file_bytes_max, read_bytes, read_workflow_file, tell_warnings
 from cli.held import held_options
 from cli.hints import again
 from cli.options import Group, json_option, node_option, workflow_files
-from cli.output import age_text, note, out_console, print_json, print_table
+from cli.output import age_text, note, one_line, out_console, print_json, print_table, shown
 from cli.questions import ask
 from cli.signing_keys import read_checked
 from thaiyyal.client import ApiError, Workflow
+from thaiyyal.marks import Way
 from thaiyyal.signing import check_no_key, signature_text
 from workflow.source import SourceInvalid, decode_text, read_source
 
@@ -137,10 +139,20 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
 @command.command("show")
 @click.argument("workflow_id", metavar="ID")
 @click.option("--version", type=click.IntRange(1), help="The newest by default.")
+@click.option(
+    "--data", is_flag=True, help="Print the way of each class of data instead, and where it leaves."
+)
 @node_option
 @json_option
-def show_command(workflow_id: str, version: int | None, addresses: list[str], as_json: bool) -> None:
+def show_command(
+    workflow_id: str, version: int | None, data: bool, addresses: list[str], as_json: bool
+) -> None:
     """Show a registered workflow and print its payload."""
+    if data:
+        _print_way(
+            ask(addresses, lambda client: client.marks.way(workflow_id, version=version)), as_json=as_json
+        )
+        return
     workflow = ask(addresses, lambda client: client.get_workflow(workflow_id, version=version))
     if as_json:
         print_json({**_workflow_object(workflow), "workflow": workflow.payload})
@@ -150,6 +162,22 @@ def show_command(workflow_id: str, version: int | None, addresses: list[str], as
         f"{_signed_text(workflow)}  {workflow.name}"
     )
     print_json(workflow.payload)
+
+
+def _print_way(way: Way, *, as_json: bool) -> None:
+    if as_json:
+        print_json(asdict(way))
+        return
+    if way.classes or way.subjects:
+        note(f"{way.workflow} version {way.version}")
+        for line in way_lines(way):
+            out_console().print(shown(line.replace("\n", " ")))
+    else:
+        note(
+            f"nothing is marked in {way.workflow} version {way.version}; see: thaiyyal-node data mark --help"
+        )
+    for text in way_warnings(way):
+        note(f"warning: {one_line(text)}")
 
 
 def _workflow_object(workflow: Workflow) -> dict[str, Any]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from functools import partial
 
 import msgspec
 
@@ -15,7 +16,7 @@ from workflow.definition import Definition, LoadError
 from workflow.inputs import bind_inputs
 from workflow.level2 import questions
 from workflow.messages import ControlPlan
-from workflow.plan import compile_plan
+from workflow.plan import Plan, compile_plan
 from workflow.steps.base import Settings, StepType
 from workflow.trials.given import GIVEN, TRIAL
 from workflow.values import Value
@@ -25,6 +26,9 @@ def language_compiler(
     registry: Mapping[str, StepType] | None = None, settings: Settings | None = None
 ) -> Compile:
     """The compiler of the language with these step types (None: the built-in ones) and settings."""
+
+    def whole(raw: bytes) -> Plan:
+        return compile_plan(payload.load(raw, registry=registry), settings)
 
     def compile_payload(raw: bytes) -> Compiled:
         try:
@@ -44,6 +48,7 @@ def language_compiler(
             bind,
             needs_of(definition, control),
             plan.state_uses,
+            partial(whole, definition.canonical),
         )
 
     return compile_payload

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from node.values.binding import Bind
 from workflow.messages import ControlPlan
+from workflow.plan import Plan
 from workflow.state_uses import StateUse
 
 
@@ -39,6 +40,7 @@ class Compiled:
     bind: Bind | None = None  # None: inputs count as they are given
     needs: tuple[Need, ...] = ()
     state_uses: tuple[StateUse, ...] = ()
+    whole: Callable[[], Plan] | None = None  # compiles it again, with the data of its steps; it blocks
 
 
 Compile = Callable[[bytes], Compiled]

@@ -68,6 +68,11 @@ def _breaker(state: State, tenant: str, id: str) -> object:
     return (row.state, row.since) if row is not None and row.forced else None
 
 
+def _marks(state: State, tenant: str, workflow: str) -> object:
+    row = state.marks.get((tenant, workflow))
+    return (row.subjects, row.inputs, row.steps) if row is not None else None
+
+
 def _members(state: State, tenant: str, name: str) -> object:
     """One may be called by the beginning of its id, or by an address."""
     members = state.membership.members
@@ -104,6 +109,7 @@ _ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "secrets": _secret,
     "breakers": _breaker,
     "members": _members,
+    "marks": _marks,
     "queues": lambda state, tenant, name: _since(state.paused_queues.get(name)),
     "quotas": _quota,
 }

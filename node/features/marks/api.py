@@ -1,0 +1,184 @@
+"""/v1/data/marks: `class` and `subject` for a workflow whose file stays as it is; and the way of classes."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from node.api.bodies import ShortText
+from node.api.openapi.schema import ADDITIONS, TEXT, Json, object_of, query, ref
+from node.api.problems import ApiError, invalid_value
+from node.api.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, Problem, TooLarge
+from node.features.marks.questions import DeleteMarks, GetMarks, GetWay, MarksView, PutMarks
+from node.rights.permissions import Permission
+from workflow.classes.way import checked_marks
+from workflow.definition import LoadError
+from workflow.messages import Marks
+
+TAG: Final = "marks"
+TAG_ABOUT: Final = "Which values of a workflow are about people, and where they go"
+
+marks_bytes_max: Final = 16 * 1024
+"""Of one workflow's kept marks."""
+_Named = Annotated[dict[ShortText, str | list[str]], Meta(max_length=200)]
+
+
+class MarksBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`PUT /v1/data/marks/{workflow}`. `subjects`: expressions of `context` or `inputs` that say whom an execution is
+    about. `inputs`, `steps`: a class, or several, by the name of an input (`*`: all) and by the id of a step."""
+
+    subjects: tuple[str, ...] = ()
+    inputs: _Named = {}
+    steps: _Named = {}
+
+
+@Route("GET /v1/data/marks/{workflow}", "getMarks", Permission.DATA, {200: "Marks"}, problems=(400, 404, 503))
+async def get_marks(call: Call) -> AnyReply:
+    """The marks that are kept beside a workflow."""
+    call.query()
+    return _reply(call, await call.ask(GetMarks(call.caller.tenant, _workflow(call))))
+
+
+async def _marks_before(call: Call) -> object:
+    return _object((await call.ask(GetMarks(call.caller.tenant, _workflow(call)))).marks)
+
+
+@Route(
+    "PUT /v1/data/marks/{workflow}",
+    "putMarks",
+    Permission.DATA,
+    {200: "Marks"},
+    body=MarksBody,
+    problems=ADDITIONS,
+    row="marks workflow",
+    before=_marks_before,
+)
+async def put_marks(call: Call) -> AnyReply:
+    """Keep marks beside a workflow, in the place of those kept before; they count for new executions."""
+    workflow, fields = _workflow(call), await call.read(MarksBody)
+    if (size := len(encode(fields))) > marks_bytes_max:
+        raise TooLarge(
+            f"the marks have {size} bytes (limit: marks_bytes_max={marks_bytes_max}); `*` names all inputs"
+        )
+    try:
+        marks = checked_marks(fields.subjects, fields.inputs, fields.steps)
+    except LoadError as error:
+        problems = [Problem(each.path, each.message) for each in error.problems]
+        raise ApiError("invalid_value", error.text, problems=problems) from None
+    if marks == Marks():
+        raise invalid_value(
+            "subjects", "nothing is marked: give `subjects`, `inputs` or `steps`, or remove the marks"
+        )
+    await _class_key(call)
+    return _reply(call, await call.ask(PutMarks(call.caller.tenant, workflow, marks)))
+
+
+@Route(
+    "DELETE /v1/data/marks/{workflow}",
+    "deleteMarks",
+    Permission.DATA,
+    {204: None},
+    problems=(400, 404, 409, 429, 503, 507),
+    row="marks workflow",
+    before=_marks_before,
+)
+async def delete_marks(call: Call) -> AnyReply:
+    """Remove the kept marks of a workflow; what is sealed stays so."""
+    await call.ask(DeleteMarks(call.caller.tenant, _workflow(call)))
+    return Reply(b"", status=204, content_type="")
+
+
+@Route(
+    "GET /v1/workflows/{id}/data",
+    "getWorkflowData",
+    Permission.WORKFLOWS,
+    {200: "Way"},
+    parameters=(query("version", {"type": "integer", "minimum": 1}, "The newest when absent."),),
+    problems=(400, 404, 503),
+    thing="Workflow id",
+)
+async def get_way(call: Call) -> AnyReply:
+    """The way of each class of data through a registered workflow and its sub-workflows, kept marks counted in."""
+    version = call.query().whole("version", 0) or None
+    way = await call.ask(GetWay(call.caller.tenant, _workflow(call, "id"), version))
+    return Reply(way + b"\n")
+
+
+async def _class_key(call: Call) -> bytes:
+    """Members below level 8 could not read its row."""
+    if call.node.level() < 8:
+        raise Conflict(
+            "marks need feature level 8 of the cluster: upgrade the nodes that `status` names first"
+        )
+    return await call.node.vault.ready_class_key(call.caller.tenant)
+
+
+def _workflow(call: Call, part: str = "workflow") -> str:
+    workflow = call.parameters[part]
+    if not 0 < len(workflow) <= 200:
+        raise invalid_value(part, "the id of a workflow has 1 to 200 characters")
+    return workflow
+
+
+def _object(marks: Marks) -> dict[str, Any]:
+    return {"subjects": marks.subjects, "inputs": marks.inputs, "steps": marks.steps}
+
+
+def _reply(call: Call, view: MarksView) -> Reply:
+    return Reply(as_json({"workflow": _workflow(call), **_object(view.marks), "warnings": view.warnings}))
+
+
+_TEXTS: Final[Json] = {"type": "array", "items": TEXT}
+_BY_NAME: Final[Json] = {"type": "object", "additionalProperties": _TEXTS}
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "Marks": object_of(
+        {"workflow": TEXT, "subjects": _TEXTS, "inputs": _BY_NAME, "steps": _BY_NAME, "warnings": _TEXTS}
+    ),
+    "WayStep": object_of(
+        {
+            "id": TEXT,
+            "type": TEXT,
+            "classes": {**_TEXTS, "description": "Of its result."},
+            "seen": {**_TEXTS, "description": "Of all that it gets to see."},
+            "brings": {**_TEXTS, "description": "Its own, and those that its sub-workflow gives back."},
+            "lets_go": {"type": "boolean"},
+            "subjects": {**_TEXTS, "description": "Of the items of a loop."},
+        }
+    ),
+    "WayExit": object_of(
+        {
+            "step": TEXT,
+            "kind": {"enum": ["http", "client", "python", "sub_workflow", "cache"]},
+            "to": {**TEXT, "description": "A host, named client, Python step or workflow; or `computed`."},
+            "classes": _TEXTS,
+        }
+    ),
+    "Way": object_of(
+        {
+            "workflow": TEXT,
+            "version": {"type": "integer", "minimum": 1},
+            "classes": {**_TEXTS, "description": "With those of its sub-workflows."},
+            "subjects": _TEXTS,
+            "inputs": {**_BY_NAME, "description": "Classes by input; `*`: of every input."},
+            "steps": {"type": "array", "items": ref("WayStep")},
+            "state": {**_TEXTS, "description": "Classes of the shared state."},
+            "exits": {"type": "array", "items": ref("WayExit")},
+            "hosts": {
+                **_BY_NAME,
+                "description": "Classes by host that is written out, in sub-workflows too.",
+            },
+            "sub_workflows": {
+                "type": "object",
+                "additionalProperties": {"anyOf": [ref("Way"), {"type": "null"}]},
+                "description": "By step. Null: computed, not registered, hidden from the caller, or recursive.",
+            },
+            "warnings": _TEXTS,
+        }
+    ),
+}

@@ -1,0 +1,98 @@
+"""What nodes ask the leader about marks."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct, json
+from msgspec.structs import replace
+
+from node.cluster.questions import Change, Question
+from node.errors import NotFound
+from node.features.marks import state
+from node.features.marks.checking import check_classes, check_names, warnings_of
+from node.features.marks.views import Viewing
+from node.features.marks.ways import Ways
+from node.values.fields import Plain
+from workflow.messages import Marks
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class MarksView(Struct, frozen=True, array_like=True):
+    """The kept marks of a workflow."""
+
+    marks: Marks
+    warnings: list[str]
+
+
+class GetMarks(Question[MarksView], frozen=True, tag=1):
+    """Raises NotFound."""
+
+    method = "engine.marks"
+    asked_by = "any node"
+    tenant: str
+    workflow: str
+
+    async def answer(self, leader: Coordinator) -> MarksView:
+        marks = leader.state.marks.get((self.tenant, self.workflow))
+        if marks is None:
+            raise NotFound(f"no marks are kept for the workflow {self.workflow!r}")
+        ways = Ways(leader, self.tenant)
+        plan = await ways.newest(self.workflow)
+        followed = None if plan is None else await ways.follow(plan, marks)
+        return MarksView(marks, warnings_of(self.workflow, marks, followed))
+
+
+class PutMarks(Change[MarksView], frozen=True, tag=210):
+    """Raises RequestInvalid, Overloaded."""
+
+    asked_by = "any node"
+    tenant: str
+    workflow: str
+    marks: Marks
+
+    async def answer(self, leader: Coordinator, in_doubt: bool) -> MarksView:
+        ways, marks, followed = Ways(leader, self.tenant), self.marks, None
+        plan = await ways.newest(self.workflow)
+        check_classes(leader.state.classes, self.tenant, marks, plan)
+        if plan is not None:
+            check_names(marks, plan)
+            followed = await ways.follow(plan, marks)
+            marks = replace(marks, hosts=followed.way.hosts)
+        await leader.propose(state.PutMarks(self.tenant, self.workflow, marks), size=len(repr(marks)))
+        return MarksView(marks, warnings_of(self.workflow, marks, followed))
+
+
+class DeleteMarks(Change[None], frozen=True, tag=211):
+    """Raises NotFound."""
+
+    asked_by = "any node"
+    tenant: str
+    workflow: str
+
+    async def answer(self, leader: Coordinator, in_doubt: bool) -> None:
+        try:
+            await leader.propose(state.DeleteMarks(self.tenant, self.workflow))
+        except NotFound:
+            if not in_doubt:
+                raise
+
+
+class GetWay(Question[Plain], frozen=True, tag=2):
+    """A WayView in JSON, of a registered workflow; `version` None: the newest. Raises NotFound."""
+
+    method = "engine.marks"
+    asked_by = "any node"
+    tenant: str
+    workflow: str
+    version: int | None
+
+    async def answer(self, leader: Coordinator) -> Plain:
+        found = leader.get_workflow(self.workflow, self.version)
+        ways = Ways(leader, self.tenant)
+        kept = ways.kept(self.workflow)
+        followed = await ways.follow(await ways.plan(bytes.fromhex(found.hash)), kept)
+        view = Viewing(leader.rights.sees() or (lambda _: True)).view(self.workflow, found.version, followed)
+        return json.encode(replace(view, warnings=warnings_of(self.workflow, kept, followed)))

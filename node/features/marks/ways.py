@@ -1,0 +1,129 @@
+"""The way of classes through a workflow and the registered ones that it starts. At the leader; plans are compiled and
+walked off the loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from node.coordinator.state.state import Version
+from node.tenants import key_of
+from node.values.marked import Classes, joined
+from workflow.classes.way import Spread, Way
+from workflow.classes.written import EVERY_INPUT
+from workflow.messages import Marks
+from workflow.plan import Plan, StepPlan
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+followed_max: Final = 100
+"""Sub-workflows that one question follows, each with the classes that it is given."""
+
+Given = Mapping[str, Classes]
+"""The classes of inputs, as in `Marks.inputs`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Followed:
+    """One plan with all its marks. Steps are there by id."""
+
+    plan: Plan
+    subjects: tuple[str, ...]
+    spread: Spread
+    way: Way
+    handed: Mapping[str, Given]  # by each `sub_workflow` step
+    children: Mapping[str, Child]  # of those of them that were followed
+
+    @property
+    def final(self) -> Classes:
+        """Of its result."""
+        return joined(*[self.way.results[self.plan.steps[index].id] for index in self.plan.terminals])
+
+
+@dataclass(frozen=True, slots=True)
+class Child:
+    """A registered workflow, as a step starts it."""
+
+    workflow: str
+    version: int
+    followed: Followed
+
+
+class Ways:
+    """For one question about one tenant."""
+
+    def __init__(self, leader: Coordinator, tenant: str) -> None:
+        self._leader = leader
+        self._tenant = tenant
+        self._plans: dict[bytes, Plan] = {}
+        self._children: dict[object, Child | None] = {}  # None: it is being followed, and starts itself
+
+    def kept(self, workflow: str) -> Marks:
+        """Empty ones where none are kept."""
+        return self._leader.state.marks.get((self._tenant, workflow)) or Marks()
+
+    def versions(self, workflow: str) -> list[Version]:
+        """Oldest first; none where it is not registered."""
+        found = self._leader.state.workflows.get(key_of(self._tenant, workflow))
+        return [] if found is None else found.versions
+
+    async def plan(self, name: bytes) -> Plan:
+        """By its hash. Raises NotFound, RequestInvalid."""
+        if name not in self._plans:
+            compiled = await self._leader._definitions.compiled(await self._leader.fetch_plan(name), name)
+            assert compiled.whole is not None, "the language's compiler gives it"
+            self._plans[name] = await asyncio.to_thread(compiled.whole)
+        return self._plans[name]
+
+    async def newest(self, workflow: str) -> Plan | None:
+        """None: it is not registered."""
+        versions = self.versions(workflow)
+        return await self.plan(versions[-1].plan) if versions else None
+
+    async def follow(self, plan: Plan, *more: Marks) -> Followed:
+        """With the plan's own marks and these. What a sub-workflow gives back counts as brought in by its step."""
+        marks = [plan.marks or Marks(), *more]
+        subjects = tuple(dict.fromkeys(text for each in marks for text in each.subjects))
+        starting = [step for step in plan.steps if step.type == "sub_workflow" and plan.level > 1]
+        back: dict[str, Classes] = {}
+        while True:
+            spread = await asyncio.to_thread(Spread, plan, [*marks, Marks(steps=back)])
+            handed = {step.id: _handed(spread, step) for step in starting}
+            children = {
+                step.id: child for step in starting if (child := await self._child(step, handed[step.id]))
+            }
+            grown = back | {
+                id: joined(back.get(id, ()), child.followed.final) for id, child in children.items()
+            }
+            if grown == back:
+                return Followed(plan, subjects, spread, spread.way(), handed, children)
+            back = grown
+
+    async def _child(self, step: StepPlan, given: Given) -> Child | None:
+        data = step.step.data or {}
+        workflow = str(data["workflow_id"])
+        versions = [each for each in self.versions(workflow) if data.get("version") in (None, each.version)]
+        if not versions:
+            return None
+        version = versions[-1]
+        key = (workflow, version.version, *sorted(given.items()))
+        if key not in self._children and len(self._children) < followed_max:
+            self._children[key] = None
+            plan = await self.plan(version.plan)
+            followed = await self.follow(plan, self.kept(workflow), Marks(inputs=dict(given)))
+            self._children[key] = Child(workflow, version.version, followed)
+        return self._children.get(key)
+
+
+def _handed(spread: Spread, step: StepPlan) -> Given:
+    flow = spread.flows[step.index]
+    parts = {
+        name.removeprefix("inputs."): each for name, each in flow.parts.items() if name.startswith("inputs.")
+    }
+    found = {
+        name: spread.classes_of(step, each) for name, each in (parts or {EVERY_INPUT: flow.reads}).items()
+    }
+    return {name: joined(classes) for name, classes in found.items() if classes}
