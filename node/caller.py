@@ -24,6 +24,8 @@ from msgspec import Struct
 DEFAULT_TENANT: Final = "default"
 DRY_RUN: Final = "*"
 """In the place of a rule, of which none is called so."""
+LINK: Final = "link"
+"""How somebody has come who has an address of a question, and no login."""
 RECOVERY: Final = "recovery"
 """How somebody has come whom no rule binds (node/rights): in the audit log, too."""
 

@@ -31,7 +31,7 @@ from node.cluster.payloads import wire as payload_wire
 from node.cluster.questions import COMMAND, by_method
 from node.coordinator import engine as views
 from node.coordinator import operations
-from node.coordinator.leader import asking
+from node.coordinator.leader import asking, marking, unlocking
 from node.coordinator.run import commands
 from node.coordinator.state import (
     access,
@@ -193,6 +193,7 @@ FAMILIES: Final[dict[str, Family]] = {
     "payloads": Family(
         (), (payload_wire.PinCall, payload_wire.Pinned, payload_wire.StoredCall, payload_wire.Looked)
     ),
+    "marked": Family((ASKED["engine.marked"],), (marking.Entry, unlocking.Unlocked, unlocking.Read)),
     "vault": Family((), (vault_rows.RowsAnswer, vault_rows.PutCall, vault_rows.DeleteCall)),
     "questions": Family((), (ASKED["engine.question"], asking.QuestionView)),
     "decisions": Family((), (approvals.ApprovalView, requests.RequestView)),

@@ -96,6 +96,7 @@ class NewKey(Struct, frozen=True, array_like=True, gc=False):
     subjects: bytes = b""  # digests, joined
     classes: tuple[str, ...] = ()
     uploads: tuple[bytes, ...] = ()  # payloads that its values came as
+    follows: bytes = b""  # the row that its inputs were under, if they may be about all who are in that
 
     def __repr__(self) -> str:
         return f"NewKey({self.id.hex()})"

@@ -145,6 +145,16 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
     "unsupported_media_type": Kind(
         415, "Unsupported media type", "Send `Content-Type: application/json`, not compressed."
     ),
+    "class_unknown": Kind(
+        422, "The tenant has no such class of data", "Make it by `thaiyyal-node data class put`."
+    ),
+    "subject_invalid": Kind(
+        422, "A subject names nobody, or too many", "It is a text or a number, or a list of up to 16."
+    ),
+    "master_key_needed": Kind(
+        409, "Marked data needs a master key", "Start every node with `--master-key-file`."
+    ),
+    "marks_needed": Kind(409, "The marks of the workflow have just changed", "Send the request again."),
     "payload_unknown": Kind(
         422, "A payload is not stored", "Upload it by `PUT /v1/payloads`, then name it within its time."
     ),

@@ -34,11 +34,13 @@ from node.api.origins import Origins
 from node.api.parts import ApiParts
 from node.api.problems import ApiError, invalid_query
 from node.api.rates import Rates
+from node.api.reasons import MASKS, REASON, with_reason
 from node.api.repeating import KeptRequest
 from node.api.replies import AnyReply, GoneReply, Reply, StreamReply
 from node.api.router import FOUND, Route, Router
 from node.api.short_ids import whole_id
 from node.caller import DEFAULT_TENANT, RECOVERY, Caller, acting_as, current_caller, set_caller
+from node.cluster.payloads.masking import on_record
 from node.cluster.questions import A, Change, Question
 from node.errors import AgreementNeeded, Forbidden, NotFound, Overloaded, ThaiyyalError, without_frames
 from node.listening import Listener, listen
@@ -356,6 +358,7 @@ class ApiServer:
             request.request_id = f"{self._id_prefix}-{self._request_number:x}"
         started = time.monotonic()
         set_caller(None)  # the connection's last one
+        on_record.set(set())
         route: Route | None = None
         parameters: dict[str, str] = {}
         trace: RequestTrace | None = None
@@ -372,7 +375,7 @@ class ApiServer:
             reply = await route.handler(Call(request, route, parameters, self, caller))
             if type(reply) is StreamReply:
                 reply.bound(
-                    lambda: self._is_let_in(shown, route, parameters),
+                    lambda: self._is_let_in(shown, route, parameters, request.headers),
                     every_s=STREAM_LOGIN_S,
                     stall_timeout_s=self._settings.stall_timeout_s,
                 )
@@ -485,6 +488,8 @@ class ApiServer:
         except Forbidden:  # the audit log says who was denied
             set_caller(Caller(grants.subject, "", "", grants.method, address, request.request_id))
             raise
+        if REASON in headers or MASKS in headers:
+            caller = with_reason(caller, headers)
         set_caller(caller)
         return await self._permitted(caller, route, parameters), shown
 
@@ -509,13 +514,16 @@ class ApiServer:
             raise Forbidden(refusal(caller, route.permission))
         return caller
 
-    async def _is_let_in(self, shown: Shown | None, route: Route, parameters: Mapping[str, str]) -> bool:
+    async def _is_let_in(
+        self, shown: Shown | None, route: Route, parameters: Mapping[str, str], headers: Mapping[str, str]
+    ) -> bool:
         """Is what was shown still good, and do role, rules and grants still permit it? While nobody can tell, it is
         so."""
         if shown is None:
             return True
         try:
             caller = caller_of(await self._authenticator.grants(shown), shown)
+            caller = with_reason(caller, headers)
             set_caller(caller)
             caller = await self._permitted(caller, route, parameters)
             if caller.asks and route.thing == FOUND and route.path.startswith("/v1/executions/{id}"):

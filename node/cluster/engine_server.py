@@ -31,7 +31,8 @@ from node.errors import (
     Unavailable,
 )
 from node.identity.node_roles import refusal
-from node.values.policy_keys import missing_keys
+from node.values.marking import MARKS_NEEDED
+from node.values.policy_keys import KEYS_NEEDED
 
 _EVENTS_PAGE: Final = 500  # events in one chunk; some 50 kB
 _EVENTS_WAITING_MAX: Final = 1000  # gathered and not yet sent; then the gathering waits
@@ -249,7 +250,7 @@ class EngineServer:
             self._decide(request.execution_id, view)
 
     def _decide(self, key: str, result: ExecutionView | ThaiyyalError) -> None:
-        if isinstance(result, RequestInvalid) and missing_keys(result) is not None:
+        if isinstance(result, RequestInvalid) and result.detail_code in (KEYS_NEEDED, MARKS_NEEDED):
             self._starts.forget(key, _Begun(error=result))  # it comes again, with what was asked for
         elif isinstance(result, _NO_EFFECT):
             self._starts.forget(key, _Begun(error=result))

@@ -102,6 +102,7 @@ class VaultKeeper(VaultRows):
         """`encrypts`: seal the values of tenants that have no data key yet, too."""
         super().__init__(calls, asker, coordinator)
         self._masters = masters
+        self.has_masters: Final = masters is not None
         self.encrypts = encrypts
         self._rng = rng or random.SystemRandom()
         self._keys: dict[str, _Opened] = {}

@@ -19,7 +19,7 @@ from node.coordinator.operations import Status as Status
 from node.coordinator.state.starter import Starter
 from node.errors import ThaiyyalError
 from node.values.fields import BigValue, Plain
-from workflow.messages import StepError, Usage
+from workflow.messages import Marks, NewKey, StepError, Usage
 
 TERMINAL: frozenset[str] = frozenset({"completed", "failed", "cancelled", "terminated"})
 
@@ -82,6 +82,8 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     slot: str | None = None  # the key by which the starter's turns are shared, if it has one: see Starter.key
     is_literal: bool = False  # the inputs are a stranger's: what looks like the name of a payload is none
     draft_of: str = ""  # with `workflow`: whose rights its steps are to have (leader/sent_along.py)
+    marks: Marks | None = None  # by which its inputs are sealed, under `row`
+    row: NewKey | None = None
 
 
 def usage_object(usage: Usage) -> dict[str, float | int]:

@@ -75,6 +75,7 @@ class Fork(Struct, frozen=True, array_like=True, tag=6):
     trace: str = ""  # below which it is told (trace_ids); "": it is not traced
     keys: dict[str, str] | None = None
     digest: Plain = b""
+    row: Plain = b""  # an encoded NewKey, where the other one has marked values
 
 
 Operation = Pause | Resume | Terminate | Retry | Skip | Fork

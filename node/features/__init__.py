@@ -101,9 +101,15 @@ def schema() -> Schema:
 def questions() -> list[Kind]:
     """What any node may ask the leader."""
     from node.api import questions as shared
+    from node.cluster.payloads import questions as marked
     from node.cluster.questions import Change, Question
 
-    common = [kind for kind in vars(shared).values() if getattr(kind, "__module__", "") == shared.__name__]
+    common = [
+        kind
+        for module in (shared, marked)
+        for kind in vars(module).values()
+        if getattr(kind, "__module__", "") == module.__name__
+    ]
     return common + [kind for feature in features() for kind in feature.made("questions", Question, Change)]
 
 

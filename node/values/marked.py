@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from node.values.references import fields_of, is_object
 from node.values.sealed import SEAL_MARK, TEXT_MARK_BYTES, body_of, rewritten, tokens_in
 
 MARKED: Final = b"\xff\xff\xff\xff"
@@ -25,6 +26,9 @@ HEAD_BYTES: Final = 1 + len(SEAL_MARK)
 ROW_BYTES: Final = 13
 """Of the id of a row. That of a loop's item begins with that of its execution, and has ITEM_BYTES more."""
 ITEM_BYTES: Final = 8
+INDEX: Final = b"\xa5index"
+_OUTER: Final = b"\xa5outer"
+_LENT: Final = b"\xa7key_row\xba"  # a field with a text of 26 characters
 _SHORT: Final = {"personal": "1", "payment": "2", "health": "3"}
 _LONG: Final = {short: name for name, short in _SHORT.items()}
 
@@ -122,3 +126,26 @@ def locks_in(value: bytes) -> set[Lock]:
 def mask(classes: Iterable[str], why: str = "") -> str:
     """What a reader gets in the place of a value: `[payment]`, `[payment, personal, erased 2026-06-01]`."""
     return f"[{', '.join([*classes, why] if why else classes)}]"
+
+
+def rows_around(item: bytes | None) -> list[bytes]:
+    """The rows of the items that a loop's body runs in, the outermost first. The `index` of an item that has a row is
+    sealed under it, without a class: unlike the item it is never cut out, nor edited."""
+    rows: list[bytes] = []
+    while item is not None and VALUE_MARK in item and is_object(item):
+        fields = dict(fields_of(item) or ())
+        if (lock := lock_of(fields.get(INDEX, b""))) is not None:
+            rows.insert(0, lock.row)
+        item = fields.get(_OUTER)
+    return rows
+
+
+def lending(row: bytes, outcome: bytes) -> bytes:
+    """The small object that ends a wait, saying that it has values of another execution: its task gets that row."""
+    return bytes((outcome[0] + 1,)) + _LENT + row[:ROW_BYTES].hex().encode() + outcome[1:]
+
+
+def lent_by(outcome: bytes) -> bytes | None:
+    """The other way."""
+    at = 1 + len(_LENT)
+    return bytes.fromhex(outcome[at : at + 2 * ROW_BYTES].decode()) if outcome.startswith(_LENT, 1) else None

@@ -134,6 +134,25 @@ class Seals:
         return hmac.digest(self._first, b"thaiyyal " + purpose + b"\0" + data, "sha256")
 
 
+class _Unsealed(Seals):
+    """For what stays readable among things that do not."""
+
+    def seal(self, value: bytes) -> bytes:
+        return value
+
+    def seal_text(self, text: str, *, phrases: Sequence[str] = (), like: Callable[[str], str] = str) -> str:
+        return text
+
+    def mark(self, purpose: str, text: str) -> str:
+        return text
+
+    def digest(self, data: bytes) -> bytes:
+        return data
+
+
+UNSEALED: Final = _Unsealed()
+
+
 class Sealer(Seals):
     """Seals and opens for one tenant. Methods may be called by several threads."""
 

@@ -25,6 +25,7 @@ _WORK_MAX: Final = 100_000
 _MAIL: Final = re.compile(r"(?:[^<>]*<)?(?:mailto:)?([^\s<>@]+@[^\s<>@]+)>?")
 _NUMBER: Final = re.compile(r"[+(]*[0-9][0-9 ()./-]*")
 _ACCOUNT: Final = re.compile(r"[a-z]{2}[0-9]{2}(?: ?[a-z0-9]){10,30}")
+_INPUT: Final = re.compile(r"\b(?:inputs|context)\.(\w+)")
 _UNSEEN: Final = dict.fromkeys(map(ord, "\u00ad\u200b\u200e\u200f\u202a\u202c\u2060\ufeff"))
 
 
@@ -54,8 +55,8 @@ def normal_form(subject: str) -> tuple[bytes, str]:
 
 
 def subjects_in(expressions: Iterable[str], names: Mapping[str, Value]) -> list[str]:
-    """What these give: each a text, a number, or a list of them. Null and an empty text name nobody. Raises
-    SubjectInvalid."""
+    """What these give: each a text, a number, or a list of them. Null, an empty text and an input that is left out
+    name nobody. Raises SubjectInvalid."""
     scope = Scope(dict(names))
     scope.work_left = _WORK_MAX
     found: list[str] = []
@@ -63,7 +64,10 @@ def subjects_in(expressions: Iterable[str], names: Mapping[str, Value]) -> list[
         try:
             value = compile_expression(text).evaluate(scope)
         except ExpressionError:
-            raise SubjectInvalid(f"the subject {text!r} cannot be computed of these values") from None
+            if any(names.get("inputs", {}).get(name) is None for name in _INPUT.findall(text)):
+                continue
+            why = f"the subject {text!r} cannot be computed; where it may be missing, write `{text} ?? null`"
+            raise SubjectInvalid(why) from None
         for each in value if isinstance(value, list) else [value]:
             if isinstance(each, bool) or not isinstance(each, str | float | int | None):
                 raise SubjectInvalid(f"the subject {text!r} gives no text or number, nor a list of them")

@@ -8,24 +8,22 @@ which edges are live, how many items a loop has, how long and for what a step wa
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT
-from node.values.error_texts import LOOKED_FOR, normal_text
-from node.values.policy_keys import KEYS_NEEDED, keys_or_shared
-from node.values.references import fields_of, object_of
-from node.values.sealing import Sealer
+from node.values.policy_keys import KEYS_NEEDED
+from node.values.sealing import Sealer, Seals
 from node.values.signal_links import SignalLinks
+from node.worker.marking import Marking
 from node.worker.redaction import Redactor, Tokens, parts_of
+from node.worker.sealed_results import sealed_error, sealed_result
 from workflow import codec
 from workflow.messages import SegmentResult, Spawn, StepError, StepPolicy, Task, Wait
 from workflow.steps import uris
 
-_INPUTS: Final = codec.encode("inputs")
-_KEYS: Final = codec.encode("keys")
 _KEYS_NEEDED: Final = codec.encode({KEYS_NEEDED: []})[:-1]
 _hiding: Final = threading.Lock()
 
@@ -33,7 +31,17 @@ _hiding: Final = threading.Lock()
 class Access:
     """Of one task. Methods may be called by several threads."""
 
-    __slots__ = ("_hidden", "_keys_needed", "_redactor", "_sealer", "_tokens", "links", "secrets", "tenant")
+    __slots__ = (
+        "_hidden",
+        "_keys_needed",
+        "_redactor",
+        "_sealer",
+        "_tokens",
+        "links",
+        "marking",
+        "secrets",
+        "tenant",
+    )
 
     def __init__(
         self,
@@ -41,8 +49,11 @@ class Access:
         secrets: Mapping[str, Any] | None,
         tenant: str = DEFAULT_TENANT,
         links: SignalLinks | None = None,
+        marking: Marking | None = None,
     ) -> None:
-        """`links`: makes the addresses by which others send something to the execution."""
+        """`links`: makes the addresses by which others send something to the execution. `marking`: where that has
+        marked values."""
+        self.marking = marking
         self.tenant = tenant
         self.links = links
         self._sealer = sealer
@@ -74,6 +85,8 @@ class Access:
 
     def opened(self, task: Task) -> Task:
         """The task with readable values. Raises SealBroken, ReferenceInvalid."""
+        if self.marking is not None:
+            return self.marking.opened(task)
         sealer = self._sealer
         if sealer is None:
             return task
@@ -98,22 +111,33 @@ class Access:
         """The result as it may leave the runner."""
         if self._redactor is not None:
             result = _redacted(result, self._redactor)
-        return result if self._sealer is None else _sealed(result, self._sealer, policy, self._keys_needed)
+        if self.marking is not None:
+            return self.marking.closed(result, policy, self.tenant)
+        return (
+            result if self._sealer is None else sealed_result(result, self._sealer, policy, self._keys_needed)
+        )
+
+    def _for_any_step(self) -> Seals | None:
+        return self._sealer if self.marking is None else self.marking.sealer() or self._sealer
 
     def closed_error(self, error: StepError, policy: StepPolicy | None) -> StepError:
         """The same for an error that no step reported."""
         if self._redactor is not None:
             error = _redacted_error(error, self._redactor)
-        return error if self._sealer is None else _sealed_error(error, self._sealer, policy)
+        sealer = self._for_any_step()
+        return error if sealer is None else sealed_error(error, sealer, policy)
 
     def closed_value(self, value: bytes) -> bytes:
         """The same for the details of a heartbeat."""
         if self._redactor is not None:
             value = self._redactor.value(value)
-        return value if self._sealer is None else self._sealer.seal(value)
+        sealer = self._for_any_step()
+        return value if sealer is None else sealer.seal(value)
 
     def opened_value(self, value: bytes) -> bytes:
         """Such details again. Raises SealBroken."""
+        if self.marking is not None:
+            return self.marking.opened_value(value)
         return value if self._sealer is None else self._sealer.open(value)
 
     def redacted(self, text: str) -> str:
@@ -123,7 +147,7 @@ class Access:
     def told_address(self, url: str) -> str:
         """An address as traces may tell it: without secrets, and without what may be a value where these are sealed."""
         url = self.redacted(url)
-        if self._sealer is None:
+        if self._for_any_step() is None:
             return url
         parts = uris.split(url)
         return uris.join(parts._replace(path="/sealed", query=None, fragment=None))
@@ -132,9 +156,11 @@ class Access:
         """A line without secrets of what a step printed or logged, as it may leave the runner."""
         if self._redactor is not None:
             fields = self._redactor.fields(fields)
-        sealer = self._sealer
+        sealer = self._for_any_step()
         if sealer is None:
             return text, fields
+        if not isinstance(sealer, Sealer):  # a number may name a person, too
+            fields = {name: str(value) for name, value in fields.items()}
         sealed = {
             name: sealer.seal_text(value) if isinstance(value, str) else value
             for name, value in fields.items()
@@ -182,74 +208,3 @@ def _redacted_error(error: StepError, redactor: Redactor) -> StepError:
     texts = (redactor.text(str(text)) for text in (error.code, error.message, error.type, error.item))
     code, message, kind, item = texts
     return replace(error, code=code, message=message, type=kind, item=item)
-
-
-# ---- sealed -----------------------------------------------------------------------------------------------------
-
-
-def _sealed(
-    result: SegmentResult, sealer: Sealer, policy: StepPolicy | None, keys_needed: Sequence[str]
-) -> SegmentResult:
-    return replace(
-        result,
-        outputs={step: sealer.seal(value) for step, value in result.outputs.items()},
-        state=None if result.state is None else sealer.seal(result.state),
-        error=None if result.error is None else _sealed_error(result.error, sealer, policy),
-        wait=None if result.wait is None else _sealed_wait(result.wait, sealer, keys_needed),
-        spawn=None if result.spawn is None else _sealed_spawn(result.spawn, sealer),
-    )
-
-
-def _sealed_error(error: StepError, sealer: Sealer, policy: StepPolicy | None) -> StepError:
-    phrases: Sequence[str] = LOOKED_FOR
-    if policy is not None and policy.retry is not None:
-        phrases = (*phrases, *policy.retry.retry_on)
-    message = str(error.message)
-    # level 1 begins its texts so; the coordinator puts it before those that do not
-    prefix = f"error executing node {error.node}: "
-    begin = prefix if message.startswith(prefix) else ""
-    sealed = sealer.seal_text(message.removeprefix(begin), phrases=phrases, like=normal_text)
-    return replace(error, message=begin + sealed, item=sealer.seal_text(error.item))
-
-
-def _sealed_wait(wait: Wait, sealer: Sealer, keys_needed: Sequence[str]) -> Wait:
-    if wait.kind == "child" and wait.data is not None:
-        fields = dict(fields_of(wait.data) or [])
-        inputs = fields.get(_INPUTS)
-        if inputs is not None:
-            keys = keys_or_shared(keys_needed, inputs, sealer.tenant, wait.name or "")
-            marks = {
-                text: key and sealer.mark("key", key) for text, key in zip(keys_needed, keys, strict=True)
-            }
-            fields[_INPUTS] = _sealed_fields(inputs, sealer)
-            fields[_KEYS] = codec.encode(marks)
-        return replace(wait, data=object_of(list(fields.items())))
-    if wait.kind.startswith("cache_"):
-        data = None if wait.data is None else sealer.seal(wait.data)
-        return replace(wait, name=sealer.mark("cache", wait.name or ""), data=data)
-    if wait.kind == "rate":
-        return replace(wait, name=sealer.mark("rate", wait.name or ""))
-    if wait.ask is not None:
-        ask = replace(
-            wait.ask,
-            title=None if wait.ask.title is None else sealer.seal(wait.ask.title),
-            values=[sealer.seal(value) for value in wait.ask.values],
-            deputies=tuple(map(sealer.seal_text, wait.ask.deputies)),
-        )
-        wait = replace(wait, ask=ask)
-    if wait.kind == "signal" and wait.data is not None:  # who may decide
-        approvers = codec.decode(wait.data)
-        return replace(wait, data=codec.encode([sealer.seal_text(name) for name in approvers]))
-    return wait
-
-
-def _sealed_spawn(spawn: Spawn, sealer: Sealer) -> Spawn:
-    items = [_sealed_fields(item, sealer) for item in spawn.items]
-    carry = None if spawn.carry is None else sealer.seal(spawn.carry)
-    return replace(spawn, items=items, carry=carry, digest=spawn.digest and sealer.digest(spawn.digest))
-
-
-def _sealed_fields(value: bytes, sealer: Sealer) -> bytes:
-    """An object whose fields are replaced one by one elsewhere: each is sealed by itself."""
-    fields = fields_of(value)
-    return sealer.seal(value) if fields is None else sealer.seal_fields(fields)

@@ -236,8 +236,15 @@ class RunningAttempt:
         )
         self._outbox.send(FromRequest(self.ticket, self.step, attributes))
 
+    def connects(self, host: str) -> None:
+        """The present step does: whoever is erased learns where their data went."""
+        if self.access.marking is not None:
+            self.access.marking.connects(self.step, host)
+
     def report_seen(self, action: Literal["connect", "write"], thing: str, port: int) -> None:
         """A hint about the present step, once."""
+        if action == "connect":
+            self.connects(thing)
         seen = FromSeen(self.ticket, self.step, action, thing, port)
         if len(self._seen) < seen_max and seen not in self._seen:
             self._seen += (seen,)

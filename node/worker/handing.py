@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 
 from node import clocks
 from node.caller import DEFAULT_TENANT
-from node.errors import ThaiyyalError
+from node.errors import ThaiyyalError, Unavailable
 from node.values.sealing import TenantKeys
 from node.values.signal_links import SignalLinks
 from node.worker.dispatch import Dispatch
@@ -23,6 +23,7 @@ from node.worker.door import Door
 from node.worker.frames import encode_frame
 from node.worker.lobby import Lobby
 from node.worker.messages import (
+    TaskKeys,
     TaskOutcome,
     ToKeys,
     ToTasks,
@@ -41,6 +42,10 @@ class Opens(Protocol):
 
     def keys(self, tenant: str) -> TenantKeys | None:
         """The same object until they change. Raises ThaiyyalError when they cannot be had here."""
+        ...
+
+    def class_key(self, tenant: str) -> bytes | None:
+        """What its marked values need. Raises ThaiyyalError."""
         ...
 
     def secrets(self, tenant: str, names: Iterable[str]) -> dict[str, str]:
@@ -146,6 +151,7 @@ class Handing:
         tenants: dict[int, str] = {}
         links: dict[int, SignalLinks] = {}
         ruled: set[int] = set()
+        marked: dict[int, tuple[bytes, TaskKeys]] = {}
         is_sealed: dict[str, bool] = {}  # of the tenants in this batch
         now = clocks.awake()
         known_hash = b""
@@ -183,6 +189,9 @@ class Handing:
                         else:
                             secrets[self._next_ticket] = found
                         process.has_secrets = True
+                if dispatch.frame.keys is not None:
+                    marked[self._next_ticket] = self._class_key(tenant), dispatch.frame.keys
+                    process.has_secrets = True
             except ThaiyyalError as error:
                 self._finish(dispatch, dispatch.failed(dispatch.error("key_missing", error.message)))
                 continue
@@ -206,10 +215,16 @@ class Handing:
                 ruled.add(ticket)
             tasks.append((ticket, dispatch.wall_s, start_by, task))
         if tasks:
-            frames += encode_frame(ToTasks(tasks, sealed, secrets, tenants, links, ruled))
+            frames += encode_frame(ToTasks(tasks, sealed, secrets, tenants, links, ruled, marked))
         if has_learned:
             frames += self._plans.frames_to_forget(process)
         process.send(frames)
+
+    def _class_key(self, tenant: str) -> bytes:
+        key = None if self._opens is None else self._opens.class_key(tenant)
+        if key is None:
+            raise Unavailable("this node has not got the key that marked values need")
+        return key
 
     @staticmethod
     def _give_keys(keys: TenantKeys | None, process: RunnerProcess, frames: bytearray) -> bool:

@@ -69,4 +69,5 @@ async def _ask(attempt: RunningAttempt, scheme: str, host: str, port: int) -> li
         if error.code == "unreachable":
             raise OSError(f"dial tcp: {error.message}") from None
         raise HttpFailed(error.message, retryable=error.retryable, code=error.code) from None
+    attempt.connects(host)
     return addresses

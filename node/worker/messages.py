@@ -34,6 +34,19 @@ TaskKey = tuple[str, int, tuple[int, ...], int]
 """(execution id, segment, loop path, attempt): names one attempt in the whole cluster."""
 
 
+class TaskKeys(Struct, frozen=True, array_like=True):
+    """Of an execution with marked values. From feature level 8 on."""
+
+    row: bytes  # its own; b"": it is about to get one
+    seeds: dict[bytes, bytes]  # by row, as far as they are not erased
+    classes: tuple[str, ...] = ()  # what its row says: see state/key_rows.py
+    hosts: tuple[str, ...] = ()
+    steps: dict[str, tuple[str, ...]] = {}
+
+    def __repr__(self) -> str:
+        return f"TaskKeys({self.row.hex()})"
+
+
 class TaskFrame(Struct, frozen=True, array_like=True):
     """One attempt, handed to a worker. `effect` is the class of the strongest step in its segment."""
 
@@ -41,6 +54,7 @@ class TaskFrame(Struct, frozen=True, array_like=True):
     effect: Effect = "write"
     tenant: str = "default"
     workflow: str = ""  # the id under which it is registered; "": it was sent along
+    keys: TaskKeys | None = None
 
 
 LostCode = Literal[
@@ -167,7 +181,7 @@ class ToTasks(Struct, frozen=True, array_like=True, tag=3):
     `sealed`: ticket -> tenant of those whose values are sealed, by keys that came before. `secrets`: ticket -> what the
     task may read by `secrets.NAME`; it is forgotten with the task. `tenants`: ticket -> tenant, unless it is `default`.
     `links`: ticket -> what makes addresses for signals of its execution, if its steps do. `ruled`: tickets whose `http`
-    step has to ask the door before it connects.
+    step has to ask the door before it connects. `marked`: ticket -> (its tenant's key of classes, its rows).
     """
 
     tasks: list[tuple[int, float, float, Task]]
@@ -176,6 +190,7 @@ class ToTasks(Struct, frozen=True, array_like=True, tag=3):
     tenants: dict[int, str] = {}
     links: dict[int, SignalLinks] = {}
     ruled: set[int] = set()
+    marked: dict[int, tuple[bytes, TaskKeys]] = {}
 
 
 class ToStop(Struct, frozen=True, array_like=True, tag=4):

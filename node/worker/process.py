@@ -81,7 +81,7 @@ class RunnerProcess:
         self.plans: OrderedDict[bytes, int] = OrderedDict()
         self.plan_bytes = 0
         self.keys: dict[str, TenantKeys] = {}  # that it was given, by tenant
-        self.has_secrets = False  # of a task, now or before
+        self.has_secrets = False  # or marked values; of a task, now or before
         page_descriptor = create_page()
         try:
             self.page = SharedPage(page_descriptor)

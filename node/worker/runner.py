@@ -32,6 +32,7 @@ import msgspec
 
 from node.caller import DEFAULT_TENANT
 from node.interpreter import keep_path_from_other_pythons
+from node.values.class_keys import Erased
 from node.values.in_runner import BigValues, PayloadLost, RunnerPayloads
 from node.values.sealing import SALT_BYTES, SealBroken, Sealer
 from node.worker.access import NO_ACCESS, Access
@@ -49,6 +50,7 @@ from node.worker.http_on_demand import HttpOnDemand
 from node.worker.io_tasks import IoTasks
 from node.worker.leftovers import Leftovers
 from node.worker.limits import confine
+from node.worker.marking import Marking
 from node.worker.messages import (
     FromFailed,
     FromPlan,
@@ -182,10 +184,12 @@ class Runner:
 
     def _take(self, message: ToTasks) -> None:
         io: list[RunningAttempt] = []
-        has_access = bool(message.sealed or message.secrets or message.tenants or message.links)
+        has_access = bool(
+            message.sealed or message.secrets or message.tenants or message.links or message.marked
+        )
         for ticket, wall_s, start_by, task in message.tasks:
             loaded = self._plans[task.plan_hash]
-            access = self._access(ticket, message) if has_access else NO_ACCESS
+            access = self._access(ticket, message, loaded) if has_access else NO_ACCESS
             if access is NO_ACCESS and loaded.kinds[task.segment].python_steps:
                 access = Access(None, None)  # its steps may ask for secrets
             attempt = RunningAttempt(
@@ -199,15 +203,23 @@ class Runner:
         if io:
             self._io.start(io)
 
-    def _access(self, ticket: int, message: ToTasks) -> Access:
+    def _access(self, ticket: int, message: ToTasks, loaded: LoadedPlan) -> Access:
         sealed_for = message.sealed.get(ticket)
         secrets = message.secrets.get(ticket)
         tenant = message.tenants.get(ticket, DEFAULT_TENANT)
         links = message.links.get(ticket)
-        if sealed_for is None and secrets is None and links is None and tenant == DEFAULT_TENANT:
+        keys = message.marked.get(ticket)
+        if (
+            sealed_for is None
+            and secrets is None
+            and links is None
+            and keys is None
+            and tenant == DEFAULT_TENANT
+        ):
             return NO_ACCESS
         sealer = None if sealed_for is None else self._sealers[sealed_for]
-        return Access(sealer, secrets, tenant, links)
+        marking = None if keys is None else Marking(*keys, loaded.plan, loaded.flows, sealer)
+        return Access(sealer, secrets, tenant, links, marking)
 
     def _unstarted(self) -> list[RunningAttempt]:
         """Take back all CPU tasks that the main thread has not begun; it may begin some meanwhile."""
@@ -363,7 +375,8 @@ class Runner:
             )
         text = worded(attempt.kind.level, step_id, message)
         error = StepError("output_too_large", text, step_id, retryable=False)
-        return msgspec.structs.replace(error_result(error), usage=result.usage)
+        marked = result.marked and msgspec.structs.replace(result.marked, items=[])
+        return msgspec.structs.replace(error_result(error), usage=result.usage, marked=marked)
 
 
 def _may_begin_anew(attempt: RunningAttempt, outcome: SegmentResult | BaseException) -> bool:
@@ -379,7 +392,8 @@ def closed(attempt: RunningAttempt, result: SegmentResult) -> SegmentResult:
     assert result.error is not None, "a task that failed from outside"
     policy = attempt.loaded.plan.segments[attempt.task.segment].policy
     error = attempt.access.closed_error(_carriable(result.error), policy)
-    return msgspec.structs.replace(result, error=error)
+    marking = attempt.access.marking
+    return msgspec.structs.replace(result, error=error, marked=marking and marking.told())
 
 
 def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResult:
@@ -387,6 +401,9 @@ def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResul
     if attempt.stop is not None:
         return error_result(stop_error(attempt.kind, attempt.stop))
     code, message = "internal", f"the runner failed: {type(error).__name__}: {error}"
+    if isinstance(error, Erased):
+        erased = outside_error(attempt.kind, "erased", str(error))
+        return error_result(msgspec.structs.replace(erased, retryable=False))
     if isinstance(error, SealBroken):
         return error_result(outside_error(attempt.kind, "seal_broken", str(error)))
     if isinstance(error, PayloadLost):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Final
 
 from node.values.in_runner import BigValues
@@ -13,6 +14,7 @@ from node.worker.access import NO_ACCESS, Access
 from node.worker.messages import SegmentKind, SegmentResult, Task
 from node.worker.secret_hints import secret_hints
 from node.worker.user_steps import from_result
+from workflow.classes.reads import StepFlow, flows_of
 from workflow.definition import LoadError
 from workflow.execute import run_segment, run_segment_now
 from workflow.level2.http import client_secrets
@@ -32,13 +34,18 @@ class DefinitionInvalid(Exception):
     """A definition cannot be run here; the text says why."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class LoadedPlan:
     """A plan, and the kind of each of its segments."""
 
     plan: Plan
     kinds: list[SegmentKind]
     questions: LinkedQuestions | None = None  # where steps make links
+
+    @cached_property
+    def flows(self) -> tuple[StepFlow, ...]:
+        """What its steps read: found when a task with marked values comes."""
+        return flows_of(self.plan)
 
 
 class Segments:

@@ -36,6 +36,7 @@ class Reads:
     state: bool = (
         False  # variables, context values that steps set, counter, accumulator; the cache of level 1
     )
+    outer: bool = False  # with `item`: not only that of the innermost loop
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +100,7 @@ def together(all_reads: Iterable[Reads]) -> Reads:
         frozenset().union(*[reads.steps for reads in each]),
         any(reads.item for reads in each),
         any(reads.state for reads in each),
+        any(reads.outer for reads in each),
     )
 
 
@@ -151,7 +153,9 @@ class Sight:
             found += [self._of_name(root, None) for root in expression.unfilled & _ROOTS]
             sees_edge |= expression.begins_with_sign or not names <= (_NAMES_IN_BODY if in_body else _NAMES)
             steps = frozenset(self._indexes[step_id] for step_id in expression.nodes)
-            found.append(Reads(steps=steps, item=in_body and bool(names & of_loop)))
+            found.append(
+                Reads(steps=steps, item=in_body and bool(names & of_loop), outer=in_body and "loop" in names)
+            )
             if names & _ROOTS:
                 found += [
                     self._of_name(root, None if field is None else frozenset([field.step_id]))

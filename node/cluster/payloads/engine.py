@@ -13,8 +13,10 @@ from typing import Any, Final
 
 import msgspec
 
-from node.caller import current_caller
+from node.caller import ITSELF, Caller, acting_as, current_caller
 from node.cluster.forward import ClusterEngine
+from node.cluster.payloads.marking import Marking
+from node.cluster.payloads.masking import on_record
 from node.cluster.payloads.opening import Opening, callers_tenant
 from node.cluster.payloads.service import PayloadService
 from node.cluster.questions import A, Change, Question, answer_of, once_key_of
@@ -22,6 +24,7 @@ from node.coordinator.engine import ExecutionEvent, ExecutionView, StartRequest
 from node.coordinator.operations import Fork
 from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError, TooLarge
 from node.values.fields import mapper_of, values_in
+from node.values.marking import MARKS_NEEDED, hidden_keys
 from node.values.names import name_of
 from node.values.policy_keys import KeyInvalid, defaults_needed, keys_of, missing_keys
 from node.values.references import (
@@ -37,10 +40,11 @@ from node.values.references import (
     replaced,
 )
 from node.values.sealed import SEAL_MARK, TEXT_MARK_BYTES, for_store, from_store, is_opaque
-from node.values.sealing import Sealer
+from node.values.sealing import Sealer, Seals
 from workflow import codec
 from workflow.level2.decisions import FIELDS
 from workflow.level2.questions import CHOICE, OF_RESULT, form_fields_max, name_chars_max
+from workflow.messages import Marks
 
 RESULTS_INLINE_MAX: Final = 8 * 1024 * 1024
 """Bytes of values that are put back into one answer; the bigger ones stay names."""
@@ -58,6 +62,8 @@ class PayloadEngine(ClusterEngine):
         super().__init__(**parts)
         self._payloads = payloads
         self._opening = opening
+        opening.ask = super().ask
+        self._marking = Marking(opening.ask, opening, payloads)
         self._keyed: dict[bytes | str, tuple[str, ...]] = {}
         """Key expressions that the leader has asked for, by workflow."""
 
@@ -111,17 +117,60 @@ class PayloadEngine(ClusterEngine):
             others = [request for request in requests if request.tenant not in refused]
             started = iter(await self.start(others, wait_s=wait_s) if others else [])
             return [refused.get(request.tenant) or next(started) for request in requests]
-        if is_plain:
+        if self._opening.can_mark and any(marks := [await self._marks_for(request) for request in requests]):
+            views = await self._start_marked(requests, marks, wait_s, sealers)
+        elif is_plain:
             views = await super().start(requests, wait_s=wait_s)
         else:
             views = await self._start_cut(requests, wait_s, sealers)
         for place, view in enumerate(views):
-            if not isinstance(view, ThaiyyalError):
-                try:
-                    views[place] = await self._filled(view)
-                except ThaiyyalError as error:
-                    views[place] = _as_far_as_readable(view, error)
+            if type(view) is RequestInvalid and view.detail_code == MARKS_NEEDED:
+                told = await self._marks_for(requests[place], is_told=True)
+                [views[place]] = await self._start_marked([requests[place]], [told], wait_s, sealers)
+            answer = views[place]
+            if not isinstance(answer, ThaiyyalError) and (answer.error is not None or _is_closed(answer)):
+                views[place] = await self._for_starter(answer, requests[place].by)
         return views
+
+    async def _for_starter(self, view: ExecutionView, by: Caller | None) -> ExecutionView | ThaiyyalError:
+        """Starts share batches: the running task works for nobody. Who repeats a start may be somebody else."""
+        before = on_record.set(None)
+        try:
+            with acting_as(by or Caller(ITSELF, view.tenant, "", "none")):
+                opened: ExecutionView = await self._opened(
+                    view, ExecutionView, view.tenant, is_own=not view.deduplicated
+                )
+        except ThaiyyalError as error:
+            opened = _as_far_as_readable(view, error)
+        finally:
+            on_record.reset(before)
+        return opened
+
+    async def _marks_for(
+        self, request: StartRequest, *, is_told: bool = False
+    ) -> Marks | ThaiyyalError | None:
+        is_big = (
+            not _is_plain(request.inputs) or len(request.inputs or b"") > VALUE_INLINE_MAX // 2
+        )  # sealed, it grows
+        try:
+            return await self._marking.marks_for(request, is_big=is_big, is_told=is_told)
+        except ThaiyyalError as error:
+            return error
+
+    async def _start_marked(
+        self,
+        requests: Sequence[StartRequest],
+        marks: Sequence[Marks | ThaiyyalError | None],
+        wait_s: float,
+        sealers: Mapping[str, Sealer | None],
+    ) -> list[ExecutionView | ThaiyyalError]:
+        known = [
+            msgspec.structs.replace(request, marks=each)
+            for request, each in zip(requests, marks, strict=True)
+            if not isinstance(each, ThaiyyalError)
+        ]
+        started = iter(await self._start_cut(known, wait_s, sealers))
+        return [each if isinstance(each, ThaiyyalError) else next(started) for each in marks]
 
     async def _start_cut(
         self, requests: Sequence[StartRequest], wait_s: float, sealers: Mapping[str, Sealer | None]
@@ -136,14 +185,14 @@ class PayloadEngine(ClusterEngine):
                 for request, done in zip(requests, cut, strict=True)
                 if done is None
             ]
-            rest = iter(await asyncio.gather(*works))
+            rest = iter(await asyncio.gather(*works) if len(works) > 1 else [await works[0]])
             cut = [next(rest) if each is None else each for each in cut]
         accepted = [each for each in cut if isinstance(each, StartRequest)]
         started = iter(await super().start(accepted, wait_s=wait_s) if accepted else [])
         views = [each if isinstance(each, ThaiyyalError) else next(started) for each in cut]
         for place, (request, view) in enumerate(zip(requests, views, strict=True)):
             sealer = sealers[request.tenant]
-            if sealer is None or not isinstance(view, RequestInvalid):
+            if (sealer is None and request.marks is None) or not isinstance(view, RequestInvalid):
                 continue
             missing = missing_keys(view)
             if missing is not None:
@@ -162,7 +211,7 @@ class PayloadEngine(ClusterEngine):
     ) -> StartRequest | ThaiyyalError | None:
         """The usual request, for which nobody has to be asked; None: it is another one."""
         inputs = request.inputs
-        if sealer is None or not _is_plain(inputs):
+        if sealer is None or request.marks is not None or not _is_plain(inputs):
             return None
         try:
             digest = request.digest
@@ -182,18 +231,25 @@ class PayloadEngine(ClusterEngine):
         self, request: StartRequest, sealer: Sealer | None, defaults: bytes | None = None
     ) -> StartRequest | ThaiyyalError:
         given = request.inputs
-        if sealer is None and _is_plain(given):
+        if sealer is None and request.marks is None and _is_plain(given):
             return request
         try:
             is_named = given is not None and not request.is_literal and not _is_plain(given)
             inputs = await self._named(given, request.tenant) if given is not None and is_named else None
             inputs = given if inputs is None else inputs
-            if sealer is not None:
+            if request.marks is not None:
+                inputs, row = await self._marking.inputs(
+                    inputs, request.marks, request.tenant, request.execution_id
+                )
+                request = msgspec.structs.replace(request, row=row)
+            marker = sealer or (request.marks and await self._marking.marker(request.tenant))
+            if marker:
                 request = msgspec.structs.replace(
                     request,
-                    digest=request.digest or sealer.digest(given or b""),
-                    keys=self._keys_of(request, sealer, defaults),
+                    digest=request.digest or marker.digest(given or b""),
+                    keys=self._keys_of(request, marker, defaults),
                 )
+            if sealer is not None:
                 fields = fields_of(inputs) if inputs is not None else None
                 inputs = sealer.seal_fields(fields) if fields is not None else inputs
             if inputs is not None:
@@ -207,14 +263,16 @@ class PayloadEngine(ClusterEngine):
             self._keyed.clear()
         self._keyed[_workflow_of(request)] = tuple(expressions)
 
-    def _keys_of(self, request: StartRequest, sealer: Sealer, defaults: bytes | None) -> dict[str, str]:
+    def _keys_of(self, request: StartRequest, sealer: Seals, defaults: bytes | None) -> dict[str, str]:
         """What stands for the keys of the workflow's policies, computed before anything is sealed. Those that are not
         known here, or need the defaults of inputs, the leader asks for. Raises RequestInvalid."""
         found: dict[str, str] = {}
         inputs = _merged(defaults, request.inputs)
         for text in self._keyed.get(_workflow_of(request), ()):
             try:
-                found |= _marked_keys([text], inputs, request.tenant, request.execution_id, sealer)
+                found |= _marked_keys(
+                    [text], inputs, request.tenant, request.execution_id, sealer, request.marks
+                )
             except RequestInvalid:
                 if defaults is not None:
                     raise
@@ -229,6 +287,7 @@ class PayloadEngine(ClusterEngine):
             known: dict[bytes, Reference] = {}
             for name in names:
                 known[name] = (await self._payloads.look(name, tenant)).view.reference
+                await self._marking.check_upload(name, tenant)
             return from_json_names(value, known)
         except NotFound as error:
             raise RequestInvalid(error.message, code="payload_unknown") from None
@@ -260,17 +319,22 @@ class PayloadEngine(ClusterEngine):
             )
         return (await self._payloads.keep(value, tenant=tenant)).encoded()
 
-    async def _stored(self, value: bytes, tenant: str, *, is_big: bool = True) -> bytes:
+    async def _stored(
+        self, value: bytes, tenant: str, *, is_big: bool = True, marked: Seals | None = None
+    ) -> bytes:
         """A value as it may enter the state: sealed where that is to be. What `is_big` in one of any size becomes a
-        reference; in a decision that is a part of it, as the coordinator has to read the rest."""
+        reference; in a decision that is a part of it, as the coordinator has to read the rest. `marked`: seals
+        with the classes that it has."""
         value = self._opening.for_members(value)
-        sealer = await self._opening.sealer_for_new(tenant)
+        sealer = marked or await self._opening.sealer_for_new(tenant)
         if not is_big:
             return value if sealer is None else sealer.seal(value)
         caller = current_caller()
         may_name = caller is None or caller.role != ""  # what a stranger sends is taken as it is written
         if may_name and not _is_plain(value):
             value = await self._named(value, tenant)
+        if marked is not None and MARK in value:
+            value = await self._marking.filled(value, tenant)
         fields = fields_of(value) if len(value) > VALUE_INLINE_MAX else None
         if fields is not None and _is_decision([name for name, _ in fields]):
             return await self._cut_fields(value if sealer is None else sealer.seal_fields(fields), tenant)
@@ -283,15 +347,22 @@ class PayloadEngine(ClusterEngine):
         inputs, results = fork.inputs, fork.results
         sealer = await self._opening.sealer_for_new(tenant)
         asked = msgspec.msgpack.encode([inputs, sorted(results.items())])
-        digest = sealer.digest(asked) if sealer is not None else b""
-        kept = {step: await self._stored(value, tenant) for step, value in results.items()}
+        entry = await self._marking.entry_for(question, tenant, is_big=True)
+        marked = entry.sealer(await self._opening.class_key(tenant)) if entry is not None else None
+        marker = sealer or (await self._marking.marker(tenant) if entry is not None else None)
+        digest = marker.digest(asked) if marker is not None else b""
+        kept = {step: await self._stored(value, tenant, marked=marked) for step, value in results.items()}
         fork = msgspec.structs.replace(fork, results=kept, digest=digest)
+        given = None if inputs is None else self._opening.for_members(inputs)
+        inputs = None if given is None else await self._named(given, tenant)
+        if entry is not None:
+            marks = Marks() if inputs is None else entry.marks
+            inputs, row = await self._marking.inputs(inputs, marks, tenant, fork.id)
+            fork = msgspec.structs.replace(fork, row=msgspec.msgpack.encode(row))
         if inputs is None:
             return await super().ask(_of_fork(question, fork))
-        given = self._opening.for_members(inputs)
-        inputs = await self._named(given, tenant)
         fields = fields_of(inputs)
-        keys: dict[str, str] | None = None
+        keys: dict[str, str] | None = None if entry is None else {}
         if sealer is not None and fields is not None:
             inputs, keys = sealer.seal_fields(fields), {}
         inputs = await self._cut_fields(inputs, tenant)
@@ -300,10 +371,12 @@ class PayloadEngine(ClusterEngine):
             return await super().ask(_of_fork(question, fork))
         except RequestInvalid as error:
             missing = missing_keys(error)
-            if missing is None or sealer is None:
+            if missing is None or marker is None:
                 raise
             bound = _merged(defaults_needed(error), given)
-        keys = _marked_keys(missing, bound, tenant, fork.id, sealer)
+        keys = _marked_keys(
+            missing, bound, tenant, fork.id, marker, entry.marks if entry is not None else None
+        )
         return await super().ask(_of_fork(question, msgspec.structs.replace(fork, keys=keys)))
 
     async def get(
@@ -328,7 +401,12 @@ class PayloadEngine(ClusterEngine):
         given = values_in(question, mapper) if mapper is not None else []
         if mapper is None or not given:
             return question
-        stored = iter([await self._stored(value, tenant, is_big=is_big) for value, is_big in given])
+        has_big = not all(_is_plain(value) and len(value) <= VALUE_INLINE_MAX // 2 for value, _ in given)
+        entry = await self._marking.entry_for(question, tenant, is_big=has_big)
+        marked = entry.sealer(await self._opening.class_key(tenant)) if entry is not None else None
+        stored = iter(
+            [await self._stored(value, tenant, is_big=is_big, marked=marked) for value, is_big in given]
+        )
         question = mapper(question, lambda *_: next(stored))
         sealer = await self._opening.sealer_for_new(tenant)
         key, is_digest = once_key_of(question.__class__) or ("", False)
@@ -340,17 +418,16 @@ class PayloadEngine(ClusterEngine):
 
     # ---- answers ----------------------------------------------------------------------------------------------
 
-    async def _opened(self, answer: Any, kind: Any, tenant: str) -> Any:
+    async def _opened(self, answer: Any, kind: Any, tenant: str, *, is_own: bool = False) -> Any:
         """As its reader may see it."""
         tenant = getattr(answer, "tenant", tenant)
-        answer = await self._opening.texts(answer, tenant)
         mapper = mapper_of(kind)
-        if mapper is None:
+        values = [value for value, _ in values_in(answer, mapper)] if mapper is not None else []
+        values = await self._filled_values(values, tenant) if any(map(_hides, values)) else []
+        answer, opened = await self._opening.answer(answer, values, tenant, is_own=is_own)
+        if mapper is None or not opened:
             return answer
-        values = [value for value, _ in values_in(answer, mapper)]
-        if not any(map(_hides, values)):
-            return answer
-        filled = iter(await self._filled_values(values, tenant))
+        filled = iter(opened)
         return mapper(answer, lambda *_: next(filled))
 
     async def _filled(self, view: ExecutionView) -> ExecutionView:
@@ -372,8 +449,7 @@ class PayloadEngine(ClusterEngine):
                 texts[reference] = await self._text(reference, tenant)
             else:
                 texts[reference] = name_of(reference)
-        filled = [replaced(value, texts.__getitem__) for value in values]
-        return await self._opening.values(filled, tenant)
+        return [replaced(value, texts.__getitem__) for value in values]
 
     async def _text(self, reference: Reference, tenant: str) -> bytes:
         try:
@@ -431,13 +507,21 @@ def _hides(value: bytes) -> bool:
 
 
 def _marked_keys(
-    expressions: Sequence[str], inputs: bytes | None, tenant: str, execution_id: str, sealer: Sealer
+    expressions: Sequence[str],
+    inputs: bytes | None,
+    tenant: str,
+    execution_id: str,
+    sealer: Seals,
+    marks: Marks | None,
 ) -> dict[str, str]:
     """What stands for the key that each of these gives. Raises RequestInvalid."""
     try:
         keys = keys_of(expressions, inputs, tenant, execution_id)
     except KeyInvalid as error:
         raise RequestInvalid(str(error)) from None
+    if marks is not None and not isinstance(sealer, Sealer):
+        found = dict(zip(expressions, keys, strict=True))
+        return hidden_keys(found, inputs, marks, sealer, tenant=tenant, execution_id=execution_id)
     return {text: sealer.mark("key", key) for text, key in zip(expressions, keys, strict=True)}
 
 

@@ -1,21 +1,25 @@
 """Where the API node seals and opens: values and texts of one tenant, under keys that its `VaultKeeper` has.
 
 What comes from the leader may be sealed under a key that is younger than what this node knows: then it asks once.
+What is marked opens for the caller by the leader's leave, or becomes a mask (masking.py).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT, current_caller
+from node.cluster.payloads.masking import keys_for_reader
+from node.cluster.questions import Ask
 from node.cluster.vault_keeper import VaultKeeper
 from node.coordinator.state.levels import LEVEL
-from node.errors import RequestInvalid, Unavailable
-from node.values.sealed import SEAL_MARK, TEXT_MARK, TEXT_MARK_BYTES, rewritten, tokens_in
+from node.errors import Forbidden, RequestInvalid, Unavailable
+from node.values.marked import HEAD_BYTES, TOKEN_MARK, Lock, lock_at, locks_in, locks_in_text
+from node.values.sealed import SEAL_MARK, TEXT_MARK, TEXT_MARK_BYTES, extension, rewritten, tokens_in
 from node.values.sealing import SealBroken, Sealer
 from workflow.codec import CodecError, rewritten_for_older
 
@@ -35,6 +39,9 @@ class Opening:
         """`level`: the feature level of the cluster, as far as this node knows."""
         self._keeper = keeper
         self._level = level
+        self.ask: Ask | None = None
+        """The leader, once the engine is made."""
+        self.can_mark: Final = keeper.has_masters
 
     @property
     def has_older_members(self) -> bool:
@@ -54,15 +61,64 @@ class Opening:
         """To seal what enters; None: the tenant's values are not sealed. Raises KeyMissing, Unavailable."""
         return await self._keeper.sealer_for_new(callers_tenant() if tenant is None else tenant)
 
+    def may_have_marks(self, tenant: str, *, or_unheard: bool = False) -> bool:
+        """Is it worth asking the leader? `or_unheard`: also if the tenant's first marks are younger than what this node
+        knows."""
+        return self.can_mark and (self._keeper.has_class_key(tenant) or (or_unheard and self._level() >= 8))
+
+    async def class_key(self, tenant: str) -> bytes:
+        """See `VaultKeeper.ready_class_key`."""
+        return await self._keeper.ready_class_key(tenant)
+
     async def values(self, values: Sequence[bytes], tenant: str | None = None) -> list[bytes]:
-        """Encoded values with everything in them opened. Raises KeyMissing, Unavailable."""
+        """Encoded values as the caller may see them. Raises KeyMissing, Unavailable."""
+        return (await self.answer(None, values, tenant))[1]
+
+    async def texts(self, found: T, tenant: str | None = None) -> T:
+        """The same of the sealed texts in a struct, list or dict."""
+        return (await self.answer(found, (), tenant))[0]
+
+    async def answer(
+        self,
+        found: T,
+        values: Sequence[bytes],
+        tenant: str | None = None,
+        *,
+        is_own: bool = False,
+        is_whole: bool = False,
+    ) -> tuple[T, list[bytes]]:
+        """Both, under one record. `is_own`: see `keys_for_reader`. `is_whole`: a mask will not do, and raises
+        Forbidden."""
+        tenant = callers_tenant() if tenant is None else tenant
+        found, locks = await self._texts(found, tenant)
+        opened = await self._values(values, tenant) if values else []
+        for value in opened:
+            locks |= locks_in(value)
+        if locks and not self._keeper.has_class_key(tenant):
+            await self._keeper.catch_up(tenant)
+        tenant_key = self._keeper.class_key(tenant) if locks else None
+        if tenant_key is None or self.ask is None:  # nothing is marked, whatever it looks like
+            return found, opened
+        keys, mask = await keys_for_reader(self.ask, tenant, tenant_key, locks, is_own=is_own)
+        if is_whole and (closed := [lock for lock in locks if not keys.can_open(lock)]):
+            raise Forbidden(f"this needs a value of which you see only the mask, {mask(min(closed))}")
+        try:
+            return _mapped(found, lambda text: keys.open_text(text, mask)), [
+                keys.open(each, mask) for each in opened
+            ]
+        except SealBroken as error:
+            raise Unavailable(f"a value cannot be opened: {error}") from None
+
+    async def _values(self, values: Sequence[bytes], tenant: str) -> list[bytes]:
+        """Opened as far as they are under keys of the tenant."""
         if not any(SEAL_MARK in value or TEXT_MARK_BYTES in value for value in values):
             return list(values)
-        tenant = callers_tenant() if tenant is None else tenant
         sealer = self._keeper.sealer(tenant)
         try:
             if sealer is not None:
                 return [sealer.open(value) for value in values]
+            if not any(TEXT_MARK_BYTES in value for value in values):
+                return [rewritten(value, _unknown) for value in values]
         except SealBroken:
             pass
         await self._keeper.catch_up(tenant)
@@ -74,8 +130,8 @@ class Opening:
         except SealBroken as error:
             raise Unavailable(f"a value cannot be opened: {error}") from None
 
-    async def texts(self, found: T, tenant: str | None = None) -> T:
-        """A struct, list or dict with the sealed texts in it opened."""
+    async def _texts(self, found: T, tenant: str) -> tuple[T, set[Lock]]:
+        """The same of texts, and the locks of those that are marked."""
         sealed: list[str] = []
 
         def note(text: str) -> str:
@@ -84,19 +140,24 @@ class Opening:
 
         _mapped(found, note)
         if not sealed:
-            return found
-        tenant = callers_tenant() if tenant is None else tenant
+            return found, set()
+        locks = {lock for text in sealed for lock in locks_in_text(text)}
+        tokens = [token for text in sealed for token in tokens_in(text) if not token.startswith(TOKEN_MARK)]
+        if locks and not tokens:
+            return found, locks
         sealer = self._keeper.sealer(tenant)
-        if sealer is None or not all(sealer.knows(token) for text in sealed for token in tokens_in(text)):
+        if sealer is None or not all(map(sealer.knows, tokens)):
             await self._keeper.catch_up(tenant)
             sealer = self._keeper.sealer(tenant)
         if sealer is None:  # nothing of the tenant is sealed: a step has written what looks so
-            return found
+            return found, locks
         opened: T = _mapped(found, sealer.open_text)
-        return opened
+        return opened, locks
 
 
-def _unknown(_: bytes) -> bytes:
+def _unknown(body: bytes) -> bytes:
+    if lock_at(body, HEAD_BYTES) is not None:
+        return extension(body)
     raise SealBroken("it is sealed under a key that the cluster does not have")
 
 

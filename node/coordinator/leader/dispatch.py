@@ -12,6 +12,7 @@ from node.coordinator.engine import DRAFT_VERSION
 from node.coordinator.leader.figures import TaskFigures
 from node.coordinator.leader.heartbeats import WAIT_TOLD_S, Heartbeats
 from node.coordinator.leader.lanes import Labels
+from node.coordinator.leader.marking import keys_for
 from node.coordinator.leader.scheduler import is_current, key_of, labels_of, with_walls
 from node.coordinator.leader.tasks import task_for, workflow_for_steps
 from node.coordinator.leader.walled import RuledSteps
@@ -289,4 +290,6 @@ class Dispatching:
         workflow = x.workflow_id if x.workflow_version else ""  # as `workflow_for_steps`, without its call
         if x.workflow_version == DRAFT_VERSION:
             workflow = workflow_for_steps(x)
-        return TaskFrame(task_for(ready, deadline, self._replica.state.level), effect, x.tenant, workflow)
+        state = self._replica.state
+        keys = None if x.key_rows is None else keys_for(state, x, ready.attempt)
+        return TaskFrame(task_for(ready, deadline, state.level), effect, x.tenant, workflow, keys)

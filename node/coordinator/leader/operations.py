@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from node.caller import current_caller
 from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.marking import forked_key
 from node.coordinator.leader.starts import makes_tokens
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.operations import Fork, Operation, Pause, Resume, Retry, Skip, Terminate
@@ -29,7 +30,7 @@ from node.values.binding import bind_beside_references
 from node.values.policy_keys import given_keys, keys_or_shared
 from node.values.references import ReferenceInvalid
 from node.values.sealed import is_opaque
-from workflow.messages import ControlPlan
+from workflow.messages import ControlPlan, NewKey
 from workflow.state_uses import StateUse
 
 if TYPE_CHECKING:
@@ -248,6 +249,8 @@ class Operating:
             [id, operation.step, *([operation.digest] if operation.digest else values)]
         )
         by, claimed_by = self._c.asker(operation.by)
+        given = msgspec.msgpack.decode(operation.row, type=NewKey) if operation.row else None
+        row = forked_key(self._c.replica.state, origin, x, given)
         command = c.Fork(
             operation.id,
             encode_execution(x),
@@ -258,6 +261,7 @@ class Operating:
             key if key and not key.startswith("~") else None,  # ~: made up by the node that was asked
             hashlib.sha256(asked).digest()[:16],
             claimed_by,
+            row,
         )
         answer: Accepted = await self._propose(command, x, plan, len(command.record))
         if answer.execution is not None:

@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
-from node.caller import Caller, current_caller, who_asks
+from node.caller import Caller, acting_as, current_caller, who_asks
 from node.coordinator.engine import ExecutionView, SignalView
 from node.coordinator.leader.answers import as_result, check_answer
+from node.coordinator.leader.marking import entry_of
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.counting import IN_CLEAR, Objection, is_spare, objection
@@ -43,10 +44,11 @@ from node.coordinator.state.journal import Kind, operation_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
+from node.values.marked import has_marks
 from node.values.references import fields_of, object_of, reference_of
 from node.values.sealed import blanked
 from workflow import codec
-from workflow.messages import Deciders
+from workflow.messages import ControlPlan, Deciders
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -69,6 +71,8 @@ class Sealing(Protocol):
     """What is needed of `cluster.payloads.opening.Opening`, to read decisions of tenants whose values are sealed."""
 
     async def sealer_for_new(self, tenant: str | None = None) -> Sealer | None: ...
+
+    async def class_key(self, tenant: str) -> bytes: ...
 
     async def values(self, values: Sequence[bytes], tenant: str | None = None) -> list[bytes]: ...
 
@@ -102,6 +106,11 @@ class Signalling:
                 self._known.clear()
             self._known[plan] = awaited_in(definition.program, definition.payload)
         return self._known[plan]
+
+    def takers(self, x: Execution, plan: ControlPlan, name: str) -> Sequence[str]:
+        """Ids of the steps that may take a signal."""
+        awaited = self.awaited(x.plan)
+        return plan.step_ids if awaited is None else [each.step for each in awaited if each.may_be(name)]
 
     # ---- signals ----------------------------------------------------------------------------------------------
 
@@ -158,6 +167,9 @@ class Signalling:
         has_level = state.level >= 2
         if x.ending:
             raise Conflict(f"execution {x.id} is ending ({x.ending}), and takes no more signals")
+        if x.key_rows:
+            takers = self.takers(x, program.plan, name) if at is None else [at[0]]
+            payload = await self.marked(x, program.plan, takers, payload)
         awaited = self.awaited(x.plan)
         if awaited is None:
             if APPROVAL in program.plan.step_types:
@@ -248,7 +260,8 @@ class Signalling:
 
     async def readable(self, x: Execution, approvers: list[str]) -> list[str]:
         """Opened."""
-        return approvers if self.sealing is None else await self.sealing.texts(approvers, x.tenant)
+        with acting_as(None):
+            return approvers if self.sealing is None else await self.sealing.texts(approvers, x.tenant)
 
     # ---- values in the place of results -----------------------------------------------------------------------
 
@@ -262,7 +275,7 @@ class Signalling:
             segment = program.segment_of(step)
             if step == program.segments[segment].steps[0]:
                 await self._check_around(x, program, segment, path)
-            return value
+            return await self.marked(x, program.plan, None, value)
         awaited = self.awaited(x.plan) or awaited_in(program, await self._c.fetch_plan(x.plan)) or ()
         asked = next(each for each in awaited if step in program.step_sets[each.segment])
         self._check_alone(x, asked.step, asked.deciders, asked.approvers)
@@ -280,7 +293,8 @@ class Signalling:
         if reference_of(plain) is not None:
             text = f"the result of approval {asked.step} is sent as it is, not by the name of a payload"
             raise RequestInvalid(text)
-        return await self._sealed(x, signed(as_result(asked, plain), who_asks()[0]))
+        result = signed(as_result(asked, plain), who_asks()[0])
+        return await self._sealed(x, await self.marked(x, program.plan, None, result))
 
     async def _check_around(
         self, x: Execution, program: Program, segment: int, path: tuple[int, ...]
@@ -430,14 +444,32 @@ class Signalling:
         return False
 
     async def _opened(self, x: Execution, value: bytes) -> bytes:
-        return value if self.sealing is None else (await self.sealing.values([value], x.tenant))[0]
+        with acting_as(None):  # nothing of it goes to whoever asks
+            return value if self.sealing is None else (await self.sealing.values([value], x.tenant))[0]
+
+    async def marked(
+        self, x: Execution, plan: ControlPlan, steps: Sequence[str] | None, value: bytes
+    ) -> bytes:
+        """A value for these steps (`marking.entry_of`). The node that took it has sealed it, unless that had not heard
+        yet that its tenant marks anything."""
+        sealer = await self._of_classes(x, plan, steps) if x.key_rows and not has_marks(value) else None
+        return value if sealer is None else sealer.seal(await self._opened(x, value))
+
+    async def _of_classes(
+        self, x: Execution, plan: ControlPlan, steps: Sequence[str] | None
+    ) -> Sealer | None:
+        entry = entry_of(self._c.replica.state, x, plan, steps)
+        if entry is None or self.sealing is None:
+            return None
+        return entry.sealer(await self.sealing.class_key(x.tenant))
 
     async def _sealed(self, x: Execution, value: bytes) -> bytes:
         sealer = None if self.sealing is None else await self.sealing.sealer_for_new(x.tenant)
         return value if sealer is None else sealer.seal(value)
 
-    async def _sealed_in_part(self, x: Execution, decision: bytes) -> bytes:
-        sealer = None if self.sealing is None else await self.sealing.sealer_for_new(x.tenant)
+    async def _sealed_in_part(self, x: Execution, decision: bytes, sealer: Sealer | None) -> bytes:
+        if sealer is None and self.sealing is not None:
+            sealer = await self.sealing.sealer_for_new(x.tenant)
         fields = fields_of(decision)
         if sealer is None or fields is None:
             return decision
@@ -448,12 +480,16 @@ class Signalling:
     async def _decision(self, x: Execution, name: str, payload: bytes, steps: Sequence[Awaited]) -> bytes:
         """The payload as these approvals get it: with the login that it is of, which is not sealed where replicas count
         it. Raises RequestInvalid for what decides nothing."""
+        plan = self._c.replica.state.definitions[x.plan].plan
+        marks = await self._of_classes(x, plan, [each.step for each in steps])
         plain = await self._opened(x, payload)
         for each in steps:
             _comes_by_link(each, name)  # a stranger learns nothing of a form that is not for them
             check_answer(each, name, plain)
         decision, in_part = signed(plain, who_asks()[0]), any(each.deciders for each in steps)
-        return await (self._sealed_in_part(x, decision) if in_part else self._sealed(x, decision))
+        return await (
+            self._sealed_in_part(x, decision, marks) if in_part or marks else self._sealed(x, decision)
+        )
 
 
 def _comes_by_link(each: Awaited, name: str) -> bool:

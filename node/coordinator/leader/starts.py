@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -13,13 +14,14 @@ from node.caller import Caller
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.idempotency import plain_key
 from node.coordinator.leader.calls import Call, refusal_error
+from node.coordinator.leader.marking import check_sealed, marks_of
 from node.coordinator.leader.registry import check_needs
 from node.coordinator.leader.sent_along import taken_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.request_keys import place_of
 from node.coordinator.state.effects import Accepted, Refused
 from node.coordinator.state.program import key_expressions
-from node.errors import Overloaded, RequestInvalid, ThaiyyalError, without_frames
+from node.errors import NotFound, Overloaded, RequestInvalid, ThaiyyalError, without_frames
 from node.rights.judge import TENANT
 from node.rights.permissions import Permission, permits
 from node.telemetry.trace_ids import from_outside
@@ -139,6 +141,7 @@ async def _submit_start(
         key is not None and place_of(request.tenant, key, request.starter) in coordinator.replica.state.dedupe
     )
     if is_known and request.workflow_id is not None:
+        await _check_repeated(coordinator, request, request.workflow_id)
         _submit_repeated(coordinator, call, slot, request)
         return
     if request.workflow is not None:
@@ -156,6 +159,10 @@ async def _submit_start(
     else:
         raise RequestInvalid("a start needs a workflow or a workflow_id", status=400)
     check_needs(coordinator, compiled)
+    if compiled.control.marks is not None or request.marks is not None or coordinator.replica.state.marks:
+        named = request.workflow_id or request.draft_of or compiled.workflow_id
+        marks = marks_of(coordinator.replica.state, request.tenant, named, compiled.control)
+        await check_sealed(coordinator, request.tenant, marks, request.marks)
     inputs = request.inputs
     keys: list[str] | None = None
     if compiled.bind is not None:
@@ -201,6 +208,7 @@ async def _submit_start(
         starter,
         request.claim,
         makes_tokens(coordinator, request.by),
+        request.row,
     )
     coordinator._leader.proposing.submit(
         command, size=size, first=first, waiter=call, slot=slot, caller=request.by
@@ -224,6 +232,15 @@ def _key_of(coordinator: Coordinator, tenant: str, key: str) -> str:
     """Without quotes. Nodes of feature level 1 know the key with them, and so do the starts that they have let in."""
     state = coordinator.replica.state
     return key if state.level < 2 or (tenant, key) in state.dedupe else plain_key(key)
+
+
+async def _check_repeated(coordinator: Coordinator, request: StartRequest, id: str) -> None:
+    """A node that does not know of a workflow's marks yet makes another digest of the same inputs."""
+    state = coordinator.replica.state
+    if request.marks is None:
+        with suppress(NotFound):
+            plan = state.definitions[coordinator._version(request.tenant, id, request.version).plan].plan
+            await check_sealed(coordinator, request.tenant, marks_of(state, request.tenant, id, plan), None)
 
 
 def _submit_repeated(coordinator: Coordinator, call: Call, slot: int, request: StartRequest) -> None:

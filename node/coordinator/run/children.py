@@ -5,6 +5,9 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
+
+from node.coordinator.run.marking import give_row, marks_of, row_of, why_no_child
 from node.coordinator.run.values import NIL, bounded
 from node.coordinator.state.journal import Entry, Kind, told
 from node.coordinator.state.program import Program
@@ -20,6 +23,8 @@ from node.coordinator.state.state import (
 )
 from node.telemetry.trace_ids import below, execution_span
 from node.tenants import key_of
+from node.values.marked import lending
+from node.values.marking import MARKS_NEEDED
 from node.values.policy_keys import KEYS_NEEDED
 from node.values.references import fields_of
 from node.values.sealed import SEAL_MARK, blanked, is_opaque
@@ -44,7 +49,7 @@ def start_child(
     except (codec.CodecError, ValueError) as error:
         t.refuse_wait(x, program, scope, attempt, wait, "result_invalid", f"child: {error}")
         return False
-    workflow_id, number, context, on_cancel, given = request
+    workflow_id, number, context, on_cancel, given, sealed_by = request
     version = _version(t, x.tenant, workflow_id, number)
     if isinstance(version, str):
         t.refuse_wait(x, program, scope, attempt, wait, "workflow_not_found", version)
@@ -63,13 +68,25 @@ def start_child(
         t.refuse_wait(x, program, scope, attempt, wait, "conflict", text, retryable=True)
         return False
     definition = state.definitions[version.plan]
-    keys: list[str] | None = None
-    if context is not None and SEAL_MARK in context and definition.program.keys:
-        if not all(text in given for text in definition.program.keys):
-            needed = codec.encode({KEYS_NEEDED: list(definition.program.keys)})
-            t.resume(x, program, scope, attempt, needed)  # its runner can read the inputs, and asks again
-            return False
-        keys = [given[text] for text in definition.program.keys]
+    expressions = definition.program.keys
+    is_sealed = context is not None and SEAL_MARK in context
+    marks = marks_of(state, x.tenant, workflow_id, definition.plan)
+    said = "" if marks is None else msgspec.json.encode(marks).decode()
+    if said and x.key_rows is None:
+        x.key_rows = []
+    is_marked = x.key_rows is not None
+    lacks_keys = is_sealed and not all(text in given for text in expressions)
+    if lacks_keys or (is_marked and (wait.key is None or sealed_by != said)):
+        needed = {**({MARKS_NEEDED: said} if is_marked else {}), KEYS_NEEDED: list(expressions)}
+        t.resume(
+            x, program, scope, attempt, codec.encode(needed)
+        )  # its runner can read the inputs, and asks again
+        return False
+    row = wait.key if is_marked else None
+    if row is not None and (problem := why_no_child(state, x, row)):
+        t.refuse_wait(x, program, scope, attempt, wait, "result_invalid", problem)
+        return False
+    keys = [given[text] for text in expressions] if is_sealed and expressions else None
     full = t.why_full(definition.program, x.tenant, workflow_id, child_id, context, keys)
     if full:
         t.refuse_wait(x, program, scope, attempt, wait, "limit_exceeded", full, retryable=True)
@@ -90,6 +107,8 @@ def start_child(
         trace=below(x.trace, execution_span(x.id, x.generation)) if x.trace else "",
     )
     child.started_by, child.by_admin = x.started_by, x.by_admin
+    if row is not None:
+        give_row(t, child, row, around=row_of(x, scope), feeds=True)
     attempt.name = child_id
     attempt.due = 0.0
     t.park_at_most(x, scope, attempt, Stage.CHILD)
@@ -137,8 +156,9 @@ def leave_child(t: Transition, child_id: str) -> None:
     t.end(child, program, "cancelled", StepError("cancelled", text, None, retryable=False))
 
 
-def _child_request(wait: Wait) -> tuple[str, int | None, bytes | None, str, dict[str, str]]:
-    """(workflow id, version, encoded inputs, on_cancel, keys of its policies by expression) of a child wait.
+def _child_request(wait: Wait) -> tuple[str, int | None, bytes | None, str, dict[str, str], object]:
+    """(workflow id, version, encoded inputs, on_cancel, keys of its policies by expression, the marks that the inputs
+    are sealed by) of a child wait.
 
     Raises ValueError, CodecError.
     """
@@ -162,7 +182,14 @@ def _child_request(wait: Wait) -> tuple[str, int | None, bytes | None, str, dict
     context = codec.encode(inputs) if inputs else None
     if is_opaque(data):
         context = dict(fields_of(data) or ()).get(_INPUTS, context)
-    return workflow_id, None if version is None else int(version), context, on_cancel, keys
+    return (
+        workflow_id,
+        None if version is None else int(version),
+        context,
+        on_cancel,
+        keys,
+        request.get("marks"),
+    )
 
 
 def _child_id(parent: str, segment: int, path: tuple[int, ...], attempt: int, now: float) -> str:
@@ -181,4 +208,5 @@ def _outcome(child: Execution, definition: Definition) -> bytes:
         why = bounded(child.error)
         error = {"code": why.code, "message": told(why), "node": why.node}
     head = codec.encode({"execution_id": child.id, "status": child.status, "error": error})
-    return bytes((head[0] + 1,)) + head[1:] + _FINAL_OUTPUT + (final if final is not None else NIL)
+    outcome = bytes((head[0] + 1,)) + head[1:] + _FINAL_OUTPUT + (final if final is not None else NIL)
+    return lending(child.key_rows[0], outcome) if child.key_rows else outcome

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.coordinator.run.gate import LATE_TIMER
+from node.coordinator.run.marking import use_rows
 from node.coordinator.run.starters import starters_of
 from node.coordinator.run.values import NIL
 from node.coordinator.state.asked import ENDED
@@ -141,6 +142,8 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     del state.executions[x.id]
     if x.starter is not None:
         state.drop_run(x)
+    if x.key_rows:
+        use_rows(t, x, -1)
     if x.payloads:
         state.payloads.release(x.payloads, t.now + state.limits.payloads.history_keep_s)
     state.deadletters.drop_execution(x.id)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from node.coordinator.run.doubts import leaves_doubt
+from node.coordinator.run.marking import note_lost
 from node.coordinator.run.values import RECEIVED, bounded, item_text, noted
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.program import Program
@@ -101,6 +102,7 @@ def lose(
     Anything else is handed out again, unless it keeps taking runners with it.
     """
     t.leave_active(x, program, attempt)
+    note_lost(t, x, program, attempt.segment)
     if x.ending or t.is_doomed(x, program, scope):
         t.note_doubt(x, program, scope, attempt, None)
         t.report_late(x, program, scope, attempt, SegmentResult({}, (), None, {}, error))

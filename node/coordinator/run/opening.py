@@ -6,6 +6,7 @@ from sys import intern
 from typing import TYPE_CHECKING
 
 from node.coordinator.run.gate import LATE_TIMER
+from node.coordinator.run.marking import use_rows
 from node.coordinator.state.effects import Ready, TimerKey, TimerSet
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.program import Program
@@ -125,6 +126,7 @@ def bring(t: Transition, x: Execution, definition: Definition) -> None:
     state.count_live(x.tenant, 1, 0)
     state.add_run(x)
     t.touch(x)
+    use_rows(t, x, 1)
     size, x.held = held_bytes(x), 0
     t.hold(x, size)
     for value in values_of(x):

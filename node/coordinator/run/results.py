@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.coordinator.run.marking import take_marked
 from node.coordinator.run.resolving import note_chosen
 from node.coordinator.run.values import WAIT_MAX_S, noted
 from node.coordinator.state.journal import Entry, Kind, encode_timings
@@ -23,6 +24,8 @@ def report(
 ) -> None:
     """The active attempt has a result."""
     problem = _problem(program, attempt, result) or _unknown_payload(t, x.tenant, result)
+    if result.marked is not None and not problem:
+        problem = take_marked(t, x, scope, result.marked)
     if problem:
         error = StepError("result_invalid", problem, program.last_steps[attempt.segment], retryable=False)
         result = SegmentResult({}, (), None, {}, error, usage=result.usage)

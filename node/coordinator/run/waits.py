@@ -6,12 +6,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from node.coordinator.run.counting import decided_value
 from node.coordinator.run.decisions import APPROVAL, waiting_for
+from node.coordinator.run.marking import may_borrow
 from node.coordinator.run.values import NIL, RECEIVED, WAIT_MAX_S
 from node.coordinator.state.asked import DECIDED, TIMED_OUT
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.keyed import KeyedFull
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage
+from node.values.marked import lending, lock_of
 from workflow import codec
 from workflow.durations import format_duration
 from workflow.messages import StepError, Wait
@@ -97,7 +99,7 @@ def _ask_keyed(
             keyed.set(key, wait.data or NIL, wait.duration_s or 0.0, t.now, limits)
             value = _found(wait.data or NIL)
         elif wait.kind == "cache_get":
-            value = _found(keyed.get(key, t.now))
+            value = _cached(t, x, scope, keyed.get(key, t.now))
         else:
             value = _found(NIL if keyed.delete(key, t.now) else None)
     except KeyedFull as error:
@@ -216,6 +218,14 @@ def signal(
     x.signals.setdefault(name, []).append(payload)
     t.hold(x, len(payload))
     t.refer(x, payload)
+
+
+def _cached(t: Transition, x: Execution, scope: Scope, value: bytes | None) -> bytes:
+    """What a step finds in the cache: of a marked value nothing, unless it may have its keys."""
+    lock = lock_of(value) if value is not None and t.state.level >= 8 else None
+    if lock is None:
+        return _found(value)
+    return lending(lock.row, _found(value)) if may_borrow(t.state, x, scope, lock.row) else _NOT_FOUND
 
 
 def _found(value: bytes | None) -> bytes:

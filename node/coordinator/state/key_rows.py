@@ -49,6 +49,9 @@ class KeyRow(Struct, array_like=True, frozen=True, omit_defaults=True, gc=False)
     parts: dict[str, bytes] = {}
     erased: dict[str, int] = {}  # class -> since when
     is_barred: bool = False  # it would be erased but for a hold: it opens with `data:held` only
+    follows: bytes = (
+        b""  # a row that feeds it and has no room to say so: a parent's, or that of a fork's origin
+    )
 
     @property
     def classes(self) -> Classes:
@@ -145,8 +148,19 @@ class KeyRows:
             id = left.pop()
             if id not in found and (row := self.get(id)) is not None:
                 found[id] = row
-                left += row.feeds
+                left += self.fed_by(id, row)
         return found
+
+    def fed_by(self, id: bytes, row: KeyRow) -> list[bytes]:
+        """The rows that it feeds. Those that follow it count once it is about more people than they name."""
+        if not row.inner:
+            return list(row.feeds)
+        newer = self._flushing | self._changed
+        shelved = [
+            each for each in (self.shelf.about(id) if self.shelf is not None else ()) if each not in newer
+        ]
+        fresh = [each for each, other in newer.items() if other is not None and other.follows == id]
+        return [*row.feeds, *sorted(shelved + fresh)]
 
     def part(self, id: bytes, name: str) -> bytes:
         """What a row gives to the keys of a class; b"": it is gone."""
@@ -167,11 +181,20 @@ class KeyRows:
         self._changed[id] = row
         for subject in digests_in(row.subjects):
             self._indexed[subject, id] = True
-        if row.feeds and row.subjects:
-            for each, fed in self.reached(row.feeds).items():
-                inner = together(fed.inner, row.subjects)[: _INNER_MAX * DIGEST_BYTES]
-                if fed.seed or fed.subjects:
-                    self._changed[each] = replace(fed, inner=inner)
+        if row.follows:
+            self._indexed[row.follows, id] = True
+            followed = self.get(row.follows)
+            self._changed[id] = replace(row, inner=followed.inner) if followed is not None else row
+        left = list(row.feeds) if row.subjects else []
+        while left:
+            each = left.pop()
+            fed = self.get(each)
+            if fed is None or not (fed.seed or fed.subjects) or len(fed.inner) >= _INNER_MAX * DIGEST_BYTES:
+                continue
+            inner = together(fed.inner, row.subjects)[: _INNER_MAX * DIGEST_BYTES]
+            if inner != fed.inner:
+                self._changed[each] = fed = replace(fed, inner=inner)
+                left += self.fed_by(each, fed)
 
     def put(self, id: bytes, row: KeyRow) -> None:
         """In the place of one with the same subjects."""
@@ -218,6 +241,8 @@ class KeyRows:
         for each, row in [*self.items(id), (id, self.get(id))]:
             if row is not None:
                 self._without(each, row)
+                if row.follows:
+                    self._indexed[row.follows, each] = False
                 self._changed[each] = None
 
     def _without(self, id: bytes, row: KeyRow) -> None:

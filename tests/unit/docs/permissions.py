@@ -31,7 +31,7 @@ def renewed(text: str, table: tuple[Route, ...]) -> str:
     ]
     for permission, rule in RULES.items():
         has = [
-            "yes" if rule.role is None or ROLES.index(role) >= ROLES.index(rule.role) else ""
+            "yes" if rule.role is None or rule.role in ROLES[: ROLES.index(role) + 1] else ""
             for role in ROLES
         ]
         scope = "; **for all tenants only**" if rule.everywhere else ""

@@ -38,6 +38,7 @@ from node.coordinator.run.commands.members import (
 from node.coordinator.run.commands.operations import Fork, Pause, Resume, Revive, SkipStep, Terminate
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
 from node.coordinator.run.commands.questions import Say
+from node.coordinator.run.commands.reads import RecordRead
 from node.coordinator.run.commands.requests import (
     AgreeTo,
     AskMore,
@@ -121,6 +122,7 @@ __all__ = [
     "PutDefinition",
     "PutSealed",
     "RaiseLevel",
+    "RecordRead",
     "RedriveLetters",
     "RegisterWorkflow",
     "ReleaseAttempts",

@@ -6,6 +6,7 @@ first time, and changes nothing. What does not fit the state is refused with a t
 
 from __future__ import annotations
 
+from node.coordinator.run.marking import give_row, why_closed
 from node.coordinator.run.operations import asked, cannot_skip, is_repetition, remember, segment_of
 from node.coordinator.run.request_keys import no_room_for_key, remember_key, repeated
 from node.coordinator.run.transition import Transition
@@ -15,7 +16,7 @@ from node.coordinator.state.journal import Entry, Kind, operation_entry
 from node.coordinator.state.members import Paused
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Execution, Phase, decode_execution, scope_at, values_of
-from workflow.messages import StepError
+from workflow.messages import NewKey, StepError
 
 
 class _OfExecution(Command, frozen=True):
@@ -112,6 +113,7 @@ class Revive(Command, frozen=True, tag=34):
         if definition is None:
             return Refused("definition_unknown", "the definition is not stored; send it along")
         missing = state.payloads.unknown(x.tenant, self.value, *values_of(x))
+        missing = missing or why_closed(state, x.key_rows or ())
         if missing:
             return Refused("conflict", f"execution {x.id} cannot go on: {missing}")
         program = definition.program
@@ -190,6 +192,7 @@ class Fork(Command, frozen=True, tag=36):
     key: str | None = None  # idempotency key, as of a start
     digest: bytes = b""
     claimed_by: str = ""
+    row: NewKey | None = None  # of its marked values; from feature level 8 on
 
     def apply(self, t: Transition) -> Answer:
         state = t.state
@@ -207,12 +210,16 @@ class Fork(Command, frozen=True, tag=36):
         answer = answer or no_room_for_key(state, self)
         if answer is not None:
             return answer
+        if closed := why_closed(state, x.key_rows or ()):
+            return Refused("conflict", f"execution {x.origin} cannot be forked: {closed}")
         remember_key(state, self)
         x.created_at = t.now
         entry = operation_entry(t.now, "execution_forked", origin=x.origin, step=self.step, **asked(self))
         entries = [Entry(Kind.ACCEPTED, t.now), entry]
         x.journal = entries + x.journal
         t.bring(x, definition)
+        if self.row is not None:
+            give_row(t, x, self.row, around=self.row.follows)
         t.note_asker(x)
         t.limit_time(x)
         t.reopen(x, definition.program, x)

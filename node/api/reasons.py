@@ -1,0 +1,26 @@
+"""What a request says about marked values: why it wants to see them, or that masks will do."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+from urllib.parse import unquote
+
+from msgspec.structs import replace
+
+from node.api.problems import ApiError
+from node.caller import Caller
+from node.coordinator.state.audit_records import TEXT_CHARS_MAX, clean
+
+REASON: Final = "X-Thaiyyal-Reason"
+MASKS: Final = "X-Thaiyyal-Masks"
+
+
+def with_reason(caller: Caller, headers: Mapping[str, str]) -> Caller:
+    """Raises ApiError."""
+    reason, masks = " ".join(unquote(headers.get(REASON, "")).split()), headers.get(MASKS)
+    if len(reason) > TEXT_CHARS_MAX:
+        raise ApiError("invalid_value", f"the reason has {len(reason)} characters (limit {TEXT_CHARS_MAX})")
+    if masks not in (None, "all"):
+        raise ApiError("invalid_value", f"{MASKS} is `all`, or is left out")
+    return replace(caller, reason=clean(reason), wants_masks=masks is not None)

@@ -1,0 +1,135 @@
+"""Marked values on their way in: sealed by the node that takes them, before anything of them is stored or sent on."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from node.cluster.payloads.opening import Opening
+from node.cluster.payloads.questions import GetEntry, GetMarks
+from node.cluster.payloads.service import PayloadService
+from node.cluster.questions import Ask
+from node.coordinator.engine import StartRequest
+from node.coordinator.leader.marking import Entry
+from node.errors import NotFound, RequestInvalid, TooLarge
+from node.values.class_keys import ClassKeys
+from node.values.marked import Lock, has_marks
+from node.values.marking import classes_of_input, marked_inputs, masked_input
+from node.values.references import (
+    MARK,
+    PAYLOAD_BYTES_MAX,
+    ReferenceInvalid,
+    fields_of,
+    find,
+    object_of,
+    replaced,
+)
+from node.values.sealed import from_store
+from node.values.sealing import Seals
+from node.values.subjects import SubjectInvalid
+from workflow.messages import Marks, NewKey
+
+_KNOWN_MAX: Final = 10_000  # workflows whose marks are remembered
+
+
+class Marking:
+    """The API node's side. What it remembers of a workflow may be old: then the leader refuses the start."""
+
+    def __init__(self, ask: Ask, opening: Opening, payloads: PayloadService) -> None:
+        self._ask = ask
+        self._opening = opening
+        self._payloads = payloads
+        self._known: dict[tuple[object, ...], Marks | None] = {}
+
+    async def marks_for(
+        self, request: StartRequest, *, is_big: bool = False, is_told: bool = False
+    ) -> Marks | None:
+        """Of its workflow. `is_big`: the inputs are stored before the leader sees them, so nothing old will do.
+        `is_told`: the leader has said that they are others. Raises what the start would."""
+        sent = request.workflow
+        may_be = sent is None or b'"class"' in sent or b'"subject"' in sent
+        if not is_told and not self._opening.may_have_marks(request.tenant, or_unheard=is_big or may_be):
+            return None
+        id = request.workflow_id or request.draft_of
+        name = (request.tenant, id, request.version, sent and hashlib.sha256(sent).digest())
+        if name in self._known and not is_big and not is_told:
+            return self._known[name]
+        try:
+            marks = await self._ask(GetMarks(request.tenant, sent, id, request.version))
+        except NotFound:
+            return self._known.get(name)  # the repetition of a start needs no workflow
+        if len(self._known) >= _KNOWN_MAX:
+            self._known.clear()
+        self._known[name] = marks
+        return marks
+
+    async def entry_for(self, question: Any, tenant: str, *, is_big: bool) -> Entry | None:
+        """How the values of a question about an execution are sealed; None: by no class."""
+        id = getattr(question, "execution_id", None)
+        if id is None or not self._opening.may_have_marks(tenant, or_unheard=is_big):
+            return None
+        return await self._ask(GetEntry(id, getattr(question, "step", ""), getattr(question, "name", "")))
+
+    async def marker(self, tenant: str) -> Seals:
+        """For what is compared and never read."""
+        return ClassKeys(await self._opening.class_key(tenant)).sealer(Lock(b"", ()))
+
+    async def inputs(
+        self, inputs: bytes | None, marks: Marks, tenant: str, execution_id: str
+    ) -> tuple[bytes | None, NewKey]:
+        """See `marked_inputs`. Raises RequestInvalid, TooLarge."""
+        tenant_key = await self._opening.class_key(tenant)
+        uploads: dict[bytes, None] = {}
+        try:
+            if inputs is not None and MARK in inputs:
+                inputs = await self._with_uploads(inputs, marks, tenant, uploads)
+            if name := masked_input(marks, inputs):
+                raise RequestInvalid(f"input {name!r} is the mask of a value: give the value itself")
+            sealed, key = marked_inputs(tenant_key, marks, bytes.fromhex(execution_id), inputs)
+        except SubjectInvalid as error:
+            raise RequestInvalid(str(error), code="subject_invalid") from None
+        except ReferenceInvalid as error:
+            raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
+        return sealed, replace(key, uploads=tuple(uploads)) if uploads else key
+
+    async def _with_uploads(
+        self, inputs: bytes, marks: Marks, tenant: str, uploads: dict[bytes, None]
+    ) -> bytes:
+        """With what marked inputs name in their places; `uploads` gets the names."""
+        fields = fields_of(inputs)
+        if fields is None:
+            uploads.update(dict.fromkeys([each.hash for each in find(inputs)]))
+            return await self.filled(inputs, tenant)
+        for place, (name, value) in enumerate(fields):
+            if classes_of_input(marks, name):
+                uploads.update(dict.fromkeys([each.hash for each in find(value)]))
+                fields[place] = name, await self.filled(value, tenant)
+        return object_of(fields)
+
+    async def filled(self, value: bytes, tenant: str) -> bytes:
+        """With the uploads that it names in it, to be sealed with them. Raises TooLarge."""
+        named = find(value)
+        size = len(value) + sum([each.size * value.count(each.encoded()) for each in named])
+        if size > PAYLOAD_BYTES_MAX:
+            raise TooLarge(
+                f"a marked value has {size} bytes with the payloads that it names (limit {PAYLOAD_BYTES_MAX})"
+            )
+        stored = [
+            from_store(b"".join([chunk async for chunk in self._payloads.read(each.hash, tenant)]))
+            for each in named
+        ]
+        opened = await self._opening.values(stored, tenant)
+        return replaced(value, dict(zip(named, opened, strict=True)).__getitem__)
+
+    async def check_upload(self, name: bytes, tenant: str) -> None:
+        """Raises RequestInvalid for a payload that is a marked value of an execution: no other one has its keys."""
+        if not self._opening.may_have_marks(tenant):
+            return
+        last = b""
+        async for chunk in self._payloads.read(name, tenant):
+            if has_marks(last + chunk):
+                text = f"payload {name.hex()} has marked data of an execution: download it, and send what you get"
+                raise RequestInvalid(text, code="payload_unknown")
+            last = chunk[-64:]

@@ -1,0 +1,73 @@
+"""What a node asks the leader in order to seal and open marked values. From feature level 8 on."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from node.cluster.questions import Question
+from node.coordinator.leader.marking import Entry, check_marks, entry_of, marks_of
+from node.coordinator.leader.unlocking import Unlocked, unlock
+from node.values.fields import Plain
+from node.values.marked import Lock
+from workflow.messages import Marks
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class GetMarks(Question[Marks | None], frozen=True, tag=1):
+    """Of a workflow, named as a start does. Raises what that would: NotFound, RequestInvalid."""
+
+    method = "engine.marked"
+    asked_by = "any node"
+    tenant: str
+    workflow: Plain | None
+    workflow_id: str
+    version: int | None
+
+    async def answer(self, leader: Coordinator) -> Marks | None:
+        if self.workflow is not None:
+            compiled = await leader._definitions.compiled(self.workflow)
+            id, plan = self.workflow_id or compiled.workflow_id, compiled.control
+        else:
+            id = self.workflow_id
+            plan = leader.state.definitions[leader._version(self.tenant, id, self.version).plan].plan
+        marks = marks_of(leader.state, self.tenant, id, plan)
+        if marks is not None:
+            await check_marks(leader, self.tenant, marks)
+        return marks
+
+
+class GetEntry(Question[Entry | None], frozen=True, tag=2):
+    """For a value that is sent to a step of an execution, or to those that take a signal; with neither it stands for a
+    result. None: the execution has nothing marked. Raises NotFound, Conflict."""
+
+    method = "engine.marked"
+    asked_by = "any node"
+    execution_id: str
+    step: str = ""
+    signal: str = ""
+
+    async def answer(self, leader: Coordinator) -> Entry | None:
+        x, plan = await leader.live_or_ended(self.execution_id)
+        steps = (
+            [self.step]
+            if self.step
+            else leader.signalling.takers(x, plan, self.signal)
+            if self.signal
+            else None
+        )
+        return entry_of(leader.state, x, plan, steps)
+
+
+class Unlock(Question[Unlocked], frozen=True, tag=3):
+    """The keys that whoever asks may have. Asked twice, it is recorded twice."""
+
+    method = "engine.marked"
+    asked_by = "any node"
+    tenant: str
+    locks: list[Lock]
+    recorded: list[Lock]
+
+    async def answer(self, leader: Coordinator) -> Unlocked:
+        return await unlock(leader, self.tenant, self.locks, set(self.recorded))

@@ -1,0 +1,132 @@
+"""Marked workflows on the side of the leader: it tells how values are to be sealed, and looks that they were."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.run.marking import marks_of, why_closed
+from node.coordinator.state.state import Attempt, Execution, State
+from node.errors import Conflict, RequestInvalid
+from node.values.class_keys import ClassKeys, ClassSealer
+from node.values.fields import Plain
+from node.values.marked import Classes, Lock, joined, lent_by, locks_in
+from node.values.marking import MARKS_NEEDED
+from node.values.references import MARK, fields_of, text_of_element
+from node.worker.messages import TaskKeys
+from workflow.messages import ControlPlan, Marks, NewKey
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+__all__ = ["Entry", "check_marks", "check_sealed", "entry_of", "forked_key", "keys_for", "marks_of"]
+
+fork_origins_max: Final = 64
+"""Executions whose marked values a fork of a fork, and so on, may hold."""
+
+
+class Entry(Struct, frozen=True, array_like=True):
+    """How something is sealed that enters a marked execution from outside. `marks`: for the inputs of a fork."""
+
+    lock: Lock
+    parts: dict[str, Plain]
+    marks: Marks
+
+    def __repr__(self) -> str:
+        return f"Entry({self.lock})"
+
+    def sealer(self, tenant_key: bytes) -> ClassSealer | None:
+        """None: it has no class."""
+        keys = ClassKeys(tenant_key, parts={self.lock.row: self.parts})
+        return keys.sealer(self.lock) if self.lock.classes else None
+
+
+async def check_marks(coordinator: Coordinator, tenant: str, marks: Marks) -> None:
+    """Raises RequestInvalid where a workflow with these could not run: without their classes, or a master key."""
+    for name in joined(*marks.inputs.values(), *marks.steps.values()):
+        if coordinator.state.classes.named(tenant, name) is None:
+            raise RequestInvalid(
+                f"there is no class {name!r}: take personal, payment or health, or make it by `thaiyyal-node data "
+                f"class put {name}`",
+                code="class_unknown",
+            )
+    sealing = coordinator.signalling.sealing
+    if sealing is None:
+        text = "what has a `class` or a `subject` is sealed: run it on a node with a master key"
+        raise RequestInvalid(text, code="master_key_needed", status=409)
+    await sealing.class_key(tenant)
+
+
+async def check_sealed(coordinator: Coordinator, tenant: str, marks: Marks | None, by: Marks | None) -> None:
+    """Raises RequestInvalid unless inputs were sealed `by` the marks that count."""
+    if marks != by:
+        if marks is not None:
+            await check_marks(coordinator, tenant, marks)
+        raise _marks_needed()
+
+
+def _marks_needed() -> RequestInvalid:
+    return RequestInvalid("the marks of the workflow have changed: try again", code=MARKS_NEEDED, status=409)
+
+
+def entry_of(state: State, x: Execution, plan: ControlPlan, steps: Iterable[str] | None) -> Entry | None:
+    """For what is sent to these steps: it has their own classes. None: it stands for a result or an input, and has all
+    classes of the execution. Raises Conflict where these are erased."""
+    if not x.key_rows:
+        return None
+    id = x.key_rows[0]
+    row = state.key_rows.get(id)
+    if row is None or not row.seed:
+        raise Conflict(f"execution {x.id} cannot go on: {why_closed(state, [id])}")
+    marks = marks_of(state, x.tenant, x.workflow_id, plan) or Marks()
+    own = plan.marks.steps if plan.marks is not None else {}
+    classes = row.classes
+    if steps is not None:
+        classes = joined(*[(*own.get(step, ()), *row.steps.get(step, ())) for step in steps])
+    parts = {name: state.key_rows.part(id, name) for name in classes}
+    return Entry(Lock(id, classes), parts, replace(marks, inputs=_with_given(marks, x, row.classes)))
+
+
+def _with_given(marks: Marks, x: Execution, every: Classes) -> dict[str, Classes]:
+    """Classes of inputs, with those that a parent has given them."""
+    inputs = dict(marks.inputs)
+    for key, value in (fields_of(x.context) if x.context is not None else None) or ():
+        name = text_of_element(key) or ""
+        unseen = every if MARK in value and x.parent is not None else ()
+        if classes := joined(inputs.get(name, ()), unseen, *[lock.classes for lock in locks_in(value)]):
+            inputs[name] = classes
+    return inputs
+
+
+def forked_key(state: State, origin: Execution, fork: Execution, key: NewKey | None) -> NewKey | None:
+    """The row of a fork, which gets those of its origin with any of its values. Raises RequestInvalid, Conflict."""
+    if not origin.key_rows:
+        return None
+    if key is None:
+        raise _marks_needed()
+    if not fork.outputs and fork.shared is None and fork.context != origin.context:
+        return key
+    if len(origin.key_rows) >= fork_origins_max:
+        raise Conflict(
+            f"execution {origin.id} holds values of {fork_origins_max} others: fork an earlier one"
+        )
+    fork.key_rows = list(origin.key_rows)
+    row = state.key_rows.get(origin.key_rows[0])
+    return replace(key, follows=origin.key_rows[0], classes=joined(key.classes, row.classes if row else ()))
+
+
+def keys_for(state: State, x: Execution, attempt: Attempt) -> TaskKeys:
+    """What goes along with a task."""
+    ids = x.key_rows or []
+    lent = lent_by(attempt.resume) if attempt.resume is not None else None
+    rows = {id: state.key_rows.get(id) for id in (ids if lent is None else [*ids, lent])}
+    seeds = {
+        id: row.seed for id, row in rows.items() if row is not None and row.seed and row.tenant == x.tenant
+    }
+    own = rows[ids[0]] if ids else None
+    if own is None:
+        return TaskKeys(ids[0] if ids else b"", seeds)
+    return TaskKeys(ids[0], seeds, own.classes, own.hosts, own.steps)

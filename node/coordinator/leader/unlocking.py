@@ -1,0 +1,114 @@
+"""Who gets the keys of marked values. The record of it is in the log before they go out."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.caller import LINK, RECOVERY, Caller, current_caller
+from node.coordinator.run.commands.reads import READS, Read, RecordRead
+from node.coordinator.state.key_rows import execution_of
+from node.coordinator.state.store.history import NUMBER_MAX
+from node.errors import Overloaded, StorageFull, Unavailable
+from node.rights.judge import TENANT, Thing
+from node.rights.permissions import Permission, permits
+from node.values.fields import Plain
+from node.values.marked import ROW_BYTES, Classes, Lock, joined
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+__all__ = ["NO_KEY", "Read", "Unlocked", "reads_of", "unlock"]
+
+NO_KEY: Final = "no key"
+_decode_read: Final = msgspec.msgpack.Decoder(Read).decode
+
+
+class Unlocked(Struct, frozen=True, array_like=True):
+    """`whys`: for each lock what its mask says beside the classes; None: it opens by `parts`."""
+
+    whys: list[str | None]
+    parts: dict[Plain, dict[str, Plain]]
+
+    def __repr__(self) -> str:
+        return f"Unlocked({self.whys})"
+
+
+async def unlock(
+    coordinator: Coordinator, tenant: str, locks: Sequence[Lock], recorded: Collection[Lock]
+) -> Unlocked:
+    """For the caller; the node itself opens all that has keys. `recorded`: those that need no record. Raises
+    Unavailable where that cannot be written."""
+    caller, rows = current_caller(), coordinator.state.key_rows
+    if caller is not None and caller.tenant != tenant:
+        caller = replace(caller, tenant=tenant, role=caller.role if caller.everywhere else "")
+    answer = Unlocked([], {})
+    seen: dict[str, Classes] = {}
+    for lock in locks:
+        parts = {name: rows.part(lock.row, name) for name in lock.classes}
+        why = _why_closed(coordinator, caller, tenant, lock, has_keys=all(parts.values()))
+        answer.whys.append(why)
+        if why is None:
+            answer.parts.setdefault(lock.row, {}).update(parts)
+            if caller is not None and lock not in recorded:
+                owner = _owner(coordinator, lock.row)
+                seen[owner] = joined(seen.get(owner, ()), lock.classes)
+    if caller is not None and seen:
+        try:
+            await coordinator.propose(RecordRead(seen, caller.reason), size=64 * len(seen), caller=caller)
+        except (Overloaded, StorageFull) as error:
+            raise Unavailable(f"it cannot be recorded that you see marked data: {error.message}") from None
+    return answer
+
+
+def _why_closed(
+    coordinator: Coordinator, caller: Caller | None, tenant: str, lock: Lock, *, has_keys: bool
+) -> str | None:
+    state = coordinator.state
+    row = state.key_rows.get(lock.row)
+    if row is None or row.tenant != tenant:
+        return NO_KEY
+    if not has_keys:
+        erased = (state.key_rows.owner(lock.row) or row).erased | row.erased
+        at = min([erased[name] for name in lock.classes if name in erased] or erased.values(), default=0)
+        return f"erased {datetime.fromtimestamp(at, UTC):%Y-%m-%d}" if at else NO_KEY
+    if caller is None:
+        return None
+    if row.is_barred and not _may(coordinator, caller, Permission.DATA_HELD, TENANT):
+        return "held"
+    if caller.wants_masks or caller.carries:  # the answer to a call that others have agreed to is kept
+        return ""
+    if (
+        caller.method == LINK and caller is current_caller()
+    ):  # the workflow has sent it to whom it wants to show this
+        return None
+    if not all(
+        _may(coordinator, caller, Permission.DATA_READ, Thing("Class", name)) for name in lock.classes
+    ):
+        return ""
+    classes = [state.classes.get((tenant, name)) for name in lock.classes]
+    return (
+        "reason needed" if not caller.reason and any(each and each.needs_reason for each in classes) else None
+    )
+
+
+def _may(coordinator: Coordinator, caller: Caller, permission: Permission, thing: Thing) -> bool:
+    if not caller.role or caller.method == RECOVERY or not coordinator.rights.are_given(caller.tenant):
+        return permits(caller, permission)
+    return coordinator.rights.verdict(replace(caller, agreed=()), permission, thing).answer == "yes"
+
+
+def _owner(coordinator: Coordinator, id: bytes) -> str:
+    row = coordinator.state.key_rows.owner(id)
+    return (execution_of(id, row) if row is not None else "") or id[:ROW_BYTES].hex()
+
+
+async def reads_of(coordinator: Coordinator, row: bytes, limit: int) -> list[Read]:
+    """Of the execution or kept value that a row is of, newest first."""
+    lines = await coordinator.stores.recorded(READS + _owner(coordinator, row), below=NUMBER_MAX, limit=limit)
+    return [_decode_read(line.row) for line in lines]

@@ -1,0 +1,72 @@
+"""Marked inputs are sealed by whoever can read them: the node that takes a start, or a parent's runner."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from node.values.class_keys import ClassKeys, digests_of, new_seed
+from node.values.marked import Classes, Lock, joined
+from node.values.policy_keys import keys_or_shared
+from node.values.references import fields_of, object_of, text_of_element
+from node.values.sealed import blanked
+from node.values.sealing import Seals
+from node.values.subjects import subjects_in
+from workflow import codec
+from workflow.messages import Marks, NewKey
+
+MARKS_NEEDED: Final = "marks_needed"
+"""Inputs were sealed by other marks than the workflow has: their sender, or the step, is to do it again."""
+_MASK: Final = re.compile(r"\[([a-z][a-z0-9_, -]{0,400})\]")
+
+
+def classes_of_input(marks: Marks, name: bytes) -> Classes:
+    """By its encoded name."""
+    own = marks.inputs.get(text_of_element(name) or "", ())
+    return joined(own, marks.inputs["*"]) if "*" in marks.inputs else own
+
+
+def marked_inputs(
+    tenant_key: bytes, marks: Marks, row: bytes, inputs: bytes | None
+) -> tuple[bytes | None, NewKey]:
+    """(the inputs with the marked ones sealed, the new row that they are sealed under). Those name no payloads. Raises
+    SubjectInvalid, ReferenceInvalid."""
+    fields = (fields_of(inputs) if inputs is not None else None) or []
+    keys = ClassKeys(tenant_key, seeds={row: new_seed()})
+    said = " ".join(marks.subjects)
+    used: set[str] = set()
+    read = {}
+    for place, (name, value) in enumerate(fields):
+        text = text_of_element(name) or ""
+        if said and (text in said or "*" in marks.inputs):
+            read[text] = codec.decode(blanked(value))
+        if classes := classes_of_input(marks, name):
+            used.update(classes)
+            fields[place] = name, keys.sealer(Lock(row, classes)).seal(value)
+    subjects = digests_of(tenant_key, subjects_in(marks.subjects, {"inputs": read, "context": read}))
+    return object_of(fields) if fields else inputs, NewKey(
+        row, keys.seeds[row], subjects, tuple(sorted(used))
+    )
+
+
+def masked_input(marks: Marks, inputs: bytes | None) -> str:
+    """The name of a marked input that is its own mask, as somebody has copied it from an answer; "": there is none."""
+    for name, value in (fields_of(inputs) if inputs is not None and b"[" in inputs else None) or ():
+        found = _MASK.fullmatch(text_of_element(value[:500]) or "")
+        if found is not None and set(found[1].split(", ")) & set(classes_of_input(marks, name)):
+            return text_of_element(name) or ""
+    return ""
+
+
+def hidden_keys(
+    keys: dict[str, str], inputs: bytes | None, marks: Marks, sealer: Seals, *, tenant: str, execution_id: str
+) -> dict[str, str]:
+    """Keys of policies by expression, with what stands for those that marked inputs go into. The others stay as they
+    are: workflows without marks may share them."""
+    fields: Sequence[tuple[bytes, bytes]] = (fields_of(inputs) if inputs is not None else None) or ()
+    plain = object_of([(name, value) for name, value in fields if not classes_of_input(marks, name)])
+    return {
+        text: key if keys_or_shared([text], plain, tenant, execution_id) == [key] else sealer.mark("key", key)
+        for text, key in keys.items()
+    }

@@ -1,0 +1,217 @@
+"""Marked data on three voters and a worker, which takes all requests: masks, records, and what is on the disks."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.cluster_process import running_cluster
+from tests.marked import Person, Refused, flow, node_options, step
+from tests.process.test_sealing import found_in_files
+
+pytestmark = pytest.mark.timeout(300)
+
+ANN = "xyzzy-änn-73915@example.org"
+BOB = "xyzzy-bob-11873@example.org"
+IBAN = "DE89370400440532013000"
+MARKS = {
+    "subject": ["inputs.email", "inputs.customer"],
+    "inputs": {
+        "email": {"type": "string", "class": "personal"},
+        "customer": {"type": "string"},
+        "iban": {"type": "string", "class": "payment"},
+        "big": {"class": "personal"},
+        "amount": {"type": "number", "default": 40},
+    },
+}
+REFUND = flow(
+    step("greet", "expression", expression='"hello " + inputs.email'),
+    step("pay", "expression", expression="[input, inputs.iban]"),
+    step("count", "expression", {"class": "none"}, expression="length(input)"),
+    step("fee", "expression", expression="inputs.amount / input"),
+    edges="greet>pay pay>count count>fee",
+    **MARKS,
+)
+OF_ANN = {"email": ANN, "iban": IBAN}
+OPEN = {"greet": f"hello {ANN}", "pay": [f"hello {ANN}", IBAN], "count": 2, "fee": 20}
+MASKED = OPEN | {"greet": "[personal]", "pay": "[payment, personal]"}
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    options = node_options(tmp_path_factory.mktemp("keys"))
+    with running_cluster(tmp_path_factory.mktemp("marked"), voters=3, workers=1, options=options) as formed:
+        Person(formed.nodes["w0"], X_Thaiyyal_Tenant="sealed").post("/v1/encryption/data-keys")
+        yield formed
+
+
+@pytest.fixture(scope="module", params=["default", "sealed"])
+def admin(cluster, request):
+    """Of a tenant whose other values are plain, and of one that seals all."""
+    found = Person(cluster.nodes["w0"], X_Thaiyyal_Tenant=request.param)
+    found.register("refund", REFUND)
+    return found
+
+
+@pytest.fixture(scope="module")
+def support(cluster, admin):
+    return admin.at(cluster.leader()).with_role("operator", "support").at(admin.node)
+
+
+def reads_of(admin, execution):
+    records = admin.get("/v1/audit?action=readData&limit=500")["records"]
+    return [each["about"] for each in records if each["target"] == execution["id"]]
+
+
+def test_a_result_has_the_classes_of_what_its_step_reads(admin, support):
+    started = support.run("refund", OF_ANN | {"customer": "c-17"})
+    assert started["node_results"] == MASKED
+    assert support.inputs(started) == {
+        "email": "[personal]",
+        "customer": "[personal]",
+        "iban": "[payment]",
+        "amount": 40,
+    }
+    assert admin.ended(started)["node_results"] == OPEN
+    assert admin.but(X_Thaiyyal_Masks="all").ended(started)["node_results"] == MASKED
+
+
+def test_a_rule_opens_one_class_and_a_value_of_two_needs_both(cluster, admin, support):
+    rules = admin.at(cluster.leader())
+    started = admin.run("refund", OF_ANN)
+    rule = '@id("b") permit (principal, action == Action::"data:read", resource == Class::"payment");'
+    rules.send("PUT", "/v1/access/rules", {"text": rule})
+    try:
+        assert support.inputs(started) == {"email": "[personal]", "iban": IBAN, "amount": 40}
+        assert support.ended(started)["node_results"] == MASKED
+    finally:
+        rules.send("PUT", "/v1/access/rules", {"text": ""})
+    assert reads_of(admin, started) == ["payment"]
+
+
+def test_each_look_leaves_one_record_and_a_start_or_a_mask_none(admin, support):
+    started = admin.run("refund", OF_ANN, idempotency_key="once")
+    assert started["node_results"] == OPEN
+    support.ended(started)
+    assert reads_of(admin, started) == []
+    admin.but(X_Thaiyyal_Reason="Pr%C3%BCfung 7").ended(started)
+    assert reads_of(admin, started) == ["payment, personal: Prüfung 7"]
+    assert admin.run("refund", OF_ANN, idempotency_key="once")["id"] == started["id"]
+    assert len(reads_of(admin, started)) == 2, "who repeats a start may be somebody else"
+
+
+def test_a_new_version_is_sealed_by_its_own_marks(admin, support):
+    for marked, shown in ("health", "[health]"), ("none", "x"), ("payment", "[payment]"):
+        admin.register(
+            "changes", flow(step("a", "expression", expression="inputs.a"), inputs={"a": {"class": marked}})
+        )
+        assert support.run("changes", {"a": "x"})["final_output"] == shown
+
+
+def test_what_cannot_be_marked_is_refused_with_its_cause(admin):
+    with pytest.raises(Refused, match=r"class_unknown.*data class put persnal"):
+        admin.register("typo", flow(step("a", "now", {"class": "persnal"})))
+    with pytest.raises(Refused, match="input 'iban' is the mask of a value"):
+        admin.start("refund", {"iban": "[payment]"})
+    several = flow(step("a", "now"), subject="inputs.who")
+    with pytest.raises(Refused, match=r"17 subjects \(limit 16\)"):
+        admin.start(several, {"who": list(range(17))})
+    with pytest.raises(Refused, match="gives no text or number"):
+        admin.start(several, {"who": {}})
+
+
+def test_classes_go_down_to_a_sub_workflow_and_come_up_from_one(admin, support):
+    fields = step("a", "expression", expression="inputs.who"), step("b", "expression", expression="inputs.n")
+    admin.register("plain", flow(*fields, edges="a>b"))
+    given = {"who": "{{ inputs.email }}", "n": "{{ inputs.amount }}"}
+    parent = admin.run(flow(step("s", "sub_workflow", workflow_id="plain", inputs=given), **MARKS), OF_ANN)
+    child = {"id": parent["final_output"]["execution_id"]}
+    assert support.ended(child)["node_results"] == {"a": "[personal]", "b": 40}
+
+    admin.register("doctor", flow(step("a", "expression", {"class": "health"}, expression="6 * 7")))
+    admin.register("between", flow(step("s", "sub_workflow", workflow_id="doctor")))
+    asks = step("s", "sub_workflow", workflow_id="between")
+    top = admin.run(flow(asks, step("t", "expression", expression="input.value.value"), edges="s>t"), {})
+    assert top["final_output"] == 42
+    assert support.ended(top)["node_results"] == {"s": "[health]", "t": "[health]"}
+
+
+def test_a_cached_value_is_found_only_for_the_same_person(admin, support):
+    keeps = (
+        step("a", "expression", expression="inputs.iban"),
+        step("b", "cache", cache_op="set", cache_key="k"),
+    )
+    admin.run(flow(*keeps, edges="a>b", **MARKS), OF_ANN)
+    looks = step("a", "cache", cache_op="get", cache_key="k")
+    found = admin.run(flow(looks, subject="inputs.email"), {"email": ANN.upper()})
+    assert found["final_output"]["value"] == IBAN
+    assert support.ended(found)["final_output"] == "[payment]"
+    assert not admin.run(flow(looks, subject="inputs.email"), {"email": BOB})["final_output"]["found"]
+    assert not admin.run(flow(looks), {})["final_output"]["found"]
+
+
+def test_policies_have_keys_of_marked_inputs(admin):
+    policy = {"concurrency": {"key": "inputs.email", "max": 1, "on_full": "reject"}}
+    admin.register("alone", flow(step("a", "wait_signal", name="go"), policy=policy, **MARKS))
+    waiting = [admin.start("alone", {"email": who}) for who in (ANN, BOB)]
+    with pytest.raises(Refused, match="429"):
+        admin.start("alone", OF_ANN)
+    asks = step("s", "sub_workflow", workflow_id="alone", inputs={"email": "{{ inputs.email }}"})
+    assert admin.run(flow(asks, **MARKS), OF_ANN)["error"]["code"] == "limit_exceeded"
+    for each in waiting:
+        admin.post(f"/v1/executions/{each['id']}/terminate")
+
+
+def through_everything(admin, who):
+    """Executions that have the name in every kind of value."""
+    big = who + "." * 100_000
+    admin.register("echo", flow(step("a", "expression", expression="[inputs.who, inputs.big]")))
+    given = {"who": "{{ inputs.email }}", "big": "{{ inputs.big }}"}
+    everything = flow(
+        step("hello", "set", values=given),
+        step("signal", "wait_signal", {"class": "health"}, name="go"),
+        step("ask", "approval", {"class": "personal"}, title="{{ inputs.email }}?", show=given),
+        step("each", "for_each", items="{{ [inputs.email, inputs.big] }}"),
+        step("body", "expression", expression='item + "!"'),
+        step("note", "variable", var_op="set", var_name="kept"),
+        step("keep", "cache", cache_op="set", cache_key="{{ inputs.email }}"),
+        step("child", "sub_workflow", workflow_id="echo", inputs=given),
+        step("talk", "log", message="{{ inputs.email }}", fields={"f": "{{ inputs.email }}"}),
+        step("below", "writes_below", text="{{ inputs.email }}"),
+        step("wrong", "always_fails", message="it said {{ inputs.email }}"),
+        step("caught", "expression", expression="input.error.message"),
+        step("dead", "always_fails", {"policy": {"on_exhausted": "dead_letter"}}, message="{{ input }}"),
+        step("no", "fail", message="no {{ input }}"),
+        edges="hello>signal signal>ask ask.approved>each each.item>body each>note note>keep keep>child child>talk "
+        "talk>below below>wrong wrong.error>caught caught>dead dead>no",
+        **MARKS,
+    )
+    started = admin.start(everything, {"email": who, "big": big}, idempotency_key=str(hash(who)))
+    path = f"/v1/executions/{started['id']}"
+    admin.post(f"{path}/signals/go", payload={"said": big})
+    assert admin.soon(f"{path}/questions/ask", "title") == f"{who}?"
+    admin.post(f"{path}/signals/approval:ask", payload={"approved": True, "comment": who})
+    [letter] = admin.soon("/v1/dead-letters", "dead_letters")
+    assert letter["error"]["message"] == f"it said {who}"
+    admin.post(f"/v1/dead-letters/{letter['id']}/resolve", value=who)
+    view = admin.ended(started)
+    assert view["error"]["message"] == f"no {who}"
+    assert view["node_results"]["child"]["value"] == [who, big]
+    assert view["node_results"]["ask"]["comment"] == who
+    assert who in [line["text"] for line in admin.soon(f"{path}/logs", "lines")]
+    fork = admin.post(f"{path}/fork", from_step="no", results={"dead": f"more of {who}"})
+    assert admin.ended(fork)["error"]["message"] == f"no more of {who}"
+    admin.post(f"{path}/steps/no/skip", value=who)
+    assert admin.ended(started)["final_output"] == who
+    other = admin.run("refund", {"email": "somebody@example.org"})
+    again = admin.post(f"/v1/executions/{other['id']}/fork", from_step="greet", inputs={"email": who})
+    assert admin.ended(again)["node_results"]["greet"] == f"hello {who}"
+    return [started, fork, again, {"id": view["node_results"]["child"]["execution_id"]}]
+
+
+def test_every_kind_of_value_is_masked_and_in_no_file(cluster, admin, support):
+    for each in through_everything(admin, ANN):
+        for part in ("?steps=1", "/definition", "/history", "/logs", "/why"):
+            assert "xyzzy" not in json.dumps(support.get(f"/v1/executions/{each['id']}{part}"))
+    assert found_in_files(cluster.directory, "xyzzy") == []
