@@ -449,7 +449,7 @@ ONE = chain(1)
 class Unreadable:
     """The payloads and keys of a node that can read none of them."""
 
-    has_older_members = False
+    has_older_members = can_mark = False
 
     def for_members(self, value: bytes) -> bytes:
         return value
@@ -465,13 +465,13 @@ class Unreadable:
         if tenant == "locked":
             raise KeyMissing("this node has no key of tenant locked")
 
-    async def texts(self, found: Any, tenant: str) -> Any:
-        return found
+    def may_have_marks(self, tenant: str, **_: bool) -> bool:
+        return False
 
-    async def values(self, values: list[bytes], tenant: str) -> list[bytes]:
+    async def answer(self, found: Any, values: list[bytes], tenant: str, **_: bool) -> Any:
         if any(value == SEALED for value in values):
             raise KeyMissing("this node has no key")
-        return values
+        return found, values
 
 
 SEALED = extension(b"\xa0\x7fTNS" + bytes(60))
