@@ -27,7 +27,7 @@ from node.coordinator.definitions import Compile, Definitions
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader import history as history_serving
 from node.coordinator.leader import reads as reading
-from node.coordinator.leader import registry, roster, scrubbing
+from node.coordinator.leader import registry, roster, scrubbing, sparing
 from node.coordinator.leader import starts as starting
 from node.coordinator.leader.calls import Call, refusal_error
 from node.coordinator.leader.leader import Leader
@@ -456,6 +456,11 @@ class Coordinator:
         """Why the stores of this node cannot be written now (a full disk); None when they can."""
         return self.stores.problem
 
+    @property
+    def has_keys(self) -> bool:
+        """May there be keys of marked data on this node's disk?"""
+        return bool(self.replica.state.vault.class_keys())
+
     def set_relief(self, relief_s: Callable[[], float | None]) -> None:
         """Who knows in how many seconds a voter with room leads, should this disk be full; None: not soon."""
         self._leader.proposing.relief_s = relief_s
@@ -655,6 +660,9 @@ class Coordinator:
 
     # scrubbing.py
     scrub = scrubbing.scrub
+
+    # sparing.py
+    spared_among = sparing.spared_among
 
     # history.py
     set_history_sources = history_serving.set_history_sources

@@ -53,6 +53,12 @@ class Vault:
         """(kind, name) -> row; to be read only."""
         return self._by_tenant.get(tenant, _NONE)
 
+    def class_keys(self) -> dict[str, VaultRow]:
+        """The key of classes of each tenant that has ever marked something."""
+        return {
+            tenant: row for tenant, rows in self._by_tenant.items() if (row := rows.get(("classes", "key")))
+        }
+
     def tenants(self) -> list[str]:
         """Those that have rows, sorted."""
         return sorted(self._by_tenant)

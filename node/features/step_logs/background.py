@@ -20,6 +20,7 @@ import msgspec
 from node.api.refusals import StepRefusal
 from node.cluster.background import Around, Part
 from node.cluster.leader_watch import LeaderWatch
+from node.coordinator.coordinator import Coordinator
 from node.errors import StorageFull, ThaiyyalError
 from node.features.step_logs.lines import COPY, GATHER, PUT, READ, REFUSALS, Found, Look, StepLine
 from node.features.step_logs.store import LINE_BYTES, LogStore, StepLogSettings
@@ -62,6 +63,7 @@ class StepLogs(Part):
             watch=node.watch,
             voters=node.voters,
             data_dir=node.data_dir if node.coordinator is not None else None,
+            coordinator=node.coordinator,
         )
 
     def __init__(
@@ -72,12 +74,14 @@ class StepLogs(Part):
         watch: LeaderWatch,
         voters: Callable[[], frozenset[str]],
         data_dir: Path | None,
+        coordinator: Coordinator | None = None,
         settings: StepLogSettings | None = None,
         wall: Callable[[], float] = time.time,
     ) -> None:
         """`data_dir`: None on a node that holds no log. Raises sqlite3.Error, StoreDamaged."""
         self._node_id = node_id
         self._calls = calls
+        self._coordinator = coordinator  # it knows what is held
         self._watch = watch
         self._voters = voters
         self._wall = wall
@@ -208,10 +212,18 @@ class StepLogs(Part):
         lines, store, now = _lines(payload), self._store, self._wall()
         if store is not None:
             try:
-                await self._in_thread(lambda: store.add(lines, now))
+                await self._keep(store, lines, now)
             except sqlite3.Error as error:
                 raise StorageFull(f"lines of steps cannot be written here: {error}") from error
         return b""
+
+    async def _keep(self, store: LogStore, lines: list[StepLine], now: float) -> None:
+        coordinator = self._coordinator
+        if coordinator is None or not coordinator.stores.spared():
+            await self._in_thread(lambda: store.add(lines, now))
+        elif due := await self._in_thread(lambda: store.add_beside_holds(lines, now)):
+            spared = await coordinator.spared_among([id.removesuffix(REFUSALS) for id in due])
+            await self._in_thread(lambda: store.forget_but(due, spared))
 
     async def _ask_others(
         self, method: str, payload: bytes, timeout_s: float = OTHERS_TIMEOUT_S

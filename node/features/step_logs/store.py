@@ -3,11 +3,14 @@
 Three bounds: an execution may have `execution_bytes_max` of lines, then one more says that the rest is dropped; all
 together may have `bytes_max`; none is kept for longer than `keep_s`. Executions go as a whole, those that were silent
 for longest first.
+
+One that is held when its turn comes is **set aside**: its `newest` is 0, and its bytes count no more.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -60,6 +63,7 @@ class LogStore:
         self._settings = settings
         self._connection = open_database(path, _SCHEMA, version=_FORMAT)
         self._connection.execute("PRAGMA synchronous=NORMAL")  # lines are no promise
+        self._aside_after = ""  # those that are set aside are looked at in rounds
         self.bytes: int = self._connection.execute(
             "SELECT coalesce(sum(bytes), 0) FROM executions"
         ).fetchone()[0]
@@ -69,14 +73,44 @@ class LogStore:
         self._connection.close()
 
     def add(self, lines: Sequence[StepLine], now: float) -> None:
-        """Keep those that are not here yet. All or nothing (sqlite3.Error)."""
+        """Keep those that are not here yet, and forget what is due. All or nothing (sqlite3.Error)."""
+        with self._transaction():
+            for line in lines:
+                self._add(line, now)
+            for execution_id in self._oldest(now, after=-1.0):
+                self._forget(execution_id)
+
+    def add_beside_holds(self, lines: Sequence[StepLine], now: float) -> list[str]:
+        """The same, but what is due is returned, with some that are set aside: for `forget_but`."""
+        with self._transaction():
+            for line in lines:
+                self._add(line, now)
+        aside = self._connection.execute(
+            "SELECT id FROM executions WHERE newest = 0 AND id > ? ORDER BY id LIMIT ?",
+            (self._aside_after, _FORGOTTEN_PER_WRITE_MAX),
+        ).fetchall()
+        self._aside_after = aside[-1][0] if len(aside) == _FORGOTTEN_PER_WRITE_MAX else ""
+        return [id for (id,) in aside] + self._oldest(now, after=0.0)
+
+    def forget_but(self, due: Sequence[str], spared: Collection[str]) -> None:
+        """Forget these, but set aside what is of the `spared` executions. All or nothing (sqlite3.Error)."""
+        with self._transaction():
+            for id in due:
+                if id.removesuffix(REFUSALS) in spared:
+                    self.bytes -= self._bytes_of(id)
+                    self._connection.execute(
+                        "UPDATE executions SET bytes = 0, newest = 0 WHERE id = ? AND newest > 0", (id,)
+                    )
+                else:
+                    self._forget(id)
+
+    @contextmanager
+    def _transaction(self) -> Iterator[None]:
         connection = self._connection
         before = self.bytes
         connection.execute("BEGIN IMMEDIATE")
         try:
-            for line in lines:
-                self._add(line, now)
-            self._forget(now)
+            yield
             connection.execute("COMMIT")
         except BaseException:
             self.bytes = before
@@ -88,8 +122,7 @@ class LogStore:
         connection, most = self._connection, self._settings.execution_bytes_max
         if line.execution_id.endswith(REFUSALS):
             most = self._settings.refusal_bytes_max
-        row = connection.execute("SELECT bytes FROM executions WHERE id = ?", (line.execution_id,)).fetchone()
-        taken: int = row[0] if row else 0
+        taken = self._bytes_of(line.execution_id)
         if taken >= most:
             return
         size = len(line.text) + LINE_BYTES
@@ -109,17 +142,31 @@ class LogStore:
             (line.execution_id, size, now),
         )
 
-    def _forget(self, now: float) -> None:
-        connection, settings = self._connection, self._settings
-        oldest = connection.execute(
-            "SELECT id, bytes, newest FROM executions ORDER BY newest LIMIT ?", (_FORGOTTEN_PER_WRITE_MAX,)
+    def _bytes_of(self, execution_id: str) -> int:
+        row = self._connection.execute(
+            "SELECT bytes FROM executions WHERE id = ?", (execution_id,)
+        ).fetchone()
+        return row[0] if row else 0
+
+    def _oldest(self, now: float, *, after: float) -> list[str]:
+        """Those that are due to go, of the ones whose `newest` is above `after`."""
+        settings, left = self._settings, self.bytes
+        oldest = self._connection.execute(
+            "SELECT id, bytes, newest FROM executions WHERE newest > ? ORDER BY newest LIMIT ?",
+            (after, _FORGOTTEN_PER_WRITE_MAX),
         ).fetchall()
+        due = []
         for execution_id, size, newest in oldest:
-            if self.bytes <= settings.bytes_max and newest >= now - settings.keep_s:
+            if left <= settings.bytes_max and newest >= now - settings.keep_s:
                 break
-            connection.execute("DELETE FROM lines WHERE execution = ?", (execution_id,))
-            connection.execute("DELETE FROM executions WHERE id = ?", (execution_id,))
-            self.bytes -= size
+            due.append(execution_id)
+            left -= size
+        return due
+
+    def _forget(self, execution_id: str) -> None:
+        self.bytes -= self._bytes_of(execution_id)
+        self._connection.execute("DELETE FROM lines WHERE execution = ?", (execution_id,))
+        self._connection.execute("DELETE FROM executions WHERE id = ?", (execution_id,))
 
     def read(self, look: Look) -> Found:
         """In the order in which they came."""

@@ -75,3 +75,21 @@ def test_refusals_have_a_bound_of_their_own_beside_what_is_printed(tmp_path: Pat
     store.add([line(number, execution="e1" if number < 5 else "e1" + REFUSALS) for number in range(20)], 0.0)
     assert (len(texts(store)), len(texts(store, "e1" + REFUSALS))) == (1, 3)
     store.close()
+
+
+def test_lines_of_held_executions_stay_take_no_room_from_others_and_go_when_let_go(tmp_path: Path) -> None:
+    store = LogStore(tmp_path / "logs.db", StepLogSettings(keep_s=10.0, bytes_max=3 * LINE_BYTES))
+    held = {f"h{number}" for number in range(120)}
+    ids = [*sorted(held), "h0" + REFUSALS, "old", "new"]
+
+    def left_after_writes(spared: set[str]) -> set[str]:
+        for _ in range(6):
+            store.forget_but(store.add_beside_holds([line(999, execution="new")], 100.0), spared)
+        return {id for id in ids if texts(store, id)}
+
+    store.add_beside_holds([line(number, execution=id) for number, id in enumerate(ids[:-1])], 1.0)
+    assert left_after_writes(held) == set(ids) - {"old"}
+    assert left_after_writes({"h7"}) == {"h7", "new"}
+    store.add([], 100.0)
+    assert (texts(store, "h7"), store.bytes) == ([], 5 + LINE_BYTES)
+    store.close()

@@ -10,6 +10,7 @@ from node.coordinator.state.store.spared import Spared
 from node.coordinator.state.store.stores import Stores
 from node.tenants import key_of
 from tests.unit.coordinator.plans import chain, done
+from tests.unit.coordinator.rig import running
 from tests.unit.coordinator.test_history_copy import PLAN, Source, copy_all, known, opened, source
 
 HELD = Spared(frozenset({"named"}), frozenset({key_of("default", "held")}))
@@ -114,3 +115,17 @@ async def test_a_flush_does_no_more_work_for_more_held_ones(tmp_path):
             return len(taken)
 
     assert await steps(300) < 1.2 * await steps(30)
+
+
+async def test_executions_of_a_held_workflow_are_known_by_their_ids_wherever_they_are(tmp_path):
+    async with running(tmp_path, {"plan": PLAN}) as rig:
+        written = await rig.run()
+        await rig.engine.flush()
+        unwritten = await rig.run()
+        rig.workers.behave = lambda task: None
+        (live,) = await rig.engine.start([rig.request()])
+        ids = [written.id, unwritten.id, live.id, "named"]
+        rig.engine.stores.spared = lambda: HELD
+        assert await rig.engine.spared_among(ids) == {"named"}
+        rig.engine.stores.spared = lambda: Spared(workflows=frozenset({key_of("default", live.workflow_id)}))
+        assert await rig.engine.spared_among(ids) == set(ids[:3])

@@ -13,9 +13,10 @@ from __future__ import annotations
 import itertools
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
+from weakref import WeakSet
 
 from msgspec import Struct
 from msgspec.structs import astuple
@@ -161,7 +162,7 @@ class HistoryStore:
         self.applied_index: int = found[0] if found else 0
         row = self._connection.execute("SELECT log_index, since, below FROM gap").fetchone()
         self.gap: Gap | None = Gap(*row) if row else None
-        self.copies: set[object] = set()
+        self.copies: WeakSet[object] = WeakSet()  # one whose asker was cancelled is never closed
         """Copies being made. Meanwhile the table `replaced` keeps the rows of executions that were retried and have
         ended anew: a copy of an earlier moment needs them."""
         self._retention = Retention(self._connection, tags_of, keep_s=keep_s, keep_count_max=keep_count_max)
@@ -388,6 +389,11 @@ class HistoryReader:
                 return HistoryPage(rows, list(plans.values()), row.number, beside)
         beside = records.between(self._connection, floor[0] if floor else 0, below, since)
         return HistoryPage(rows, list(plans.values()), floor[0] if floor else None, beside)
+
+    def workflows_of(self, ids: Sequence[str]) -> dict[str, str]:
+        """`tenants.key_of` the workflow of each of a few executions that is here."""
+        look = "SELECT id, workflow_id FROM executions WHERE id = ?"
+        return dict([row for id in ids for row in self._connection.execute(look, (id,))])
 
     def records(self, owner: str, *, below: int, limit: int) -> list[Recorded]:
         """See store/records.py."""
