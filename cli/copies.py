@@ -28,25 +28,49 @@ def usable(work: Callable[[], T]) -> T:
         raise exits.Stop(f"{error.filename or ''}: {error.strerror or error}", exits.CANNOT_START) from None
 
 
-def print_summary(file: Path, summary: Any, as_json: bool) -> None:
-    """What is in a copy that was verified."""
-    made = datetime.fromtimestamp(summary.header.created_at, UTC)
+def made_at(summary: Any) -> datetime:
+    """When a copy or a key file was made."""
+    return datetime.fromtimestamp(summary.header.created_at, UTC)
+
+
+def print_summary(
+    file: Path,
+    summary: Any,
+    as_json: bool,
+    *,
+    keys: tuple[Path, Any] | None = None,
+    marked: dict[str, int] | None = None,
+) -> None:
+    """What is in a copy that was verified, and in its key file. `marked`: counts for JSON."""
     if as_json:
         print_json(
             {
-                "file": str(file),
-                "size": summary.size,
-                "sha256": summary.digest,
-                "created_at": made.isoformat(timespec="seconds"),
-                "applied_index": summary.header.applied_index,
+                **_described(file, summary),
                 "executions_live": summary.executions_live,
                 "executions_ended": summary.executions_ended,
                 "workflows": summary.workflows,
+                **({"keys": _described(*keys)} if keys else {}),
+                **({"marked": marked} if marked else {}),
             }
         )
         return
     click.echo(
-        f"{file}: {size_text(summary.size)}, of {made:%F %T} UTC at entry {summary.header.applied_index}: "
-        f"{summary.executions_live} live and {summary.executions_ended} ended executions, "
+        f"{_named(file, summary)}: {summary.executions_live} live and {summary.executions_ended} ended executions, "
         f"{summary.workflows} workflows; sound"
     )
+    if keys:
+        click.echo(f"{_named(*keys)}: the keys of marked data; sound")
+
+
+def _named(file: Path, summary: Any) -> str:
+    return f"{file}: {size_text(summary.size)}, of {made_at(summary):%F %T} UTC at entry {summary.header.applied_index}"
+
+
+def _described(file: Path, summary: Any) -> dict[str, Any]:
+    return {
+        "file": str(file),
+        "size": summary.size,
+        "sha256": summary.digest,
+        "created_at": made_at(summary).isoformat(timespec="seconds"),
+        "applied_index": summary.header.applied_index,
+    }

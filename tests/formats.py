@@ -57,7 +57,7 @@ from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.tables import Table
 from node.features import features, questions, schema
 from node.features.audit import questions as audit_log
-from node.features.backup.format import Decoder, Encoder, Header, Section, Trailer, encode_frame
+from node.features.backup.format import KEYS, Decoder, Encoder, Header, Section, Trailer, encode_frame
 from node.features.dead_letters import views as letters
 from node.features.decisions import approvals
 from node.features.decisions import views as requests
@@ -498,11 +498,25 @@ def read_backup(directory: Path, data: bytes) -> Any:
     return [told(decoder.header), told(list(decoder.frames()))]
 
 
+def make_key_file(directory: Path) -> bytes:
+    """The key file of a backup."""
+    encoder = Encoder()
+    head, frame = encoder.head(sample(Header), KEYS), encode_frame("key_rows", [(b"id", b"row")])
+    return b"".join([head, *encoder.frame(Section.LIVE, "key_rows", frame, 1), *encoder.end()])
+
+
+def read_key_file(directory: Path, data: bytes) -> Any:
+    """Its head and its frames."""
+    decoder = Decoder(io.BytesIO(data), "a key file", KEYS)
+    return [told(decoder.header), told(list(decoder.frames()))]
+
+
 FILES: Final[dict[str, tuple[Callable[[Path], bytes], Callable[[Path, bytes], Any]]]] = {
     "journal": (make_journal, read_journal),
     "snapshot": (make_snapshot, read_snapshot),
     "live": (make_live, read_live),
     "backup": (make_backup, read_backup),
+    "key_file": (make_key_file, read_key_file),
 }
 
 

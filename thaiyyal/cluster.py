@@ -11,13 +11,16 @@ happened, and `leave` never goes to another node than the one that is meant.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, TypeVar, cast
 from urllib.parse import quote
 
 from thaiyyal.answers import known
+from thaiyyal.backup_stream import KEYS_HEADER, Splitter
 from thaiyyal.connection import Connection
+from thaiyyal.errors import ApiError
 
 T = TypeVar("T")
 TokenRole = Literal["voter", "worker", "any"]
@@ -201,9 +204,32 @@ class ClusterCalls:
         body = {"replace": what, "finish": finish}
         return str((await self._connection.call("POST", "/v1/cluster/trust", body=body))["trust"])
 
-    def backup(self) -> AsyncIterator[bytes]:
-        """A consistent copy of everything. Not whole unless the iterator ends without an error."""
-        return self._connection.parts("/v1/cluster/backup")
+    def backup(self, *, keys: Callable[[bytes], object] | None = None) -> AsyncIterator[bytes]:
+        """A consistent copy of everything. Not whole unless the iterator ends without an error.
+
+        Marked data in it opens only with a key file. `keys` is given that, part by part, if the cluster has any: the
+        `write` of a file, say. Without `keys` a warning is logged then."""
+        if keys is None:
+            return self._connection.parts("/v1/cluster/backup", on_headers=_warn_of_keys)
+        return self._backup_with(Splitter(keys))
+
+    async def _backup_with(self, splitter: Splitter) -> AsyncIterator[bytes]:
+        try:
+            async for part in self._connection.parts("/v1/cluster/backup", query={"keys": "1"}):
+                if rest := splitter.take(part):
+                    yield rest
+        except ApiError as error:
+            if error.status != 400:
+                raise
+            async for part in self.backup():  # a release that knows no keys, and so has none
+                yield part
+
+
+def _warn_of_keys(headers: Mapping[str, str]) -> None:
+    if KEYS_HEADER in headers:
+        logging.getLogger(__name__).warning(
+            "this backup lacks the keys of its marked data; keep them too, with backup(keys=file.write)"
+        )
 
 
 class SyncCluster:

@@ -266,7 +266,13 @@ class Connection:
         else:
             keep_login(login_of(answer, login.addresses))
 
-    async def parts(self, path: str) -> AsyncIterator[bytes]:
+    async def parts(
+        self,
+        path: str,
+        *,
+        query: Mapping[str, str] | None = None,
+        on_headers: Callable[[Mapping[str, str]], None] | None = None,
+    ) -> AsyncIterator[bytes]:
         """The body of an answer, part by part. Only its beginning is repeated: a part is never given twice."""
         failures = 0
         timeout = aiohttp.ClientTimeout(
@@ -278,13 +284,20 @@ class Connection:
             try:
                 way = await self._way(address, path)
                 async with self._open().get(
-                    way.url + path, headers=way.headers, timeout=timeout, ssl=way.ssl, allow_redirects=False
+                    way.url + path,
+                    params=query,
+                    headers=way.headers,
+                    timeout=timeout,
+                    ssl=way.ssl,
+                    allow_redirects=False,
                 ) as response:
                     if response.status == 401 and self._ways.newer(address, way):
                         continue
                     if response.status >= 300:
                         raise _refusal(response, await _content(response))
                     begun = True
+                    if on_headers is not None:
+                        on_headers(response.headers)
                     async for part in response.content.iter_any():
                         yield part
                     return

@@ -1,7 +1,7 @@
 """Copy the whole cluster to FILE while it runs: executions, history, workflows, named HTTP clients.
 
-FILE appears only when the copy is whole and its checksum was verified; until then it is FILE.part. Keys, members
-and tokens are not in it.
+FILE appears only when the copy is whole and its checksum was verified; until then it is FILE.part. Keys of nodes,
+members and tokens are not in it. The keys of marked data go to FILE.keys, if the cluster has any.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import os
 import shlex
 from contextlib import suppress
 from pathlib import Path
+from typing import BinaryIO
 
 import click
 from rich.progress import (
@@ -34,48 +35,68 @@ ORDER = 10
 
 @click.command()
 @click.argument("file", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
-@click.option("--force", is_flag=True, help="Replace FILE when it is there already.")
+@click.option("--force", is_flag=True, help="Replace FILE and FILE.keys when they are there already.")
 @node_option
 @json_option
 def command(file: Path, force: bool, addresses: list[str], as_json: bool) -> None:
-    from node.features.backup.format import verify_backup
+    from node.features.backup.format import verify_backup, verify_keys
+    from node.features.backup.keys import keys_beside
 
-    if file.exists() and not force:
-        raise exits.Stop(
-            f"{file} is there already; choose another name, or replace it with --force", exits.USAGE
-        )
-    part = file.with_name(file.name + ".part")
+    keys = keys_beside(file)
+    for each in (file, keys):
+        if each.exists() and not force:
+            raise exits.Stop(
+                f"{each} is there already; choose another name, or replace it with --force", exits.USAGE
+            )
+    part, keys_part = (each.with_name(each.name + ".part") for each in (file, keys))
+    keys_summary = None
     try:
-        asyncio.run(_download(addresses, part))
+        asyncio.run(_download(addresses, part, keys_part))
         summary = usable(lambda: verify_backup(part))
+        if summary.header.lineage:
+            keys_summary = usable(lambda: verify_keys(keys_part))
+            os.replace(keys_part, keys)  # first: newer keys open an older FILE, but not the other way round
+            _sync_directory(file.parent)
         os.replace(part, file)
         _sync_directory(file.parent)
     except OSError as error:
         raise exits.Stop(f"{error.filename or part}: {error.strerror or error}", exits.NOT_OK) from None
     finally:
-        with suppress(OSError):
-            part.unlink(missing_ok=True)
-    print_summary(file, summary, as_json)
-    if not as_json:
-        note(f"make a cluster of it with: thaiyyal-node restore {shlex.quote(str(file))} --data-dir DIR")
+        for each in (part, keys_part):
+            with suppress(OSError):
+                each.unlink(missing_ok=True)
+    print_summary(file, summary, as_json, keys=(keys, keys_summary) if keys_summary else None)
+    if as_json:
+        return
+    if keys_summary:
+        note(
+            "delete key files after 30 days: the newest opens older backups too, but for whoever was erased since"
+        )
+    note(f"make a cluster of it with: thaiyyal-node restore {shlex.quote(str(file))} --data-dir DIR")
 
 
-async def _download(addresses: list[str], part: Path) -> None:
-    """Everything into the file, synced. The file of an earlier try is replaced."""
+async def _download(addresses: list[str], part: Path, keys_part: Path) -> None:
+    """Everything into the files, synced."""
     console = live_console(stderr=True)
     progress = Progress(
         SpinnerColumn(), TextColumn("backup"), DownloadColumn(), TransferSpeedColumn(), TimeElapsedColumn(),
         console=console, transient=True, disable=not console.is_terminal,
     )  # fmt: skip
     async with Client(addresses) as client:
-        descriptor = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        with os.fdopen(descriptor, "wb") as out, progress:
+        with _private(part) as out, _private(keys_part) as keys_out, progress:
             bar = progress.add_task("backup", total=None)
-            async for piece in client.cluster.backup():
+            async for piece in client.cluster.backup(keys=keys_out.write):
                 out.write(piece)
                 progress.advance(bar, len(piece))
-            out.flush()
-            await asyncio.to_thread(os.fsync, out.fileno())
+            for each in (out, keys_out):
+                each.flush()
+                await asyncio.to_thread(os.fsync, each.fileno())
+
+
+def _private(path: Path) -> BinaryIO:
+    """A new file that only this user can read, in the place of that of an earlier try."""
+    path.unlink(missing_ok=True)
+    return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb")
 
 
 def _sync_directory(directory: Path) -> None:

@@ -192,6 +192,7 @@ class ClusterControl:
             history_complete=self._coordinator.history_complete and self._coordinator.payloads_complete(),
             storage_full=self.steering.is_full(),
             wall=self._coordinator.clock.wall(),
+            has_keys=self._coordinator.has_keys,
         )
 
     def _voters(self) -> Mapping[str, str]:
@@ -283,10 +284,10 @@ class ClusterControl:
         """See ClusterAdmin."""
         return await self._ask("replace_trust", _Replace(what, finish), str)
 
-    async def backup(self) -> AsyncIterator[bytes]:
+    async def backup(self, *, with_keys: bool = False) -> AsyncIterator[bytes]:
         """See ClusterAdmin: of the leader. Ends with an error when the leader is lost meanwhile."""
         leader = await self._watch.wait(self._settings.patience_s)
-        async for chunk in self._calls.stream(leader, "admin.backup", b""):
+        async for chunk in self._calls.stream(leader, "admin.backup", b"keys" if with_keys else b""):
             yield chunk
 
     async def _ask(

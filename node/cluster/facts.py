@@ -36,6 +36,8 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     storage_full: bool = False
     wall: float = 0.0
     """Unix seconds on its own clock. 0.0: an older release, which tells none."""
+    has_keys: bool = False
+    """Its copy of the state has keys of marked data."""
 
 
 class CallFace(Protocol):

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator
+from io import BytesIO
 from typing import Final
 
+from node.api.openapi.schema import query
 from node.api.replies import AnyReply, Reply, StreamReply
 from node.api.router import Route
 from node.api.server import Call
 from node.errors import Overloaded, ThaiyyalError
+from node.features.backup.format import BACKUP, Decoder
 from node.rights.permissions import Permission
+from thaiyyal.backup_stream import KEYS_HEADER
 
 TAG: Final = "cluster"
 
@@ -28,6 +32,9 @@ class _Backups:
     "getBackup",
     Permission.CLUSTER_ADMIN,
     {200: ""},
+    parameters=(
+        query("keys", {"enum": ["0", "1"]}, "1: the key file of marked data comes first, if there is any."),
+    ),
     problems=(400, 429, 503),
     content="application/octet-stream",
     is_told=True,
@@ -35,9 +42,10 @@ class _Backups:
 async def backup(call: Call) -> AnyReply:
     """A consistent copy of everything, while the cluster runs.
 
-    One that cannot be finished is cut off and lacks its checksum.
+    One that cannot be finished is cut off and lacks its checksum. Marked data in it opens only with a key file: where
+    there is one and it was not asked for, the answer has `X-Thaiyyal-Keys: left-out`.
     """
-    call.query()
+    with_keys = call.query().flag("keys")
     if call.request.method == "HEAD":
         return Reply(b"", content_type="application/octet-stream")
     backups = call.server.own(_Backups)
@@ -48,13 +56,22 @@ async def backup(call: Call) -> AnyReply:
             retry_after_s=10.0,
         )
     backups.under_way += 1
-    parts = call.node.admin.backup()
+    parts = call.node.admin.backup(with_keys=with_keys)
     try:
         first = await anext(parts, b"")  # what cannot begin is a problem with a status, not a torn stream
     except BaseException:
         backups.under_way -= 1
         raise
-    return StreamReply(_Backup(first, parts, backups), content_type="application/octet-stream")
+    headers = b""
+    if first.startswith(BACKUP) and Decoder(BytesIO(first), "the backup").header.lineage:
+        headers = f"{KEYS_HEADER}: left-out\r\n".encode()
+        log.warning(
+            "a backup was asked for without its keys; marked data in it opens only with a later key file",
+            extra={"event": "api.backup_without_keys"},
+        )
+    return StreamReply(
+        _Backup(first, parts, backups), content_type="application/octet-stream", headers=headers
+    )
 
 
 class _Backup:

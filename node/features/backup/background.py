@@ -24,7 +24,7 @@ class Backups(Part):
                     raise NotLeader(
                         f"{node.node_id} does not lead the cluster", leader_id=node.watch.leader_id
                     )
-                async for chunk in write_backup(coordinator):
+                async for chunk in write_backup(coordinator, with_keys=payload == b"keys"):
                     yield chunk
 
             node.calls.serve_stream("admin.backup", serve)

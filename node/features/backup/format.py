@@ -10,6 +10,8 @@ All numbers are little-endian. The unpacked bytes of a section's blocks, put tog
 then msgpack of (table, rows). Sections come in the order of `Section`; a frame may be cut anywhere between two blocks
 of its section.
 
+A key file (keys.py) is the same under another magic, with the header of its backup and one table.
+
 Rules of this file: no clock, no thread; nothing that a file says is allocated before it is checked against a bound.
 """
 
@@ -34,7 +36,9 @@ FRAME_BYTES_MAX: Final = 256 << 20
 """A frame is some hundreds of KiB, or one row; a row is at most an execution with all its values."""
 HEADER_BYTES_MAX: Final = 64 << 10
 
-_MAGIC: Final = b"THAIYYAL-BACKUP\n"
+BACKUP: Final = b"THAIYYAL-BACKUP\n"
+KEYS: Final = b"THAIYYAL-KEYS-1\n"
+_KINDS: Final = {BACKUP: "backup", KEYS: "key file"}
 _HEAD: Final = struct.Struct("<16sHI")
 _BLOCK: Final = struct.Struct("<IIBB")
 _CRC: Final = struct.Struct("<I")
@@ -73,6 +77,7 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     software: str
     live_format: int
     history_format: int
+    lineage: str = ""  # key files of the same one fit; "": nothing is marked, and there is no key file
 
 
 class Trailer(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,10 +124,10 @@ class Encoder:
         self._blocks = 0
         self._rows: dict[str, int] = {}
 
-    def head(self, header: Header) -> bytes:
+    def head(self, header: Header, magic: bytes = BACKUP) -> bytes:
         """The file's first bytes."""
         encoded = msgspec.msgpack.encode(header)
-        head = _HEAD.pack(_MAGIC, FORMAT_VERSION, len(encoded)) + encoded
+        head = _HEAD.pack(magic, FORMAT_VERSION, len(encoded)) + encoded
         return self._sealed(head + _CRC.pack(zlib.crc32(head)))
 
     def frame(self, section: Section, table: str, frame: bytes, row_count: int) -> Iterator[bytes]:
@@ -174,7 +179,8 @@ class Decoder:
     Every error is BackupInvalid, and says where. What came out before an error is not to be trusted as a whole.
     """
 
-    def __init__(self, file: BinaryIO, name: str) -> None:
+    def __init__(self, file: BinaryIO, name: str, magic: bytes = BACKUP) -> None:
+        self._magic = magic
         self._file = file
         self._name = name
         self._digest = hashlib.sha256()
@@ -230,8 +236,14 @@ class Decoder:
 
     def _head(self) -> Header:
         fixed = self._file.read(_HEAD.size)
-        if len(fixed) < _HEAD.size or not fixed.startswith(_MAGIC):
-            raise BackupInvalid(f"{self._name} is not a backup of Thaiyyal Node")
+        if len(fixed) < _HEAD.size or not fixed.startswith(self._magic):
+            other = next(
+                (kind for magic, kind in _KINDS.items() if fixed.startswith(magic) and magic != self._magic),
+                "",
+            )
+            raise BackupInvalid(
+                f"{self._name} is not a {_KINDS[self._magic]} of Thaiyyal Node{other and ', but a '}{other}"
+            )
         _, version, length = _HEAD.unpack(fixed)
         if version != FORMAT_VERSION:
             raise BackupInvalid(
@@ -303,13 +315,24 @@ class Decoder:
         return data
 
     def _invalid(self, reason: str) -> BackupInvalid:
-        return BackupInvalid(f"the backup {self._name} is damaged before byte {self._offset}: {reason}")
+        return BackupInvalid(
+            f"the {_KINDS[self._magic]} {self._name} is damaged before byte {self._offset}: {reason}"
+        )
 
 
 def verify_backup(file: Path) -> Summary:
     """Read all of it and check everything. Blocks: some 100 MB/s. Raises BackupInvalid, OSError."""
+    return _verify(file, BACKUP)
+
+
+def verify_keys(file: Path) -> Summary:
+    """The same of a key file."""
+    return _verify(file, KEYS)
+
+
+def _verify(file: Path, magic: bytes) -> Summary:
     with file.open("rb") as source:
-        decoder = Decoder(source, str(file))
+        decoder = Decoder(source, str(file), magic)
         for _ in decoder.frames():
             pass
         return decoder.summary

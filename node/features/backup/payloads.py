@@ -11,6 +11,7 @@ import msgspec
 
 from node.cluster.payloads.store import ObjectStore
 from node.coordinator.state.payloads import PayloadRow
+from node.coordinator.state.state import decode_execution
 from node.errors import Unavailable
 from node.values.references import object_path, split_hashes
 
@@ -23,19 +24,38 @@ _row_decoder: Final = msgspec.msgpack.Decoder(PayloadRow)
 
 
 class CopiedPayloads:
-    """What a backup has to hold beside the rows of `payloads` that were added. Blocks; one thread."""
+    """What a backup has of payloads: their rows, and their chunks. Blocks; one thread."""
 
     def __init__(self, directory: Path) -> None:
         """`directory`: of the node's data."""
         self._objects = directory / FOLDER / "objects"
         self._chunks: dict[bytes, None] = {}
+        self._frames: list[list[Any]] = []
+        self._left_out: set[bytes] = set()
 
-    def add(self, rows: Iterable[Any]) -> None:
-        """Rows of the table `payloads`."""
-        for _, encoded in rows:
-            row = _row_decoder.decode(encoded)
-            if row.stored:
-                self._chunks |= dict.fromkeys(split_hashes(row.chunks))
+    def add(self, rows: list[Any]) -> None:
+        """A frame of the table `payloads`."""
+        self._frames.append(rows)
+
+    def leave_out(self, uploads: Iterable[bytes]) -> None:
+        """Marked values came as these. Their executions have sealed copies; these no erasure could reach."""
+        self._left_out.update(uploads)
+
+    def keep_those_of(self, executions: Iterable[Any]) -> None:
+        """After `leave_out`: rows of live executions, which cannot go on without what they name."""
+        for _, encoded in executions:
+            if self._left_out:
+                self._left_out.difference_update(decode_execution(encoded).payloads or ())
+
+    def rows(self) -> Iterator[list[Any]]:
+        """After all of that: the frames of the table for the backup."""
+        while self._frames:
+            rows = [each for each in self._frames.pop(0) if each[0] not in self._left_out]
+            for _, encoded in rows:
+                row = _row_decoder.decode(encoded)
+                if row.stored:
+                    self._chunks |= dict.fromkeys(split_hashes(row.chunks))
+            yield rows
 
     def frames(self, is_needed: Callable[[bytes], bool]) -> Iterator[list[bytes]]:
         """Their bytes, a chunk at a time. What was deleted since because nothing needed it is left out.

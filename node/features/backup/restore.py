@@ -9,9 +9,14 @@ from __future__ import annotations
 
 import os
 import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager
 from itertools import groupby
 from pathlib import Path
 from typing import Final
+
+import msgspec
+from msgspec.structs import asdict
 
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import State
@@ -25,8 +30,9 @@ from node.coordinator.state.store.copies import (
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.errors import ThaiyyalError
 from node.features import schema
-from node.features.backup.format import BackupInvalid, Decoder, Section, Summary, verify_backup
+from node.features.backup.format import KEYS, BackupInvalid, Decoder, Section, Summary, verify_backup
 from node.features.backup.in_doubt import batches, begun_again, lost_writes
+from node.features.backup.keys import Joining, Opened
 from node.features.backup.payloads import install_objects
 from raft.files import DirectoryLock
 from raft.offline import begin_from_state, mark_complete, mark_incomplete
@@ -44,15 +50,37 @@ class RestoreRefused(ThaiyyalError):
     definite = True
 
 
-def restore_backup(file: Path, data_dir: Path) -> Summary:
+class Checked(Summary, frozen=True, kw_only=True):
+    """A sound backup, and what a key file opens of it. `keys` None: there is none, or the backup needs none."""
+
+    keys: Summary | None
+    opened: Opened
+
+
+def check_backup(file: Path, keys: Path | None = None) -> Checked:
+    """Read both files as a restore would, and write nothing. Blocks. Raises BackupInvalid, OSError."""
+    with _decoders(file, keys) as (decoder, key_decoder):
+        joining = Joining(key_decoder)
+        try:
+            for _ in joining.frames((table, rows) for _, table, rows in decoder.frames()):
+                pass
+        except (msgspec.DecodeError, ValueError, TypeError, IndexError) as error:
+            raise BackupInvalid(f"the rows of keys of {file} cannot be read: {error}") from error
+        return _checked(decoder, key_decoder, joining)
+
+
+def restore_backup(file: Path, data_dir: Path, keys: Path | None = None) -> Checked:
     """Make `data_dir`, which must be empty or missing, the data directory of a new cluster of one. Blocks.
 
     Executions, history, definitions, workflows, idempotency keys and named clients are those of the backup; timers go
-    on in its cluster time; there are no members, tokens or keys. Raises BackupInvalid (before anything is written),
-    RestoreRefused, DataDirectoryLocked, OSError, StorageFull, StorageFailed. After an error or a kill once writing has
-    begun, a node refuses to start on the directory: remove it, and restore again.
+    on in its cluster time; there are no members, tokens or keys of nodes. Marked data opens as far as the key file
+    `keys` has its keys.
+
+    Raises BackupInvalid (before anything is written), RestoreRefused, DataDirectoryLocked, OSError, StorageFull,
+    StorageFailed. After an error or a kill once writing has begun, a node refuses to start on the directory: remove
+    it, and restore again.
     """
-    summary = verify_backup(file)
+    summary = check_backup(file, keys)
     _check_formats(summary, file)
     _check_empty(data_dir)
     lock = DirectoryLock(data_dir)
@@ -61,10 +89,10 @@ def restore_backup(file: Path, data_dir: Path) -> Summary:
         mark_incomplete(
             data_dir, f"a restore from {file} was not finished; remove the directory and restore again"
         )
-        with file.open("rb") as source:
-            decoder = Decoder(source, str(file))
-            _install(decoder, data_dir)
-            if decoder.summary != summary:
+        with _decoders(file, keys) as (decoder, key_decoder):
+            joining = Joining(key_decoder)
+            _install(decoder, joining, data_dir)
+            if _checked(decoder, key_decoder, joining) != summary:
                 raise BackupInvalid(f"{file} has changed while it was read; restore again")
         _sync_all(data_dir)
         mark_complete(data_dir)
@@ -73,7 +101,29 @@ def restore_backup(file: Path, data_dir: Path) -> Summary:
     return summary
 
 
-def _install(decoder: Decoder, data_dir: Path) -> None:
+@contextmanager
+def _decoders(file: Path, keys: Path | None) -> Iterator[tuple[Decoder, Decoder | None]]:
+    with file.open("rb") as source:
+        decoder = Decoder(source, str(file))
+        if keys is None or not decoder.header.lineage:
+            yield decoder, None
+            return
+        with keys.open("rb") as key_source:
+            key_decoder = Decoder(key_source, str(keys), KEYS)
+            if key_decoder.header.lineage != decoder.header.lineage:
+                raise BackupInvalid(
+                    f"the key file {keys} is of another cluster than {file}, and opens nothing in it; give one of "
+                    "that cluster, or of one that was restored from it"
+                )
+            yield decoder, key_decoder
+
+
+def _checked(decoder: Decoder, key_decoder: Decoder | None, joining: Joining) -> Checked:
+    keys = key_decoder.summary if key_decoder is not None else None
+    return Checked(**asdict(decoder.summary), keys=keys, opened=joining.opened)
+
+
+def _install(decoder: Decoder, joining: Joining, data_dir: Path) -> None:
     state: State | None = None
     index = -1
     has_history = False
@@ -81,7 +131,7 @@ def _install(decoder: Decoder, data_dir: Path) -> None:
         frames = ((table, rows) for _, table, rows in found)
         try:
             if section is Section.LIVE:
-                state, index = install_live(data_dir, frames, schema())
+                state, index = install_live(data_dir, joining.frames(frames), schema())
             elif section is Section.PAYLOADS:
                 install_objects(data_dir, frames)
             else:
@@ -148,4 +198,4 @@ def _sync(path: Path) -> None:
         os.close(descriptor)
 
 
-__all__ = ["RestoreRefused", "restore_backup", "verify_backup"]
+__all__ = ["Checked", "RestoreRefused", "check_backup", "restore_backup", "verify_backup"]

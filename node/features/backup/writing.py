@@ -1,8 +1,8 @@
 """`write_backup`: everything at one applied index, as a stream of bytes, while the node works.
 
 The copying, packing and summing run in a thread of this backup's own, one piece at a time, and only when the reader
-takes them: memory is bounded by some blocks and one frame. The live part goes to an unnamed file first, so that a slow
-reader does not hold a transaction on live.db.
+takes them: memory is bounded by some blocks, one frame and the table of payloads. The live part goes to an unnamed file
+first, so that a slow reader does not hold a transaction on live.db.
 """
 
 from __future__ import annotations
@@ -15,15 +15,17 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from importlib.metadata import version
-from itertools import chain
-from typing import Final
+from typing import IO, Any, Final
 from weakref import WeakSet
 
 from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.key_rows import KEY_ROWS, SUBJECTS, decode_row
 from node.coordinator.state.store.copies import HISTORY_FORMAT, LIVE_FORMAT, Copy
 from node.errors import Overloaded, StorageFull, Unavailable
-from node.features.backup.format import BLOCK_BYTES, Encoder, Header, Section, encode_frame
+from node.features.backup.format import BLOCK_BYTES, KEYS, Encoder, Header, Section, encode_frame
+from node.features.backup.keys import BARE_ROWS, bare_rows, lineage_of
 from node.features.backup.payloads import OBJECTS, CopiedPayloads
+from thaiyyal.backup_stream import prefix
 
 _SPOOL_MEMORY_BYTES: Final = 4 << 20  # a live part up to this never touches the disk
 _REST_SHARE: Final = 0.5
@@ -32,8 +34,9 @@ _REST_SHARE: Final = 0.5
 _under_way: Final[WeakSet[Coordinator]] = WeakSet()
 
 
-async def write_backup(coordinator: Coordinator) -> AsyncIterator[bytes]:
+async def write_backup(coordinator: Coordinator, *, with_keys: bool = False) -> AsyncIterator[bytes]:
     """The bytes of a backup that holds at least everything that was acknowledged before the first is asked for.
+    `with_keys`: its key file comes first, if it has one (thaiyyal/backup_stream.py).
 
     Needs `coordinator.serve()` running. One at a time per node (Overloaded). Raises Unavailable when the stores cannot
     be brought up to date or cannot be read, StorageFull. What came out before an error is no backup: readers refuse it,
@@ -50,7 +53,10 @@ async def write_backup(coordinator: Coordinator) -> AsyncIterator[bytes]:
     worker = ThreadPoolExecutor(1, thread_name_prefix="backup")
     try:
         copy = await coordinator.replica.begin_copy()
-        pieces = _pieces(copy, lambda digest: coordinator.payloads.needs(digest))
+        lineage = lineage_of(coordinator.state)
+        pieces = _pieces(
+            copy, lineage, with_keys and bool(lineage), lambda digest: coordinator.payloads.needs(digest)
+        )
         try:
             while (piece := await loop.run_in_executor(worker, _next, pieces)) is not None:
                 yield piece
@@ -80,34 +86,45 @@ def _next(pieces: Iterator[bytes]) -> bytes | None:
         raise Unavailable(f"the backup could not be written: {error}") from error
 
 
-def _pieces(copy: Copy, is_needed: Callable[[bytes], bool]) -> Iterator[bytes]:
-    encoder = Encoder()
+def _pieces(copy: Copy, lineage: str, with_keys: bool, is_needed: Callable[[bytes], bool]) -> Iterator[bytes]:
+    encoder, key_encoder = Encoder(), Encoder()
     rest = _Rest()
-    frames = copy.live_frames()
-    first = next(frames, None)  # after it the copy knows the time it is of
-    head = encoder.head(
-        Header(
-            created_at=time.time(),
-            cluster_time=copy.now,
-            applied_index=copy.index,
-            applied_term=copy.term,
-            software=version("thaiyyal-node"),
-            live_format=LIVE_FORMAT,
-            history_format=HISTORY_FORMAT,
-        )
+    header = Header(
+        created_at=time.time(),
+        cluster_time=copy.now,
+        applied_index=copy.index,
+        applied_term=copy.term,
+        software=version("thaiyyal-node"),
+        live_format=LIVE_FORMAT,
+        history_format=HISTORY_FORMAT,
+        lineage=lineage,
     )
-    with tempfile.SpooledTemporaryFile(_SPOOL_MEMORY_BYTES, dir=str(copy.directory)) as spool:
-        payloads = CopiedPayloads(copy.directory)
-        for table, rows in chain([first] if first is not None else [], frames):
+    head = encoder.head(header)
+    payloads = CopiedPayloads(copy.directory)
+    with _spool(copy) as live, _spool(copy) as keys:
+        keys.write(key_encoder.head(header, KEYS))
+        for table, rows in copy.live_frames():
             if table == "payloads":
                 payloads.add(rows)
-            for block in encoder.frame(Section.LIVE, table, encode_frame(table, rows), len(rows)):
-                spool.write(block)
+            elif table == KEY_ROWS.name:
+                decoded = [(id, decode_row(encoded)) for id, encoded in rows]
+                payloads.leave_out([name for _, row in decoded for name in row.uploads])
+                _put(live, encoder, BARE_ROWS, bare_rows(decoded))
+                if with_keys:
+                    _put(keys, key_encoder, table, rows)
+            elif table != SUBJECTS.name:
+                if table == "executions":  # the last table
+                    payloads.keep_those_of(rows)
+                _put(live, encoder, table, rows)
             rest()
-        spool.seek(0)
+        for rows in payloads.rows():
+            _put(live, encoder, "payloads", rows)
+        if with_keys:
+            keys.writelines(key_encoder.end())
+            yield prefix(keys.tell())
+            yield from _read_back(keys)
         yield head
-        while piece := spool.read(BLOCK_BYTES):
-            yield piece
+        yield from _read_back(live)
     for table, rows in copy.history_frames():
         yield from encoder.frame(Section.HISTORY, table, encode_frame(table, rows), len(rows))
         rest()
@@ -115,6 +132,21 @@ def _pieces(copy: Copy, is_needed: Callable[[bytes], bool]) -> Iterator[bytes]:
         yield from encoder.frame(Section.PAYLOADS, OBJECTS, encode_frame(OBJECTS, [objects]), 1)
         rest()
     yield from encoder.end()
+
+
+def _spool(copy: Copy) -> IO[bytes]:
+    return tempfile.SpooledTemporaryFile(_SPOOL_MEMORY_BYTES, dir=str(copy.directory))
+
+
+def _put(spool: IO[bytes], encoder: Encoder, table: str, rows: list[Any]) -> None:
+    for block in encoder.frame(Section.LIVE, table, encode_frame(table, rows), len(rows)):
+        spool.write(block)
+
+
+def _read_back(spool: IO[bytes]) -> Iterator[bytes]:
+    spool.seek(0)
+    while piece := spool.read(BLOCK_BYTES):
+        yield piece
 
 
 class _Rest:

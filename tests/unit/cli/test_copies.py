@@ -70,6 +70,7 @@ async def test_a_sound_backup_appears_whole_and_is_described(
         return node.features.backup.format.Summary(header=header, rows=rows, size=4008, digest="d" * 64)
 
     monkeypatch.setattr(node.features.backup.format, "verify_backup", verify)
+    monkeypatch.setattr(node.features.backup.restore, "check_backup", lambda file, keys: verify(file))
     target = tmp_path / "copy"
     status, out, err = await command("backup", str(target), "--node", served.address)
     assert status == 0, err

@@ -45,6 +45,7 @@ _COLUMNS: Final = {
 }
 _PAGE_BYTES: Final = 256 * 1024
 _PAGE_ROWS: Final = 1000
+_RESTORE_CACHE_KIB: Final = 192 * 1024  # subjects come in no order: room for five million
 _WAIT_S: Final = 60.0
 _LOOK_EVERY_S: Final = 0.005
 _frame_decoder: Final = msgspec.msgpack.Decoder(tuple[str, list[list[Any]]])
@@ -58,14 +59,20 @@ class Copy:
     thread at a time."""
 
     def __init__(
-        self, index: int, chunks: Iterator[bytes], history: HistoryStore, left_out: frozenset[str]
+        self,
+        index: int,
+        term: int,
+        now: float,
+        chunks: Iterator[bytes],
+        history: HistoryStore,
+        left_out: frozenset[str],
     ) -> None:
         """*(the writers' thread)* `history` keeps what is replaced until `close`."""
         self._left_out = left_out
         self.index = index
         self.directory = history.path.parent
-        self.term = 0
-        self.now = 0.0
+        self.term = term
+        self.now = now
         self._chunks = chunks
         self._history = open_reader(history.path)
         self._copies = history.copies
@@ -83,13 +90,13 @@ class Copy:
         self._history.close()
 
     def live_frames(self) -> Iterator[Frame]:
-        """Rows of live.db by table, without the tables that are left out; knows `term` and `now` afterwards."""
+        """Rows of live.db by table, without the tables that are left out."""
         for chunk in self._chunks:
             table, rows = _frame_decoder.decode(memoryview(chunk)[_FRAME_HEADER_BYTES:])
             if table in self._left_out:
                 continue
             if table == "meta":
-                _, _, self.term, self.now, self._accepted, *_ = rows[0]
+                self._accepted = rows[0][4]
             elif table == "audit_head":
                 self._audited = rows[0][1]
             elif table == "executions":
@@ -195,7 +202,9 @@ def _copy_now(stores: Stores, target: int) -> Copy | None:
         if close is not None:
             close()
         return None
-    return Copy(index, chunks, stores._history, _left_out(stores._tables))
+    return Copy(
+        index, stores._live.term(), stores._live.now(), chunks, stores._history, _left_out(stores._tables)
+    )
 
 
 def _left_out(tables: Tables) -> frozenset[str]:
@@ -206,6 +215,7 @@ def install_live(directory: Path, frames: Iterable[Frame], schema: Schema) -> tu
     """Make live.db of a new data directory; the state that it holds, and its applied index."""
     store = LiveStore(directory / "live.db", level=schema.level, tables=schema.tables)
     try:
+        store._connection.execute(f"PRAGMA cache_size=-{_RESTORE_CACHE_KIB}")
         return store.install(_live_bytes(frames, _left_out(schema.tables)))
     finally:
         store.close()

@@ -114,6 +114,11 @@ class LiveStore:
         found = self._connection.execute("SELECT now FROM meta").fetchone()
         return found[0] if found else 0.0
 
+    def term(self) -> int:
+        """Of the last entry that the file holds; 0 for a new file."""
+        found = self._connection.execute("SELECT term FROM meta").fetchone()
+        return found[0] if found else 0
+
     def begin_snapshot(self) -> tuple[int, Iterator[bytes]]:
         """(applied index, chunks) of what the file holds now; later writes do not show. The iterator owns its
         connection and closes it at its end."""

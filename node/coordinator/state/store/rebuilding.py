@@ -22,7 +22,7 @@ from node.errors import StorageFull
 
 _MARGIN_BYTES: Final = 16 << 20  # for those who write to the same disk meanwhile
 _PAGES_AT_ONCE: Final = 4096  # between two looks at `is_given_up`
-_STEPS_AT_ONCE: Final = 10_000
+_STEPS_AT_ONCE: Final = 200_000  # some milliseconds; each look waits for the interpreter's lock
 _READERS_WAIT_MS: Final = 200  # longer than a search takes; nobody can write meanwhile
 
 

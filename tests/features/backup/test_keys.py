@@ -1,0 +1,146 @@
+"""The keys of marked data go to a file of their own, and a restore joins a backup with any such file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.state.key_rows import KeyRow
+from node.coordinator.state.tables import encode
+from node.features.backup.format import BackupInvalid, Decoder, verify_backup, verify_keys
+from node.features.backup.keys import Opened, keys_beside, newer_keys
+from node.features.backup.restore import check_backup, restore_backup
+from node.features.backup.writing import write_backup
+from node.values.class_keys import part_of
+from tests.features.backup.test_backup import node
+from tests.unit.coordinator.rig import Rig
+from thaiyyal.backup_stream import Splitter, prefix
+
+STAYS, ERASED, EXPIRED, FORGOTTEN, BARRED, BATCH, LATER = (bytes([number]) * 13 for number in range(1, 8))
+ITEM = BATCH + b"itemitem"
+
+
+def row_of(id: bytes, **more) -> KeyRow:
+    return KeyRow("default", "2,1", b"SECRET seed " + id[-4:], b"SECRET " + id[-4:], "w", **more)
+
+
+def unpacked(file: Path) -> bytes:
+    with file.open("rb") as source:
+        return encode(list(Decoder(source, "").frames()))
+
+
+async def mark(rig: Rig) -> None:
+    await rig.run("two")
+    state = rig.engine.state
+    state.vault.put(("default", "classes", "key"), b"sealed", state.now, state.limits.vault, instead_of=b"")
+
+
+async def back_up(rig: Rig, file: Path) -> Path:
+    await rig.run("two")  # an entry, with which the rows are flushed
+    keys = bytearray()
+    splitter = Splitter(keys.extend)
+    file.write_bytes(
+        b"".join([splitter.take(part) async for part in write_backup(rig.engine, with_keys=True)])
+    )
+    if keys:
+        keys_beside(file).write_bytes(keys)
+    return file
+
+
+@pytest.fixture
+async def two(tmp_path: Path) -> tuple[Path, Path]:
+    """Backups of before and after something has happened to each row."""
+    async with node(tmp_path / "a") as rig:
+        await mark(rig)
+        rows = rig.engine.state.key_rows
+        for id in (STAYS, ERASED, EXPIRED, FORGOTTEN, BATCH):
+            rows.add(id, row_of(id, users=int(id in (STAYS, ERASED))))
+        rows.add(BARRED, row_of(BARRED, follows=BATCH))
+        rows.add(ITEM, KeyRow("default", subjects=b"SECRET item", feeds=(BATCH,)))
+        first = await back_up(rig, tmp_path / "first")
+        rows.put(STAYS, row_of(STAYS, ended=5, hosts=("bank",)))
+        rows.erase(ERASED, 7.0)
+        rows.erase(BATCH, 7.0)
+        rows.expire(EXPIRED, ["payment"], 8.0)
+        rows.forget(FORGOTTEN)
+        rows.put(BARRED, replace(rows.get(BARRED), is_barred=True))
+        rows.add(LATER, row_of(LATER))
+        return first, await back_up(rig, tmp_path / "second")
+
+
+async def test_newer_keys_open_all_but_what_went_since(two, tmp_path):
+    first, second = two
+    assert b"SECRET" not in unpacked(first) + unpacked(second)
+    found = restore_backup(first, tmp_path / "b", keys_beside(second))
+    assert found.opened == Opened(whole=2, erased=3, without_key=1, barred=1, live_closed=1)
+    async with node(tmp_path / "b") as rig:
+        rows = rig.engine.state.key_rows
+        assert rows.get(STAYS) == row_of(STAYS, users=1, hosts=("bank",))
+        assert rows.get(ERASED).erased == {"payment": 7, "personal": 7}
+        assert rows.get(LATER) is None
+        assert rows.get(BARRED).is_barred
+        assert rows.fed_by(BATCH, rows.get(BATCH)) == [BARRED]
+        ids = [id for id, _ in rows.page()]
+        assert [id for id in ids if rows.part(id, "payment")] == [STAYS, BARRED, ITEM]
+        assert rows.part(EXPIRED, "personal") == part_of(row_of(EXPIRED).seed, "personal")
+        assert [each for id in [*ids, LATER] for each in rows.about(row_of(id).subjects)] == [
+            STAYS,
+            EXPIRED,
+            BARRED,
+            ITEM,
+        ]
+        third = await back_up(rig, tmp_path / "third")
+    assert check_backup(first, keys_beside(third)).opened.whole == 2, "a restored cluster's keys fit too"
+    assert newer_keys(verify_backup(first).header, [tmp_path]) == keys_beside(third)
+    assert newer_keys(verify_backup(third).header, [tmp_path]) is None
+
+
+async def test_older_keys_bring_back_nothing_that_the_backup_knows_as_erased(two, tmp_path):
+    first, second = two
+    assert restore_backup(second, tmp_path / "b", keys_beside(first)).opened == Opened(whole=3, without_key=1)
+    async with node(tmp_path / "b") as rig:
+        rows = rig.engine.state.key_rows
+        assert [id for id, row in rows.page() if row.seed] == [STAYS, BARRED]
+        assert list(rows.get(EXPIRED).parts) == ["personal"]
+        assert rows.about(row_of(ERASED).subjects) == []
+
+
+async def test_without_keys_all_stays_closed(two, tmp_path):
+    assert restore_backup(two[0], tmp_path / "b").opened == Opened(without_key=6, live_closed=2)
+    assert b"SECRET" not in (tmp_path / "b" / "live.db").read_bytes()
+
+
+async def test_keys_that_do_not_fit_are_refused_before_anything_is_written(two, tmp_path):
+    first, second = two
+    async with node(tmp_path / "c") as rig:
+        assert not keys_beside(await back_up(rig, tmp_path / "unmarked")).exists()
+        await mark(rig)
+        other = await back_up(rig, tmp_path / "other")
+    (tmp_path / "cut").write_bytes(keys_beside(second).read_bytes()[:-1])
+    for file, keys, why in (
+        (first, keys_beside(other), "of another cluster"),
+        (first, tmp_path / "cut", "the key file .* is cut off"),
+        (first, second, "not a key file of Thaiyyal Node, but a backup"),
+        (keys_beside(first), None, "not a backup of Thaiyyal Node, but a key file"),
+    ):
+        with pytest.raises(BackupInvalid, match=why):
+            restore_backup(file, tmp_path / "b", keys)
+    assert not (tmp_path / "b").exists()
+
+
+async def test_both_files_say_the_same_moment(two):
+    header = verify_backup(two[0]).header
+    assert verify_keys(keys_beside(two[0])).header == header
+    assert min(header.cluster_time, header.applied_term) > 0
+
+
+@pytest.mark.parametrize("keys", [b"", b"the keys"])
+@pytest.mark.parametrize("size", [1, 7, 100])
+def test_the_answer_is_taken_apart_however_it_is_cut(keys, size):
+    whole = (keys and prefix(len(keys))) + keys + b"THAIYYAL-BACKUP\n"
+    taken = bytearray()
+    splitter = Splitter(taken.extend)
+    rest = b"".join([splitter.take(whole[at : at + size]) for at in range(0, len(whole), size)])
+    assert (taken, rest) == (keys, b"THAIYYAL-BACKUP\n")
