@@ -15,6 +15,8 @@ The rules, in the order of their weight
  5. Nodes become learners only as far as votes are to be filled. A learner is ready when it works and has the history,
     and may vote when that has been so for `stable_s`, doubled for each time that it fell back lately. While fewer than
     three vote no loss is survived: then `first_stable_s` is enough for one that never fell back.
+ 6. A living member whose disk has keys of marked data goes on learning without a vote to fill: else it would never
+    hear that they are erased. To empty its log is not safe, as a voter that lags may still count on its vote.
 """
 
 from __future__ import annotations
@@ -29,6 +31,9 @@ FALLS_MAX: Final = 5
 
 PROMOTIONS_REFUSED_MAX: Final = 5
 """A learner that the log refused so often does not count as ready for a minute."""
+
+_PLACES_FOR_HEIRS: Final = 2
+"""Of `learners_max`: not taken by those that learn only for their keys."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,6 +97,7 @@ class Seat:
     alive: bool = True  # gossip says so, and its raft link is up if it votes or learns
     draining: bool = False
     history_complete: bool = False
+    has_keys: bool = False  # of marked data, on its disk
     match: int = 0  # what of the log it has acknowledged
     address: str = ""  # as its member entry says
     log_address: str = ""  # as the log's configuration says
@@ -460,7 +466,8 @@ def _learner_changes(
     learners = [seat for seat in now.seats if seat.vote == "learner"]
     useful = _useful(now, memory, at, settings)
     for seat in learners:
-        if seat not in useful:
+        is_linking = seat.has_keys and seat.member and _is_new_learner(seat, memory, at, settings)
+        if seat not in useful and not _follows_erasures(seat) and not is_linking:
             yield Remove(seat.id)
     wanted = _learners_wanted(now, memory, at, settings)
     slow = [seat for seat in useful if _is_slow(seat, memory, at, settings)]
@@ -472,8 +479,18 @@ def _learner_changes(
         elif slow:
             yield Remove(slow[0].id)
     if memory.surplus_since is not None and at - memory.surplus_since >= settings.replace_after_s:
-        for seat in [*slow, *reversed(useful)]:
-            yield Remove(seat.id)
+        yield from (Remove(seat.id) for seat in [*slow, *reversed(useful)] if not seat.has_keys)
+    if len(learners) < settings.learners_max - _PLACES_FOR_HEIRS:
+        yield from (
+            Learn(seat.id, seat.address)
+            for seat in now.seats
+            if seat.vote == "none" and _follows_erasures(seat)
+        )
+
+
+def _follows_erasures(seat: Seat) -> bool:
+    """Rule 6."""
+    return seat.has_keys and seat.member and seat.alive
 
 
 # ---- in words ----------------------------------------------------------------------------------------------------
@@ -543,6 +560,8 @@ def _learner_outlook(seat: Seat, memory: Memory, at: float, settings: AutopilotS
         return f"the learner {seat.id} catches up"
     if not seat.history_complete:
         return f"the learner {seat.id} copies the history"
+    if seat.has_keys and (seat.draining or memory.voters >= settings.voters):
+        return f"the learner {seat.id} has keys of marked data, and follows the log to erase them with the others"
     left = _stable_in(seat, memory, at, settings)
     if left:
         return f"the learner {seat.id} may vote in {left:.0f} s if it stays well"

@@ -96,6 +96,7 @@ class ClusterLens:
 
     def _seat(self, node_id: str, member: Member | None, status: Status) -> Seat:
         facts = self._book.get(node_id)
+        _, told = self._book.last(node_id)
         in_log = node_id in status.voters or node_id in status.learners
         alive = self._gossip.state_of(node_id) in ("alive", "suspect")
         if in_log:
@@ -108,6 +109,7 @@ class ClusterLens:
             alive=alive or node_id == self._node_id,
             draining=member is not None and member.draining,
             history_complete=facts is not None and facts.history_complete and not facts.storage_full,
+            has_keys=told is not None and told.has_keys,
             match=status.match.get(node_id, 0),
             address=member.address if member is not None else "",
             log_address=status.voters.get(node_id, status.learners.get(node_id, "")),

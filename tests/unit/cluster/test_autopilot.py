@@ -362,3 +362,15 @@ def test_who_is_gone_is_forgotten() -> None:
 def test_even_numbers_of_voters_are_refused(voters: int) -> None:
     with pytest.raises(ValueError, match="1, 3, 5 or 7"):
         AutopilotSettings(voters=voters)
+
+
+@pytest.mark.parametrize("draining", [False, True])
+def test_a_living_member_with_keys_on_its_disk_goes_on_learning(draining: bool) -> None:
+    three = (voter("n1"), voter("n2"), voter("n3"))
+    former = standby("n4", has_keys=True, draining=draining)
+    learning = replace(former, vote="learner", match=COMMIT)
+    assert Story().stay(5, *three, former, standby("n5")) == [Learn("n4", "")]
+    assert Story().stay(2, *three, replace(learning, alive=False)) == [], "its link is still to come"
+    assert Story().stay(400, *three, learning) == []
+    assert Story().stay(60, *three, replace(learning, alive=False)) == [Remove("n4")]
+    assert Story().stay(5, *three, replace(learning, member=False)) == [Remove("n4")]
