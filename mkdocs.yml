@@ -21,6 +21,7 @@ nav:
           - Log in with a form, and pass a file on: how-to/files.md
           - Connect a step to a database: how-to/database.md
           - Repeat and schedule: how-to/schedule.md
+          - Hand out a person's data: how-to/hand-out-data.md
           - Test a workflow: how-to/test-a-workflow.md
           - Find out why something waits: how-to/why-it-waits.md
           - Twelve examples: examples.md

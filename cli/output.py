@@ -354,6 +354,9 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
     if execution.workflow_id:
         version = f" version {execution.workflow_version}" if execution.workflow_version else ""
         console.print(f"workflow  {execution.workflow_id}{version}")
+    if isinstance(execution.inputs, dict) and execution.inputs:
+        given = [f"{name} {value_text(value)}" for name, value in execution.inputs.items()]
+        console.print(Text(one_line(f"input     {'  '.join(given)}")))
     if execution.tags:
         tags = " ".join(f"{name}={value}" for name, value in execution.tags.items())
         console.print(f"tags      {tags}")

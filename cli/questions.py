@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from cli.held import told_waits
+from cli.reasons import connected
 from thaiyyal.client import Client, RetrySettings, WhenHeld
 
 T = TypeVar("T")
@@ -28,7 +29,7 @@ def ask(
     """Run one question against the first node that answers. A call that is held goes by `held_options`."""
 
     async def with_client(when_held: WhenHeld) -> T:
-        async with Client(addresses, token=token, retry=retry, when_held=when_held) as client:
+        async with connected(addresses, token=token, retry=retry, when_held=when_held) as client:
             return await question(client)
 
     with told_waits() as when_held:

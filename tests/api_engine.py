@@ -40,7 +40,7 @@ from node.coordinator.engine import (
 )
 from node.coordinator.operations import BreakerView, Operation, QueueDemand, QueueView, Reason, Terminate, Why
 from node.errors import Conflict, NotFound, Overloaded, Problem, RequestInvalid, ThaiyyalError
-from node.features.executions.questions import GetHistory
+from node.features.executions.questions import GetHistory, GetWithInputs, WithInputs
 from node.features.original.questions import NamedClients, SetNamedClient
 from node.features.queues.questions import ForceBreaker, GetDemand, ListBreakers, ListQueues, PauseQueue
 from node.features.steering.questions import Cancel, ExplainExecution, Operate
@@ -88,6 +88,7 @@ class MemoryEngine:
         self.answers: dict[type, Callable[[Any], Any]] = {
             ListExecutions: self._list,
             GetHistory: self._history,
+            GetWithInputs: self._with_inputs,
             ExplainExecution: self._why,
             Cancel: self._cancel,
             Signal: self._signal,
@@ -140,6 +141,12 @@ class MemoryEngine:
                 for answer in answers
             ]
         return answers
+
+    async def _with_inputs(self, asked: GetWithInputs) -> WithInputs:
+        inputs = {request.execution_id: request.inputs for request in self.requests}
+        return WithInputs(
+            await self.get(asked.execution_id, steps=asked.steps), inputs.get(asked.execution_id)
+        )
 
     def _start_one(self, request: StartRequest) -> ExecutionView:
         if request.idempotency_key in self.keys:

@@ -83,6 +83,7 @@ class Execution:
     parent: str | None = None
     usage: Usage | None = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    inputs: Any = None  # where they were asked for
 
     @property
     def is_terminal(self) -> bool:

@@ -67,6 +67,7 @@ from thaiyyal.letters import LetterCalls, SyncLetters
 from thaiyyal.logins import LoginCalls, SyncLogins
 from thaiyyal.logs import StepLine, line_of
 from thaiyyal.marks import MarkCalls, SyncMarks
+from thaiyyal.people import PeopleCalls, SyncPeople
 from thaiyyal.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
 from thaiyyal.signing import signed_fields
 from thaiyyal.starts import (
@@ -131,12 +132,14 @@ class Client:
         ca: str | os.PathLike[str] | None = None,
         retry: RetrySettings | None = None,
         when_held: WhenHeld | None = None,
+        why: str | None = None,
     ) -> None:
         """`token`: without one THAIYYAL_API_TOKEN, the login of `thaiyyal-node login`, or what a node of this machine
         has written for its own user.
         `tenant`: for a token that holds for several. `ca`: a file with the certificate to trust with https://.
-        `when_held`: wait where others have to agree to a call, or go ahead; without it WaitsForAgreement is raised."""
-        self._connection = Connection(addresses, token=token, tenant=tenant, ca=ca, retry=retry)
+        `when_held`: wait where others have to agree to a call, or go ahead; without it WaitsForAgreement is raised.
+        `why`: the reason for which it looks at marked data; it is recorded with each read."""
+        self._connection = Connection(addresses, token=token, tenant=tenant, ca=ca, retry=retry, why=why)
         self._connection.after_hold = HeldCalls(self._connection, when_held or WhenHeld()).answer
         self.cluster = ClusterCalls(self._connection)
         self.access = AccessCalls(self._connection)
@@ -146,6 +149,7 @@ class Client:
         self.values = ValueCalls(self._connection)
         self.drafts = DraftCalls(self._connection)
         self.marks = MarkCalls(self._connection)
+        self.people = PeopleCalls(self._connection)
         self.trials = TrialCalls(self._connection)
         self.schedules = ScheduleCalls(self._connection)
         self.calendars = CalendarCalls(self._connection)
@@ -158,6 +162,11 @@ class Client:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.close()
+
+    @property
+    def owes_reason(self) -> bool:
+        """Whether an answer had a mask that a client with `why` would not get."""
+        return self._connection.owes_reason
 
     async def close(self) -> None:
         """Close all connections."""
@@ -239,9 +248,11 @@ class Client:
             raise ExecutionFailed(execution)
         return execution
 
-    async def get(self, execution_id: str, *, steps: bool = False, wait_s: float = 0.0) -> Execution:
+    async def get(
+        self, execution_id: str, *, steps: bool = False, inputs: bool = False, wait_s: float = 0.0
+    ) -> Execution:
         """The execution now; with `wait_s` at its end or at the end of the wait."""
-        query = {"steps": "1"} if steps else {}
+        query = ({"steps": "1"} if steps else {}) | ({"inputs": "1"} if inputs else {})
         if wait_s > 0:
             query["wait_s"] = f"{min(wait_s, 300.0):.3f}"
         path = f"/v1/executions/{_segment(execution_id)}"
@@ -611,9 +622,12 @@ class SyncClient:
         ca: str | os.PathLike[str] | None = None,
         retry: RetrySettings | None = None,
         when_held: WhenHeld | None = None,
+        why: str | None = None,
     ) -> None:
         """See Client."""
-        self._client = Client(addresses, token=token, tenant=tenant, ca=ca, retry=retry, when_held=when_held)
+        self._client = Client(
+            addresses, token=token, tenant=tenant, ca=ca, retry=retry, when_held=when_held, why=why
+        )
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="thaiyyal-client", daemon=True)
         self._thread.start()
@@ -625,6 +639,7 @@ class SyncClient:
         self.drafts = SyncDrafts(self._client.drafts, self._wait)
         self.marks = SyncMarks(self._client.marks, self._wait)
         self.values = SyncValues(self._client.values, self._wait)
+        self.people = SyncPeople(self._client.people, self._wait)
         self.trials = SyncTrials(self._client.trials, self._wait)
         self.schedules = SyncSchedules(self._client.schedules, self._wait)
         self.calendars = SyncCalendars(self._client.calendars, self._wait)
@@ -637,6 +652,11 @@ class SyncClient:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+
+    @property
+    def owes_reason(self) -> bool:
+        """See Client.owes_reason."""
+        return self._client.owes_reason
 
     def close(self) -> None:
         """Close all connections and end the thread."""
@@ -666,9 +686,11 @@ class SyncClient:
         """See Client.run."""
         return self._wait(self._client.run(workflow, **options))
 
-    def get(self, execution_id: str, *, steps: bool = False, wait_s: float = 0.0) -> Execution:
+    def get(
+        self, execution_id: str, *, steps: bool = False, inputs: bool = False, wait_s: float = 0.0
+    ) -> Execution:
         """See Client.get."""
-        return self._wait(self._client.get(execution_id, steps=steps, wait_s=wait_s))
+        return self._wait(self._client.get(execution_id, steps=steps, inputs=inputs, wait_s=wait_s))
 
     def wait(self, execution_id: str, *, timeout_s: float | None = None) -> Execution:
         """See Client.wait."""

@@ -34,6 +34,7 @@ DEFAULT_ADDRESS: Final = "http://127.0.0.1:7410"
 _answer_bytes_max: Final = 256 * 1024 * 1024
 # A line of an event stream; one event carries ids and texts, no results.
 _event_bytes_max: Final = 4 * 1024 * 1024
+_REASON_NEEDED: Final = b", reason needed]"  # the end of such a mask
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,6 +66,7 @@ class Connection:
         tenant: str | None,
         ca: str | os.PathLike[str] | None,
         retry: RetrySettings | None,
+        why: str | None = None,
     ) -> None:
         """See Client."""
         given = [addresses] if isinstance(addresses, str) else list(addresses)
@@ -72,7 +74,8 @@ class Connection:
             raise ValueError("give at least one address")
         self._retry = retry or RetrySettings()
         self._addresses = Addresses([normal_address(address) for address in given], self._retry.rest_s)
-        self._ways = Ways(token, tenant, ca)
+        self._ways = Ways(token, tenant, ca, why)
+        self.owes_reason = False
         self._session: aiohttp.ClientSession | None = None
         self._window = Window(self._retry.at_once_max)
         self._renewing = asyncio.Lock()
@@ -220,6 +223,7 @@ class Connection:
                 ) as response:
                     content = await _content(response)
                     if response.status < 300:
+                        self.owes_reason |= _REASON_NEEDED in content
                         answer = from_json(content) if content else None
                         if response.status == 202 and _HELD.search(response.headers.get("Location", "")):
                             raise WaitsForAgreement(answer or {})
@@ -272,8 +276,13 @@ class Connection:
         *,
         query: Mapping[str, str] | None = None,
         on_headers: Callable[[Mapping[str, str]], None] | None = None,
+        body: Any = None,
+        key: str = "",
     ) -> AsyncIterator[bytes]:
-        """The body of an answer, part by part. Only its beginning is repeated: a part is never given twice."""
+        """The body of an answer, part by part. Only its beginning is repeated: a part is never given twice.
+
+        With `body` it is a POST, under `key`; that may raise WaitsForAgreement."""
+        headers = {} if body is None else {"Content-Type": "application/json", "Idempotency-Key": key}
         failures = 0
         timeout = aiohttp.ClientTimeout(
             total=None, sock_connect=self._retry.connect_timeout_s, sock_read=self._retry.answer_timeout_s * 2
@@ -283,10 +292,12 @@ class Connection:
             begun = False
             try:
                 way = await self._way(address, path)
-                async with self._open().get(
+                async with self._open().request(
+                    "GET" if body is None else "POST",
                     way.url + path,
                     params=query,
-                    headers=way.headers,
+                    data=None if body is None else _encoded(body),
+                    headers=way.headers | headers,
                     timeout=timeout,
                     ssl=way.ssl,
                     allow_redirects=False,
@@ -295,6 +306,8 @@ class Connection:
                         continue
                     if response.status >= 300:
                         raise _refusal(response, await _content(response))
+                    if response.status == 202:
+                        raise WaitsForAgreement(from_json(await _content(response)))
                     begun = True
                     if on_headers is not None:
                         on_headers(response.headers)
@@ -339,6 +352,7 @@ class Connection:
             is_renewed = response.status == 401 and self._ways.newer(address, way) is not None
             if not is_renewed:
                 async for event in _events_in(response):
+                    self.owes_reason |= _REASON_NEEDED.decode() in repr(event)
                     yield event
         if is_renewed:  # the node was started anew
             async for event in self.events(address, path, query):

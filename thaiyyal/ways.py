@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import ssl
 from typing import NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from thaiyyal.credentials import local_access
 from thaiyyal.kept_logins import Login, login_for
@@ -39,7 +39,9 @@ def _trusting(ca: str | os.PathLike[str]) -> ssl.SSLContext:
 class Ways:
     """The ways to the nodes of one client. A node makes a new local credential at each start, so they are renewed."""
 
-    def __init__(self, token: str | None, tenant: str | None, ca: str | os.PathLike[str] | None) -> None:
+    def __init__(
+        self, token: str | None, tenant: str | None, ca: str | os.PathLike[str] | None, why: str | None = None
+    ) -> None:
         """Without them: the environment's THAIYYAL_API_TOKEN, THAIYYAL_TENANT, THAIYYAL_CA. Raises CaUnreadable.
 
         Without any token: the login that this user has for the node, else what the node has written for its own user.
@@ -49,6 +51,7 @@ class Ways:
         self._tenant = tenant or environment.get("THAIYYAL_TENANT") or None
         ca = ca or environment.get("THAIYYAL_CA") or None
         self._ssl: ssl.SSLContext | bool = True if ca is None else _trusting(ca)
+        self._reason = {"X-Thaiyyal-Reason": quote(why, safe="")} if why else {}
         self._known: dict[str, Way] = {}
 
     def to(self, address: str) -> Way:
@@ -77,6 +80,7 @@ class Ways:
             None if urlsplit(address).path else local_access(address)
         )  # below a path is a proxy, and no node
         headers = {} if self._tenant is None else {"X-Thaiyyal-Tenant": self._tenant}
+        headers |= self._reason
         login = None if self._token else login_for(address)
         if login is not None and login.is_over and local is not None:
             login = None

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from cli import data_people
 from cli.data_marks import mark_command
 from cli.options import Group
 
 SECTION = "Look after security"
 ORDER = 90
 
-command = Group()
+command = Group(commands=data_people.COMMANDS)
 command.add_command(mark_command)

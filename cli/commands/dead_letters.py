@@ -28,6 +28,7 @@ from cli.output import (
     value_text,
 )
 from cli.questions import ask
+from cli.reasons import why_option
 from thaiyyal.client import Client, Execution
 from thaiyyal.letters import DeadLetter, LetterChanges, LetterGroup
 
@@ -75,6 +76,7 @@ command = Group()
 @filter_options
 @click.option("--limit", type=click.IntRange(1, 500), default=20, show_default=True)
 @click.option("--cursor", help="Continue a list; the page before printed it.")
+@why_option
 @node_option
 @json_option
 def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool, **filters: Any) -> None:
@@ -123,6 +125,7 @@ def _step(letter: DeadLetter) -> str:
 @command.command("groups")
 @filter_options
 @click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
+@why_option
 @node_option
 @json_option
 def groups_command(limit: int, addresses: list[str], as_json: bool, **filters: Any) -> None:
@@ -160,6 +163,7 @@ def groups_command(limit: int, addresses: list[str], as_json: bool, **filters: A
 
 @command.command("show")
 @click.argument("letter_id", metavar="ID")
+@why_option
 @node_option
 @json_option
 def show_command(letter_id: str, addresses: list[str], as_json: bool) -> None:
@@ -290,6 +294,7 @@ def purge_command(
 @command.command("export")
 @filter_options
 @click.option("--inputs", is_flag=True, help="With what the steps get.")
+@why_option
 @node_option
 def export_command(inputs: bool, addresses: list[str], **filters: Any) -> None:
     """Print every one that matches as a line of JSON, newest first."""

@@ -30,6 +30,7 @@ from cli.held import held_options
 from cli.options import Command, Duration, Group, Pairs, json_option, node_option, parse_files, parse_pairs
 from cli.output import age_text, note, one_line, out_console, print_execution, print_json, print_table, tell
 from cli.questions import ask
+from cli.reasons import why_option
 from thaiyyal.client import ApiError, Client, Execution
 from thaiyyal.decisions import Approval, Decision, signal_of
 from thaiyyal.files import File
@@ -81,6 +82,7 @@ def form_options(command: Command) -> Command:
 
 @click.group(cls=Group, invoke_without_command=True)
 @click.option("--all", "everything", is_flag=True, help="Calls that were decided, too.")
+@why_option
 @node_option
 @json_option
 @click.pass_context
@@ -158,6 +160,7 @@ def _state(decision: Decision) -> str:
 
 @command.command("show")
 @id_argument
+@why_option
 @node_option
 @json_option
 def show_command(id: str, addresses: list[str], as_json: bool) -> None:

@@ -11,6 +11,7 @@ from cli.files import json_value
 from cli.held import held_options
 from cli.options import json_option, node_option, parse_pairs
 from cli.questions import ask
+from cli.reasons import why_option
 
 SECTION = "Look at executions"
 ORDER = 150
@@ -31,6 +32,7 @@ ORDER = 150
 @reason_option
 @by_option
 @held_options
+@why_option
 @node_option
 @json_option
 def command(

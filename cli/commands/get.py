@@ -11,8 +11,9 @@ from cli import exits
 from cli.options import json_option, node_option
 from cli.output import print_execution, print_json
 from cli.questions import ask
+from cli.reasons import why_option
 from cli.result_files import save_files
-from thaiyyal.client import Client, Execution, WaitTimeout
+from thaiyyal.client import ApiError, Client, Execution, WaitTimeout
 
 SECTION = "Look at executions"
 ORDER = 30
@@ -24,6 +25,7 @@ ORDER = 30
     "--wait", "wait_s", type=click.FloatRange(0), default=0.0, help="Wait so many seconds for its end."
 )
 @click.option("--save", metavar="DIR|FILE", help="Write the files of its result there.")
+@why_option
 @node_option
 @json_option
 def command(execution_id: str, wait_s: float, save: str | None, addresses: list[str], as_json: bool) -> None:
@@ -31,7 +33,12 @@ def command(execution_id: str, wait_s: float, save: str | None, addresses: list[
         if wait_s:
             with suppress(WaitTimeout):
                 await client.wait(execution_id, timeout_s=wait_s)
-        execution = await client.get(execution_id, steps=True)
+        try:
+            execution = await client.get(execution_id, steps=True, inputs=True)
+        except ApiError as error:
+            if error.code != "invalid_query":  # as a node of an earlier release says
+                raise
+            execution = await client.get(execution_id, steps=True)
         return execution, await client.fetch(execution.final_output) if save is not None else None
 
     execution, result = ask(addresses, question)

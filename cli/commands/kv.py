@@ -10,6 +10,7 @@ from cli.hints import again
 from cli.options import Group, json_option, node_option
 from cli.output import json_text, note, print_json, print_table
 from cli.questions import ask
+from cli.reasons import why_option
 from thaiyyal.values import Value
 
 SECTION = "Run workflows"
@@ -20,6 +21,7 @@ command = Group()
 
 @command.command("get")
 @click.argument("key")
+@why_option
 @node_option
 @json_option
 def get_command(key: str, addresses: list[str], as_json: bool) -> None:
@@ -50,6 +52,7 @@ def set_command(key: str, value: str, if_revision: int | None, addresses: list[s
 @click.argument("prefix", default="")
 @click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
 @click.option("--cursor", help="Where the page before ended.")
+@why_option
 @node_option
 @json_option
 def list_command(prefix: str, limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:

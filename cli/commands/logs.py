@@ -13,7 +13,7 @@ from rich.text import Text
 
 from cli.options import json_option, node_option
 from cli.output import note, out_console, print_json_line
-from thaiyyal.client import Client
+from cli.reasons import connected, why_option
 from thaiyyal.logs import StepLine
 
 SECTION = "Look at executions"
@@ -26,12 +26,13 @@ _STYLES = {"stdout": "", "stderr": "yellow", "log": ""}
 @click.argument("execution_id", metavar="ID")
 @click.option("--follow", "-f", is_flag=True, help="Go on as lines come, to the end of the execution.")
 @click.option("--step", metavar="STEP", help="Only lines of this step.")
+@why_option
 @node_option
 @json_option
 def command(execution_id: str, follow: bool, step: str | None, addresses: list[str], as_json: bool) -> None:
     async def work() -> int:
         count = 0
-        async with Client(addresses) as client:
+        async with connected(addresses) as client:
             if follow:
                 async for line in client.follow_logs(execution_id, step=step):
                     _show(line, as_json=as_json)

@@ -29,6 +29,7 @@ from cli.options import (
 from cli.output import StepCount, print_json
 from cli.progress import finish, follow, refusals_of
 from cli.questions import ask
+from cli.reasons import why_option
 from thaiyyal.client import ApiError, Client, Execution, new_idempotency_key
 from thaiyyal.files import File
 
@@ -76,6 +77,7 @@ ORDER = 10
 )
 @click.option("--http-proxy", metavar="URL", help="With --local: a proxy for http steps, or `environment`.")
 @run_options
+@why_option
 @node_option
 @json_option
 def command(

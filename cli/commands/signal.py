@@ -13,6 +13,7 @@ from cli.held import held_options
 from cli.options import json_option, node_option
 from cli.output import note, out_console, print_json, status_text
 from cli.questions import ask
+from cli.reasons import why_option
 
 SECTION = "Look at executions"
 ORDER = 80
@@ -24,6 +25,7 @@ ORDER = 80
 @click.option("--payload", metavar="JSON|@FILE", default="null", help="The value that the step gets.")
 @click.option("--key", metavar="TEXT", help="Under one key the execution takes the signal once.")
 @held_options
+@why_option
 @node_option
 @json_option
 def command(

@@ -17,6 +17,7 @@ from cli.options import Pairs, as_declared, json_option, node_option, parse_pair
 from cli.output import StepCount, note, print_json
 from cli.progress import follow, refuse_unless_completed
 from cli.questions import ask
+from cli.reasons import why_option
 from thaiyyal.client import ApiError, Client
 from thaiyyal.trials import Trial
 
@@ -54,6 +55,7 @@ ORDER = 15
 @click.option("--send", metavar="STEP", multiple=True, help="This step may write, for real.")
 @click.option("--draft-of", metavar="ID", help="With the rights of this workflow, if you may register it.")
 @held_options
+@why_option
 @node_option
 @json_option
 def command(

@@ -12,7 +12,8 @@ import click
 from cli.options import json_option, node_option
 from cli.output import StepCount
 from cli.progress import finish, follow, refuse_unless_completed
-from thaiyyal.client import Client, Execution
+from cli.reasons import connected, why_option
+from thaiyyal.client import Execution
 
 SECTION = "Look at executions"
 ORDER = 40
@@ -20,13 +21,14 @@ ORDER = 40
 
 @click.command()
 @click.argument("execution_id", metavar="ID")
+@why_option
 @node_option
 @json_option
 def command(execution_id: str, addresses: list[str], as_json: bool) -> None:
     count = StepCount()
 
     async def work() -> Execution:
-        async with Client(addresses) as client:
+        async with connected(addresses) as client:
             execution = await client.get(execution_id)
             return await follow(client, execution, count, as_json=as_json, lines=True)
 

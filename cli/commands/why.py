@@ -8,6 +8,7 @@ from cli.hints import with_node
 from cli.options import json_option, node_option
 from cli.output import one_line, out_console, print_json, shown, status_text
 from cli.questions import ask
+from cli.reasons import why_option
 
 SECTION = "Look at executions"
 ORDER = 90
@@ -15,6 +16,7 @@ ORDER = 90
 
 @click.command()
 @click.argument("execution_id", metavar="ID")
+@why_option
 @node_option
 @json_option
 def command(execution_id: str, addresses: list[str], as_json: bool) -> None:

@@ -55,6 +55,9 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         "Not yours to decide",
         "Ask one of those that the detail names; `thaiyyal-node access whoami` (`GET /v1/whoami`) says who you are.",
     ),
+    "reason_needed": Kind(
+        403, "This needs a reason", "Say why, with --why TEXT (header X-Thaiyyal-Reason); it is recorded."
+    ),
     "unauthenticated": Kind(401, "Nobody is logged in", WHAT_TO_DO),
     "login_too_old": Kind(
         401, "This needs a fresh login", "Log in again, with `thaiyyal-node login --fresh`, and repeat it."

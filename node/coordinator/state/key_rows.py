@@ -80,8 +80,8 @@ class Shelf(Protocol):
         """(id, encoded row), in order."""
         ...
 
-    def about(self, subject: bytes) -> list[bytes]:
-        """Ids of the rows that have this digest."""
+    def about(self, subject: bytes, after: bytes = b"", limit: int = 1 << 62) -> list[bytes]:
+        """Ids of the rows that have this digest, in order."""
         ...
 
 
@@ -134,11 +134,12 @@ class KeyRows:
             yield from page
             after = page[-1][0]
 
-    def about(self, subject: bytes) -> list[bytes]:
+    def about(self, subject: bytes, *, after: bytes = b"", limit: int = 1 << 62) -> list[bytes]:
         """Ids of the rows that name the subject with this digest, in order. Digests of two tenants differ."""
         newer = self._flushing | self._changed
-        ids = [id for id in (self.shelf.about(subject) if self.shelf is not None else ()) if id not in newer]
-        return sorted(ids + [id for id, row in newer.items() if row is not None and subject in row.subjects])
+        shelved = self.shelf.about(subject, after, limit + len(newer)) if self.shelf is not None else ()
+        ids = [id for id, row in newer.items() if row is not None and subject in row.subjects and id > after]
+        return sorted(ids + [id for id in shelved if id not in newer])[:limit]
 
     def reached(self, ids: Iterable[bytes]) -> dict[bytes, KeyRow]:
         """These rows, and all that they feed: what has to go for them to be gone."""

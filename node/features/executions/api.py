@@ -8,22 +8,31 @@ from collections.abc import AsyncGenerator
 from typing import Any, Final, get_args
 
 from msgspec import json as msgspec_json
+from msgspec.structs import replace
 
 from node.api.event_streams import event_stream
 from node.api.idempotency import key_as_sent
 from node.api.openapi.schema import ADDITIONS, CURSOR_QUERY, LIMIT_QUERY, TEXT, TIME, Json, query
 from node.api.problems import ApiError, invalid_query, problem_object
 from node.api.questions import ListExecutions
-from node.api.render import event_object, execution_json, execution_reply, page_json, summary_object
+from node.api.render import (
+    event_object,
+    execution_json,
+    execution_reply,
+    page_json,
+    summary_object,
+    value_json,
+)
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.short_ids import execution_id_of
+from node.caller import acting_as
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest, Status
 from node.coordinator.state.levels import LEVEL
 from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
 from node.features.executions.openapi import SCHEMAS as SCHEMAS
-from node.features.executions.questions import GetHistory
+from node.features.executions.questions import GetHistory, GetWithInputs
 from node.features.executions.starts import (
     BatchBody,
     StartBatcher,
@@ -153,6 +162,7 @@ async def start_batch(call: Call) -> AnyReply:
     {200: "Execution"},
     parameters=(
         query("steps", {"enum": ["0", "1"]}, "1 adds the state of each step."),
+        query("inputs", {"enum": ["0", "1"]}, "1 adds its inputs."),
         WAIT_QUERY,
         CONSISTENCY_QUERY,
     ),
@@ -164,10 +174,17 @@ async def get_execution(call: Call) -> AnyReply:
     query = call.query()
     wait_s = query.number("wait_s")
     stale = _is_stale(query)
-    view = await call.node.engine.get(
-        await execution_id_of(call), steps=query.flag("steps"), wait_s=wait_s, stale=stale
-    )
-    return Reply(execution_json(view), headers=_freshness(call, stale))
+    execution_id, steps = await execution_id_of(call), query.flag("steps")
+    if not query.flag("inputs") or call.node.level() < 8:
+        view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
+        return Reply(execution_json(view), headers=_freshness(call, stale))
+    if wait_s:
+        with acting_as(replace(call.caller, wants_masks=True)):  # nothing of this answer is shown
+            await call.node.engine.get(execution_id, wait_s=wait_s, stale=stale)
+    found = await call.ask(GetWithInputs(execution_id, steps), stale=stale)
+    inputs = b"{}" if found.inputs is None else value_json(found.inputs)
+    body = b'%b,"inputs":%b}\n' % (execution_json(found.view).removesuffix(b"}\n"), inputs)
+    return Reply(body, headers=_freshness(call, stale))
 
 
 def _freshness(call: Call, stale: bool) -> bytes:

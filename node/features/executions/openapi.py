@@ -36,6 +36,7 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "type": "object",
                 "description": 'Result by step id. Non-finite numbers are {"$float": "NaN"}.',
             },
+            "inputs": {"description": "With ?inputs=1."},
             "final_output": ANY,
             "error": {"anyOf": [ref("ExecutionError"), {"type": "null"}]},
             "created_at": TIME,
@@ -66,7 +67,7 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "until one does. `waits`: the signals that steps wait for now.",
             },
         },
-        optional=("steps", "usage", "parent", "origin", "started_by", "deduplicated", "signal"),
+        optional=("inputs", "steps", "usage", "parent", "origin", "started_by", "deduplicated", "signal"),
     ),
     "Step": object_of(
         {

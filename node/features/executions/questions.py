@@ -4,11 +4,34 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from node.cluster.questions import Question
-from node.coordinator.engine import ExecutionEvent
+from node.coordinator.engine import ExecutionEvent, ExecutionView
+from node.values.fields import BigValue
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
+
+
+class WithInputs(Struct, frozen=True, array_like=True):
+    """In one answer: so one record tells of all that was seen."""
+
+    view: ExecutionView
+    inputs: BigValue | None
+
+
+class GetWithInputs(Question[WithInputs], frozen=True):
+    """From feature level 8 on. Raises NotFound."""
+
+    method = "engine.inputs"
+    asked_by = "any node"
+    execution_id: str
+    steps: bool = False
+
+    async def answer(self, leader: Coordinator) -> WithInputs:
+        x, _ = await leader.live_or_ended(self.execution_id)
+        return WithInputs(await leader.get(self.execution_id, steps=self.steps, stale=True), x.context)
 
 
 class GetHistory(Question[list[ExecutionEvent]], frozen=True):

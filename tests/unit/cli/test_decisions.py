@@ -177,6 +177,7 @@ def test_times_are_told_as_people_say_them() -> None:
 
 
 NEVER_HELD = """
+data check, data find, data reads,
 access reach,
 access rules show, access rules plan, access why, access grants, access list, access whoami, access header, audit list,
 audit export, autoscale, backup, breakers, calendars list, calendars show, cert list, console, dead-letters list,

@@ -411,6 +411,11 @@ class HistoryReader:
         """See store/audit.py."""
         return audit.read_newest(self._connection, below=below, tenant=tenant, count=count)
 
+    def accepted_at(self, ids: list[str]) -> dict[str, float]:
+        """When those of these executions were accepted that are here."""
+        query = "SELECT id, created_at FROM executions WHERE id IN (SELECT value FROM json_each(?))"
+        return dict(self._connection.execute(query, (json.dumps(ids),)).fetchall())
+
     def payload(self, plan: bytes) -> bytes | None:
         """The canonical definition of a plan that an ended execution used."""
         row = self._connection.execute("SELECT payload FROM plans WHERE hash = ?", (plan,)).fetchone()

@@ -33,9 +33,10 @@ class LiveShelf:
             "SELECT id, row FROM key_rows WHERE id > ? AND id <= ? ORDER BY id LIMIT ?", after, up_to, limit
         )
 
-    def about(self, subject: bytes) -> list[bytes]:
+    def about(self, subject: bytes, after: bytes = b"", limit: int = 1 << 62) -> list[bytes]:
         """See Shelf."""
-        return [id for (id,) in self._read("SELECT id FROM key_subjects WHERE subject = ?", subject)]
+        query = "SELECT id FROM key_subjects WHERE subject = ? AND id > ? ORDER BY id LIMIT ?"
+        return [id for (id,) in self._read(query, subject, after, limit)]
 
     def _read(self, query: str, *values: object) -> list[Any]:
         if self._connection is None:

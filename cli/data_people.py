@@ -1,0 +1,305 @@
+"""`data find`, `export`, `reads` and `check`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import click
+
+from cli import exits
+from cli.held import held_options
+from cli.hints import again
+from cli.options import json_option, node_option
+from cli.output import live_console, note, one_line, print_json, print_table, size_text
+from cli.questions import ask
+from cli.reasons import why_option
+from thaiyyal.client import Client
+from thaiyyal.people import Answer, Progress
+
+_NO_ID: Final = "(a workflow without an id)"
+_APART: Final = {
+    "running": "still running",
+    "shared": "shared with other people",
+    "barred": "kept only because of a hold",
+    "in_backups": "in backups only",
+}
+
+
+@click.command("find")
+@click.argument("subject")
+@click.option("--search", is_flag=True, help="Also go through all unmarked values; this takes time.")
+@click.option(
+    "--list", "as_list", is_flag=True, help="A line for each execution and kept value, oldest first."
+)
+@click.option(
+    "--limit", type=click.IntRange(1, 250), default=100, show_default=True, help="Lines of the list."
+)
+@click.option("--cursor", help="Where the list before ended.")
+@node_option
+@json_option
+def find_command(
+    subject: str,
+    search: bool,
+    as_list: bool,
+    limit: int,
+    cursor: str | None,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Say where a person's data is.
+
+    SUBJECT is a mail address, a number, or whatever else the `subject` of a workflow gives.
+    """
+    found = dict(ask(addresses, lambda client: client.people.find(subject, limit=limit, cursor=cursor)))
+    if not as_json:
+        if as_list or cursor:
+            _print_items(found)
+        else:
+            _print_totals(found["totals"], is_all=search)
+    if search:
+        with _counting(lambda count: f"searched {count} executions") as progress:
+            found["unmarked"] = ask(
+                addresses, lambda client: client.people.search(subject, progress=progress)
+            )
+    if as_json:
+        print_json(found)
+    elif search:
+        _print_unmarked(found["unmarked"])
+
+
+@click.command("export")
+@click.argument("subject", required=False)
+@click.option(
+    "--out", "-o", required=True, type=click.Path(dir_okay=False, path_type=Path), help="The ZIP to write."
+)
+@click.option("--shared", is_flag=True, help="Also values that are about other people too: read them first.")
+@click.option("--workflow", metavar="ID", help="Only executions of this workflow.")
+@click.option(
+    "--as-user", "login", metavar="LOGIN", help="In the place of SUBJECT: this login's audit records."
+)
+@click.option("--force", is_flag=True, help="Replace the file when it is there already.")
+@why_option
+@held_options
+@node_option
+@json_option
+def export_command(
+    subject: str | None,
+    out: Path,
+    shared: bool,
+    workflow: str | None,
+    login: str | None,
+    force: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Write a person's data to a ZIP: index.html to read, data.json for programs."""
+    if (subject is None) == (login is None):
+        raise click.UsageError("choose one: SUBJECT or --as-user LOGIN")
+    if login is not None and (shared or workflow is not None):
+        raise click.UsageError("--shared and --workflow are for a SUBJECT")
+    if out.exists() and not (force and out.is_file()):
+        raise exits.Stop(
+            f"{out} is there already; choose another name, or replace a file with --force", exits.USAGE
+        )
+
+    async def export(client: Client) -> Answer:
+        with _counting(lambda size: f"export: {size_text(size)}") as progress:
+            try:
+                if subject is None:
+                    return await client.people.export_login(login or "", out, progress=progress)
+                return await client.people.export(
+                    subject, out, shared=shared, workflow_id=workflow, progress=progress
+                )
+            except OSError as error:
+                raise exits.Stop(
+                    f"{out} cannot be written: {error.strerror or error}", exits.NOT_OK
+                ) from None
+
+    summary = ask(addresses, export)
+    if as_json:
+        print_json(summary)
+        return
+    counts, totals = summary["counts"], summary.get("totals")
+    _say(
+        f"{out} ({size_text(out.stat().st_size)}): {_amounts(totals) if totals else _some(counts['records'], 'record')}"
+    )
+    if totals is None:
+        if not counts["records"]:
+            note("`thaiyyal-node audit list --who PART` shows how a login is written")
+        return
+    if counts["left_out"]:
+        note(
+            f"left out, since about other people too: {_some(counts['left_out'], 'value')}; --shared hands them out"
+        )
+    elif shared and totals["shared"]:
+        note("it has data of other people: take that out before you pass it on")
+    _note_hidden(totals)
+
+
+@click.command("reads")
+@click.argument("subject")
+@node_option
+@json_option
+def reads_command(subject: str, addresses: list[str], as_json: bool) -> None:
+    """List who has seen a person's data, when and why; newest first."""
+    found = ask(addresses, lambda client: client.people.reads(subject))
+    if as_json:
+        print_json(found)
+        return
+    rows = [
+        (
+            each["at"][:19] + "Z",
+            each["who"],
+            each["id"],
+            _owner(each),
+            ", ".join(each["classes"]),
+            each["why"],
+        )
+        for each in found["reads"]
+    ]
+    if rows:
+        _print_rows(("TIME", "WHO", "ID", "WORKFLOW", "CLASSES", "WHY"), rows)
+    else:
+        note("no read of this person's data is recorded")
+    if found["cut"]:
+        note(f"older reads of {_some(found['cut'], 'execution')}: thaiyyal-node audit list --action readData")
+    _note_hidden(found)
+
+
+@click.command("check")
+@click.argument("workflow", required=False)
+@click.option(
+    "--sample",
+    type=click.IntRange(1, 500),
+    default=50,
+    show_default=True,
+    help="Newest executions of each workflow.",
+)
+@node_option
+@json_option
+def check_command(workflow: str | None, sample: int, addresses: list[str], as_json: bool) -> None:
+    """Look in recent values for personal data that is not marked.
+
+    Mail addresses are known by their form; accounts, cards and national numbers by their check digits. The exit status
+    is 1 when something is found.
+    """
+    found = ask(addresses, lambda client: client.people.check(workflow, sample=sample))
+    if as_json:
+        print_json(found)
+    else:
+        for each in found["places"]:
+            _say(f"{each['kind']} in {_place(each)}")
+            _say(f"  {each['what_to_do']}")
+        note(f"{'looked at' if found['places'] else 'nothing seems personal in'} {_looked_at(found)}")
+        if not found["complete"]:
+            note("the check met its bounds before the end: name one workflow, or take a smaller --sample")
+        _note_hidden(found)
+    if found["places"]:
+        raise click.exceptions.Exit(exits.NOT_OK)
+
+
+COMMANDS: Final = (find_command, export_command, reads_command, check_command)
+
+
+def _print_totals(totals: Answer, *, is_all: bool) -> None:
+    _say(_amounts(totals) + (f"; since {totals['since'][:10]}" if totals["since"] else ""))
+    lines = {
+        "workflows": [
+            f"{each['workflow_id'] or _NO_ID} ({each['executions']})" for each in totals["workflows"]
+        ],
+        "classes": totals["classes"],
+        "sent to": totals["hosts"],
+        "of these": [f"{totals[name]} {text}" for name, text in _APART.items() if totals[name]],
+    }
+    for name, parts in lines.items():
+        if parts:
+            _say(f"{name}: {', '.join(parts)}")
+    _note_hidden(totals)
+    if not (totals["executions"] or totals["kept_values"] or is_all):
+        note("--search also goes through the values that are not marked")
+
+
+def _print_items(found: Answer) -> None:
+    rows = [
+        (
+            each["id"],
+            _owner(each),
+            (each["since"] or "")[:10],
+            ", ".join([each["presence"].replace("_", " "), *filter(each.get, ("shared", "barred"))]),
+            ", ".join(each["classes"]),
+        )
+        for each in found["items"]
+    ]
+    if rows:
+        _print_rows(("ID", "WORKFLOW", "SINCE", "STATE", "CLASSES"), rows)
+    elif found["cursor"] is None:
+        note("nothing marked" if "totals" in found else "no more")
+    if "totals" in found:
+        _note_hidden(found["totals"])
+    if found["cursor"] is not None:
+        note(f"more: {again('--cursor', found['cursor'])}")
+
+
+def _print_unmarked(found: Answer) -> None:
+    for each in found["places"]:
+        _say(f"unmarked: found in {_place(each)}")
+    if not found["places"]:
+        _say(f"unmarked: nothing in {_looked_at(found)}")
+    if found["hidden"]:
+        note(f"not searched: {_some(found['hidden'], 'execution')} that rules hide from you")
+
+
+def _amounts(totals: Answer) -> str:
+    parts = [
+        totals["executions"]
+        and f"{_some(totals['executions'], 'execution')} of {_some(len(totals['workflows']), 'workflow')}",
+        totals["kept_values"] and _some(totals["kept_values"], "kept value"),
+        totals["dead_letters"] and _some(totals["dead_letters"], "dead letter"),
+    ]
+    return ", ".join(filter(None, parts)) or "nothing marked"
+
+
+def _place(found: Answer) -> str:
+    if found["place"] == "kept":
+        keys = found["examples"] + ["…"] * (found["count"] > len(found["examples"]))
+        return _some(found["count"], "kept value") + (f" ({', '.join(keys)})" if found["examples"] else "")
+    return f"{found['workflow_id'] or _NO_ID}, {found['text']} ({_some(found['count'], 'execution')})"
+
+
+def _looked_at(found: Answer) -> str:
+    kept = f" and {_some(found['kept_values'], 'kept value')}" if found["kept_values"] else ""
+    return _some(found["executions"], "execution") + kept
+
+
+def _owner(item: Answer) -> str:
+    return "(kept value)" if item["kind"] == "kept_value" else str(item["workflow_id"])
+
+
+def _note_hidden(found: Answer) -> None:
+    if found["hidden"]:
+        note(f"not included: {found['hidden']} more that rules hide from you")
+
+
+def _some(count: int, thing: str) -> str:
+    return f"{count} {thing}{'' if count == 1 else 's'}"
+
+
+def _say(line: str) -> None:
+    click.echo(one_line(line))
+
+
+def _print_rows(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    print_table(headings, [list(map(one_line, row)) for row in rows], drops=("WORKFLOW",), whole=("ID",))
+
+
+@contextmanager
+def _counting(text: Callable[[int], str]) -> Iterator[Progress | None]:
+    console = live_console(stderr=True)
+    if not console.is_terminal:
+        yield None
+        return
+    with console.status(text(0)) as status:
+        yield lambda count: status.update(text(count))

@@ -1,0 +1,48 @@
+"""`--why`: the reason for which somebody looks at marked data."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any, Final
+
+import click
+
+from cli.options import Command
+from cli.output import note
+from thaiyyal.client import Client
+
+_WHY: Final = "cli.reasons.why"
+"""Of the context; None: the command has the option, and it is not given."""
+_HINTED: Final = "cli.reasons.hinted"
+
+
+def why_option(command: Command) -> Command:
+    """For every command that shows values. `connected` goes by it."""
+    return click.option(
+        "--why",
+        metavar="TEXT",
+        expose_value=False,
+        callback=_keep,
+        help="Why you look at marked data; it is recorded, and some classes open only with it.",
+    )(command)
+
+
+def _keep(context: click.Context, parameter: click.Parameter, reason: str | None) -> None:
+    if reason is not None and (not reason.strip() or reason.startswith("--")):
+        raise click.BadParameter('give a reason, such as --why "ticket 4711"')
+    context.meta[_WHY] = reason or context.meta.get(_WHY)
+
+
+@asynccontextmanager
+async def connected(addresses: list[str], **options: Any) -> AsyncIterator[Client]:
+    """A client with the reason of the present command. Where one is missed, the command's last line says so."""
+    context = click.get_current_context(silent=True)
+    meta = {} if context is None else context.meta
+    async with Client(addresses, why=meta.get(_WHY), **options) as client:
+        yield client
+    if context is not None and client.owes_reason and meta.get(_WHY, "") is None and _HINTED not in meta:
+        meta[_HINTED] = True
+        context.call_on_close(
+            lambda: note('values with "reason needed" are shown with --why TEXT, which is recorded')
+        )

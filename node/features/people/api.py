@@ -1,0 +1,262 @@
+"""/v1/data: find a person's data, hand it out, see who has read it, and look for what nobody has marked.
+
+All are POSTs: a subject is in no address, and so in no log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+from msgspec.structs import asdict, replace
+
+from node.api.bodies import ShortText
+from node.api.problems import invalid_value, problem_object
+from node.api.render import time_text
+from node.api.replies import AnyReply, Reply, StreamReply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.caller import acting_as
+from node.coordinator.leader.unlocking import Read
+from node.errors import Conflict, Overloaded, ThaiyyalError
+from node.features.people import unmarked
+from node.features.people.archive import Archive
+from node.features.people.document import Document, Parts
+from node.features.people.export import PersonExport, Wanted, login_parts
+from node.features.people.forms import finder_of
+from node.features.people.questions import GetReads, GetRecords, reads_max
+from node.features.people.reading import Reading, Totals, trace_object, where_object
+from node.features.people.schemas import SCHEMAS as SCHEMAS
+from node.rights.judge import TENANT
+from node.rights.permissions import Permission, permits
+from node.values.subjects import SubjectInvalid
+from thaiyyal.people import STOPPED
+
+log = logging.getLogger(__name__)
+
+TAG: Final = "people"
+TAG_ABOUT: Final = "A person's data: where it is, who has seen it, a copy to hand out"
+
+scans_max: Final = 4
+"""Exports, searches and checks at once on a node: each may have a payload in memory, some times over."""
+_LAST_WORDS_S: Final = 0.5
+"""Clients drop what they have not read when a connection breaks."""
+_READ_ROWS: Final = 100
+_PROBLEMS: Final = (400, 408, 409, 413, 415, 429, 503)
+
+Subject = Annotated[str, Meta(description="A mail address, a number or another name of the person.")]
+RowCursor = Annotated[str, Meta(pattern=r"^[0-9a-f]{42}$(?!\n)")]
+
+
+class FindPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/find`. A page has about `limit` items."""
+
+    subject: Subject
+    limit: Annotated[int, Meta(ge=1, le=500)] = 100
+    cursor: RowCursor | None = None
+
+
+class PersonReadsBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/reads`."""
+
+    subject: Subject
+    cursor: RowCursor | None = None
+
+
+class SearchPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/search`."""
+
+    subject: Subject
+    cursor: Annotated[str, Meta(max_length=2000)] | None = None
+
+
+class ExportPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/export`: of a `subject`, or what the audit log has of a `login`. `shared`: also values that are
+    about other people too. `workflow_id`: only of this one; "": kept values, and workflows without an id."""
+
+    subject: Subject | None = None
+    login: Annotated[str, Meta(min_length=1, max_length=400)] | None = None
+    shared: bool = False
+    workflow_id: Annotated[str, Meta(max_length=300)] | None = None
+
+
+class CheckDataBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/check`. `sample`: so many of the newest executions of each workflow."""
+
+    workflow_id: ShortText | None = None
+    sample: Annotated[int, Meta(ge=1, le=500)] = 50
+
+
+def _looks(path: str, name: str, answer: str, body: type[Struct]) -> Route:
+    """A route that tells no values: nobody has to agree to it."""
+    return Route(
+        f"POST /v1/data/{path}",
+        name,
+        Permission.DATA,
+        {200: answer},
+        body=body,
+        problems=_PROBLEMS,
+        is_dry_run=True,
+        is_told=True,
+    )
+
+
+@_looks("find", "findPerson", "PersonFound", FindPersonBody)
+async def find(call: Call) -> AnyReply:
+    """The executions and kept values that are marked as a person's, oldest first; the first page has the totals.
+
+    An execution whose sub-workflows are on several pages may be on each of them.
+    """
+    fields, reading = await call.read(FindPersonBody), await _reading(call)
+    digest = reading.digest(fields.subject)
+    page = await reading.page(digest, bytes.fromhex(fields.cursor or ""), fields.limit)
+    answer: dict[str, Any] = {}
+    if fields.cursor is None:
+        totals = Totals()
+        async for traces in reading.traces(digest, page):
+            totals.add(traces)
+        answer["totals"] = totals.as_object()
+    items = [trace_object(each) for each in page.items if not each.is_hidden]
+    return Reply(as_json(answer | {"items": items, "cursor": page.after and page.after.hex()}))
+
+
+@_looks("reads", "listPersonReads", "PersonReads", PersonReadsBody)
+async def reads(call: Call) -> AnyReply:
+    """Who has seen a person's data. A page has the reads of some executions, or none: go on while there is a cursor."""
+    fields, reading = await call.read(PersonReadsBody), await _reading(call)
+    page = await reading.page(reading.digest(fields.subject), bytes.fromhex(fields.cursor or ""), _READ_ROWS)
+    traces = [each for each in page.items if not each.is_hidden]
+    found: list[list[Read]] = []
+    while len(found) < len(traces):
+        more = await call.ask(GetReads([each.row for each in traces[len(found) :]]))
+        found += more
+    told = [
+        asdict(read) | where_object(trace) | {"at": time_text(read.at)}
+        for trace, each in zip(traces, found, strict=True)
+        for read in each[:reads_max]
+    ]
+    counts = {"hidden": len(page.items) - len(traces), "cut": sum(len(each) > reads_max for each in found)}
+    return Reply(as_json({"reads": told, **counts, "cursor": page.after and page.after.hex()}))
+
+
+@_looks("search", "searchPerson", "PersonSearched", SearchPersonBody)
+async def search(call: Call) -> AnyReply:
+    """Where a subject stands in unmarked values. Each page looks at a part of them: go on while there is a cursor."""
+    fields = await call.read(SearchPersonBody)
+    try:
+        is_in = finder_of(fields.subject)
+    except SubjectInvalid as error:
+        raise invalid_value("subject", str(error)) from None
+    with call.server.own(_Scans).one():
+        return Reply(as_json(await unmarked.search(await _reading(call), is_in, fields.cursor)))
+
+
+@_looks("check", "checkData", "DataChecked", CheckDataBody)
+async def check(call: Call) -> AnyReply:
+    """Unmarked places where recent values look like mail addresses, accounts, cards or national numbers."""
+    fields = await call.read(CheckDataBody)
+    with call.server.own(_Scans).one():
+        return Reply(as_json(await unmarked.check(await _reading(call), fields.workflow_id, fields.sample)))
+
+
+@Route(
+    "POST /v1/data/export",
+    "exportPerson",
+    Permission.DATA,
+    {200: ""},
+    body=ExportPersonBody,
+    problems=_PROBLEMS,
+    content="application/zip",
+    is_secret=True,
+    has_secret_body=True,
+    is_told=True,
+)
+async def export(call: Call) -> AnyReply:
+    """A person's data as a ZIP: index.html to read, data.json with its schema.json, files and big values.
+
+    One that cannot be finished breaks off, and has no directory.
+    """
+    fields, reading = await call.read(ExportPersonBody), await _reading(call)
+    head: dict[str, Any] = {"made_at": time_text(time.time())}
+    write: Callable[[Document], Parts]
+    if fields.subject is not None and fields.login is None:
+        person = PersonExport(
+            reading, Wanted(reading.digest(fields.subject), fields.shared, fields.workflow_id)
+        )
+        await person.check()
+        head |= {"subject": fields.subject, "workflow_id": fields.workflow_id}
+        write = person.parts
+    elif fields.login is not None and fields == ExportPersonBody(login=fields.login):
+        await call.check(Permission.AUDIT, TENANT)
+        is_everywhere = call.caller.everywhere and permits(call.caller, Permission.AUDIT)
+        question = GetRecords(fields.login, None if is_everywhere else call.caller.tenant)
+        head["login"] = fields.login
+        write = partial(login_parts, reading, question, await call.ask(question))
+    else:
+        raise invalid_value("subject", "give a subject, or a login and nothing else")
+    parts = _stream(call, head, write)
+    await anext(parts)
+    headers = b'Content-Disposition: attachment; filename="export.zip"\r\n'
+    reply = StreamReply(parts, content_type="application/zip", headers=headers)
+    if (
+        call.caller.carries
+    ):  # the server bounds only what needs no agreement; `Opening` still asks for each value
+        stall_s = call.node.settings.stall_timeout_s
+        reply.bound(lambda: asyncio.sleep(0, result=True), every_s=stall_s, stall_timeout_s=stall_s)
+    return reply
+
+
+async def _stream(
+    call: Call, head: dict[str, Any], write: Callable[[Document], Parts]
+) -> AsyncIterator[bytes]:
+    """Its first part is empty: what goes wrong before that is told by a status."""
+    caller = replace(call.caller, wants_masks=False, carries=0)  # this answer is kept nowhere
+    with call.server.own(_Scans).one(), closing(Archive(call.node.payloads.spool)) as archive:
+        yield b""
+        parts = write(Document(archive, head))
+        try:
+            while True:
+                with acting_as(caller):
+                    part = await anext(parts, None)
+                if part is None:
+                    return
+                if part:
+                    yield part
+        except ThaiyyalError as error:
+            log.warning(
+                "an export was stopped", extra={"event": "people.export_stopped", "error": error.message}
+            )
+            yield STOPPED + as_json(problem_object(error))
+            await asyncio.sleep(_LAST_WORDS_S)
+            raise ConnectionResetError("the export was stopped") from error
+
+
+async def _reading(call: Call) -> Reading:
+    call.query()
+    if call.node.level() < 8:
+        raise Conflict("this needs feature level 8 of the cluster: upgrade all nodes first")
+    return await Reading.of(call.node, call.caller.tenant)
+
+
+class _Scans:
+    """Those that are under way."""
+
+    def __init__(self) -> None:
+        self._count = 0
+
+    @contextmanager
+    def one(self) -> Iterator[None]:
+        if self._count >= scans_max:
+            text = f"{scans_max} exports, searches or checks are under way on this node (limit: scans_max)"
+            raise Overloaded(text, limit="scans_max", retry_after_s=5.0)
+        self._count += 1
+        try:
+            yield
+        finally:
+            self._count -= 1

@@ -1,0 +1,129 @@
+"""A ZIP as a stream. Its directory comes last, so one that breaks off is no archive."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import os
+import shutil
+import tempfile
+import time
+import zipfile
+import zlib
+from collections.abc import AsyncIterator, Iterable, Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+
+from node.errors import StorageFull, TooLarge
+
+export_bytes_max: Final = 10 * 1000**3
+"""Unpacked."""
+export_files_max: Final = 500_000
+"""The directory is in memory: some 500 bytes for each."""
+_FREE_BYTES_MIN: Final = 512 * 1024 * 1024  # an export must not take the last room of a voter
+_CHUNK: Final = 256 * 1024
+
+
+def chunks_of(content: bytes) -> Iterator[bytes]:
+    """In pieces that are packed in a moment."""
+    return (content[at : at + _CHUNK] for at in range(0, len(content), _CHUNK))
+
+
+class _Outlet(io.RawIOBase):
+    """What was written since it was last taken."""
+
+    def __init__(self) -> None:
+        self._written = bytearray()
+
+    def write(self, content: Any) -> int:
+        self._written += content
+        return len(content)
+
+    def flush(self) -> None:
+        """Nothing waits for it, also when an archive that broke off is collected."""
+
+    def take(self) -> bytes:
+        written, self._written = self._written, bytearray()
+        return bytes(written)
+
+
+class Archive:
+    """Files go out one after the other. One more grows beside them until the end: past some megabytes on the disk,
+    without a name, and under a key that only this object has."""
+
+    def __init__(self, spool: Path) -> None:
+        self._outlet = _Outlet()
+        self._zip = zipfile.ZipFile(self._outlet, "w")
+        self._size = 0
+        self._spool = spool
+        self._beside = tempfile.SpooledTemporaryFile(16 * _CHUNK, dir=str(spool))  # noqa: SIM115 - see `close`
+        self._waiting = bytearray()
+        self._cipher = Cipher(algorithms.AES(os.urandom(32)), modes.CTR(bytes(16)))
+        self._sealing = self._cipher.encryptor()
+        self._lengths: list[int] = []
+
+    def close(self) -> None:
+        """Let go of the disk."""
+        self._beside.close()
+
+    async def add(self, name: str, chunks: Iterable[bytes], *, is_huge: bool = False) -> AsyncIterator[bytes]:
+        """The bytes of one more file, whose chunks are made in a thread. Raises TooLarge."""
+        if len(self._zip.filelist) >= export_files_max:
+            raise TooLarge(f"the export has more than {export_files_max} files (limit: export_files_max)")
+        steps = self._packed(name, chunks, is_huge)
+        while (part := await asyncio.to_thread(next, steps, None)) is not None:
+            yield part
+
+    def _packed(self, name: str, chunks: Iterable[bytes], is_huge: bool) -> Iterator[bytes]:
+        entry = zipfile.ZipInfo(name, time.gmtime()[:6])
+        entry.compress_type = zipfile.ZIP_DEFLATED
+        with self._zip.open(entry, "w", force_zip64=is_huge) as file:
+            for chunk in chunks:
+                self._count(len(chunk))
+                file.write(chunk)
+                yield self._outlet.take()
+
+    async def write_beside(self, content: bytes) -> None:
+        """More of the file that grows. Raises TooLarge, StorageFull."""
+        self._count(len(content))
+        self._waiting += content
+        if len(self._waiting) >= _CHUNK:
+            await asyncio.to_thread(self._put_by)
+
+    def _put_by(self) -> None:
+        sealed = self._sealing.update(zlib.compress(self._waiting, 1))
+        self._waiting.clear()
+        try:
+            if self._beside.tell() > 16 * _CHUNK and shutil.disk_usage(self._spool).free < _FREE_BYTES_MIN:
+                raise StorageFull("the disk of this node is too full for the export; ask another node")
+            self._lengths.append(self._beside.write(sealed))
+        except OSError as error:
+            raise StorageFull(f"the export cannot be put together on this node: {error.strerror}") from None
+
+    def add_beside(self, name: str) -> AsyncIterator[bytes]:
+        """As `add`, of the file that has grown."""
+        return self.add(name, self._taken_back(), is_huge=self._size > zipfile.ZIP64_LIMIT // 2)
+
+    def _taken_back(self) -> Iterator[bytes]:
+        self._put_by()
+        self._beside.seek(0)
+        opening = self._cipher.decryptor()
+        for length in self._lengths:
+            chunk = zlib.decompress(opening.update(self._beside.read(length)))
+            self._size -= len(chunk)  # it is counted again
+            yield chunk
+
+    async def end(self) -> bytes:
+        """What makes it whole."""
+        await asyncio.to_thread(self._zip.close)
+        return self._outlet.take()
+
+    def _count(self, size: int) -> None:
+        self._size += size
+        if self._size > export_bytes_max:
+            raise TooLarge(
+                f"the export has more than {export_bytes_max} bytes (limit: export_bytes_max); "
+                "export one workflow at a time, with --workflow"
+            )

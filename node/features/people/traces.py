@@ -1,0 +1,165 @@
+"""From the digest of a subject to where its data is, by the rows of keys alone. Nothing is opened."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final, Literal
+
+from msgspec import Struct
+
+from node.coordinator.leader.rights import workflow_of
+from node.coordinator.state.key_rows import LAST, KeyRow, KeyRows, execution_of
+from node.errors import Unavailable
+from node.features.people.holdings import kept_values
+from node.rights.judge import TENANT
+from node.rights.permissions import Permission
+from node.values.fields import Plain
+from node.values.marked import ROW_BYTES
+from node.values.subjects import digests_in
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+rows_at_once_max: Final = 250
+"""Of one question: some 5 ms of the leader's loop."""
+
+Whose = Literal["own", "shared", "other"]
+Presence = Literal["live", "ended", "in_backups"]
+
+
+class Trace(Struct, array_like=True, gc=False):
+    """An execution or a kept value with data of the person. Of a hidden one only the row is told."""
+
+    row: Plain
+    is_hidden: bool = False
+    execution: str = ""
+    kept: str = ""
+    workflow: str = ""
+    presence: Presence = "in_backups"
+    since: float = 0.0  # of what is in backups only: its end
+    classes: dict[str, float] = {}  # -> until when it is kept; 0: no time is set, or none runs yet
+    erased: dict[str, int] = {}
+    hosts: tuple[str, ...] = ()
+    letters: int = 0
+    is_shared: bool = False
+    is_barred: bool = False
+
+
+class Traces(Struct, frozen=True, array_like=True):
+    """`after` asks for what follows; None: nothing does. What several rows feed may be on several pages."""
+
+    items: list[Trace]
+    after: Plain | None
+
+
+def whose(rows: KeyRows, id: bytes, digest: bytes) -> Whose:
+    """To the person with this digest.
+
+    What only has the person's item or sub-workflow in it may have anybody else too. And items and sub-workflows have
+    the subjects of what is around them: those of a batch are not its sender's own.
+    """
+    row = rows.get(id)
+    if row is None:
+        return "other"
+    if digest not in digests_in(row.subjects):
+        is_batch = len(id) == ROW_BYTES and bool(row.inner)  # which names only some of its people
+        return "shared" if is_batch or digest in digests_in(row.inner) else "other"
+    around = [row]
+    for each in around:
+        if digest in digests_in(each.subjects):
+            if each.is_shared:
+                return "shared"
+            around += filter(None, map(rows.get, each.feeds))
+    return "own"
+
+
+def may_read(leader: Coordinator, workflow_id: str | None) -> bool:
+    """May the caller read the executions of a workflow? None: kept values."""
+    return leader.rights.may(Permission.READ, TENANT if workflow_id is None else workflow_of(workflow_id))
+
+
+async def traces_of(leader: Coordinator, tenant: str, digest: bytes, after: bytes, limit: int) -> Traces:
+    """What up to `limit` rows behind `after` lead to, oldest first. Raises Unavailable."""
+    rows, limit = leader.state.key_rows, min(limit, rows_at_once_max)
+    ids = rows.about(digest, after=after, limit=limit)
+    named = {id[:ROW_BYTES] for id in ids}
+    traces: dict[bytes, Trace] = {}
+    left, seen = ids[::-1], set[bytes]()
+    while left:  # as `KeyRows.reached`, in turns: a batch may feed any number of sub-workflows
+        id = left.pop()
+        row = rows.get(id) if id not in seen else None
+        owner = row if row is None or len(id) == ROW_BYTES else rows.owner(id)
+        if row is None or owner is None or row.tenant != tenant:
+            continue
+        base, is_named = id[:ROW_BYTES], digest in digests_in(row.subjects)
+        if is_named and base not in named:  # it is on another page
+            continue
+        seen.add(id)
+        left += rows.fed_by(id, row)
+        trace = traces[base] = traces.get(base) or _trace(leader, base, owner, digest)
+        if is_named and not trace.is_hidden:
+            trace.is_barred |= row.is_barred
+            trace.classes |= _times(leader, owner, tuple(row.parts))
+        if len(seen) % rows_at_once_max == 0:
+            await asyncio.sleep(0)
+    await _look_in_history(leader, [each for each in traces.values() if each.execution])
+    return Traces([traces[id] for id in sorted(traces)], _behind(ids[-1]) if len(ids) == limit else None)
+
+
+def _behind(id: bytes) -> bytes:
+    """Where the rows of its execution end."""
+    return id[:ROW_BYTES] + LAST[ROW_BYTES:]
+
+
+def _trace(leader: Coordinator, id: bytes, row: KeyRow, digest: bytes) -> Trace:
+    if not may_read(leader, None if row.kept else row.workflow):
+        return Trace(id, is_hidden=True)
+    state = leader.state
+    trace = Trace(
+        id,
+        execution=execution_of(id, row),
+        kept=row.kept,
+        workflow=row.workflow,
+        since=row.ended,
+        classes=_times(leader, row, row.classes),
+        erased=row.erased,
+        hosts=row.hosts,
+        is_shared=whose(state.key_rows, id, digest) != "own",
+    )
+    if row.kept:
+        if row.users and (entry := kept_values(state).get((row.tenant, row.kept))) is not None:
+            trace.presence, trace.since = "live", entry.changed_at
+    elif (x := state.executions.get(trace.execution)) is not None:
+        trace.presence, trace.since = "live", x.created_at
+        trace.letters = sum(1 for _ in state.deadletters.of_execution(x.id))
+    elif (ended := leader.stores.ended_in_memory(trace.execution)) is not None:
+        trace.presence, trace.since = "ended", ended.execution.created_at
+    return trace
+
+
+def _times(leader: Coordinator, row: KeyRow, names: tuple[str, ...]) -> dict[str, float]:
+    times = dict.fromkeys(names, 0.0)
+    for name in () if row.users else names:
+        known = leader.state.classes.named(row.tenant, name)
+        if known is not None and known.keep_s is not None:
+            times[name] = row.ended + known.keep_s
+    return times
+
+
+async def _look_in_history(leader: Coordinator, traces: list[Trace]) -> None:
+    missing = [each for each in traces if each.presence == "in_backups"]
+    if not missing:
+        return
+    ids = [each.execution for each in missing]
+    found = await leader.stores.read_history(lambda history: history.accepted_at(ids))
+    for trace in missing:
+        if trace.execution in found:
+            trace.presence, trace.since = "ended", found[trace.execution]
+        else:
+            check_history(leader)
+
+
+def check_history(leader: Coordinator) -> None:
+    """Raises Unavailable where an answer would lack executions without saying so."""
+    if not leader.history_complete:
+        raise Unavailable("the leader copies the history from another node; ask again in a moment")

@@ -1,0 +1,12 @@
+"""For `--load`: bounds so small that a handful of executions fills several pages of everything."""
+
+from __future__ import annotations
+
+from node.features.people import archive, document, export, questions, traces, unmarked
+
+vars(traces).update(rows_at_once_max=4)
+vars(questions).update(answer_bytes_max=2000, _RECORDS_AT_ONCE=10)
+vars(unmarked).update(search_s_max=0.0)
+vars(export).update(opened_bytes_max=10_000)
+vars(document).update(page_chars_max=1500)
+vars(archive).update(export_bytes_max=1_000_000, _CHUNK=1000)

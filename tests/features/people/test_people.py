@@ -1,0 +1,354 @@
+"""Find, export, reads and check on a real node, which also seals what is not marked."""
+
+from __future__ import annotations
+
+import json
+import os
+import zipfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from jsonschema import Draft202012Validator, FormatChecker
+
+from cli.main import main
+from node.identity.master_keys import new_key_text
+from tests.cluster_process import eventually
+from tests.node_process import NodeProcess, node
+from tests.process.test_sealing import edge, step
+from thaiyyal import File, SyncClient
+from thaiyyal.client import ApiError, WaitsForAgreement
+
+ANN, BOB = "ann@example.org", "bob@example.org"
+IBAN = "DE89370400440532013000"
+SCAN = os.urandom(50_000)
+EMAIL = {"email": {"type": "string", "class": "personal"}}
+OF_EMAIL = {"subject": ["inputs.email"], "inputs": EMAIL}
+WORKFLOWS: dict[str, dict[str, Any]] = {
+    "refund": {
+        "subject": ["inputs.email"],
+        "inputs": EMAIL
+        | {
+            "iban": {"type": "string", "class": "payment"},
+            "scan": {"type": "bytes", "class": "personal"},
+            "rows": {"type": "array", "class": "personal"},
+            "note": {"type": "string"},
+        },
+        "nodes": [step("mail", "prints", to="{{ inputs.email }}")],
+    },
+    "claim": OF_EMAIL
+    | {
+        "nodes": [
+            step("boss", "approval", title="Pay {{ inputs.email }}?", show={"Who": "{{ inputs.email }}"}),
+            step(
+                "pay",
+                "always_fails",
+                {"on_exhausted": "dead_letter", "retry": {"max_attempts": 1}},
+                message="no {{ inputs.email }}",
+            ),
+            step("later", "wait_signal", name="paid"),
+        ],
+        "edges": [edge("pay", "later")],
+    },
+    "letters": {
+        "subject": ["inputs.sender"],
+        "inputs": {"people": {"type": "array", "class": "personal"}, "sender": {"type": "string"}},
+        "nodes": [
+            step("each", "for_each", items="{{ inputs.people }}", subject="item.email"),
+            step("mail", "prints", to="{{ item.name }}"),
+        ],
+        "edges": [edge("each", "mail", "item")],
+    },
+    "big": {
+        "subject": ["inputs.email"],
+        "inputs": EMAIL | {"text": {"type": "string"}},
+        "nodes": [step("one", "expression", expression="1")],
+    },
+    "notes": {"nodes": [step("note", "expression", expression="inputs.text")]},
+}
+PEOPLE = [{"email": ANN, "name": "Ann Ash"}, {"email": BOB, "name": "Bob Birch"}]
+
+Command = Callable[..., tuple[int, str, str]]
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    folder = tmp_path_factory.mktemp("people")
+    (folder / "key").write_text(new_key_text(os.urandom(32)))
+    loads = ("--load", "tests.process.level2_steps", "--load", "tests.features.people.steps")
+    small = ("--load", "tests.features.people.small_bounds")
+    sealing = ("--encrypt-payloads", "--master-key-file", str(folder / "key"))
+    with node(folder / "n", "--slots", "1", *loads, *small, *sealing) as process:
+        yield process
+
+
+@pytest.fixture(scope="module")
+def client(running: NodeProcess) -> Iterator[SyncClient]:
+    with running.client() as client:
+        for name, workflow in WORKFLOWS.items():
+            client.register_workflow({"language": 2, "edges": [], **workflow}, workflow_id=name)
+        for text in (f"call {ANN.upper()}", f"{IBAN} {'. ' * 40_000}{ANN}", f"jo{ANN}"):
+            client.run(workflow_id="notes", inputs={"text": text}, tags={"for": text[:30]})
+        client.values.put("last", {"to": ANN})
+        yield client
+
+
+@pytest.fixture(scope="module")
+def ids(client: SyncClient) -> dict[str, str]:
+    """Of Ann's executions, by workflow."""
+    scan = File(SCAN, name="../scan.html", type="text/html")
+    rows = [{"n": n, "text": "x" * 50} for n in range(1000)]
+    inputs = {"email": ANN, "iban": IBAN, "scan": scan, "rows": rows, "note": "<script>alert(1)</script>"}
+    found = {
+        "refund": client.run(workflow_id="refund", inputs=inputs).id,
+        "claim": client.start(workflow_id="claim", inputs={"email": ANN}).id,
+        "letters": client.run(workflow_id="letters", inputs={"people": PEOPLE, "sender": "shop"}).id,
+    }
+    client.run(workflow_id="refund", inputs={"email": BOB})
+    client.signal(found["claim"], "paid", {"sum": 40})
+    eventually(lambda: len(client.logs(found["letters"])) == 2, timeout_s=30, what="the lines have come")
+    eventually(
+        lambda: client.people.find(ANN)["totals"]["dead_letters"],
+        timeout_s=30,
+        what="the claim is a dead letter",
+    )
+    return found
+
+
+@pytest.fixture
+def command(running: NodeProcess, client: SyncClient, capsys: pytest.CaptureFixture[str]) -> Command:
+    def run(*arguments: object) -> tuple[int, str, str]:
+        with pytest.raises(SystemExit) as ended:
+            main([*map(str, arguments), "--node", running.address])
+        return int(ended.value.code or 0), *capsys.readouterr()
+
+    return run
+
+
+@pytest.fixture
+def clerk(running: NodeProcess, client: SyncClient) -> Iterator[Callable[[str], SyncClient]]:
+    """An admin who is forbidden something, by the rest of a rule."""
+    with SyncClient(running.address, token=client.access.create_token("clerk", role="admin").text) as other:
+
+        def under(rule: str) -> SyncClient:
+            client.access.put_rules(f'@id("clerk") {rule} when {{ principal is Token }};')
+            return other
+
+        yield under
+    with SyncClient(running.address, token=client.access.recover().text) as unbound:  # nobody has to agree
+        unbound.access.put_rules("")
+
+
+def unpacked(path: Path) -> tuple[Any, dict[str, bytes]]:
+    """data.json, which fits the schema beside it; and all files."""
+    with zipfile.ZipFile(path) as archive:
+        files = {name: archive.read(name) for name in archive.namelist()}
+    schema, data = json.loads(files["schema.json"]), json.loads(files["data.json"])
+    Draft202012Validator.check_schema(schema)
+    Draft202012Validator(schema, format_checker=FormatChecker()).validate(data)
+    return data, files
+
+
+def values_of(data: Any, id: str) -> dict[tuple[str, str], Any]:
+    [entry] = [each for each in data["entries"] if each["id"] == id]
+    return {(each["place"], each["name"]): each["value"] for each in entry["values"]}
+
+
+def test_find_tells_what_is_marked_as_a_persons(command: Command, ids: dict[str, str]) -> None:
+    lines = command("data", "find", " Ann@Example.org")[1].splitlines()
+    assert lines[0].startswith("3 executions of 3 workflows, 1 dead letter; since 20")
+    assert lines[1:] == [
+        "workflows: refund (1), claim (1), letters (1)",
+        "classes: payment, personal",
+        "of these: 1 still running, 1 shared with other people",
+    ]
+    assert command("data", "find", "nobody")[1] == "nothing marked\n"
+    assert "a subject is empty" in command("data", "find", " ")[2]
+
+
+def test_pages_of_any_size_give_the_same(client: SyncClient, ids: dict[str, str]) -> None:
+    whole, page = client.people.find(ANN), client.people.find(ANN, limit=1)
+    assert page["totals"] == whole["totals"]
+    items = page["items"]
+    assert len(items) == 1
+    while page["cursor"]:
+        page = client.people.find(ANN, limit=1, cursor=page["cursor"])
+        items += page["items"]
+    assert items == whole["items"]
+
+
+def test_a_search_tells_unmarked_places_only(command: Command, ids: dict[str, str]) -> None:
+    assert [
+        line for line in command("data", "find", ANN, "--search")[1].splitlines() if "unmarked" in line
+    ] == [
+        "unmarked: found in 1 kept value (last)",
+        'unmarked: found in notes, input "text" (2 executions)',
+        'unmarked: found in notes, result of step "note" (2 executions)',
+        'unmarked: found in notes, tag "for" (1 execution)',
+    ]
+
+
+def test_a_check_tells_what_to_mark_and_no_value(command: Command) -> None:
+    status, out, _ = command("data", "check")
+    assert status == 1
+    assert 'IBAN in notes, input "text" (1 execution)\n  give the input "class": "payment"' in out
+    assert "mail address in 1 kept value (last)" in out
+    assert [each for each in (ANN, IBAN, "refund") if each in command("data", "check", "--json")[1]] == []
+    assert command("data", "check", "refund")[:2] == (0, "")
+
+
+def test_an_export_fits_its_schema_and_has_all_that_find_counts(
+    client: SyncClient, ids: dict[str, str], tmp_path: Path
+) -> None:
+    client.people.export(ANN, tmp_path / "a.zip")
+    (data, files), found = unpacked(tmp_path / "a.zip"), client.people.find(ANN)
+    assert data["totals"] == found["totals"]
+    assert [{name: each[name] for name in found["items"][0]} for each in data["entries"]] == found["items"]
+    refund, claim = values_of(data, ids["refund"]), values_of(data, ids["claim"])
+    assert (refund["input", "iban"], refund["result", "mail"]) == (IBAN, f"sent to {ANN}")
+    assert refund["log", "mail"] == f"writing to {ANN}"
+    assert files[refund["input", "scan"]["$file"]] == SCAN
+    assert refund["input", "scan"]["$file"].endswith("-.._scan.html.bin")
+    assert [row["n"] for row in json.loads(files[refund["input", "rows"]["$file"]])] == list(range(1000))
+    assert claim["question", "boss"].items() >= {"title": f"Pay {ANN}?", "shows": {"Who": ANN}}.items()
+    assert claim["signal", "paid"] == {"sum": 40}
+    assert f"no {ANN}" in claim["dead_letter", "dl-1"]["message"]
+    assert f"no {ANN}" in claim["error", "pay"]["message"]
+    assert b"&lt;script&gt;" in files["index.html"]
+    assert b"<script" not in files["index.html"]
+    assert b'href="page-2.html"' in files["index.html"]
+    assert b"Ann Ash" in files["page-2.html"]
+    assert (tmp_path / "a.zip").stat().st_mode & 0o077 == 0
+
+
+def test_of_a_batch_only_the_own_items_are_handed_out(
+    command: Command, ids: dict[str, str], tmp_path: Path
+) -> None:
+    out = tmp_path / "a.zip"
+    assert "--shared" in command("data", "export", ANN, "--out", out)[2]
+    data, files = unpacked(out)
+    assert values_of(data, ids["letters"]) == {
+        ("result", "each"): "sent to Ann Ash",
+        ("log", "mail"): "writing to Ann Ash",
+    }
+    assert {"place": "input", "name": "people", "count": 1} in data["entries"][2]["left_out"]
+    assert b"bob" not in b"".join([each for each in files.values() if each != SCAN]).lower()
+
+    assert "is there already" in command("data", "export", ANN, "--out", out)[2]
+    command("data", "export", ANN, "--out", out, "--force", "--shared", "--workflow", "letters")
+    data, files = unpacked(out)
+    assert len(data["entries"]) == 1
+    assert values_of(data, ids["letters"])["input", "people"] == PEOPLE
+    assert b"to Bob" not in files["data.json"]
+
+
+def test_the_items_of_a_batch_are_not_its_senders_own(
+    client: SyncClient, ids: dict[str, str], tmp_path: Path
+) -> None:
+    client.people.export("shop", tmp_path / "a.zip")
+    assert values_of(unpacked(tmp_path / "a.zip")[0], ids["letters"]) == {}
+
+
+def test_reads_tell_who_has_looked_and_why(
+    command: Command, client: SyncClient, ids: dict[str, str], tmp_path: Path
+) -> None:
+    before = client.people.reads(ANN)["reads"]
+    command("data", "find", ANN, "--search")
+    assert f'email "{ANN}"' in command("get", ids["refund"], "--why", "Rückruf 7")[1]
+    [read] = [each for each in client.people.reads(ANN)["reads"] if each not in before]
+    assert (read["id"], read["classes"], read["why"]) == (ids["refund"], ["payment", "personal"], "Rückruf 7")
+    assert read["who"] == client.access.whoami()["subject"]
+    command("data", "export", ANN, "--out", tmp_path / "a.zip", "--why", "case 9")
+    lines = [line.split("\t") for line in command("data", "reads", ANN)[1].splitlines()]
+    assert {line[2] for line in lines if line[5] == "case 9"} >= set(ids.values())
+
+
+def test_calls_are_audited_without_the_name(running: NodeProcess, client: SyncClient, tmp_path: Path) -> None:
+    client.people.find(ANN)
+    client.people.export(ANN, tmp_path / "a.zip")
+    eventually(
+        lambda: all(client.audit.list(action=each)[0] for each in ("findPerson", "exportPerson")),
+        timeout_s=30,
+        what="records",
+    )
+    assert ANN not in b"".join(client.audit.export()).decode() + running.log_text()
+
+
+def test_an_export_is_refused_to_who_would_get_masks(
+    clerk: Callable[[str], SyncClient], ids: dict[str, str], tmp_path: Path
+) -> None:
+    other = clerk('forbid (principal, action == Action::"data:read", resource == Class::"payment")')
+    with pytest.raises(ApiError, match="would lack the class payment"):
+        other.people.export(ANN, tmp_path / "a.zip")
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_what_rules_hide_is_only_counted(
+    clerk: Callable[[str], SyncClient], ids: dict[str, str], tmp_path: Path
+) -> None:
+    hidden = 'resource == Workflow::"refund" || resource == Workflow::"notes"'
+    people = clerk(
+        f'forbid (principal, action == Action::"executions:read", resource) when {{ {hidden} }}'
+    ).people
+    people.export(ANN, tmp_path / "a.zip")
+    answers = [
+        people.find(ANN),
+        unpacked(tmp_path / "a.zip")[0],
+        people.reads(ANN),
+        people.search(ANN),
+        people.check(),
+    ]
+    assert [each.get("totals", each)["hidden"] for each in answers] == [1, 1, 1, 5, 5]
+    assert [
+        each for each in ("refund", "notes", ids["refund"], "payment") if each in json.dumps(answers)
+    ] == []
+
+
+def test_an_export_waits_where_others_have_to_agree(
+    running: NodeProcess,
+    clerk: Callable[[str], SyncClient],
+    client: SyncClient,
+    ids: dict[str, str],
+    tmp_path: Path,
+) -> None:
+    token = client.access.create_token("desk", role="viewer").text
+    clerk(
+        '@agree("1 of role:admin") forbid (principal, action == Action::"data:manage", resource) '
+        'unless { principal in Role::"admin" }; '
+        '@id("desk") permit (principal, action in [Action::"data:manage", Action::"data:read"], resource)'
+    )
+    with SyncClient(running.address, token=token, why="case 11") as other:
+        with pytest.raises(WaitsForAgreement) as held:
+            other.people.export(ANN, tmp_path / "a.zip")
+        assert ANN not in str(client.decisions.get(held.value.request).raw)
+        client.decisions.agree(held.value.request)
+        other.people.export(ANN, tmp_path / "a.zip")
+    assert client.people.reads(ANN)["reads"][0]["why"] == "case 11"
+    assert values_of(unpacked(tmp_path / "a.zip")[0], ids["refund"])["input", "iban"] == IBAN
+
+
+def test_a_login_gets_its_own_audit_records(
+    running: NodeProcess, client: SyncClient, clerk: Callable[[str], SyncClient], tmp_path: Path
+) -> None:
+    for name in ("eve", "steve"):
+        with SyncClient(
+            running.address, token=client.access.create_token(name, role="operator").text
+        ) as other:
+            other.values.put(f"by-{name}", 1)
+    client.people.export_login("eve", tmp_path / "a.zip")
+    assert [each["target"] for each in unpacked(tmp_path / "a.zip")[0]["records"]] == ["by-eve"]
+    with pytest.raises(ApiError, match="audit:read"):
+        clerk('forbid (principal, action == Action::"audit:read", resource)').people.export_login(
+            "eve", tmp_path / "b"
+        )
+
+
+def test_an_export_past_its_bound_says_so_and_leaves_no_file(
+    command: Command, client: SyncClient, tmp_path: Path
+) -> None:
+    client.run(workflow_id="big", inputs={"email": "big@example.org", "text": "x" * 1_000_001})
+    status, _, said = command("data", "export", "big@example.org", "--out", tmp_path / "a.zip")
+    assert status != 0
+    assert "limit: export_bytes_max" in said
+    assert list(tmp_path.iterdir()) == []
