@@ -17,6 +17,8 @@ nav:
           - Call a payment API once: how-to/pay-once.md
           - Wait for an approval: how-to/approval.md
           - Have a second person agree: how-to/four-eyes.md
+          - Erase a person: how-to/erase-a-person.md
+          - Hold data: how-to/hold-data.md
           - Work through a list: how-to/fan-out.md
           - Log in with a form, and pass a file on: how-to/files.md
           - Connect a step to a database: how-to/database.md

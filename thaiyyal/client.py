@@ -61,6 +61,7 @@ from thaiyyal.cluster import ClusterCalls, SyncCluster
 from thaiyyal.connection import DEFAULT_ADDRESS, Connection, Losses, RetrySettings
 from thaiyyal.decisions import DecisionCalls, SyncDecisions
 from thaiyyal.drafts import DraftCalls, SyncDrafts
+from thaiyyal.erasure import ErasureCalls, SyncErasure
 from thaiyyal.errors import ApiError, ClientError, Unreachable, Untrusted, WaitsForAgreement
 from thaiyyal.held import AnswerLost, HeldCalls, NotDone, WhenHeld
 from thaiyyal.letters import LetterCalls, SyncLetters
@@ -150,6 +151,7 @@ class Client:
         self.drafts = DraftCalls(self._connection)
         self.marks = MarkCalls(self._connection)
         self.people = PeopleCalls(self._connection)
+        self.erasure = ErasureCalls(self._connection)
         self.trials = TrialCalls(self._connection)
         self.schedules = ScheduleCalls(self._connection)
         self.calendars = CalendarCalls(self._connection)
@@ -638,6 +640,7 @@ class SyncClient:
         self.dead_letters = SyncLetters(self._client.dead_letters, self._wait)
         self.drafts = SyncDrafts(self._client.drafts, self._wait)
         self.marks = SyncMarks(self._client.marks, self._wait)
+        self.erasure = SyncErasure(self._client.erasure, self._wait)
         self.values = SyncValues(self._client.values, self._wait)
         self.people = SyncPeople(self._client.people, self._wait)
         self.trials = SyncTrials(self._client.trials, self._wait)

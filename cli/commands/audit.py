@@ -19,6 +19,7 @@ from typing import Any, Final
 import click
 
 from cli import exits
+from cli.authorities import ca_option, read_authorities
 from cli.hints import again
 from cli.options import Group, duration_s, json_option, node_option
 from cli.output import note, print_json, print_table
@@ -29,7 +30,7 @@ from workflow.moments import read_moment
 SECTION = "Look after security"
 ORDER = 10
 
-_CA: Final = Path("thaiyyal-data/security/ca.crt")
+_CHAIN_ONLY: Final = " (or --chain-only, which finds damage but no forgery)"
 
 
 def _moment(context: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
@@ -168,14 +169,7 @@ def _checked(file: Path, authorities: Any) -> Any:
 
 @command.command("verify")
 @click.argument("file", metavar="FILE", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option(
-    "--ca",
-    "authorities",
-    metavar="FILE",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    multiple=True,
-    help=f"The cluster's CA certificate, security/ca.crt of any node; may be repeated.  [default: {_CA}]",
-)
+@ca_option
 @click.option("--chain-only", is_flag=True, help="Do not check who signed it: finds damage, no forgery.")
 @json_option
 def verify_command(file: Path, authorities: tuple[Path, ...], chain_only: bool, as_json: bool) -> None:
@@ -186,7 +180,7 @@ def verify_command(file: Path, authorities: tuple[Path, ...], chain_only: bool, 
     from node.features.audit.verify import ChainBroken
 
     try:
-        found = _checked(file, None if chain_only else _read_authorities(authorities))
+        found = _checked(file, None if chain_only else read_authorities(authorities, otherwise=_CHAIN_ONLY))
     except OSError as error:
         raise exits.Stop(f"{file}: {error.strerror or error}", exits.USAGE) from None
     except ChainBroken as broken:
@@ -226,21 +220,3 @@ def verify_command(file: Path, authorities: tuple[Path, ...], chain_only: bool, 
         click.echo(f"signed by node {found.sealed_by} on {moment}; what came later is not in it")
     else:
         click.echo("who signed it was not checked: somebody who made all of it anew would not be noticed")
-
-
-def _read_authorities(files: tuple[Path, ...]) -> list[Any]:
-    from node.features.audit.verify import read_authorities
-
-    if not files and not _CA.exists():
-        text = (
-            "give the cluster's CA certificate with --ca: security/ca.crt in the data directory of any node "
-            "(or --chain-only, which finds damage but no forgery)"
-        )
-        raise exits.Stop(text, exits.USAGE)
-    found = []
-    for file in files or (_CA,):
-        try:
-            found += read_authorities(file.read_bytes())
-        except ValueError:
-            raise exits.Stop(f"{file} holds no certificate (PEM)", exits.USAGE) from None
-    return found

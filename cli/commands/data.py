@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from cli import data_people
+from cli import data_erasure, data_people
 from cli.data_marks import mark_command
 from cli.options import Group
 
 SECTION = "Look after security"
 ORDER = 90
 
-command = Group(commands=data_people.COMMANDS)
+command = Group(commands=[*data_people.COMMANDS, *data_erasure.COMMANDS])
 command.add_command(mark_command)

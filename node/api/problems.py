@@ -128,6 +128,11 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         408, "The request came too slowly", "Send the body faster, or in a smaller request."
     ),
     "conflict": Kind(409, "Does not fit the present state", ""),  # the detail says what stands in the way
+    "data_shared": Kind(
+        409,
+        "Other people's data would be erased too",
+        '`thaiyyal-node data erase --dry-run` lists where; with `--shared` (`"shared": true`) it goes along.',
+    ),
     "not_waiting": Kind(
         409,
         "No step takes that now",

@@ -310,7 +310,7 @@ class Coordinator:
         after = self._payload_cursor if self._payload_cursor < len(table.idle) else 0
         self._payload_cursor = after + _PAYLOADS_LOOKED_AT
         expired = table.expired(self.cluster_clock.now(), after=after, count=_PAYLOADS_LOOKED_AT)
-        names = list(islice(expired, DROPPED_PER_COMMAND_MAX))
+        names = list(islice(self.state.unheld_payloads(expired), DROPPED_PER_COMMAND_MAX))
         if names:
             self._leader.proposing.submit(c.DropPayloads(names), size=HASH_BYTES * len(names))
 

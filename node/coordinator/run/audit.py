@@ -64,6 +64,7 @@ def record_calls(chain: AuditChain, batch: Batch[Any], answers: list[Answer], no
                 told.target,
                 about=told.about and clean(told.about),
                 outcome=outcome,
+                receipt=told.receipt,
             )
         elif type(command) is ReportCalls:
             for call in command.calls:

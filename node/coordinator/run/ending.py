@@ -146,6 +146,7 @@ def finish(t: Transition, x: Execution, status: str) -> None:
         use_rows(t, x, -1)
     if x.payloads:
         state.payloads.release(x.payloads, t.now + state.limits.payloads.history_keep_s)
+        state.holds.ended(x, t.now)
     state.deadletters.drop_execution(x.id)
     if status != "failed":  # what has failed may be retried, and then goes on with these
         x.shared = None

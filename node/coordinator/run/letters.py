@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from node.coordinator.run.doubts import leaves_doubt
 from node.coordinator.run.failures import located
@@ -17,6 +19,8 @@ from workflow.messages import SegmentResult, StepError
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
+
+_HELD_AGAIN_S: Final = 86_400.0
 
 
 def note_failure(t: Transition, program: Program, attempt: Attempt, error: StepError, number: int) -> None:
@@ -167,6 +171,17 @@ def resolve_letter(
     t.resolved(x, program, scope, segment, (), by_default=True)
     if scope.unresolved == 0:
         t.scope_done(x, program, scope)
+
+
+def expire_letter(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """Its time is over. One that is held gets another day."""
+    if not t.state.holds.of_execution(x):
+        t.purge_letter(x, program, scope, attempt, by_age=True)
+        return
+    letters = t.state.deadletters.letters
+    attempt.due = t.now + min(t.state.limits.dead_letters.keep_s or _HELD_AGAIN_S, _HELD_AGAIN_S)
+    letters[attempt.dead] = replace(letters[attempt.dead], expires=attempt.due)
+    t.fx.timers.append(TimerSet(TimerKey(x.id, attempt.segment, scope.path, attempt.number), attempt.due))
 
 
 def purge_letter(

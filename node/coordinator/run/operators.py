@@ -148,7 +148,9 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
         if child is not None and child.parent is not None and child.parent.on_cancel == "cancel":
             t.touch(child)
             text = f"terminated: execution {x.id}, which started it, was terminated"
-            ended = StepError("terminated", text, None, retryable=False)
+            ended = StepError(
+                "erased" if error.code == "erased" else "terminated", text, None, retryable=False
+            )
             t.terminate(child, t.state.definitions[child.plan].program, ended)
 
 

@@ -287,6 +287,7 @@ class Transition(Moment):
     take_letter = letters.take_letter
     redrive_letter = letters.redrive_letter
     resolve_letter = letters.resolve_letter
+    expire_letter = letters.expire_letter
     purge_letter = letters.purge_letter
 
     # ending.py

@@ -133,7 +133,7 @@ def fire(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
     """The attempt's timer is due."""
     stage = attempt.stage
     if stage == Stage.DEAD:
-        t.purge_letter(x, program, scope, attempt, by_age=True)
+        t.expire_letter(x, program, scope, attempt)
         return
     if stage != Stage.BACKOFF and attempt.expires and attempt.due >= attempt.expires and not attempt.wall:
         _time_out(t, x, program, scope, attempt)

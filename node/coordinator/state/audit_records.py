@@ -52,6 +52,8 @@ class AuditRecord(Struct, frozen=True, omit_defaults=True, rename={"address": "f
     count: int = 1
     salt: str = ""
     """Random: who may see only the hash of a record cannot find out what it says by trying."""
+    receipt: str = ""
+    """Of an erasure: the signed document, whole."""
 
 
 text_of: Final[Callable[[AuditRecord], bytes]] = msgspec.json.Encoder().encode

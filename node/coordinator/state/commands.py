@@ -34,6 +34,7 @@ class Told(NamedTuple):
     target: str
     about: str = ""
     of_cluster: bool = False
+    receipt: str = ""
 
 
 class Command(Struct, frozen=True, array_like=True):

@@ -6,7 +6,7 @@ There are millions, so they are in `live.db` and not in memory: what has changed
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
@@ -92,7 +92,7 @@ LAST: Final = b"\xff" * (ROW_BYTES + ITEM_BYTES)
 class KeyRows:
     """Owner of both tables. Without a shelf all rows stay in memory."""
 
-    __slots__ = ("_changed", "_flushing", "_indexed", "none", "shelf")
+    __slots__ = ("_changed", "_flushing", "_indexed", "none", "on_row", "shelf")
 
     def __init__(self) -> None:
         self.shelf: Shelf | None = None
@@ -101,6 +101,8 @@ class KeyRows:
         self._indexed: dict[tuple[bytes, bytes], bool] = {}  # (subject, id) -> whether it comes or goes
         self.none: Rows[bytes, KeyRow] = Rows()
         """What the tables have in memory."""
+        self.on_row: Callable[[bytes, KeyRow], None] | None = None
+        """Hears of each row that is added or put: holds.py follows subjects and `feeds` by it."""
 
     # ---- reading ----------------------------------------------------------------------------------------------
 
@@ -179,7 +181,7 @@ class KeyRows:
 
     def add(self, id: bytes, row: KeyRow) -> None:
         """A new one. The rows that it feeds learn of its subjects."""
-        self._changed[id] = row
+        self.put(id, row)
         for subject in digests_in(row.subjects):
             self._indexed[subject, id] = True
         if row.follows:
@@ -194,12 +196,14 @@ class KeyRows:
                 continue
             inner = together(fed.inner, row.subjects)[: _INNER_MAX * DIGEST_BYTES]
             if inner != fed.inner:
-                self._changed[each] = fed = replace(fed, inner=inner)
+                self.put(each, fed := replace(fed, inner=inner))
                 left += self.fed_by(each, fed)
 
     def put(self, id: bytes, row: KeyRow) -> None:
         """In the place of one with the same subjects."""
         self._changed[id] = row
+        if self.on_row is not None:
+            self.on_row(id, row)
 
     def erase(self, id: bytes, now: float) -> None:
         """Its keys and subjects are gone; that and when they went stays. Whoever erases a row erases what it feeds

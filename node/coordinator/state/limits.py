@@ -65,6 +65,17 @@ class SignerLimits(Struct, array_like=True, frozen=True, kw_only=True):
     per_version_max: int = 64  # names that a version of a workflow remembers: the first ones
 
 
+class DataLimits(Struct, array_like=True, frozen=True, kw_only=True):
+    """Of classes of data, holds and erasures (features/erasure)."""
+
+    classes_max: int = 32  # of a tenant, the three built-in ones among them
+    holds_max: int = 10_000  # of a tenant
+    erasures_open_max: int = 10_000  # of a tenant: those that wait, or are held
+    erasures_kept: int = 2_000  # ended ones of a tenant; the audit log has the receipts of older ones
+    live_wait_s: float = 7 * 86_400.0  # an erasure waits so long for live executions, then terminates them
+    scrub_after_s: float = 86_400.0  # what is erased within so long shares one scrub of the disks
+
+
 class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     """Bounds that decide inside `apply`, so they are replicated: changed by the command Configure only."""
 
@@ -98,3 +109,4 @@ class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     requests: RequestLimits = RequestLimits()
     drafts: DraftLimits = DraftLimits()
     signers: SignerLimits = SignerLimits()
+    data: DataLimits = DataLimits()

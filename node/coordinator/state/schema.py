@@ -13,6 +13,7 @@ from node.coordinator.state.breakers import BREAKERS
 from node.coordinator.state.commands import Batch, Command, Part
 from node.coordinator.state.data_classes import CLASSES, KEPT_MARKS
 from node.coordinator.state.deadletters import LETTERS, TOTALS
+from node.coordinator.state.holds import HELD_PAYLOADS, HOLDS
 from node.coordinator.state.key_rows import KEY_ROWS, SUBJECTS
 from node.coordinator.state.keyed import CACHE, RATES
 from node.coordinator.state.levels import LEVEL as LEVEL_OF_CORE
@@ -54,6 +55,8 @@ CORE: Final[Tables] = (
     REQUESTS,
     CLASSES,
     KEPT_MARKS,
+    HOLDS,
+    HELD_PAYLOADS,
     KEY_ROWS,
     SUBJECTS,
 )

@@ -23,6 +23,7 @@ from node.coordinator.state.audit_chain import AuditChain
 from node.coordinator.state.breakers import Breakers
 from node.coordinator.state.data_classes import DataClasses
 from node.coordinator.state.deadletters import DeadLetters, Failure
+from node.coordinator.state.holds import Holds
 from node.coordinator.state.journal import Entry
 from node.coordinator.state.key_rows import KeyRows
 from node.coordinator.state.keyed import Keyed
@@ -329,6 +330,7 @@ class State:
         "frozen",
         "granted",
         "held",
+        "holds",
         "images",
         "key_rows",
         "keyed",
@@ -380,6 +382,7 @@ class State:
         self.breakers = Breakers()
         self.vault = Vault()
         self.key_rows = KeyRows()
+        self.holds = Holds(self.key_rows)
         self.classes = DataClasses()
         self.marks: Rows[tuple[str, str], Marks] = Rows()
         self.audit = AuditChain()
@@ -461,6 +464,13 @@ class State:
     def runs_of(self, table: str, tenant: str, name: str) -> Mapping[str, Execution]:
         """Live executions that this row has started, oldest first."""
         return self.runs.get((table, tenant, name), {})
+
+    def unheld_payloads(self, names: Iterable[bytes]) -> Iterator[bytes]:
+        """Those of them that are there, and that no hold keeps."""
+        for name in names:
+            row = self.payloads.rows.get(name)
+            if row is not None and not self.holds.keeps_payload(row.tenant, name):
+                yield name
 
     def changing(self, execution: Execution) -> None:
         """Call before an execution changes: a flush under way gets it as it was, the next one as it will be."""

@@ -42,12 +42,13 @@ class VaultRow(Struct, array_like=True, frozen=True):
 class Vault:
     """Owner of the table. `revision` grows with each change, in this process; it is not replicated."""
 
-    __slots__ = ("_by_tenant", "revision", "rows")
+    __slots__ = ("_by_tenant", "has_class_keys", "revision", "rows")
 
     def __init__(self) -> None:
         self.rows: Rows[RowName, VaultRow] = Rows()
         self._by_tenant: dict[str, dict[tuple[str, str], VaultRow]] = {}
         self.revision = 0
+        self.has_class_keys = False  # some tenant has marked something
 
     def of_tenant(self, tenant: str) -> dict[tuple[str, str], VaultRow]:
         """(kind, name) -> row; to be read only."""
@@ -87,6 +88,7 @@ class Vault:
             raise Refusal("overloaded", text, limit="rows_per_tenant_max")
         row = VaultRow(value, known.created_at if known is not None else now, now)
         self.rows[name] = self._by_tenant.setdefault(name[0], {})[name[1:]] = row
+        self.has_class_keys |= name[1] == "classes"
         self.revision += 1
         return row
 
@@ -108,6 +110,7 @@ class Vault:
         """The rows are in."""
         for name, row in self.rows.items():
             self._by_tenant.setdefault(name[0], {})[name[1:]] = row
+            self.has_class_keys |= name[1] == "classes"
 
     def check_invariants(self) -> None:
         """Raise AssertionError where the table contradicts itself."""

@@ -99,6 +99,11 @@ def _quota(state: State, tenant: str, name: str) -> object:
     )
 
 
+def _hold(state: State, tenant: str, name: str) -> object:
+    row = state.holds.get((tenant, name))
+    return (row.at, row.why) if row is not None else None
+
+
 def _since(paused: Paused | None) -> float | None:
     return paused.since if paused is not None else None
 
@@ -112,6 +117,8 @@ _ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "marks": _marks,
     "queues": lambda state, tenant, name: _since(state.paused_queues.get(name)),
     "quotas": _quota,
+    "data_classes": lambda state, tenant, name: state.classes.get((tenant, name)),
+    "data_holds": _hold,
 }
 """Beside the tables of features, whose rows stand under (tenant, name)."""
 _OF_OPERATIONS: Final = {"putRules": (RULES, ""), "putClusterRules": (CLUSTER_RULES, "")}

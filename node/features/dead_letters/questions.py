@@ -231,6 +231,9 @@ class ChangeSome(Change[SomeChanged], frozen=True, tag=41):
                 if not sees(letter.workflow_id):
                     continue
                 leader.rights.check_workflow(letter.workflow_id)
+            state = leader.state
+            if self.action == "purge" and state.holds.of_execution(state.executions[letter.execution_id]):
+                continue
             chosen.append(letter.number)
             if len(chosen) >= min(self.count_max, PIECE):
                 after = letter.number

@@ -45,7 +45,7 @@ class RedriveLetters(Command, frozen=True, tag=40):
 
 
 class PurgeLetters(Command, frozen=True, tag=41):
-    """The steps of these dead letters fail after all."""
+    """The steps of these dead letters fail after all, but for those that are held."""
 
     numbers: list[int]
 
@@ -53,10 +53,15 @@ class PurgeLetters(Command, frozen=True, tag=41):
         taken: list[int] = []
         for number in self.numbers:
             found = _letter(t, number)
-            if found is not None:
+            if found is None:
+                continue
+            if not t.state.holds.of_execution(found[0]):
                 t.touch(found[0])
                 t.purge_letter(*found)
                 taken.append(number)
+            elif len(self.numbers) == 1:
+                text = f"{letter_id(number)} is not purged: its execution is under a hold"
+                return Refused("conflict", f"{text}; redrive or resolve it, or have the hold released")
         if not taken and len(self.numbers) == 1:
             return _no_letter(self.numbers[0])
         return taken

@@ -46,7 +46,7 @@ class DropPayloads(Own, frozen=True, tag=52):
     hashes: list[bytes]
 
     def apply(self, t: Transition) -> Answer:
-        return t.state.payloads.drop(self.hashes, t.now)
+        return t.state.payloads.drop(t.state.unheld_payloads(self.hashes), t.now)
 
 
 def _kept_until(t: Transition, command: PinPayload | PayloadStored) -> float:

@@ -50,6 +50,8 @@ class Retention:
 
     def forget_old(self, now: float, count_max: int, spared: Spared, *, is_whole: bool) -> None:
         """Looks at some `count_max` executions, and twice as many records. `is_whole`: the history has no gap."""
+        if spared.is_unknown:
+            return
         last = self._connection.execute("SELECT max(number) FROM executions").fetchone()[0] or 0
         before, up_to = now - self._keep_s, last - self._keep_count_max
 

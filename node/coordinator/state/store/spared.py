@@ -16,13 +16,14 @@ class Spared:
 
     executions: frozenset[str] = frozenset()
     workflows: frozenset[str] = frozenset()
+    is_unknown: bool = False  # the holds are still being looked up: any may be among them
 
     def __bool__(self) -> bool:
-        return bool(self.executions or self.workflows)
+        return bool(self.executions or self.workflows or self.is_unknown)
 
     def has(self, execution_id: str, workflow: str) -> bool:
         """Is this execution of this workflow among them?"""
-        return execution_id in self.executions or workflow in self.workflows
+        return execution_id in self.executions or workflow in self.workflows or self.is_unknown
 
     def naming(self, executions: Iterable[Execution]) -> Spared:
         """The same, with the ids of these that are of its workflows: for whoever cannot look them up."""
@@ -38,3 +39,4 @@ class Spared:
 
 
 NOTHING: Final = Spared()
+EVERYTHING: Final = Spared(is_unknown=True)

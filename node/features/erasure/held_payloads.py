@@ -1,0 +1,54 @@
+"""The big values of executions that had ended when a hold was made. Only their records name them, so the leader reads
+these once; until it has, no payload of the tenant is deleted (`Holds.keeps_payload`)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from node.coordinator.state.holds import Hold, HoldKey
+from node.errors import NotFound
+from node.features.erasure.state import HoldPayloads
+from node.features.erasure.survey import know_holds
+from node.values.references import HASH_BYTES
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_HASHES_AT_ONCE: Final = 1000
+
+
+async def find_payloads(leader: Coordinator, key: HoldKey, hold: Hold) -> None:
+    """Raises NotFound when the hold ends meanwhile, and what proposing does."""
+    found: list[bytes] = []
+
+    async def tell(*, is_last: bool) -> None:
+        some, found[:] = found[:_HASHES_AT_ONCE], found[_HASHES_AT_ONCE:]
+        await leader.propose(HoldPayloads(*key, hold.at, some, is_last), size=HASH_BYTES * len(some))
+
+    if key[0] in leader.state.payloads.bytes_of:
+        async for id in _executions(leader, hold):
+            with suppress(NotFound):  # its history was over before
+                x = await leader.execution(id)
+                found += x.payloads or () if x.tenant == key[0] else ()
+            while len(found) > _HASHES_AT_ONCE:
+                await tell(is_last=False)
+            await asyncio.sleep(0)
+    await tell(is_last=True)
+
+
+async def _executions(leader: Coordinator, hold: Hold) -> AsyncIterator[str]:
+    if not hold.workflow:
+        await know_holds(leader)
+        for id in [hold.execution] if hold.execution else leader.state.holds.executions_about(hold.subject):
+            yield id
+        return
+    cursor: str | None = None
+    while True:
+        page = await leader.list(workflow=hold.workflow, limit=500, cursor=cursor)
+        for item in page.items:
+            yield item.id
+        if (cursor := page.cursor) is None:
+            return

@@ -1,0 +1,102 @@
+"""The leader's sweep over the rows of keys, for classes that have had their time.
+
+A sweep reads all rows in slices and learns when the next one is due. Until then there is none, unless a class or a hold
+changes; a cluster that has never marked anything has none at all.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from typing import TYPE_CHECKING, Final
+
+from node.coordinator.state.key_rows import KeyRow
+from node.coordinator.state.state import State
+from node.features.erasure.obstacles import keep_s_of, kept_since
+from node.features.erasure.state import ExpireRows
+from node.features.erasure.survey import in_commands, know_holds
+from node.values.marked import ROW_BYTES
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+SLICE: Final = 500
+"""Rows in one turn of the loop: about 2 ms."""
+_BETWEEN_SLICES_S: Final = 0.01
+_PAUSE_S_MAX: Final = 3600.0
+_PAUSE_PER_ROW_S: Final = _PAUSE_S_MAX / 1e6
+
+
+class Retention:
+    """For one time in office."""
+
+    def __init__(self, leader: Coordinator) -> None:
+        self._leader = leader
+        self._given: object = None  # classes and holds at the last sweep
+        self._index = 0
+        self._not_before = 0.0
+        self._due = 0.0  # of the rows that it has seen
+        self._due_if_changed = 0.0  # of those that may have ended since
+
+    def is_due(self) -> bool:
+        """Could a sweep find something?"""
+        leader = self._leader
+        if not leader.state.vault.has_class_keys:
+            return False
+        if self._given != (leader.state.classes, leader.state.holds.changes):
+            return True
+        is_changed = self._index != leader.replica.applied_index
+        due = min(self._due, self._due_if_changed) if is_changed else self._due
+        return leader.cluster_clock.now() >= max(due, self._not_before)
+
+    async def sweep(self) -> int:
+        """How many executions and kept values have lost keys. Raises what proposing does."""
+        leader, history_keep_s = self._leader, self._leader.settings.history_keep_s
+        classes, changes = dict(leader.state.classes), leader.state.holds.changes
+        index, begun_at = leader.replica.applied_index, leader.cluster_clock.now()
+        next_due, after, seen, expired = math.inf, b"", 0, 0
+        while page := leader.state.key_rows.page(after, limit=SLICE):
+            await know_holds(leader)
+            now, over = leader.cluster_clock.now(), dict[bytes, None]()
+            for id, row in page:
+                for due in _dues(leader.state, id, row, now=now, history_keep_s=history_keep_s):
+                    if due <= now:
+                        over[id[:ROW_BYTES]] = None
+                    elif due < next_due:
+                        next_due = due
+            for some in in_commands(list(over), set()):  # only the last can have more items than a page
+                expired += await leader.propose(ExpireRows(some, history_keep_s), size=16 * len(some))
+            after, seen = page[-1][0], seen + len(page)
+            await asyncio.sleep(_BETWEEN_SLICES_S)
+        shortest_s = min(
+            [history_keep_s, *(each.keep_s for each in classes.values() if each.keep_s is not None)]
+        )
+        pause_s = max(min(shortest_s / 100, _PAUSE_S_MAX), seen * _PAUSE_PER_ROW_S)
+        self._given, self._index, self._due = (classes, changes), index, next_due
+        self._due_if_changed = begun_at + min(shortest_s, 24 * _PAUSE_S_MAX)  # old executions get rows, too
+        self._not_before = leader.cluster_clock.now() + pause_s
+        return expired
+
+
+def would_go(state: State, id: bytes, row: KeyRow, name: str, *, ended_by: float) -> bool:
+    """Would the row lose this class, if it went for all that have ended by then?"""
+    if name not in (row.parts or row.classes) or row.ended > ended_by:
+        return False
+    ended = _ended(state, id, row)
+    return ended is not None and ended <= ended_by
+
+
+def _dues(state: State, id: bytes, row: KeyRow, *, now: float, history_keep_s: float) -> list[float]:
+    """When its classes go, and when it is forgotten. An item counts only once it has keys of its own."""
+    if row.users or (len(id) > ROW_BYTES and not row.parts):
+        return []
+    times = [keep_s_of(state, row.tenant, name, history_keep_s) for name in row.parts or row.classes]
+    times.append(max([history_keep_s, *times]))
+    ended = row.ended if len(id) == ROW_BYTES and row.ended + min(times) > now else _ended(state, id, row)
+    return [] if ended is None else [ended + keep_s for keep_s in times]
+
+
+def _ended(state: State, id: bytes, row: KeyRow) -> int | None:
+    if row.feeds or row.inner or state.holds:
+        return kept_since(state, id)
+    return None if row.users else row.ended
