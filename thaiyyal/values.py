@@ -9,7 +9,7 @@ Linearizable: who reads after a change was answered sees it, whichever node is a
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, cast
 from urllib.parse import quote
@@ -25,6 +25,8 @@ class Value:
     value: Any
     revision: int
     changed_at: str
+    classes: tuple[str, ...] = ()
+    """With any, `value` is a mask for who may not read them."""
 
 
 class ValueCalls:
@@ -48,10 +50,20 @@ class ValueCalls:
         answer = await self._connection.call("GET", "/v1/kv", query=query)
         return tuple(map(_value, answer["items"])), answer["cursor"]
 
-    async def put(self, key: str, value: Any, *, if_revision: int | None = None) -> Value:
+    async def put(
+        self,
+        key: str,
+        value: Any,
+        *,
+        if_revision: int | None = None,
+        classes: str | Sequence[str] | None = None,
+        subject: str | Sequence[str] | None = None,
+    ) -> Value:
         """Keep a JSON value of up to 32 KiB. `if_revision`: only instead of that one, 0: only where there is none;
-        else `conflict`."""
-        body = {"value": value} | ({} if if_revision is None else {"if_revision": if_revision})
+        else `conflict`. `classes`: of data, such as `payment`; `subject`: whom it is about. Each change of such a
+        value gives them again."""
+        more = {"if_revision": if_revision, "class": classes, "subject": subject}
+        body = {"value": value} | {name: each for name, each in more.items() if each is not None}
         return _value(await self._connection.call("PUT", _path(key), body=body, key=secrets.token_hex(12)))
 
     async def delete(self, key: str, *, if_revision: int | None = None) -> None:
@@ -78,9 +90,22 @@ class SyncValues:
         found = self._wait(self._calls.list(prefix=prefix, limit=limit, cursor=cursor))
         return cast(tuple[tuple[Value, ...], str | None], found)
 
-    def put(self, key: str, value: Any, *, if_revision: int | None = None) -> Value:
+    def put(
+        self,
+        key: str,
+        value: Any,
+        *,
+        if_revision: int | None = None,
+        classes: str | Sequence[str] | None = None,
+        subject: str | Sequence[str] | None = None,
+    ) -> Value:
         """See ValueCalls.put."""
-        return cast(Value, self._wait(self._calls.put(key, value, if_revision=if_revision)))
+        return cast(
+            Value,
+            self._wait(
+                self._calls.put(key, value, if_revision=if_revision, classes=classes, subject=subject)
+            ),
+        )
 
     def delete(self, key: str, *, if_revision: int | None = None) -> None:
         """See ValueCalls.delete."""
@@ -92,4 +117,10 @@ def _path(key: str) -> str:
 
 
 def _value(answer: Mapping[str, Any]) -> Value:
-    return Value(answer["key"], answer["value"], answer["revision"], answer["changed_at"])
+    return Value(
+        answer["key"],
+        answer["value"],
+        answer["revision"],
+        answer["changed_at"],
+        tuple(answer.get("class", ())),
+    )

@@ -36,12 +36,40 @@ def get_command(key: str, addresses: list[str], as_json: bool) -> None:
 @click.option(
     "--if-revision", type=int, help="Only in place of the value of this revision; 0: only a new one."
 )
+@click.option(
+    "--class",
+    "classes",
+    multiple=True,
+    metavar="CLASS",
+    help="Mask it for who may not read this class; `none` takes a class away.",
+)
+@click.option(
+    "--subject",
+    "subjects",
+    multiple=True,
+    metavar="NAME",
+    help="Whom it is about, for `data find` and `data erase`; '' for nobody.",
+)
 @held_options
 @node_option
 @json_option
-def set_command(key: str, value: str, if_revision: int | None, addresses: list[str], as_json: bool) -> None:
+def set_command(
+    key: str,
+    value: str,
+    if_revision: int | None,
+    classes: tuple[str, ...],
+    subjects: tuple[str, ...],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
     """Keep VALUE under KEY. What is no JSON is a text."""
-    kept = ask(addresses, lambda client: client.values.put(key, json_or_text(value), if_revision=if_revision))
+    about = list(filter(None, subjects)) if subjects else None
+    kept = ask(
+        addresses,
+        lambda client: client.values.put(
+            key, json_or_text(value), if_revision=if_revision, classes=classes or None, subject=about
+        ),
+    )
     if as_json:
         print_json(_object(kept))
     else:
@@ -91,4 +119,4 @@ def _object(value: Value) -> dict[str, object]:
         "value": value.value,
         "revision": value.revision,
         "changed_at": value.changed_at,
-    }
+    } | ({"class": list(value.classes)} if value.classes else {})

@@ -53,10 +53,15 @@ def marked_inputs(
 def masked_input(marks: Marks, inputs: bytes | None) -> str:
     """The name of a marked input that is its own mask, as somebody has copied it from an answer; "": there is none."""
     for name, value in (fields_of(inputs) if inputs is not None and b"[" in inputs else None) or ():
-        found = _MASK.fullmatch(text_of_element(value[:500]) or "")
-        if found is not None and set(found[1].split(", ")) & set(classes_of_input(marks, name)):
+        if is_mask(value, classes_of_input(marks, name)):
             return text_of_element(name) or ""
     return ""
+
+
+def is_mask(value: bytes, classes: Classes) -> bool:
+    """Is an encoded value what readers get in the place of one with any of these classes?"""
+    found = _MASK.fullmatch(text_of_element(value[:500]) or "")
+    return found is not None and not set(found[1].split(", ")).isdisjoint(classes)
 
 
 def hidden_keys(

@@ -284,7 +284,7 @@ def _carrying(caller: Caller, view: RequestView) -> Caller:
 
 
 def _itself(tenant: str) -> Caller:
-    return Caller("node", tenant, "admin", "local", everywhere=True)
+    return Caller("node", tenant, "admin", "local", everywhere=True, wants_masks=True)
 
 
 def _tell_waits(error: ThaiyyalError) -> None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import Annotated, Any, Final
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field, msgpack
 from msgspec import json as msgspec_json
+from msgspec.structs import astuple, replace
 
 from node.api.bodies import AnyValue, ShortText, encoded_value
 from node.api.idempotency import idempotency_key_of
@@ -23,13 +24,16 @@ from node.api.openapi.schema import (
     query,
     ref,
 )
-from node.api.problems import ApiError
+from node.api.problems import ApiError, invalid_value
 from node.api.render import time_text, value_json
 from node.api.replies import AnyReply, Reply
 from node.api.router import Route
 from node.api.server import Call
-from node.features.kv.questions import DeleteKv, GetKv, KvView, ListKv, PutKv
+from node.features.kv.marking import ClassNames, Subjects, classes_of, new_row
+from node.features.kv.questions import DeleteKv, GetKv, KvView, ListKv, PutKv, PutMarkedKv
 from node.rights.permissions import Permission
+from node.values.marking import is_mask
+from workflow.messages import BUILT_IN_CLASSES
 
 TAG: Final = "values"
 TAG_ABOUT: Final = "Small values under names: flags, cursors, locks"
@@ -39,11 +43,14 @@ revision_max: Final = 1 << 53  # what JSON readers keep exact
 
 class KvBody(Struct, frozen=True, forbid_unknown_fields=True):
     """`PUT /v1/kv/{key}`. `if_revision`: only instead of the value of that revision; 0: only where there is none.
-    Under one `key` (or header Idempotency-Key) the value is written once, however often it is sent."""
+    Under one `key` (or header Idempotency-Key) the value is written once, however often it is sent.
+    `class`: it is masked for who may not read these; `none` takes a class away. `subject`: whom it is about."""
 
     value: AnyValue
     if_revision: Annotated[int, Meta(ge=0, le=revision_max)] | None = None
     key: ShortText | None = None
+    classes: ClassNames = field(default=None, name="class")
+    subject: Subjects = None
 
 
 _IF_REVISION: Final = query(
@@ -98,16 +105,31 @@ async def put_value(call: Call) -> AnyReply:
     value = bytes(fields.value)
     if not call.parameters["key"]:
         raise ApiError("invalid_value", "a key has at least one character")
-    kept = await call.ask(
-        PutKv(
-            call.caller.tenant,
-            call.parameters["key"],
-            encoded_value(value, "value"),
-            fields.if_revision,
-            _operation(call, fields.key, value, fields.if_revision),
-        )
+    put = PutKv(
+        call.caller.tenant,
+        call.parameters["key"],
+        encoded_value(value, "value"),
+        fields.if_revision,
+        _operation(call, fields.key, value, fields.if_revision),
     )
-    return Reply(_json(kept) + b"\n")
+    is_plain = fields.classes is None and fields.subject in (None, [])
+    return Reply(_json(await (call.ask(put) if is_plain else _put_marked(call, put, fields))) + b"\n")
+
+
+async def _put_marked(call: Call, put: PutKv, fields: KvBody) -> KvView:
+    classes = classes_of(fields.classes, fields.subject)
+    if is_mask(put.value, (*classes, *BUILT_IN_CLASSES)):
+        raise invalid_value("value", "is the mask of a value: give the value itself")
+    marked = PutMarkedKv(*astuple(put), says_subjects=fields.subject is not None)
+    if not classes:
+        return await call.ask(put if call.node.level() < PutMarkedKv.feature_level else marked)
+    row, sealer = await new_row(call, classes, fields.subject)
+    # Made without a key, it would tell whoever tries values which one it is.
+    operation = put.operation and sealer.mark("kv", repr((put.operation, classes, row.subjects)))
+    kept = await call.ask(
+        replace(marked, value=sealer.seal(put.value), operation=operation, row=msgpack.encode(row))
+    )
+    return kept if call.caller.wants_masks or call.caller.carries else replace(kept, value=put.value)
 
 
 @Route(
@@ -150,6 +172,8 @@ def _json(view: KvView) -> bytes:
         "revision": view.revision,
         "changed_at": time_text(view.changed_at),
     }
+    if view.classes:
+        head["class"] = view.classes
     return b'%b,"value":%b}' % (msgspec_json.encode(head)[:-1], value_json(view.value))
 
 
@@ -159,8 +183,10 @@ SCHEMAS: Final[dict[str, Json]] = {
             "key": TEXT,
             "revision": {"type": "integer", "minimum": 1, "description": "Never that of another value."},
             "changed_at": TIME,
+            "class": {"type": "array", "items": TEXT, "description": "With these `value` may be a mask."},
             "value": ANY,
-        }
+        },
+        optional=("class",),
     ),
     "ValuePage": object_of({"items": {"type": "array", "items": ref("Value")}, "cursor": TEXT_OR_NULL}),
 }

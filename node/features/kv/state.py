@@ -17,10 +17,15 @@ from typing import Final
 from msgspec import Struct
 
 from node.coordinator.state.commands import Command, Told
+from node.coordinator.state.key_rows import KeyRow
 from node.coordinator.state.moment import Moment
 from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
+from node.values.marked import classes_text, lock_of
+from workflow.messages import NewKey
 
+MARKS_LEVEL: Final = 8
 KvName = tuple[str, str]  # (tenant, key)
 
 
@@ -144,7 +149,15 @@ VALUES: Final = Table("kv", "tenant TEXT, key TEXT, row BLOB", Values, home="ten
 CHANGES: Final = Table("kv_done", "revision INTEGER, operation TEXT, at REAL", Changes, home="cluster")
 
 
-class PutKv(Command, frozen=True, tag=90):
+class KvMarks(Struct, array_like=True, frozen=True):
+    """Of a value that says its class, from MARKS_LEVEL on. It is sealed under `row`, which belongs to its key and lives
+    as long as the value; None: it has no class. `says_subjects`: if it has none, that is on purpose."""
+
+    row: NewKey | None
+    says_subjects: bool
+
+
+class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
     """Keep a small value under a name. `if_revision`: only in place of that one, 0: only where there is none."""
 
     tenant: str
@@ -152,6 +165,7 @@ class PutKv(Command, frozen=True, tag=90):
     value: bytes
     if_revision: int | None
     operation: str
+    marks: KvMarks | None = None
 
     def apply(self, at: Moment) -> KvEntry:
         values, changes, limits = VALUES.of(at.state), CHANGES.of(at.state), at.state.limits.kv
@@ -174,6 +188,10 @@ class PutKv(Command, frozen=True, tag=90):
         if size > limits.bytes_per_tenant_max:
             text = f"all values would have {size} bytes; delete some"
             raise Refusal("overloaded", text, limit="bytes_per_tenant_max")
+        before = _row_to_forget(at.state, self.key, known)
+        self._mark(at, at.state.key_rows.get(before) if before else None)
+        if before:
+            at.state.key_rows.forget(before)
         entry = values[name] = KvEntry(
             self.value, changes.add(self.operation, at.now, limits.operations_kept), at.now
         )
@@ -181,6 +199,27 @@ class PutKv(Command, frozen=True, tag=90):
 
     def told(self) -> Told:
         return Told("putValue", self.key)
+
+    def _mark(self, at: Moment, before: KeyRow | None) -> None:
+        """Nothing refuses it after this. `before`: of the value that it takes the place of."""
+        if self.marks is None and before is not None and before.classes:
+            raise Refusal(
+                "conflict",
+                f"{self.key!r} has the class {', '.join(before.classes)}, and the new value would be readable for "
+                "all: give its `class` and `subject` again, or the class `none`",
+            )
+        if self.marks is None or (new := self.marks.row) is None:
+            return
+        if before is not None and before.subjects and not self.marks.says_subjects:
+            raise Refusal(
+                "conflict",
+                f"{self.key!r} is about somebody, and no erasure would find the new value: give its `subject` "
+                "again, or an empty list of them",
+            )
+        if at.state.key_rows.get(new.id) is not None:
+            raise Refusal("conflict", f"this value was kept under {self.key!r} already")
+        row = KeyRow(self.tenant, classes_text(new.classes), new.seed, new.subjects, users=1, kept=self.key)
+        at.state.key_rows.add(new.id, row)
 
 
 class DeleteKv(Command, frozen=True, tag=91):
@@ -199,6 +238,8 @@ class DeleteKv(Command, frozen=True, tag=91):
         if known is None:
             raise Refusal("not_found", f"there is no value under {self.key!r}")
         _check_revision(self.key, known, self.if_revision)
+        if row := _row_to_forget(at.state, self.key, known):
+            at.state.key_rows.forget(row)
         changes.add(self.operation, at.now, at.state.limits.kv.operations_kept)
         del values[self.tenant, self.key]
 
@@ -213,6 +254,15 @@ _ENTRY_BYTES: Final = (
 
 def _size(key: str, value: bytes) -> int:
     return len(key) + len(value) + _ENTRY_BYTES
+
+
+def _row_to_forget(state: State, key: str, known: KvEntry | None) -> bytes:
+    """The id of the row of keys of a value that is about to go; b"": it has none."""
+    lock = lock_of(known.value) if known is not None else None
+    row = state.key_rows.get(lock.row) if lock is not None else None
+    if lock is None or row is None or row.kept != key:
+        return b""
+    return lock.row
 
 
 def _check_revision(key: str, known: KvEntry | None, if_revision: int | None) -> None:

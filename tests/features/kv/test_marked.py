@@ -1,0 +1,43 @@
+"""The row of keys of a value with a class. On a real node: tests/process/marked_places."""
+
+from __future__ import annotations
+
+from node.coordinator.state.effects import Refused
+from node.features.kv.state import KvMarks, PutKv
+from node.values.class_keys import ClassKeys, digests_of
+from node.values.marked import Lock
+from tests.features.kv.test_state import delete, put
+from tests.unit.coordinator.plans import Machine
+from workflow.messages import NewKey
+
+ANN = digests_of(bytes(32), ["ann@example.org"])
+
+
+def marked(number, if_revision=None, operation=""):
+    row = NewKey(bytes([number]) * 13, bytes(16), ANN, ("payment",))
+    value = ClassKeys(bytes(32), seeds={row.id: row.seed}).sealer(Lock(row.id, row.classes)).seal(b"1")
+    return PutKv("shop", "a", value, if_revision, operation or f"m{number}", KvMarks(row, True))
+
+
+def rows_after(machine, command):
+    machine.do(command)
+    return [id[0] for id in machine.state.key_rows.about(ANN)]
+
+
+def test_a_row_lives_as_long_as_its_value():
+    machine = Machine()
+    assert rows_after(machine, marked(1)) == [1]
+    assert rows_after(machine, marked(2, operation="m1")) == [1], "a repetition"
+    assert rows_after(machine, marked(3, if_revision=0)) == [1], "refused"
+    assert rows_after(machine, marked(4)) == [4]
+    assert rows_after(machine, delete()) == []
+    assert machine.state.key_rows.page() == []
+
+
+def test_a_plain_value_takes_the_place_of_a_marked_one_once_that_is_erased():
+    machine = Machine()
+    machine.do(marked(1))
+    assert isinstance(machine.do(put()).answers[-1], Refused)
+    machine.state.key_rows.erase(b"\1" * 13, 1.0)
+    assert not isinstance(machine.do(put()).answers[-1], Refused)
+    assert machine.state.key_rows.page() == []

@@ -1,0 +1,52 @@
+"""Kept values with a class."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.marked import Refused
+from tests.process.test_sealing import found_in_files
+
+ANN = "plugh-kv@example.org"
+
+
+def put(person, name, value, classes=None, **more):
+    return person.send("PUT", f"/v1/kv/{name}", {"value": value, "class": classes, **more})
+
+
+def test_a_value_is_masked_and_in_no_file(cluster, admin, support):
+    kept = put(support, "a", {"to": ANN}, "payment", subject=ANN, key="plugh-kv")
+    assert (kept["value"], kept["class"]) == ({"to": ANN}, ["payment"])
+    assert put(support, "a", {"to": ANN}, "payment", subject=ANN, key="plugh-kv") == kept
+    assert support.get("/v1/kv/a") == kept | {"value": "[payment]"}
+    assert admin.get("/v1/kv/a") == kept
+    assert found_in_files(cluster.directory, "plugh-kv") == []
+
+
+def test_neither_class_nor_subject_is_lost_unawares(support):
+    put(support, "b", 1, subject=17)
+    for value, more, why in [
+        (2, {}, "409.*has the class personal"),
+        (2, {"classes": "health"}, "409.*is about somebody"),
+        ("[personal]", {"subject": 17}, "is the mask"),
+        (2, {"classes": "helth", "subject": 17}, "class_unknown"),
+        (2, {"classes": "none", "subject": 17}, "with no subject"),
+        (2, {"subject": " "}, "subject is empty"),
+    ]:
+        with pytest.raises(Refused, match=why):
+            put(support, "b", value, **more)
+    with pytest.raises(Refused, match="is in the key"):
+        put(support, "of-Bob@example.org", 1, subject="bob@example.org")
+    assert put(support, "b", 2, "health", subject=[])["class"] == ["health"]
+    put(support, "b", 3, "none")
+    assert support.get("/v1/kv/b")["value"] == 3
+
+
+def test_a_value_that_is_replaced_all_the_time_is_never_without_its_key(admin):
+    put(admin, "c", 1, "health")
+    with ThreadPoolExecutor(3) as pool:
+        writes = [pool.submit(put, admin, "c", 1, "health") for _ in range(40)]
+        while not writes[-1].done():
+            assert admin.get("/v1/kv/c")["value"] == 1
