@@ -127,7 +127,7 @@ class VaultKeeper(VaultRows):
     def _opened(self, tenant: str) -> _Opened | None:
         """Looked for anew only when something of the tenant may have changed: this is asked for each task."""
         rows = self._known(tenant)[1]
-        if not rows:
+        if not rows or (len(rows) == 1 and _CLASS_KEY in rows):
             return None
         known = self._keys.get(tenant)
         revision = self._revision(tenant)
@@ -183,14 +183,14 @@ class VaultKeeper(VaultRows):
 
     def has_class_key(self, tenant: str) -> bool:
         """Has the tenant ever marked something, as far as is known here?"""
-        return _CLASS_KEY in self._known(tenant)[1]
+        return tenant in self._class_keys or _CLASS_KEY in self._known(tenant)[1]
 
     def class_key(self, tenant: str) -> bytes | None:
         """What every marked value of the tenant needs; None: it has none. Raises KeyMissing."""
-        row = self._known(tenant)[1].get(_CLASS_KEY)
-        if row is None:
-            return None
         if tenant not in self._class_keys:  # it never changes
+            row = self._known(tenant)[1].get(_CLASS_KEY)
+            if row is None:
+                return None
             self._class_keys[tenant] = self._unwrap(tenant, *_CLASS_KEY, row.value)
         return self._class_keys[tenant]
 

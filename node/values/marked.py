@@ -3,19 +3,20 @@
 It is a sealed value or text (sealed.py) that has MARKED in the place of a data key's id, and then its **lock**: the row
 that has its keys, and its classes.
 
-    MARKED · length · id of the row · length (2) · classes · nonce (12) · ciphertext and tag
+    MARKED · length · id of the row · classes · a zero · nonce (12) · ciphertext and tag
 """
 
 from __future__ import annotations
 
 import base64
 import binascii
+import re
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 from node.values.references import fields_of, is_object
-from node.values.sealed import SEAL_MARK, TEXT_MARK_BYTES, body_of, rewritten, tokens_in
+from node.values.sealed import SEAL_MARK, TEXT_MARK_BYTES, rewritten, tokens_in
 
 MARKED: Final = b"\xff\xff\xff\xff"
 VALUE_MARK: Final = SEAL_MARK + MARKED
@@ -29,6 +30,9 @@ ITEM_BYTES: Final = 8
 INDEX: Final = b"\xa5index"
 _OUTER: Final = b"\xa5outer"
 _LENT: Final = b"\xa7key_row\xba"  # a field with a text of 26 characters
+_LOCK: Final = re.compile(rb"\xff{4}(?:\x0d.{13}|\x15.{21})[a-z0-9_,-]{0,2200}\0", re.DOTALL)
+LOCK_AT: Final = 6 + HEAD_BYTES
+"""In a value that is marked as a whole."""
 _SHORT: Final = {"personal": "1", "payment": "2", "health": "3"}
 _LONG: Final = {short: name for name, short in _SHORT.items()}
 
@@ -44,8 +48,7 @@ class Lock(NamedTuple):
 
     def encoded(self) -> bytes:
         """As a marked value begins."""
-        names = classes_text(self.classes).encode()
-        return b"%b%c%b%b%b" % (MARKED, len(self.row), self.row, len(names).to_bytes(2, "big"), names)
+        return b"%b%c%b%b\0" % (MARKED, len(self.row), self.row, classes_text(self.classes).encode())
 
 
 def joined(*classes: Iterable[str]) -> Classes:
@@ -67,19 +70,25 @@ def classes_from(text: str) -> Classes:
 
 def lock_at(sealed: bytes, at: int = 0) -> tuple[Lock, int] | None:
     """(the lock that begins here, where it ends); None: there is none."""
-    if not sealed.startswith(MARKED, at) or len(sealed) <= at + len(MARKED):
-        return None
-    row_at = at + len(MARKED) + 1
-    row_end = row_at + sealed[row_at - 1]
-    end = row_end + 2 + int.from_bytes(sealed[row_end : row_end + 2], "big")
-    return Lock(
-        sealed[row_at:row_end], classes_from(sealed[row_end + 2 : end].decode("ascii", "replace"))
-    ), end
+    found = _LOCK.match(sealed, at)
+    return None if found is None else (_decoded(found[0]), found.end())
+
+
+@lru_cache(maxsize=256)  # the values of an execution share a few
+def _decoded(lock: bytes) -> Lock:
+    row_at = len(MARKED) + 1
+    row_end = row_at + lock[row_at - 1]
+    return Lock(lock[row_at:row_end], classes_from(lock[row_end:-1].decode()))
+
+
+def is_marked(value: bytes) -> bool:
+    """As a whole?"""
+    return value[7:15] == VALUE_MARK and value[0] == 0xC9
 
 
 def lock_of(value: bytes) -> Lock | None:
     """Of an encoded value that is marked as a whole."""
-    found = lock_at(body_of(value) or b"", HEAD_BYTES)
+    found = lock_at(value, LOCK_AT) if is_marked(value) else None
     return None if found is None else found[0]
 
 
@@ -104,10 +113,10 @@ def locks_in_text(text: str) -> set[Lock]:
 
 def locks_in(value: bytes) -> set[Lock]:
     """Of all that is marked in an encoded value. Raises ReferenceInvalid."""
-    if not has_marks(value):
-        return set()
     if (whole := lock_of(value)) is not None:
         return {whole}
+    if not has_marks(value):
+        return set()
     locks: set[Lock] = set()
 
     def note(body: bytes) -> bytes:

@@ -10,7 +10,7 @@ from node.values.class_keys import ClassKeys, digests_of, new_seed
 from node.values.marked import Classes, Lock, joined
 from node.values.policy_keys import keys_or_shared
 from node.values.references import fields_of, object_of, text_of_element
-from node.values.sealed import blanked
+from node.values.sealed import blanked, is_opaque
 from node.values.sealing import Seals
 from node.values.subjects import subjects_in
 from workflow import codec
@@ -40,7 +40,7 @@ def marked_inputs(
     for place, (name, value) in enumerate(fields):
         text = text_of_element(name) or ""
         if said and (text in said or "*" in marks.inputs):
-            read[text] = codec.decode(blanked(value))
+            read[text] = codec.decode(blanked(value) if is_opaque(value) else value)
         if classes := classes_of_input(marks, name):
             used.update(classes)
             fields[place] = name, keys.sealer(Lock(row, classes)).seal(value)

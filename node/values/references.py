@@ -218,11 +218,8 @@ def _reference_at(data: bytes, at: int) -> Reference:
 
 def fields_of(data: bytes) -> list[tuple[bytes, bytes]] | None:
     """(encoded key, encoded value) of an encoded object, None if it is no object. Raises ReferenceInvalid."""
-    elements = list(_spans(data, 0, len(data), 1))
-    if len(elements) != 1:
-        raise ReferenceInvalid("more than one encoded value")
-    first = data[0]
-    if not (0x80 <= first < 0x90 or first in (0xDE, 0xDF)):
+    if not data or not (0x80 <= data[0] < 0x90 or data[0] in (0xDE, 0xDF)):
+        list(_spans(data, 0, len(data), 1))  # raises for what is no value at all
         return None
     size, children = _head(data, 0)
     spans = list(_spans(data, size, len(data), children))

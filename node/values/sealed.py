@@ -65,6 +65,8 @@ def is_opaque(value: bytes) -> bool:
 
 def blanked(value: bytes) -> bytes:
     """The encoded value with small values of the same types in the place of references and sealed values."""
+    if (whole := body_of(value)) is not None:
+        return specimen(whole[0])
     value = replaced(value, lambda reference: specimen(reference.head))
     return rewritten(value, lambda body: specimen(body[0]))
 

@@ -179,13 +179,16 @@ class PayloadEngine(ClusterEngine):
         cut: list[StartRequest | ThaiyyalError | None] = [
             self._sealed_request(request, sealers[request.tenant]) for request in requests
         ]
+        for place, request in enumerate(requests):
+            if request.marks is not None and _is_plain(request.inputs):  # it waits for nobody, as a rule
+                cut[place] = await self._cut_request(request, sealers[request.tenant])
         if None in cut:
             works = [
                 self._cut_request(request, sealers[request.tenant])
                 for request, done in zip(requests, cut, strict=True)
                 if done is None
             ]
-            rest = iter(await asyncio.gather(*works) if len(works) > 1 else [await works[0]])
+            rest = iter(await asyncio.gather(*works))
             cut = [next(rest) if each is None else each for each in cut]
         accepted = [each for each in cut if isinstance(each, StartRequest)]
         started = iter(await super().start(accepted, wait_s=wait_s) if accepted else [])
@@ -246,7 +249,8 @@ class PayloadEngine(ClusterEngine):
             if marker:
                 request = msgspec.structs.replace(
                     request,
-                    digest=request.digest or marker.digest(given or b""),
+                    digest=request.digest
+                    or (b"" if request.idempotency_key is None else marker.digest(given or b"")),
                     keys=self._keys_of(request, marker, defaults),
                 )
             if sealer is not None:
@@ -421,6 +425,8 @@ class PayloadEngine(ClusterEngine):
     async def _opened(self, answer: Any, kind: Any, tenant: str, *, is_own: bool = False) -> Any:
         """As its reader may see it."""
         tenant = getattr(answer, "tenant", tenant)
+        if type(answer) is ExecutionView and answer.error is None and answer.steps is None:
+            return await self._with_results(answer, is_own=is_own)
         mapper = mapper_of(kind)
         values = [value for value, _ in values_in(answer, mapper)] if mapper is not None else []
         values = await self._filled_values(values, tenant) if any(map(_hides, values)) else []
@@ -429,6 +435,21 @@ class PayloadEngine(ClusterEngine):
             return answer
         filled = iter(opened)
         return mapper(answer, lambda *_: next(filled))
+
+    async def _with_results(self, view: ExecutionView, *, is_own: bool) -> ExecutionView:
+        """The short way of the usual answer, which has no texts of errors."""
+        results, final = view.node_results, view.final_output
+        closed = [value for value in (*results.values(), final) if value is not None and _hides(value)]
+        if any(MARK in value for value in closed):
+            values = await self._filled_values(closed, view.tenant)
+        else:
+            values = closed = list(dict.fromkeys(closed))
+        _, values = await self._opening.answer(None, values, view.tenant, is_own=is_own)
+        opened = dict(zip(closed, values, strict=True))
+        results = {step: opened.get(value, value) for step, value in results.items()}
+        return msgspec.structs.replace(
+            view, node_results=results, final_output=final and opened.get(final, final)
+        )
 
     async def _filled(self, view: ExecutionView) -> ExecutionView:
         """The same of an execution. Most have nothing that is closed."""

@@ -41,6 +41,7 @@ class Marking:
         self._ask = ask
         self._opening = opening
         self._payloads = payloads
+        self._markers: dict[str, Seals] = {}
         self._known: dict[tuple[object, ...], Marks | None] = {}
 
     async def marks_for(
@@ -74,7 +75,9 @@ class Marking:
 
     async def marker(self, tenant: str) -> Seals:
         """For what is compared and never read."""
-        return ClassKeys(await self._opening.class_key(tenant)).sealer(Lock(b"", ()))
+        if tenant not in self._markers:
+            self._markers[tenant] = ClassKeys(await self._opening.class_key(tenant)).sealer(Lock(b"", ()))
+        return self._markers[tenant]
 
     async def inputs(
         self, inputs: bytes | None, marks: Marks, tenant: str, execution_id: str

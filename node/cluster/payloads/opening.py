@@ -18,7 +18,7 @@ from node.cluster.questions import Ask
 from node.cluster.vault_keeper import VaultKeeper
 from node.coordinator.state.levels import LEVEL
 from node.errors import Forbidden, RequestInvalid, Unavailable
-from node.values.marked import HEAD_BYTES, TOKEN_MARK, Lock, lock_at, locks_in, locks_in_text
+from node.values.marked import HEAD_BYTES, TOKEN_MARK, Lock, is_marked, lock_at, locks_in, locks_in_text
 from node.values.sealed import SEAL_MARK, TEXT_MARK, TEXT_MARK_BYTES, extension, rewritten, tokens_in
 from node.values.sealing import SealBroken, Sealer
 from workflow.codec import CodecError, rewritten_for_older
@@ -68,7 +68,7 @@ class Opening:
 
     async def class_key(self, tenant: str) -> bytes:
         """See `VaultKeeper.ready_class_key`."""
-        return await self._keeper.ready_class_key(tenant)
+        return self._keeper.class_key(tenant) or await self._keeper.ready_class_key(tenant)
 
     async def values(self, values: Sequence[bytes], tenant: str | None = None) -> list[bytes]:
         """Encoded values as the caller may see them. Raises KeyMissing, Unavailable."""
@@ -90,13 +90,14 @@ class Opening:
         """Both, under one record. `is_own`: see `keys_for_reader`. `is_whole`: a mask will not do, and raises
         Forbidden."""
         tenant = callers_tenant() if tenant is None else tenant
-        found, locks = await self._texts(found, tenant)
-        opened = await self._values(values, tenant) if values else []
+        found, locks = (found, set()) if found is None else await self._texts(found, tenant)
+        opened = list(values) if all(map(is_marked, values)) else await self._values(values, tenant)
         for value in opened:
             locks |= locks_in(value)
-        if locks and not self._keeper.has_class_key(tenant):
-            await self._keeper.catch_up(tenant)
         tenant_key = self._keeper.class_key(tenant) if locks else None
+        if locks and tenant_key is None:
+            await self._keeper.catch_up(tenant)
+            tenant_key = self._keeper.class_key(tenant)
         if tenant_key is None or self.ask is None:  # nothing is marked, whatever it looks like
             return found, opened
         keys, mask = await keys_for_reader(self.ask, tenant, tenant_key, locks, is_own=is_own)

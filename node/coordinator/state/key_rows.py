@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from node.coordinator.state.tables import Columns, Rows, Table, encode
 from node.values.class_keys import part_of, part_of_item
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _INNER_MAX: Final = 5  # one more than there are kinds of subjects: enough to tell that it is several people
 
 
-class KeyRow(Struct, array_like=True, frozen=True, omit_defaults=True, gc=False):
+class KeyRow(Struct, array_like=True, frozen=True, gc=False):
     """The keys of one execution, of the items of its loops that are about one person, or of one kept value. It belongs
     to the slice of that execution or key.
 
@@ -87,6 +87,16 @@ class Shelf(Protocol):
 
 decode_row: Final = msgspec.msgpack.Decoder(KeyRow).decode
 LAST: Final = b"\xff" * (ROW_BYTES + ITEM_BYTES)
+
+
+_USUAL_FIELDS: Final = KeyRow.__struct_fields__.index("hosts") + 1
+_UNUSED: Final = astuple(KeyRow(""))[_USUAL_FIELDS:]
+
+
+def encode_row(row: KeyRow) -> bytes:
+    """Most are without the fields behind `hosts`, and a fifth shorter."""
+    fields = astuple(row)
+    return encode(fields[:_USUAL_FIELDS] if fields[_USUAL_FIELDS:] == _UNUSED else fields)
 
 
 class KeyRows:
@@ -263,7 +273,7 @@ class KeyRows:
         """For a flush. The one before is on the shelf by then."""
         changed, self._changed = self._changed, {}
         self._flushing = changed if self.shelf is not None else self._flushing | changed
-        put = [(id, encode(row)) for id, row in changed.items() if row is not None]
+        put = [(id, encode_row(row)) for id, row in changed.items() if row is not None]
         return put, [(id,) for id, row in changed.items() if row is None]
 
     def flushed(self) -> None:
