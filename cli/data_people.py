@@ -189,6 +189,8 @@ def check_command(workflow: str | None, sample: int, addresses: list[str], as_js
     found = ask(addresses, lambda client: client.people.check(workflow, sample=sample))
     if as_json:
         print_json(found)
+    elif workflow and not (found["executions"] or found["hidden"]):
+        raise exits.Stop(f"there is no execution of {workflow!r} to look at", exits.REFUSED)
     else:
         for each in found["places"]:
             _say(f"{each['kind']} in {_place(each)}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from typing import Any, Final, Self, TypeVar
 
 from node.api.parts import ApiParts
@@ -15,7 +16,7 @@ from node.features.people.holdings import Holding
 from node.features.people.questions import GetHoldings, GetTraces
 from node.features.people.traces import Trace, Traces, rows_at_once_max
 from node.values.class_keys import ClassKeys, digests_of
-from node.values.marked import has_marks
+from node.values.marked import has_marks, lock_of
 from node.values.references import Reference
 from node.values.sealed import SEAL_MARK, TEXT_MARK_BYTES, from_store
 from node.values.sealing import SealBroken
@@ -29,6 +30,12 @@ _IN_LOOP_BYTES: Final = 8 * 1024
 async def worked(work: Callable[[bytes], T], value: bytes) -> T:
     """What is big is left to a thread."""
     return work(value) if len(value) <= _IN_LOOP_BYTES else await asyncio.to_thread(work, value)
+
+
+def is_masked(value: bytes) -> bool:
+    """As a whole, for who may see no class."""
+    lock = lock_of(value)
+    return lock is not None and bool(lock.classes)
 
 
 class Reading:
@@ -89,6 +96,17 @@ class Reading:
             )
         except NotFound:
             return None
+
+    async def unmarked_payload(self, reference: Reference) -> bytes | None:
+        """As `unmarked`. None also for one that is marked as a whole, of which only the beginning is read."""
+        chunks: list[bytes] = []
+        with suppress(NotFound):
+            async for chunk in self.node.payloads.read(reference.hash, self._tenant):
+                if not chunks and is_masked(from_store(chunk)):
+                    return None
+                chunks.append(chunk)
+            return await self.unmarked(from_store(b"".join(chunks)))
+        return None
 
     async def unsealed(self, value: bytes) -> bytes:
         """With what the tenant's data keys seal opened; marked values stay. Raises KeyMissing, Unavailable."""

@@ -19,7 +19,7 @@ from node.caller import acting_as, current_caller
 from node.features.people.forms import Evidence, Form, seen_in
 from node.features.people.holdings import Piece, place_text
 from node.features.people.questions import GetKept, ListIds
-from node.features.people.reading import Reading, worked
+from node.features.people.reading import Reading, is_masked, worked
 from node.features.people.walking import texts_of
 from node.values.references import array_of, find, text_element
 
@@ -89,11 +89,13 @@ class _Looking:
         return None
 
     async def _piece(self, place: Place, id: str, piece: Piece) -> None:
+        if is_masked(piece.value):
+            return
         look, reading = partial(self._look, place, id), self._reading
         await worked(look, await reading.unmarked(piece.value))
         for reference in find(piece.value):
-            if (value := await reading.payload(reference)) is not None:
-                await worked(look, await reading.unmarked(value))
+            if (value := await reading.unmarked_payload(reference)) is not None:
+                await worked(look, value)
 
 
 async def search(reading: Reading, is_in: Callable[[str], bool], cursor: str | None) -> dict[str, Any]:

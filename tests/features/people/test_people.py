@@ -189,13 +189,14 @@ def test_a_search_tells_unmarked_places_only(command: Command, ids: dict[str, st
     ]
 
 
-def test_a_check_tells_what_to_mark_and_no_value(command: Command) -> None:
+def test_a_check_tells_what_to_mark_and_no_value(command: Command, ids: dict[str, str]) -> None:
     status, out, _ = command("data", "check")
     assert status == 1
     assert 'IBAN in notes, input "text" (1 execution)\n  give the input "class": "payment"' in out
     assert "mail address in 1 kept value (last)" in out
     assert [each for each in (ANN, IBAN, "refund") if each in command("data", "check", "--json")[1]] == []
     assert command("data", "check", "refund")[:2] == (0, "")
+    assert "no execution of" in command("data", "check", "refnud")[2]
 
 
 def test_an_export_fits_its_schema_and_has_all_that_find_counts(

@@ -1,0 +1,71 @@
+"""The parts of an export that need no node: JSON in pieces, the ZIP as a stream, and its way into a file."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+import zipfile
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp import test_utils, web
+from hypothesis import example, given, settings
+
+from node.api.render import value_json
+from node.features.people import pages
+from node.features.people.archive import Archive
+from node.features.people.walking import json_of, texts_of
+from tests.property.workflow.test_values_pass import json_values
+from thaiyyal.client import Client, Unreachable
+from workflow import codec
+from workflow.values import from_json
+
+
+@settings(max_examples=50, deadline=None)
+@given(json_values)
+@example({"a": [[], {}, [{"b": {}}], list(range(20))], **dict.fromkeys("cdefghijklmnopqrs", "x" * 5000)})
+def test_json_in_pieces_is_the_json_of_the_api(data: Any) -> None:
+    value = codec.encode(from_json(data))
+    assert json.loads(b"".join(json_of(value))) == json.loads(value_json(value))
+
+
+def test_a_word_is_whole_in_one_slice_of_a_long_text() -> None:
+    value = codec.encode({"note": " " * (64 * 1024 - 3) + "ann@example.org"})
+    assert [field for field, text in texts_of(value) if "ann@example.org" in text] == ["note"]
+
+
+def test_what_users_wrote_becomes_no_markup_and_no_link() -> None:
+    shown = pages.shown({"<i>": [{"$file": "https://example.org", "holds": "<i>"}]})
+    assert "<i>" not in shown
+    assert "href" not in shown
+
+
+async def test_an_archive_may_be_bigger_than_the_plain_format_allows(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    megabytes = 4200 if os.environ.get("THAIYYAL_SOAK") else 3
+    if megabytes == 3:
+        monkeypatch.setattr(zipfile, "ZIP64_LIMIT", 1 << 20)
+    with closing(Archive(tmp_path)) as archive:
+        for _ in range(megabytes):
+            await archive.write_beside(bytes(1 << 20))
+        begun = b"".join([part async for part in archive.add_beside("data.json")])
+        assert not zipfile.is_zipfile(io.BytesIO(begun))
+        with zipfile.ZipFile(io.BytesIO(begun + await archive.end())) as whole:
+            assert whole.getinfo("data.json").file_size == megabytes << 20
+            assert whole.testzip() is None
+
+
+async def test_a_stream_that_a_proxy_ends_early_replaces_no_file(tmp_path: Path) -> None:
+    async def half(request: web.BaseRequest) -> web.Response:
+        return web.Response(body=b"PK\x03\x04 and no more")
+
+    (tmp_path / "a.zip").write_text("earlier")
+    async with test_utils.RawTestServer(half) as server, Client(f"127.0.0.1:{server.port}") as client:
+        with pytest.raises(Unreachable, match="broke off"):
+            await client.people.export("ann", tmp_path / "a.zip")
+    assert os.listdir(tmp_path) == ["a.zip"]
+    assert (tmp_path / "a.zip").read_text() == "earlier"
