@@ -76,7 +76,7 @@ def value(piece: Piece, html: str) -> str:
 def left_out(places: Iterable[tuple[str, str]]) -> str:
     """A line for what is not handed out."""
     named = ", ".join([place_text(*each) for each in places])
-    return _row("left out", escape(f"What is also about other people in: {named}"))
+    return _row("left out", escape(f"What may be about other people too, in: {named}"))
 
 
 def record(said: Mapping[str, Any]) -> str:

@@ -70,6 +70,8 @@ def whose(rows: KeyRows, id: bytes, digest: bytes) -> Whose:
             if each.is_shared:
                 return "shared"
             around += filter(None, map(rows.get, each.feeds))
+        elif each.erased and not each.subjects and row.subjects != digest:
+            return "shared"  # nobody can tell any more which of its subjects came from there
     return "own"
 
 

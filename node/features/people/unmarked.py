@@ -181,7 +181,7 @@ def _finding(place: Place, form: Form, ids: dict[str, None]) -> dict[str, Any]:
 def _advice(place: Place, name: str) -> str:
     mark = f'"class": "{name}"'
     if place.place == "kept":
-        return f"write it again with {mark} and a subject; keep names out of keys"
+        return f"set it again with --class {name} and --subject; keep names out of keys"
     if place.place in ("tag", "note"):
         return f"a {place.place} cannot be marked: keep personal data out of it"
     if place.place == "input":

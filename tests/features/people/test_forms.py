@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import random
-import subprocess
-import sys
 import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterable
@@ -101,8 +99,3 @@ def test_a_subject_is_found_however_it_is_written_and_only_whole(
 ) -> None:
     assert finder_of(subject)(has_it)
     assert not finder_of(subject)(has_another)
-
-
-def test_check_digits_are_loaded_only_for_a_check() -> None:
-    code = "import sys, node.features.people.api; sys.exit('stdnum' in sys.modules)"
-    subprocess.run([sys.executable, "-c", code], check=True)

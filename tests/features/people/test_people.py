@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import threading
 import zipfile
 from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
@@ -79,7 +81,9 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     loads = ("--load", "tests.process.level2_steps", "--load", "tests.features.people.steps")
     small = ("--load", "tests.features.people.small_bounds")
     sealing = ("--encrypt-payloads", "--master-key-file", str(folder / "key"))
-    with node(folder / "n", "--slots", "1", *loads, *small, *sealing) as process:
+    with node(
+        folder / "n", "--slots", "1", "--allow-http", "--allow-localhost", *loads, *small, *sealing
+    ) as process:
         yield process
 
 
@@ -353,3 +357,47 @@ def test_an_export_past_its_bound_says_so_and_leaves_no_file(
     assert status != 0
     assert "limit: export_bytes_max" in said
     assert list(tmp_path.iterdir()) == []
+
+
+def test_kept_values_hosts_and_times_are_handed_out_for_a_reason(
+    command: Command, client: SyncClient, tmp_path: Path
+) -> None:
+    cy, out = "cy@example.org", tmp_path / "a.zip"
+    client.erasure.put_class("health", keep_s=86400, needs_reason=True)
+    command("kv", "set", "chart", "flu", "--class", "health", "--subject", cy)
+    with HTTPServer(("127.0.0.1", 0), BaseHTTPRequestHandler) as server:
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}/{{{{ inputs.email }}}}"
+        lab = step("lab", "http", {"retry": {"max_attempts": 1}}, url=url) | {"class": "health"}
+        client.start(
+            {"language": 2, "edges": [], "nodes": [lab], **OF_EMAIL}, inputs={"email": cy}, wait_s=30
+        )
+    found = command("data", "find", cy)[1]
+    assert found.startswith("1 execution of 1 workflow, 1 kept value;")
+    assert "sent to: 127.0.0.1" in found
+    assert "are shown with --why" in command("kv", "get", "chart")[2]
+    assert command("kv", "get", "chart", "--why", "call") == (0, '"flu"\n', "")
+    assert [(each["id"], each["why"]) for each in client.people.reads(cy)["reads"]] == [("chart", "call")]
+    assert "health is shown only to who says why" in command("data", "export", cy, "--out", out)[2]
+    command("data", "export", cy, "--out", out, "--why", "case 12")
+    data, files = unpacked(out)
+    assert data["totals"] == client.people.find(cy)["totals"]
+    assert values_of(data, "chart") == {("kept", "chart"): "flu"}
+    assert list(data["entries"][0]["kept_until"]) == ["health"]
+    assert b"health: erased 1 day after" in files["index.html"]
+
+
+def test_who_is_held_is_barred_and_who_is_erased_is_not_found(client: SyncClient, tmp_path: Path) -> None:
+    people = [{"email": f"{name}@example.org", "name": name} for name in ("di", "ed")]
+    id = client.run(workflow_id="letters", inputs={"people": people, "sender": "club"}).id
+    client.erasure.hold("case", subject="di@example.org", why="court")
+    client.erasure.erase("di@example.org", why="asked", shared=True)
+    eventually(lambda: client.people.find("di@example.org")["totals"]["barred"], timeout_s=30, what="barred")
+    with pytest.raises(ApiError, match="data:held"):
+        client.people.export("di@example.org", tmp_path / "a.zip")
+    client.erasure.release("case")
+    eventually(lambda: not client.people.find("di@example.org")["items"], timeout_s=30, what="erased")
+    client.people.export("club", tmp_path / "a.zip")
+    assert values_of(unpacked(tmp_path / "a.zip")[0], id) == {}
+    client.people.export("ed@example.org", tmp_path / "a.zip", shared=True)
+    assert "sent to ed" in values_of(unpacked(tmp_path / "a.zip")[0], id)["result", "each"]["results"]
