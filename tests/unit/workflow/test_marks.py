@@ -227,7 +227,7 @@ def test_a_subject_follows_its_input_to_a_new_name() -> None:
 
 
 def test_changes_of_marks_are_told_with_steps_that_let_go_first() -> None:
-    before = workflow(computes("a", "input"), computes("b", "len(input)", "none"), **MARKED)
+    before = workflow(computes("a", "input"), computes("b", "length(input)", "none"), **MARKED)
     after = workflow(
         computes("b", "input", "none"), computes("a", "input", ["none"]), subject=["inputs.email"]
     )
