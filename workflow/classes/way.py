@@ -3,7 +3,8 @@
 A step has seen its own classes, those of all that it reads, and those of what ends its wait. Its result has these,
 or none if it lets go; its failure has them always, and so have the items of a loop. The shared state has those of all
 inputs and of every step that has written it. Runners follow the same rule with the values at hand: they find less
-where a branch is not taken, and more where a parent, a sub-workflow or the cache brings classes along.
+where a branch is not taken, and more where a parent, a sub-workflow or the cache brings classes along. Items with
+a subject are `personal` where none of the classes has come that they may have.
 """
 
 from __future__ import annotations

@@ -51,6 +51,7 @@ def case_of(rng: Random) -> Case:
 class _Level2:
     def __init__(self, rng: Random, starts: str) -> None:
         self.rng, self.starts = rng, starts
+        self.liked = rng.randrange(4, 8)  # a group of steps: what one keeps, another has to fetch
         self.nodes: list[Json] = []
         self.edges: list[Json] = []
 
@@ -112,7 +113,7 @@ class _Level2:
         """Its type, data and marks. What lets go gives the same whatever it reads, or fails."""
         rng, one, other = self.rng, self.value(known), self.value(known)
         a, b, health = f"{{{{ {one} }}}}", f"{{{{ {other} }}}}", {"class": "health"}
-        key = rng.choice(["k", "k", "of {{ inputs.iban ?? 0 }}"])
+        key = rng.choice(["k", "k", "of {{ slice(string(inputs.iban ?? 0), 0, 40) }}"])
         pure: list[tuple[str, Json]] = [
             ("expression", {"expression": one}),
             ("expression", {"expression": f"length(string({one}))"}),
@@ -160,14 +161,14 @@ class _Level2:
         if self.starts:
             given = rng.choice([{"iban": a, "email": b, "amount": 1}, f"{{{{ {{amount: {one}}} }}}}", None])
             groups.append([("sub_workflow", {"workflow_id": self.starts, "inputs": given}, {})])
-        return rng.choice(rng.choice(groups))
+        return rng.choice(groups[self.liked % len(groups)] if rng.random() < 0.4 else rng.choice(groups))
 
 
 def _on_state(rng: Random, value: str) -> list[tuple[str, Json]]:
     context = {"context_name": rng.choice(["c", "amount"]), "context_value": value}
     return [
         *[("variable", {"var_name": "v", "var_op": op}) for op in ("set", "set", "get")],
-        ("accumulator", {"accum_op": "array"}),
+        *[("accumulator", {"accum_op": "array"})] * 2,
         ("counter", {"counter_op": "increment"}),
         ("context_variable", context),
         ("context_constant", context),

@@ -166,6 +166,27 @@ def test_what_comes_back_from_a_body(loop: Json, port: str, of_loop: Any, of_ite
     assert way_of(plan, None).results == {"l": of_loop, "a": of_item, "b": HEALTH}
 
 
+@pytest.mark.parametrize(
+    ("writer", "reader"),
+    [
+        (step("w", "accumulator", accum_op="array"), step("r", "accumulator", accum_op="array")),
+        (
+            step("w", "counter", counter_op="increment", delta="{{ input }}"),
+            step("r", "counter", counter_op="get"),
+        ),
+        (step("w", "variable", var_op="set", var_name="v"), computes("r", "variables.v")),
+        (
+            step("w", "context_variable", context_name="{{ input }}", context_value=1),
+            computes("r", "context.c"),
+        ),
+    ],
+)
+def test_the_shared_state_hands_classes_on(writer: Json, reader: Json) -> None:
+    plan = planned(computes("a", "1", "health"), writer, computes("b", "1"), reader, edges="a>w w>b b>r")
+    way = way_of(plan, None)
+    assert (way.results["b"], way.results["r"], way.state) == ((), HEALTH, HEALTH)
+
+
 def test_the_parts_of_a_question_read_less_than_it() -> None:
     (flow,) = flows_of(planned(step("ask", "approval", title="Pay?", show={"to": IBAN, "fee": 1})))
     plain = dict.fromkeys(("name", "title", "text", "approvers", "escalate", "show.fee"), NOTHING)
