@@ -88,7 +88,7 @@ def _warnings(file: Path, keys: Path | None, found: Checked) -> Iterator[str]:
     if newer is not None:
         yield f"there is a newer key file; restore with: --keys {shlex.quote(str(newer))}"
     if opened.live_closed:
-        yield f"live executions that lack their keys will fail as erased: {opened.live_closed}"
+        yield f"live executions that lack their keys end as erased: {opened.live_closed}"
     yield f"holds and unfinished erasures from after {made_at(found):%F %T} UTC are not in the backup: make them again"
     if opened.barred:
         yield f"executions and kept values whose erasure waited for such a hold stay masked: {opened.barred}"

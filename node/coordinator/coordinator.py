@@ -459,7 +459,7 @@ class Coordinator:
     @property
     def has_keys(self) -> bool:
         """May there be keys of marked data on this node's disk?"""
-        return bool(self.replica.state.vault.class_keys())
+        return self.replica.state.vault.has_class_keys
 
     def set_relief(self, relief_s: Callable[[], float | None]) -> None:
         """Who knows in how many seconds a voter with room leads, should this disk be full; None: not soon."""

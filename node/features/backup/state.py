@@ -6,6 +6,9 @@ from typing import ClassVar
 
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Own
+from node.coordinator.state.journal import operation_entry
+from node.coordinator.state.state import Execution
+from workflow.messages import StepError
 
 
 class BeginAgain(Own, frozen=True, tag=132):
@@ -16,3 +19,17 @@ class BeginAgain(Own, frozen=True, tag=132):
     def apply(self, t: Transition) -> None:
         for rows in t.state.more.values():
             rows.begin_again()
+        marked = [x for x in t.state.executions.values() if x.key_rows]  # none below feature level 8
+        for x in sorted(marked, key=lambda x: x.number):
+            rows = map(t.state.key_rows.get, x.key_rows or ())
+            if not x.status and not all(row is not None and row.seed for row in rows):
+                _end_without_keys(t, x)
+
+
+def _end_without_keys(t: Transition, x: Execution) -> None:
+    """It could take no signal and run no step, and would wait for ever."""
+    reason = "the cluster was restored without the keys of its data"
+    t.touch(x)
+    x.journal.append(operation_entry(t.now, "execution_terminating", by="", reason=reason))
+    error = StepError("erased", f"terminated: {reason}", None, retryable=False)
+    t.terminate(x, t.state.definitions[x.plan].program, error)

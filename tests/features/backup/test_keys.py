@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from node.coordinator.state.key_rows import KeyRow
 from node.coordinator.state.tables import encode
-from node.features.backup.format import BackupInvalid, Decoder, verify_backup, verify_keys
+from node.features.backup.format import BACKUP, BackupInvalid, Decoder, verify_backup, verify_keys
 from node.features.backup.keys import Opened, keys_beside, newer_keys
 from node.features.backup.restore import check_backup, restore_backup
 from node.features.backup.writing import write_backup
@@ -26,9 +26,9 @@ def row_of(id: bytes, **more) -> KeyRow:
     return KeyRow("default", "2,1", b"SECRET seed " + id[-4:], b"SECRET " + id[-4:], "w", **more)
 
 
-def unpacked(file: Path) -> bytes:
+def unpacked(file: Path, magic: bytes = BACKUP) -> bytes:
     with file.open("rb") as source:
-        return encode(list(Decoder(source, "").frames()))
+        return encode(list(Decoder(source, "", magic).frames()))
 
 
 async def mark(rig: Rig) -> None:

@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import pytest
 
+from node.cluster.leader_watch import LeaderWatch
 from node.coordinator.state.effects import Recorded
 from node.coordinator.state.store import history
 from node.coordinator.state.store.spared import Spared
 from node.coordinator.state.store.stores import Stores
+from node.coordinator.state.tables import encode
+from node.features.step_logs.background import StepLogs
+from node.features.step_logs.store import StepLogSettings
 from node.tenants import key_of
+from tests.cluster_rig import Links, MemoryCalls
+from tests.features.step_logs.test_store import line
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import running
 from tests.unit.coordinator.test_history_copy import PLAN, Source, copy_all, known, opened, source
@@ -129,3 +135,20 @@ async def test_executions_of_a_held_workflow_are_known_by_their_ids_wherever_the
         assert await rig.engine.spared_among(ids) == {"named"}
         rig.engine.stores.spared = lambda: Spared(workflows=frozenset({key_of("default", live.workflow_id)}))
         assert await rig.engine.spared_among(ids) == set(ids[:3])
+
+
+async def test_the_lines_of_a_held_execution_outlast_those_of_others(tmp_path):
+    async with running(tmp_path, {"plan": PLAN}) as rig:
+        rig.engine.stores.spared = lambda: HELD
+        logs = StepLogs(
+            node_id="a",
+            calls=MemoryCalls(Links(), "a"),
+            watch=LeaderWatch(),
+            voters=frozenset,
+            data_dir=tmp_path,
+            coordinator=rig.engine,
+            settings=StepLogSettings(bytes_max=1),
+        )
+        await logs._on_copy("a", encode([line(1, execution="named"), line(2, execution="free")]))
+        assert [len(await logs.read(id)) for id in ("named", "free")] == [1, 0]
+        await logs.close()
