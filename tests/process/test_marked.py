@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import json
+import os
+import re
+import sqlite3
+import threading
+from contextlib import closing, suppress
 
 import pytest
 
-from tests.cluster_process import running_cluster
+from node.coordinator.state.key_rows import decode_row, execution_of
+from tests.cluster_process import eventually, running_cluster
 from tests.marked import Person, Refused, flow, node_options, step
-from tests.process.test_sealing import found_in_files
+from tests.process.test_sealing import found_in_files, found_in_memory
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -164,7 +170,8 @@ def test_policies_have_keys_of_marked_inputs(admin):
 
 
 def through_everything(admin, who):
-    """Executions that have the name in every kind of value."""
+    """Executions that have the name in every kind of value. The leader reads a decision, and a node what is printed
+    past Python: these two have it in capitals."""
     big = who + "." * 100_000
     admin.register("echo", flow(step("a", "expression", expression="[inputs.who, inputs.big]")))
     given = {"who": "{{ inputs.email }}", "big": "{{ inputs.big }}"}
@@ -178,7 +185,7 @@ def through_everything(admin, who):
         step("keep", "cache", cache_op="set", cache_key="{{ inputs.email }}"),
         step("child", "sub_workflow", workflow_id="echo", inputs=given),
         step("talk", "log", message="{{ inputs.email }}", fields={"f": "{{ inputs.email }}"}),
-        step("below", "writes_below", text="{{ inputs.email }}"),
+        step("below", "writes_below", text="{{ upper(inputs.email) }}"),
         step("wrong", "always_fails", message="it said {{ inputs.email }}"),
         step("caught", "expression", expression="input.error.message"),
         step("dead", "always_fails", {"policy": {"on_exhausted": "dead_letter"}}, message="{{ input }}"),
@@ -191,14 +198,14 @@ def through_everything(admin, who):
     path = f"/v1/executions/{started['id']}"
     admin.post(f"{path}/signals/go", payload={"said": big})
     assert admin.soon(f"{path}/questions/ask", "title") == f"{who}?"
-    admin.post(f"{path}/signals/approval:ask", payload={"approved": True, "comment": who})
+    admin.post(f"{path}/signals/approval:ask", payload={"approved": True, "comment": who.upper()})
     [letter] = admin.soon("/v1/dead-letters", "dead_letters")
     assert letter["error"]["message"] == f"it said {who}"
     admin.post(f"/v1/dead-letters/{letter['id']}/resolve", value=who)
     view = admin.ended(started)
     assert view["error"]["message"] == f"no {who}"
     assert view["node_results"]["child"]["value"] == [who, big]
-    assert view["node_results"]["ask"]["comment"] == who
+    assert view["node_results"]["ask"]["comment"] == who.upper()
     assert who in [line["text"] for line in admin.soon(f"{path}/logs", "lines")]
     fork = admin.post(f"{path}/fork", from_step="no", results={"dead": f"more of {who}"})
     assert admin.ended(fork)["error"]["message"] == f"no more of {who}"
@@ -210,8 +217,108 @@ def through_everything(admin, who):
     return [started, fork, again, {"id": view["node_results"]["child"]["execution_id"]}]
 
 
-def test_every_kind_of_value_is_masked_and_in_no_file(cluster, admin, support):
-    for each in through_everything(admin, ANN):
-        for part in ("?steps=1", "/definition", "/history", "/logs", "/why"):
-            assert "xyzzy" not in json.dumps(support.get(f"/v1/executions/{each['id']}{part}"))
-    assert found_in_files(cluster.directory, "xyzzy") == []
+def erase(admin, who, **more):
+    """Once every voter has confirmed it."""
+    path = f"/v1/data/erasures/{admin.post('/v1/data/erasures', subject=who, why='asked', now=True, **more)['id']}"
+    eventually(lambda: admin.get(path)["status"] == "done", timeout_s=90, what="the erasure")
+
+
+def secrets_of(node, executions):
+    """Seeds and subjects in their rows, as a disk has them; None until it has all."""
+    [file] = node.data_dir.rglob("live.db")
+    with closing(sqlite3.connect(f"file:{file}?mode=ro", uri=True)) as store:
+        rows = [(id, decode_row(row)) for id, row in store.execute("SELECT id, row FROM key_rows")]
+    own = [row for id, row in rows if execution_of(id, row) in [each["id"] for each in executions]]
+    return {part for row in own for part in (row.seed, row.subjects)} if len(own) == len(executions) else None
+
+
+def files_with(directory, parts):
+    found = []
+    for path in directory.rglob("*"):
+        with suppress(OSError):  # no file, or none any more
+            data = path.read_bytes().rstrip(b"\0") + bytes(32)
+            found += [path.name for part in parts if part in data]
+    return found
+
+
+def all_of(person, executions):
+    parts = ("?steps=1", "/definition", "/history", "/logs", "/why")
+    return json.dumps(
+        [person.get(f"/v1/executions/{each['id']}{part}") for each in executions for part in parts]
+    )
+
+
+def test_every_kind_of_value_is_masked_and_after_an_erasure_nothing_opens_it(cluster, admin, support):
+    who = "plugh-çem-55102@example.org"
+    executions, other = through_everything(admin, who), admin.run("refund", OF_ANN)
+    assert "plugh" not in all_of(support, executions).lower()
+    assert files_with(cluster.directory, [b"plugh", b"PLUGH", b"xyzzy"]) == []
+    secrets = eventually(lambda: secrets_of(cluster.leader(), executions), timeout_s=30, what="a flush")
+
+    erase(admin, who)
+    assert "plugh" not in all_of(admin, executions).lower()
+    assert re.fullmatch(r"\[personal, erased \d{4}-\d\d-\d\d\]", admin.inputs(executions[0])["big"])
+    assert admin.ended(other)["node_results"] == OPEN
+    with pytest.raises(Refused, match="marked data of it is erased"):
+        admin.post(f"/v1/executions/{executions[1]['id']}/retry")
+    looks = flow(step("a", "cache", cache_op="get", cache_key="{{ inputs.email }}"), **MARKS)
+    assert files_with(cluster.directory, secrets) == []
+    assert files_with(cluster.directory, secrets_of(cluster.leader(), [other])), "the search works"
+    assert found_in_files(cluster.directory, who) == []
+    assert not admin.run(looks, {"email": who})["final_output"]["found"]
+    if os.geteuid() == 0:  # a node with a master key shows its memory to nobody else
+        assert [name for name, node in cluster.nodes.items() if found_in_memory(node.pid, who)] == ["w0"]
+
+
+def test_one_person_of_a_batch_goes_with_all_that_has_the_list_and_the_others_stay(admin):
+    admin.register("same", flow(step("a", "expression", expression="inputs.it")))
+    batch = flow(
+        step("whole", "sub_workflow", workflow_id="same", inputs={"it": "{{ inputs.all }}"}),
+        step("each", "for_each", items="{{ inputs.all }}", subject="item"),
+        step("one", "sub_workflow", workflow_id="same", inputs={"it": "{{ item }}"}),
+        step("again", "for_each", items="{{ inputs.all }}", subject="item"),
+        step("nosy", "expression", expression="[item, inputs.all]"),
+        edges="whole>each each.item>one each>again again.item>nosy",
+        inputs={"all": {"class": "personal"}},
+    )
+    started = admin.run(batch, {"all": ["dora@example.org", "emil@example.org"]})
+    results = started["node_results"]
+    children = [{"id": each["execution_id"]} for each in (results["whole"], *results["each"]["results"])]
+    fork = admin.ended(admin.post(f"/v1/executions/{started['id']}/fork", from_step="again"))
+    with pytest.raises(Refused, match="data_shared"):
+        erase(admin, "dora@example.org")
+    erase(admin, "dora@example.org", shared=True)
+    assert "dora" not in all_of(admin, [started, fork, *children])
+    assert admin.ended(started)["node_results"]["each"]["results"][1]["value"] == "emil@example.org"
+    assert admin.ended(children[2])["final_output"] == "emil@example.org"
+    erase(admin, "emil@example.org")
+    assert "emil" not in all_of(admin, [started, fork, *children])
+
+
+def test_nothing_opens_without_its_record_while_the_leader_dies(cluster):
+    admin = Person(cluster.nodes["w0"])
+    started, seen, is_over = admin.run(REFUND, OF_ANN), [], threading.Event()
+
+    def look(name):
+        for number in range(100):
+            with suppress(Refused):
+                if admin.but(X_Thaiyyal_Reason=f"{name}{number}").ended(started)["node_results"] == OPEN:
+                    seen.append(f"payment, personal: {name}{number}")
+            if is_over.wait(0.02):
+                return
+
+    readers = [threading.Thread(target=look, args=(name,)) for name in "abcd"]
+    leader = cluster.leader()
+    for each in readers:
+        each.start()
+    try:
+        eventually(lambda: len(seen) > 8, timeout_s=30, what="answers")
+        leader.kill()
+        before = len(seen)
+        eventually(lambda: len(seen) > before + 8, timeout_s=60, what="answers under the next leader")
+    finally:
+        is_over.set()
+        for each in readers:
+            each.join()
+        leader.start()
+    assert set(seen) <= set(reads_of(admin, started))

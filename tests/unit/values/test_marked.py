@@ -1,0 +1,77 @@
+"""Subjects, and values under the keys of classes."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from node.values.class_keys import ClassKeys, Erased, digests_of, part_of
+from node.values.marked import VALUE_MARK, Lock, locks_in, mask
+from node.values.references import array_of
+from node.values.sealing import DataKey, SealBroken, Sealer
+from node.values.subjects import SubjectInvalid, people_in, subjects_in
+from workflow import codec
+
+TENANT, ROW, SEED = b"t" * 32, b"r" * 13, b"s" * 16
+KEYS = ClassKeys(TENANT, seeds={ROW: SEED})
+BOTH = Lock(ROW, ("hr-file", "personal"))
+
+
+def masked(lock):
+    return mask(lock.classes)
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        ["ann@example.org", " Ann@Example.ORG\n", "Ann Lee <ann@example.org>", "mailto:ann@example.org"],
+        ["+49301234", "+49 30 1234", "\u202a+49\u00a030\u00a01234\u202c"],
+        ["DE89370400440532013000", "de89 3704 0044 0532 0130 00"],
+        ["Jürgen Lee", "ju\u0308rgen  LEE"],
+    ],
+)
+def test_a_name_is_the_same_however_it_is_typed(typed):
+    assert {digests_of(TENANT, [each]) for each in typed} == {digests_of(TENANT, typed[:1])}
+    assert digests_of(b"u" * 32, typed) != digests_of(TENANT, typed)
+
+
+def test_names_of_one_kind_are_several_people():
+    assert people_in(digests_of(TENANT, ["ann@example.org", "c-17", "4711"])) == 1
+    assert people_in(digests_of(TENANT, ["ann@example.org", "bob@example.org", "c-17"])) == 2
+
+
+def test_an_input_that_is_left_out_names_nobody_and_a_wrong_field_is_an_error():
+    assert subjects_in(["inputs.a", "inputs.b.mail", "inputs.c"], {"inputs": {"a": [17.0, None, " "]}}) == [
+        "17"
+    ]
+    with pytest.raises(SubjectInvalid, match=r"item.mial \?\? null"):
+        subjects_in(["item.mial"], {"item": {"mail": "ann@example.org"}})
+
+
+def test_a_value_needs_the_part_of_each_class_and_the_key_of_its_tenant():
+    sealed = array_of([KEYS.sealer(BOTH).seal(codec.encode("it")), codec.encode(1.0)])
+    parts = {name: part_of(SEED, name) for name in BOTH.classes}
+    assert locks_in(sealed) == {BOTH}
+    assert codec.decode(ClassKeys(TENANT, parts={ROW: parts}).open(sealed)) == ["it", 1.0]
+    one = ClassKeys(TENANT, parts={ROW: {"personal": parts["personal"]}})
+    assert codec.decode(one.open(sealed, masked)) == ["[hr-file, personal]", 1.0]
+    with pytest.raises(Erased):
+        one.open(sealed)
+    for wrong in ClassKeys(b"u" * 32, seeds={ROW: SEED}), ClassKeys(TENANT, seeds={ROW: bytes(16)}):
+        with pytest.raises(SealBroken, match="was changed"):
+            wrong.open(sealed)
+
+
+def test_a_long_text_comes_back_whole_or_as_one_mask():
+    text, tenants = "a" + "ü€" * 300, Sealer([DataKey(bytes(4), TENANT)], bytes(4), bytes(12))
+    sealed = tenants.open_text(f"{tenants.seal_text(text)}{KEYS.sealer(BOTH).seal_text(text)}!")
+    assert KEYS.open_text(sealed) == f"{text}{text}!"
+    assert ClassKeys(TENANT).open_text(sealed, masked) == f"{text}[hr-file, personal]!"
+
+
+@given(st.text(), st.binary())
+def test_what_only_looks_marked_stays_as_it_is(text, data):
+    value = codec.encode(f"{text}⟦sealed:{'a' * 16}._____{data.hex()}⟧")
+    assert codec.decode(KEYS.open(value)) == codec.decode(value)
+    assert locks_in(b"\xc5" + (len(data) + 12).to_bytes(2, "big") + b"four" + VALUE_MARK + data) == set()
