@@ -28,11 +28,13 @@ class GetMarks(Question[Marks | None], frozen=True, tag=1):
     async def answer(self, leader: Coordinator) -> Marks | None:
         if self.workflow is not None:
             compiled = await leader._definitions.compiled(self.workflow)
-            id, plan = self.workflow_id or compiled.workflow_id, compiled.control
         else:
-            id = self.workflow_id
-            plan = leader.state.definitions[leader._version(self.tenant, id, self.version).plan].plan
-        marks = marks_of(leader.state, self.tenant, id, plan)
+            compiled = await leader._compiled_version(
+                leader._version(self.tenant, self.workflow_id, self.version)
+            )
+        marks = marks_of(
+            leader.state, self.tenant, self.workflow_id or compiled.workflow_id, compiled.control
+        )
         if marks is not None:
             await check_marks(leader, self.tenant, marks)
         return marks
