@@ -69,6 +69,7 @@ class Written:
     item_subjects: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     places: tuple[str, ...] = ()  # of all these in the payload
     passed_over: tuple[Problem, ...] = ()  # keys of these names that are taken for the editor's
+    is_sure: bool = True  # see `Marks.is_sure`
 
 
 UNMARKED: Final = Written()

@@ -116,6 +116,13 @@ def test_a_new_version_is_sealed_by_its_own_marks(admin, support):
         assert support.run("changes", {"a": "x"})["final_output"] == shown
 
 
+def test_a_class_that_an_editor_has_written_is_none_until_the_tenant_makes_it(cluster, admin, support):
+    admin.register("drawn", flow(step("a", "expression", {"class": "wide"}, expression="1")))
+    assert support.run("drawn", {})["final_output"] == 1
+    admin.at(cluster.leader()).send("PUT", "/v1/data/classes/wide", {})
+    assert support.run("drawn", {})["final_output"] == "[wide]"
+
+
 def test_what_cannot_be_marked_is_refused_with_its_cause(admin):
     with pytest.raises(Refused, match=r"class_unknown.*data class put persnal"):
         admin.register("typo", flow(step("a", "now", {"class": "persnal"})))

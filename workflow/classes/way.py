@@ -79,7 +79,7 @@ def marks_in(plan: Plan) -> Marks | None:
         return None
     spread = Spread(plan, [Marks(written.subjects, dict(written.inputs), steps)])
     own = {step.id: _sorted(spread.own[step.index]) for step in plan.steps if spread.own[step.index]}
-    return Marks(written.subjects, dict(written.inputs), own, spread.way().hosts)
+    return Marks(written.subjects, dict(written.inputs), own, spread.way().hosts, written.is_sure)
 
 
 def checked_marks(

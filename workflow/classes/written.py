@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from difflib import get_close_matches
 from typing import Any, Final
 
 from workflow.definition import Problem, Written
@@ -24,6 +25,7 @@ CLASS_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}")
 NONE: Final = "none"
 EVERY_INPUT: Final = "*"
 PERSONAL: Final = ("personal",)
+_ALIKE: Final = 0.87  # a letter more or less
 _MEANT_AS_SUBJECT: Final = re.compile(r"\b(?:inputs|context|item)(?:\??\.\w|\[)|\A(?:inputs|item)\Z")
 
 Classes = tuple[str, ...]
@@ -58,7 +60,15 @@ def read_marks(tree: Mapping[str, Any], steps: Sequence[Step], problems: list[Pr
         own = {}
     if reader.is_sure:
         problems += reader.problems
-    return Written(subjects, inputs, own, of_items, tuple(reader.places), tuple(reader.problems))
+    return Written(
+        subjects,
+        inputs,
+        own,
+        of_items,
+        tuple(reader.places),
+        tuple(reader.problems),
+        reader.is_sure or not own,
+    )
 
 
 def _item_subjects(reader: MarkReader, step: Step, given: Any) -> tuple[str, ...]:
@@ -84,8 +94,9 @@ def with_personal(inputs: Mapping[str, Classes], subjects: Iterable[str]) -> dic
 
 
 def is_meant_as_class(given: Any) -> bool:
-    """Whether it names a built-in class, however it is spelt."""
-    return any(type(name) is str and name.strip().lower() in BUILT_IN_CLASSES for name in _listed(given))
+    """Whether it names a built-in class, however it is spelt, or nearly does."""
+    names = [name.strip().lower()[:32] for name in _listed(given)[:workflow_classes_max] if type(name) is str]
+    return any(get_close_matches(name, BUILT_IN_CLASSES, cutoff=_ALIKE) for name in names)
 
 
 def is_meant_as_subject(given: Any) -> bool:

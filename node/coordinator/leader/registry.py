@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from node.caller import acting_as, current_caller
 from node.coordinator.definitions import Compiled
 from node.coordinator.engine import WorkflowView
-from node.coordinator.leader.marking import check_marks
+from node.coordinator.leader.marking import check_marks, marks_of
 from node.coordinator.leader.views import workflow_view
 from node.coordinator.run import commands as c
 from node.coordinator.state.state import Version
@@ -41,8 +41,8 @@ async def register_workflow(
         coordinator.check_level(7)
     compiled = await coordinator._definitions.compiled(payload)
     check_needs(coordinator, compiled)
-    if compiled.control.marks is not None:
-        await check_marks(coordinator, own_tenant(), compiled.control.marks)
+    if (marks := marks_of(coordinator.state, own_tenant(), "", compiled.control)) is not None:
+        await check_marks(coordinator, own_tenant(), marks)
     if caller is not None and caller.asks:
         coordinator.rights.check_started_by(caller, workflow_id, compiled)
     first: c.PutDefinition | None = None

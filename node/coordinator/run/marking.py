@@ -34,6 +34,8 @@ _HOST_CHARS_MAX: Final = 253
 def marks_of(state: State, tenant: str, workflow_id: str, plan: ControlPlan) -> Marks | None:
     """Those of the workflow itself, together with those that are kept beside it."""
     own, kept = plan.marks, _kept(state, tenant, workflow_id)
+    if own is not None and not own.is_sure:
+        own = own if any((tenant, name) in state.classes for name in joined(*own.steps.values())) else None
     if own is None or kept is None:
         return own or kept
     return Marks(
