@@ -202,6 +202,9 @@ async def get_payload(call: Call) -> AnyReply:
         return Reply(b"", content_type="application/json")
     headers = b""
     pieces = _readable(call, payloads.read(bytes.fromhex(name), tenant))
+    if form == "bytes" and query.get("format") == "plain":  # the mask of a file is a text
+        begin = await anext(pieces, b"\xc0")
+        pieces, is_text = _joined(begin, pieces), codec.read_bytes_head(begin) is None
     if form == "text" and not is_text:
         message = "the value is no text; ask for it without format=text"
         raise invalid_query("format", message)
