@@ -161,6 +161,7 @@ async def _names(client: Client, *, everywhere: bool) -> list[str]:
 @click.argument("question", nargs=-1, required=True, metavar="[WHO] PERMISSION [WORKFLOW]")
 @click.option("--queue", help="Ask about this queue.")
 @click.option("--secret", help="Ask about this secret.")
+@click.option("--class", "data_class", help="Ask about this class of data.")
 @click.option("--role", type=ROLES, help="Of WHO, if they log in by an issuer.")
 @click.option("--group", "groups", multiple=True, help="A group that they are in. May be repeated.")
 @click.option("--signer", "signers", multiple=True, help="Who has signed the workflow. May be repeated.")
@@ -170,6 +171,7 @@ def why(
     question: tuple[str, ...],
     queue: str | None,
     secret: str | None,
+    data_class: str | None,
     role: Any,
     groups: tuple[str, ...],
     signers: tuple[str, ...],
@@ -190,6 +192,7 @@ def why(
             or question[1] not in STEP_THINGS
             or queue
             or secret
+            or data_class
             or role
             or groups
             or signers
@@ -205,6 +208,7 @@ def why(
             workflow=workflow,
             queue=queue,
             secret=secret,
+            data_class=data_class,
             who=who,
             role=role,
             groups=groups,

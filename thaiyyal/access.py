@@ -148,6 +148,7 @@ class AccessCalls:
         workflow: str | None = None,
         queue: str | None = None,
         secret: str | None = None,
+        data_class: str | None = None,
         who: str | None = None,
         role: Role | None = None,
         groups: Sequence[str] = (),
@@ -155,6 +156,7 @@ class AccessCalls:
     ) -> Mapping[str, Any]:
         """May the caller, or `who`, do that: `{"answer": "yes", "no" or "held", "rules", "role", "grants", …}`."""
         asked = {"permission": permission, "workflow": workflow, "queue": queue, "secret": secret, "who": who}
+        asked["class"] = data_class
         asked |= {"role": role, "groups": ",".join(groups) or None, "signers": ",".join(signers) or None}
         return cast(
             Mapping[str, Any], await self._connection.call("GET", "/v1/access/why", query=_given(asked))

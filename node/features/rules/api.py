@@ -227,7 +227,7 @@ async def _rules_reply(call: Call, owner: str, found: RuleText) -> Reply:
 
 # ---- why ---------------------------------------------------------------------------------------------------------
 
-_THINGS: Final = {"workflow": "Workflow", "secret": "Secret", "queue": "Queue"}
+_THINGS: Final = {"workflow": "Workflow", "secret": "Secret", "queue": "Queue", "class": "Class"}
 
 
 @Route(
@@ -274,7 +274,7 @@ async def explain(call: Call) -> AnyReply:
             await call.check(Permission.ACCESS, TENANT)
     given = [Thing(kind, asked[name]) for name, kind in _THINGS.items() if asked.get(name)]
     if len(given) > 1:
-        raise invalid_query("workflow", "only one thing can be asked about: workflow, secret or queue")
+        raise invalid_query("workflow", "only one thing can be asked about: workflow, secret, queue or class")
     thing = given[0] if given else CLUSTER if RULES[permission].everywhere else TENANT
     groups = tuple(group for group in asked.get("groups", "").split(",") if group)[:200]
     signers = tuple(name for name in asked.get("signers", "").split(",") if name)[:200]
