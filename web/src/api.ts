@@ -125,6 +125,7 @@ export interface InputDeclaration {
   format?: string | null
   /** Of a form's question: the ports for which it has to be answered. */
   required_when?: string | string[]
+  class?: string | string[]
 }
 
 export interface Definition {
@@ -349,7 +350,7 @@ async function stayLoggedIn() {
   await renewing
 }
 
-const sent = (body: unknown): RequestInit => ({
+export const sent = (body: unknown): RequestInit => ({
   method: "POST",
   headers: { "Content-Type": "application/json" },
   body: JSON.stringify(body),
@@ -370,9 +371,14 @@ export async function askOpen<T>(path: string, body?: unknown): Promise<T> {
   throw await problemOf(response)
 }
 
+export interface Asking extends RequestInit {
+  /** Why marked values are to be opened, which the node records; it may be empty. Without it they come as masks. */
+  reason?: string
+}
+
 /** The answer as it comes. Throws a Problem for what the node refuses, and while it is away; Waiting for what others
  * have to agree to, so that nobody takes it for done. */
-export async function ask(path: string, init: RequestInit = {}): Promise<Response> {
+export async function ask(path: string, { reason, ...init }: Asking = {}): Promise<Response> {
   await stayLoggedIn()
   const { token } = session
   if (refused !== undefined && refused === token)
@@ -380,6 +386,8 @@ export async function ask(path: string, init: RequestInit = {}): Promise<Respons
   const headers = new Headers(init.headers)
   if (token) headers.set("Authorization", `Bearer ${token}`)
   if (session.tenant && !headers.has(TENANT_HEADER)) headers.set(TENANT_HEADER, session.tenant)
+  if (reason === undefined) headers.set("X-Thaiyyal-Masks", "all")
+  else if (reason) headers.set("X-Thaiyyal-Reason", encodeURIComponent(reason))
   let response: Response
   try {
     response = await fetch(path, { ...init, headers })
@@ -431,8 +439,14 @@ export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
 /** Throws unless the caller may look at this tenant; what is on the screen stays of the present one. */
 export const tryTenant = (name: string) => ask("/v1/whoami", { headers: { [TENANT_HEADER]: name } })
 
-export async function send<T>(method: "POST" | "PUT" | "DELETE", path: string, body?: unknown): Promise<T> {
+export async function send<T>(
+  method: "POST" | "PUT" | "DELETE",
+  path: string,
+  body?: unknown,
+  asking?: Asking,
+): Promise<T> {
   const response = await ask(path, {
+    ...asking,
     method,
     headers: body === undefined ? {} : { "Content-Type": "application/json" },
     body: body === undefined ? undefined : JSON.stringify(body),
@@ -440,7 +454,8 @@ export async function send<T>(method: "POST" | "PUT" | "DELETE", path: string, b
   return (response.status === 204 ? null : fromJson(await response.text())) as T
 }
 
-export const post = <T = unknown>(path: string, body: unknown = {}) => send<T>("POST", path, body)
+export const post = <T = unknown>(path: string, body: unknown = {}, asking?: Asking) =>
+  send<T>("POST", path, body, asking)
 
 /** What the node finds in a workflow that is written in YAML, and that workflow. */
 export async function readYaml(text: string) {

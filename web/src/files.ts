@@ -3,6 +3,7 @@
 import { ask, at, type Json, upload } from "./api"
 import { bytes, count } from "./format"
 import { type FileValue, fromJson, isFile, isLongNumber, isStored, sizeOf } from "./json"
+import type { Reader } from "./masks/reader"
 
 /** Bigger ones go to the node's store before the request, which may have 10 MiB, and has a third more in base64. */
 const INLINE_MAX = 2 ** 20
@@ -142,15 +143,19 @@ const labelsOf = (answer: Response): { name: string; type: string } | undefined 
 export const storedAt = (name: string) => `${at("payloads", name)}?format=plain`
 
 /** What a big value in the node's store is called; undefined: it is no file. */
-export const storedLabels = async (address: string, signal: AbortSignal) =>
-  labelsOf(await ask(address, { method: "HEAD", signal }))
+export const storedLabels = async (address: string, signal: AbortSignal, reason?: string) =>
+  labelsOf(await ask(address, { method: "HEAD", signal, reason }))
 
 /** A big value out of the node's store. */
-export async function storedValue(address: string): Promise<{ value: Json } | { file: Held }> {
-  const answer = await ask(address)
+export async function storedValue(
+  address: string,
+  reader: Reader,
+): Promise<{ value: Json } | { file: Held }> {
+  const answer = await ask(address, { reason: reader.reason })
   const labels = labelsOf(answer)
   if (!labels) {
     const text = await answer.text()
+    await reader.note(text)
     return { value: answer.headers.get("Content-Type")?.startsWith("text/") ? text : fromJson(text) }
   }
   const file = await answer.blob()

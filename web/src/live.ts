@@ -62,8 +62,8 @@ export interface Query<T> {
   reload: () => void
 }
 
-/** What `path` answers, kept fresh; null asks nothing. At most one question at a time, `gap_ms` apart. */
-export function useQuery<T>(path: string | null, { live = true, gap_ms = 500 } = {}): Query<T> {
+/** What `path` answers, kept fresh; null asks nothing. At most one question at a time, `gap_ms` apart. `by` asks it. */
+export function useQuery<T>(path: string | null, { live = true, gap_ms = 500, by = get } = {}): Query<T> {
   const [answer, setAnswer] = useState<{ path: string | null; data?: T; error?: Problem }>({ path })
   const load = useRef<Listener>(() => {})
   useEffect(() => {
@@ -78,7 +78,7 @@ export function useQuery<T>(path: string | null, { live = true, gap_ms = 500 } =
       }
       busy = true
       try {
-        const data = await get<T>(path, stop.signal)
+        const data = await by<T>(path, stop.signal)
         setAnswer({ path, data })
       } catch (error) {
         if (stop.signal.aborted) return
@@ -105,7 +105,7 @@ export function useQuery<T>(path: string | null, { live = true, gap_ms = 500 } =
       stop.abort()
       leave()
     }
-  }, [path, live, gap_ms])
+  }, [path, live, gap_ms, by])
   const reload = useCallback(() => load.current(), [])
   const current = answer.path === path ? answer : { data: undefined, error: undefined }
   return { data: current.data, error: current.error, reload }

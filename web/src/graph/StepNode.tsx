@@ -26,6 +26,7 @@ import {
 import { memo, type ReactNode } from "react"
 import type { StepStatus } from "../api"
 import { duration } from "../format"
+import { Masked } from "../masks/Masked"
 import { ERROR, heightOf, placeOfPort, portName, WIDTH } from "./layout"
 
 /** What a run has made of a step. */
@@ -50,6 +51,8 @@ export interface StepData extends Look, Record<string, unknown> {
   isErrorJoined?: boolean
   isCritical?: boolean
   mark?: "added" | "removed" | "changed"
+  /** Of data, in a few words. */
+  classes?: string
   problem?: string
   warning?: string
   isEditable?: boolean
@@ -126,7 +129,7 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
         {given ? (
           <small className={data.error ? "given bad" : "given"}>
             {data.runs && <>{data.runs} · </>}
-            {given}
+            <Masked text={given} />
           </small>
         ) : (
           <small>
@@ -136,6 +139,14 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
           </small>
         )}
       </span>
+      {data.classes && (
+        <span
+          className={data.hasErrorPort && data.note ? "about classes higher" : "about classes"}
+          title={data.classes}
+        >
+          {data.classes}
+        </span>
+      )}
       {data.isPinned ? (
         <span className="about pinned">
           <Pin size={10} aria-hidden="true" /> pinned

@@ -5,6 +5,8 @@ import type { Json } from "../api"
 import { type Held, partsIn, save, storedAt, storedLabels, storedValue } from "../files"
 import { bytes, count, several } from "../format"
 import { isFile, isLongNumber, isStored } from "../json"
+import { Masked } from "../masks/Masked"
+import { useReader } from "../masks/Showing"
 import { CopyButton, say } from "./basics"
 import { FileView, HeldView, SaveButton } from "./FileView"
 
@@ -32,13 +34,14 @@ export function FilesOf({ value }: { value: Json | undefined }) {
 }
 
 function Value({ value, open }: { value: Json; open: number }) {
+  const { reason } = useReader()
   if (value === null || typeof value === "boolean") return <b className="word">{String(value)}</b>
   if (typeof value === "number") return <b className="number">{value}</b>
   if (isLongNumber(value)) return <b className="number">{value.rawJSON}</b>
   if (typeof value === "string") return <Text text={value} />
   if (isFile(value)) return <FileView file={value} />
   if (isStored(value) && value.bytes !== undefined)
-    return <Stored key={value.$payload} name={value.$payload} size={value.bytes} />
+    return <Stored key={`${value.$payload} ${reason}`} name={value.$payload} size={value.bytes} />
   return <Branch value={value} open={open} />
 }
 
@@ -46,7 +49,9 @@ function Text({ text }: { text: string }) {
   const [shown, setShown] = useState(TEXT_PIECE)
   return (
     <>
-      <b className="text">"{text.slice(0, shown)}"</b>
+      <b className="text">
+        <Masked text={text.slice(0, shown)} quote='"' />
+      </b>
       {text.length > shown && (
         <button className="link" onClick={() => setShown(shown * 10)}>
           {count(text.length - shown)} more characters
@@ -59,19 +64,20 @@ function Text({ text }: { text: string }) {
 /** A big value stays in the payload store until somebody wants it; of a file, its name is told before. */
 function Stored({ name, size }: { name: string; size: number }) {
   const address = useContext(StoredAt)(name)
+  const reader = useReader()
   const [found, setFound] = useState<{ value: Json } | { file: Held }>()
   const [labels, setLabels] = useState<{ name: string; type: string }>()
   const [isLoading, setLoading] = useState(false)
   useEffect(() => {
     const stop = new AbortController()
-    storedLabels(address, stop.signal).then(setLabels, () => {}) // it can be loaded all the same
+    storedLabels(address, stop.signal, reader.reason).then(setLabels, () => {}) // it can be loaded all the same
     return () => stop.abort()
-  }, [address])
+  }, [address, reader])
   if (found) return "file" in found ? <HeldView held={found.file} /> : <Value value={found.value} open={1} />
   const load = async ({ isSaved = false } = {}) => {
     setLoading(true)
     try {
-      const next = await storedValue(address)
+      const next = await storedValue(address, reader)
       setFound(next)
       if (isSaved && "file" in next) save(next.file)
     } catch (error) {

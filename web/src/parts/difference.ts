@@ -3,6 +3,7 @@
 import { several } from "../format"
 import { isLongNumber } from "../json"
 import type { Definition, Json, WorkflowEdge, WorkflowNode } from "../api"
+import { type MarkChange, markChanges } from "./markChanges"
 
 export type Mark = "added" | "removed" | "changed"
 
@@ -19,6 +20,7 @@ export interface Difference {
   steps: Map<string, Mark>
   edges: Map<string, Mark>
   changes: Change[]
+  marks: MarkChange[]
 }
 
 const IGNORED = new Set(["nodes", "edges", "position", "width", "height", "selected", "measured", "dragging"])
@@ -71,7 +73,13 @@ export function difference(before: Definition, after: Definition): Difference {
       ...(before.edges ?? []).filter((edge) => edges.get(edgeKey(edge)) === "removed"),
     ],
   }
-  return { union, steps, edges, changes }
+  return { union, steps, edges, changes, marks: markChanges(before, after) }
+}
+
+/** How a step is drawn in the graph of both. */
+export function lookOf({ steps, marks }: Difference, id: string) {
+  const own = marks.find(({ step }) => step === id)
+  return { mark: steps.get(id), classes: own && `${own.what.split(" ")[0]}: ${own.after || "not given"}` }
 }
 
 /** In a line: `1 field changed, 2 edges added`. */

@@ -2,6 +2,7 @@
 
 import { type SubmitEvent, useState } from "react"
 import { useQuery } from "../../live"
+import { useClasses } from "../../masks/classes"
 import { Fold, ProblemNote } from "../../parts/basics"
 import { SelectField, TextField } from "../../parts/SimpleFields"
 import { moment } from "../../format"
@@ -16,6 +17,7 @@ const FIELDS = [
   "workflow",
   "secret",
   "queue",
+  "class",
   "role",
   "groups",
   "signers",
@@ -38,12 +40,13 @@ export function Question() {
   )
   const [asked, setAsked] = useState<Asked>({ permission: "workflows:write", ...inAddress })
   const kinds = PERMISSIONS.find(([name]) => name === asked.permission)?.[2] ?? []
+  const classes = useClasses(kinds.includes("class"))
   const isOfStep = Object.hasOwn(OF_STEPS, asked.permission!)
   const isOfWriting = asked.permission === "workflows:write"
   const set = (name: keyof Asked) => (value: string) => setAsked((before) => ({ ...before, [name]: value }))
   /** One thing can be asked about, not two. */
   const setThing = (kind: Kind) => (value: string) =>
-    setAsked((before) => ({ ...before, workflow: "", secret: "", queue: "", [kind]: value }))
+    setAsked((before) => ({ ...before, workflow: "", secret: "", queue: "", class: "", [kind]: value }))
   const ask = (event: SubmitEvent) => {
     event.preventDefault()
     const ofPeople = ["who", "role", "groups", ...kinds, ...(isOfWriting ? ["signers"] : [])]
@@ -85,7 +88,7 @@ export function Question() {
             label={`to this ${kind}`}
             value={asked[kind] ?? ""}
             onText={setThing(kind)}
-            placeholder="any"
+            {...(kind === "class" ? { options: classes, required: true } : { placeholder: "any" })}
           />
         ))}
         {isOfWriting && (

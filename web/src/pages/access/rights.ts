@@ -8,13 +8,13 @@ export type Role = (typeof ROLES)[number]
 
 export const ROLE_OPTIONS: [Role, string][] = [
   ["guest", "guest: what rules permit, nothing else"],
-  ["viewer", "viewer: look at everything"],
+  ["viewer", "viewer: look at everything that is not masked"],
   ["operator", "operator: start workflows, and operate what runs"],
   ["author", "author: change workflows and schedules, too"],
   ["admin", "admin: manage access, too"],
 ]
 
-export type Kind = "workflow" | "secret" | "queue"
+export type Kind = "workflow" | "secret" | "queue" | "class"
 
 /** What may be asked about: in words, and the things that rules may tell apart there. */
 export const PERMISSIONS: [Exclude<Permission, "look">, string, Kind[]][] = [
@@ -25,6 +25,10 @@ export const PERMISSIONS: [Exclude<Permission, "look">, string, Kind[]][] = [
   ["workflows:write", "change workflows, schedules and secrets", ["workflow", "secret"]],
   ["access:manage", "manage access", []],
   ["audit:read", "read the audit log", []],
+  ["data:read", "see values of a class of data", ["class"]],
+  ["data:held", "see data that only a hold keeps", []],
+  ["data:manage", "find, export and hold a person's data", []],
+  ["data:erase", "erase a person's data", []],
   ["cluster:read", "see nodes and queues", ["queue"]],
   ["cluster:operate", "pause queues, drain nodes", ["queue"]],
   ["cluster:admin", "let nodes in, and administer the cluster", []],

@@ -8,6 +8,9 @@ import { sentAhead } from "../../files"
 import { ago, brief, count, moment, ms, duration, several, shortId } from "../../format"
 import { sendable } from "../../json"
 import { useNow, useQuery } from "../../live"
+import { checkUnmasked, hasMasks } from "../../masks/classes"
+import { Masked } from "../../masks/Masked"
+import { ShowButton, Showing, useReader } from "../../masks/Showing"
 import { attempt, CopyButton, Dialog, Empty, Fold, More, ProblemNote } from "../../parts/basics"
 import { JsonField } from "../../parts/Fields"
 import { Form } from "../../parts/Form"
@@ -130,7 +133,9 @@ export default function LettersPage() {
                 <strong>
                   {group.workflow_id || "unnamed"} · {group.step}
                 </strong>
-                <small>{brief(group.message, 90)}</small>
+                <small>
+                  <Masked text={brief(group.message, 90)} />
+                </small>
               </span>
             </button>
           ))}
@@ -189,19 +194,15 @@ export default function LettersPage() {
                   {letter.attempts}
                 </span>
                 <span role="gridcell" className="bad" title={letter.error.message}>
-                  {brief(letter.error.message, 200)}
+                  <Masked text={brief(letter.error.message, 200)} />
                 </span>
               </>
             )}
           />
           {chosen && (
-            <LetterPanel
-              key={chosen}
-              id={chosen}
-              onDone={reload}
-              onClose={() => set("letter", undefined)}
-              now={now}
-            />
+            <Showing key={chosen}>
+              <LetterPanel id={chosen} onDone={reload} onClose={() => set("letter", undefined)} now={now} />
+            </Showing>
           )}
         </div>
       )}
@@ -225,9 +226,10 @@ function LetterPanel({
   onClose: () => void
 }) {
   const path = at("dead-letters", id)
-  const { data: letter, error } = useQuery<Letter>(`${path}?inputs=1`, { live: false })
+  const { data: letter, error } = useQuery<Letter>(`${path}?inputs=1`, { live: false, by: useReader().get })
   const [dialog, setDialog] = useState<keyof typeof DECISIONS>()
   const [value, setValue] = useState<Json>()
+  const [filledWith, setFilledWith] = useState<Json>()
   if (!letter)
     return error ? (
       <aside className="panel">
@@ -244,9 +246,11 @@ function LetterPanel({
   }
   const open = (next: keyof typeof DECISIONS) => {
     setValue(next === "edit" && only !== undefined ? sendable(only) : undefined)
+    setFilledWith(only)
     setDialog(next)
   }
   const decide = async () => {
+    checkUnmasked(value, filledWith)
     const given = await sentAhead(value ?? null)
     if (dialog === "edit") await change("redrive", { input: given })
     else if (dialog === "resolve") await change("resolve", { value: given })
@@ -257,10 +261,14 @@ function LetterPanel({
     <aside className="panel" aria-label={`Dead letter ${id}`}>
       <header>
         <h2>{letter.error.place ?? letter.step}</h2>
-        <button className="quiet" onClick={onClose}>
-          Close
-        </button>
+        <div className="actions">
+          <ShowButton />
+          <button className="quiet" onClick={onClose}>
+            Close
+          </button>
+        </div>
       </header>
+      <ProblemNote problem={error} />
       <p className="line">
         <span className="id">
           <span className="mono">{id}</span>
@@ -274,8 +282,8 @@ function LetterPanel({
         </span>
       </p>
       <p className="note bad">
-        {letter.error.item && `${letter.error.item}: `}
-        {letter.error.message} <small>{letter.error.code}</small>
+        <Masked text={letter.error.item && `${letter.error.item}: `} />
+        <Masked text={letter.error.message} /> <small>{letter.error.code}</small>
       </p>
       <If may="executions:operate">
         <div className="line">
@@ -326,7 +334,9 @@ function LetterPanel({
           {letter.errors.map((failure) => (
             <li key={failure.attempt + failure.time}>
               {moment(failure.time)} attempt {failure.attempt}
-              <p>{failure.message}</p>
+              <p>
+                <Masked text={failure.message} />
+              </p>
             </li>
           ))}
         </ol>
@@ -344,7 +354,11 @@ function LetterPanel({
                 value={value}
                 onChange={setValue}
                 placeholder="null"
-                hint="in JSON"
+                hint={
+                  dialog === "edit" && hasMasks(filledWith)
+                    ? "in JSON, with values in place of the masks"
+                    : "in JSON"
+                }
                 rows={8}
               />
             )}

@@ -6,6 +6,7 @@ import type { Page } from ".."
 import { both } from "../../api"
 import { ago, moment, several } from "../../format"
 import { useNow, useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
 import { Empty, ProblemNote } from "../../parts/basics"
 import { Count, Table } from "../../parts/Table"
 import { go, href, refine, useRoute } from "../../route"
@@ -137,7 +138,7 @@ function Decisions() {
               </span>
               <span role="gridcell">
                 <a className="strong" href={href(...addressOf(row))}>
-                  {isApproval(row) ? headingOf(row) : titleOf(row)}
+                  {isApproval(row) ? <Masked text={headingOf(row)} /> : titleOf(row)}
                 </a>{" "}
                 {isApproval(row) && <em>{[row.workflow_id, itemOf(row.path)].filter(Boolean).join(", ")}</em>}
                 {!isApproval(row) && row.urgent && <span className="bad">done at once</span>}

@@ -5,6 +5,8 @@ import { at, type Execution } from "../../api"
 import { ago, fullMoment, moment } from "../../format"
 import { isStored } from "../../json"
 import { useNow, useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
+import { ShowButton, Showing, useReader } from "../../masks/Showing"
 import { coded, Empty, ExecutionId, Fact, ProblemNote, StatusMark } from "../../parts/basics"
 import { StoredAt } from "../../parts/JsonView"
 import { go, href, useRoute } from "../../route"
@@ -18,13 +20,26 @@ import { Shown } from "./Shown"
 import { Talk } from "./Talk"
 import "./question.css"
 
-export function QuestionPage({ execution, step }: { execution: string; step: string }) {
+interface QuestionProps {
+  execution: string
+  step: string
+}
+
+export function QuestionPage(props: QuestionProps) {
+  return (
+    <Showing key={useRoute().query.get("path")}>
+      <Asked {...props} />
+    </Showing>
+  )
+}
+
+function Asked({ execution, step }: QuestionProps) {
   const { query } = useRoute()
   const path = query.get("path")
   const address = at("executions", execution, "questions", step)
   const { data, error, reload } = useQuery<Question>(
     path ? `${address}?${new URLSearchParams({ path })}` : address,
-    { gap_ms: 1000 },
+    { gap_ms: 1000, by: useReader().get },
   )
   if (!data || error?.status === 404)
     return error?.status === 404 ? (
@@ -54,7 +69,11 @@ export function QuestionPage({ execution, step }: { execution: string; step: str
         <ProblemNote problem={error} />
         <Facts question={data} />
         {!isOpen && <Outcome question={data} />}
-        {typeof data.text === "string" && data.text && <p className="prose">{data.text}</p>}
+        {typeof data.text === "string" && data.text && (
+          <p className="prose">
+            <Masked text={data.text} />
+          </p>
+        )}
         {isStored(data.text) && <Shown values={[{ name: "Text", value: data.text }]} />}
         <Shown values={data.show} label="What it is about" />
         <Talk question={data} onChange={changed} />
@@ -88,9 +107,10 @@ function Heading({ question }: { question: Question }) {
         {status === "decided" && <RequestMark status="done" text="decided" />}
         {status === "timed_out" && <RequestMark status="expired" text="time is over" />}
         {status === "ended" && <RequestMark status="withdrawn" text="over" />}
+        <ShowButton />
       </div>
       <h1 ref={heading} tabIndex={-1}>
-        {headingOf(question)}
+        <Masked text={headingOf(question)} />
       </h1>
     </header>
   )
@@ -162,7 +182,11 @@ function Outcome({ question }: { question: Question }) {
           <>
             <a href={href(["executions", execution.id], { step: question.step })}>Its execution</a>
             <StatusMark status={execution.status} />
-            {execution.error && <em>{execution.error.message}</em>}
+            {execution.error && (
+              <em>
+                <Masked text={execution.error.message} />
+              </em>
+            )}
           </>
         )}
       </p>

@@ -6,10 +6,11 @@ import { at, type Definition, type Json, post } from "../../api"
 import { brief, fullMoment, moment, several } from "../../format"
 import { Canvas } from "../../graph/Canvas"
 import { useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
 import { askedIn } from "../../parts/again"
 import { Dialog, Empty, ExecutionId, Fact, Fold, ProblemNote } from "../../parts/basics"
 import { Changes, TextChanges } from "../../parts/Changes"
-import { difference, edgeKey, fields, told } from "../../parts/difference"
+import { difference, edgeKey, fields, lookOf, told } from "../../parts/difference"
 import { Form } from "../../parts/Form"
 import { JsonView } from "../../parts/JsonView"
 import { TextArea } from "../../parts/TextArea"
@@ -239,10 +240,18 @@ function FieldChanges({ before, after }: { before: Json; after: Json }) {
                   {change.field}
                 </th>
                 <td className="mono before">
-                  {change.before === undefined ? <em>not set</em> : brief(change.before, 1000)}
+                  {change.before === undefined ? (
+                    <em>not set</em>
+                  ) : (
+                    <Masked text={brief(change.before, 1000)} />
+                  )}
                 </td>
                 <td className="mono after">
-                  {change.after === undefined ? <em>not set</em> : brief(change.after, 1000)}
+                  {change.after === undefined ? (
+                    <em>not set</em>
+                  ) : (
+                    <Masked text={brief(change.after, 1000)} />
+                  )}
                 </td>
               </tr>
             ))}
@@ -264,7 +273,7 @@ function WorkflowChanges({ before, after }: { before: Definition; after: Definit
           definition={changed.union}
           chosen={undefined}
           onChoose={() => {}}
-          look={(step) => ({ mark: changed.steps.get(step) })}
+          look={(step) => lookOf(changed, step)}
           edgeClass={(edge) => changed.edges.get(edgeKey(edge)) ?? ""}
         />
       </div>

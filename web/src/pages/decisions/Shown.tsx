@@ -4,6 +4,8 @@ import { useContext, useEffect, useState } from "react"
 import type { Json } from "../../api"
 import { type Held, storedValue } from "../../files"
 import { isFile, isLongNumber, isStored } from "../../json"
+import { Masked } from "../../masks/Masked"
+import { useReader } from "../../masks/Showing"
 import { FileView, HeldView } from "../../parts/FileView"
 import { JsonView, StoredAt } from "../../parts/JsonView"
 
@@ -53,6 +55,7 @@ interface ValueProps {
 }
 
 function Value({ name, value, depth }: ValueProps) {
+  const { reason } = useReader()
   if (value === null || value === "") return <em>–</em>
   if (typeof value === "boolean") return value ? "yes" : "no"
   if (typeof value === "number") return `${value}`
@@ -61,11 +64,21 @@ function Value({ name, value, depth }: ValueProps) {
     return value.length > TEXT_MAX ? (
       <JsonView value={value} name={name} />
     ) : (
-      <span className="prose">{value}</span>
+      <span className="prose">
+        <Masked text={value} />
+      </span>
     )
   if (isFile(value)) return <FileView file={value} />
   if (isStored(value) && (value.bytes ?? Infinity) <= FETCHED_MAX && depth < DEPTH_MAX)
-    return <Fetched key={value.$payload} name={name} value={value} payload={value.$payload} depth={depth} />
+    return (
+      <Fetched
+        key={`${value.$payload} ${reason}`}
+        name={name}
+        value={value}
+        payload={value.$payload}
+        depth={depth}
+      />
+    )
   const entries = Object.entries(value as Json[] | Fields)
   if (!entries.length) return <em>none</em>
   if (isStored(value) || entries.length > ROWS_MAX || depth >= DEPTH_MAX)
@@ -129,7 +142,11 @@ function List({ name, items, depth }: { name: string; items: Json[]; depth: numb
 function Fetched({ name, value, payload, depth }: ValueProps & { payload: string }) {
   const [found, setFound] = useState<{ value: Json } | { file: Held } | "failed">()
   const address = useContext(StoredAt)(payload)
-  useEffect(() => void storedValue(address).then(setFound, () => setFound("failed")), [address])
+  const reader = useReader()
+  useEffect(
+    () => void storedValue(address, reader).then(setFound, () => setFound("failed")),
+    [address, reader],
+  )
   if (!found) return <em>loading</em>
   if (found === "failed") return <JsonView value={value} name={name} /> // it has a button that tries again
   return "file" in found ? (

@@ -3,6 +3,7 @@
 import { useState } from "react"
 import { at, post } from "../../api"
 import { count, fullMoment, moment } from "../../format"
+import { Masked } from "../../masks/Masked"
 import { Dialog } from "../../parts/basics"
 import { Form } from "../../parts/Form"
 import { TextArea } from "../../parts/TextArea"
@@ -58,7 +59,11 @@ export function Talk({ question, onChange }: { question: Question; onChange: () 
             <li key={place}>
               <span className={said.text ? "strong" : "hint"}>{told(said)}</span>{" "}
               <small title={fullMoment(said.at)}>{moment(said.at)}</small>
-              {said.text && <p className="prose">{said.text}</p>}
+              {said.text && (
+                <p className="prose">
+                  <Masked text={said.text} />
+                </p>
+              )}
             </li>
           ))}
         </ol>

@@ -2,6 +2,8 @@
 
 import type { InputDeclaration, Json, Place } from "../../api"
 import { duration, ms, words } from "../../format"
+import { isClass } from "../../masks/classes"
+import { isMask } from "../../masks/masks"
 
 export type Field = InputDeclaration & { name: string; required_when?: string | string[] }
 
@@ -47,7 +49,7 @@ export interface Choice {
 }
 
 export const headingOf = ({ title, step }: { title?: string | null; step: string }) =>
-  title || `approval ${step}`
+  title && isMask(title, isClass) ? `approval ${step} ${title}` : title || `approval ${step}`
 
 export const capital = (name: string) => words(name).replace(/^./, (first) => first.toUpperCase())
 

@@ -88,9 +88,12 @@ export const rowsOf = ({ decisions, approvals }: Answer, me: string): Row[] => [
   ...decisions.filter((one) => !waitsFor(me, one)),
 ]
 
-/** Of the schedule, calendar, small value or tenant that a path is about. */
+/** Of the schedule, calendar, small value, class, hold or tenant that a path is about. */
 function nameIn(path = ""): string {
-  const name = /^\/v1\/(?:schedules|calendars|kv|access\/quotas)\/([^/?]+)/.exec(path)?.[1] ?? ""
+  const name =
+    /^\/v1\/(?:schedules|calendars|kv|access\/quotas|data\/(?:classes|holds|marks))\/([^/?]+)/.exec(
+      path,
+    )?.[1] ?? ""
   try {
     return decodeURIComponent(name)
   } catch {

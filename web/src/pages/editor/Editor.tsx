@@ -3,6 +3,7 @@
 import { Save } from "lucide-react"
 import { type ReactNode, useCallback, useEffect, useMemo, useState } from "react"
 import { useQuery } from "../../live"
+import { Showing } from "../../masks/Showing"
 import { say } from "../../parts/basics"
 import { Level } from "../../parts/Fields"
 import { useValidation } from "../../parts/useValidation"
@@ -37,7 +38,13 @@ import "./running/running.css"
 const NO_SCHEMAS = {}
 const NO_FUNCTIONS: Editing["functions"] = []
 
-export function Editor(start: Opened) {
+export const Editor = (start: Opened) => (
+  <Showing>
+    <Drawn {...start} />
+  </Showing>
+)
+
+function Drawn(start: Opened) {
   const draft = useStory(start)
   const { story, setDrawing, change, undo, redo } = draft
   const { base: workflow, present: drawing, doubts } = story

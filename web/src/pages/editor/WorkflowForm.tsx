@@ -13,6 +13,7 @@ import { flawsOf } from "./fields/typed"
 import { Declarations, type Move } from "./inputs/Declarations"
 import { type Declared, withSampleOf } from "./inputs/declaring"
 import { useRenaming } from "./inputs/useRenaming"
+import { SubjectField } from "./Marks"
 import { Panel } from "./Panel"
 
 const LEVEL1_KEYS = ["type", "required", "default", "description", "label"]
@@ -77,6 +78,16 @@ export function WorkflowForm() {
           ["2", "2: parallel, signals, loops, strict"],
         ]}
       />
+      {level === 2 && (
+        <Fold title="Data about people" open={!!rest.subject}>
+          <SubjectField
+            value={rest.subject}
+            onChange={(mark) => set("subject", mark)}
+            example="inputs.email"
+            hint="Whom an execution is about: their data is found and erased by it."
+          />
+        </Fold>
+      )}
       {level === 2 && (
         <Fold title="How many run at once, and how often" open={!!rest.policy}>
           <PolicyForm

@@ -5,6 +5,8 @@ import { useState } from "react"
 import { at, type Definition, ENDED, type Execution, type Json, post } from "../../api"
 import { sentAhead } from "../../files"
 import { sendable } from "../../json"
+import { checkUnmasked, hasMasks } from "../../masks/classes"
+import { ShowButton } from "../../masks/Showing"
 import { attempt, Dialog } from "../../parts/basics"
 import { JsonField, Level } from "../../parts/Fields"
 import { Form, useKey } from "../../parts/Form"
@@ -38,9 +40,16 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
       <Pencil size={13} aria-hidden="true" /> Edit
     </a>
   )
-  if (!useMay("executions:operate")) return <div className="actions">{edit}</div>
+  if (!useMay("executions:operate"))
+    return (
+      <div className="actions">
+        <ShowButton />
+        {edit}
+      </div>
+    )
   return (
     <div className="actions">
+      <ShowButton />
       {edit}
       {execution.status === "failed" && (
         <button className="primary" onClick={() => run("retry", "It runs again from where it failed")}>
@@ -139,6 +148,7 @@ export function ForkDialog({ execution, inputs, definition, step, onClose }: For
   const keyOf = useKey()
   const fork = async () => {
     const isSame = JSON.stringify(edited) === JSON.stringify(before)
+    if (!isSame) checkUnmasked(edited, before)
     const body = {
       from_step: from,
       ...(isSame ? {} : { inputs: await sentAhead(edited ?? {}) }),
@@ -167,7 +177,17 @@ export function ForkDialog({ execution, inputs, definition, step, onClose }: For
           </select>
         </div>
         <Level value={definition?.language === 2 ? 2 : 1}>
-          <JsonField label="Inputs" value={edited} onChange={setEdited} isStructure />
+          <JsonField
+            label="Inputs"
+            value={edited}
+            onChange={setEdited}
+            isStructure
+            hint={
+              hasMasks(before)
+                ? "Left as they are, the fork gets the values behind the masks. To change one input it needs them all."
+                : undefined
+            }
+          />
         </Level>
         <footer>
           <button className="primary">Fork</button>

@@ -2,9 +2,12 @@
 
 import { useMemo, useState } from "react"
 import { at, ENDED, type Execution, type Summary } from "../../api"
-import { brief, duration, moment } from "../../format"
+import { brief, duration, moment, several } from "../../format"
 import { isFile, isStored } from "../../json"
 import { useQuery } from "../../live"
+import { hasMasks } from "../../masks/classes"
+import { Masked } from "../../masks/Masked"
+import { Reader } from "../../masks/reader"
 import { Empty, ExecutionId, More, ProblemNote, StatusMark } from "../../parts/basics"
 import { FilesOf } from "../../parts/JsonView"
 import { href } from "../../route"
@@ -12,6 +15,8 @@ import { byStep, replay, type States, withPresent } from "./replay"
 import { useHistory } from "./useHistory"
 
 const ROWS_MAX = 500
+/** *Show* is for one execution. */
+const MASKED = new Reader()
 
 interface CompareProps {
   execution: Execution
@@ -64,7 +69,9 @@ export function Compare({ execution, states, other, onOther }: CompareProps) {
 }
 
 function Difference({ execution, states, other }: { execution: Execution; states: States; other: string }) {
-  const { data, error, reload } = useQuery<Execution>(`${at("executions", other)}?steps=1`)
+  const { data, error, reload } = useQuery<Execution>(`${at("executions", other)}?steps=1`, {
+    by: MASKED.get,
+  })
   const { events } = useHistory(other, data && !ENDED.has(data.status), reload)
   const [all, setAll] = useState(false)
   const rows = useMemo(() => {
@@ -73,24 +80,28 @@ function Difference({ execution, states, other }: { execution: Execution; states
     return [...new Set([...here.keys(), ...there.keys()])].map((step) => {
       const [left, right] = [execution.node_results[step], data?.node_results[step]]
       const [a, b] = [here.get(step), there.get(step)]
+      const isMasked = hasMasks(left) || hasMasks(right)
       return {
+        isMasked,
         step,
         a,
         b,
         left,
         right,
-        isSame: a?.status === b?.status && JSON.stringify(left) === JSON.stringify(right),
+        isSame: a?.status === b?.status && (isMasked || JSON.stringify(left) === JSON.stringify(right)),
       }
     })
   }, [data, events, execution, states])
   if (!data) return <ProblemNote problem={error} />
+  const masked = rows.filter(({ isMasked }) => isMasked).length
   const different = rows.filter(({ isSame }) => !isSame)
   return (
     <>
       <p className="line">
         {different.length
           ? `${different.length} of ${rows.length} steps differ`
-          : "Every step went the same way, with the same values"}
+          : `Every step went the same way${masked ? "" : ", with the same values"}`}
+        {masked > 0 && <em>{several(masked, "masked value")} not compared</em>}
         <label>
           <input type="checkbox" checked={all} onChange={() => setAll(!all)} /> all steps
         </label>
@@ -115,7 +126,8 @@ function Difference({ execution, states, other }: { execution: Execution; states
                   <small>{one?.took ? duration(one.took) : ""}</small>
                 </td>,
                 <td key={`${side} value`} className="mono" title={brief(value, 2000)}>
-                  {!isFile(value) && !isStored(value) && brief(value, 70)} <FilesOf value={value} />
+                  {!isFile(value) && !isStored(value) && <Masked text={brief(value, 70)} />}{" "}
+                  <FilesOf value={value} />
                 </td>,
               ])}
             </tr>

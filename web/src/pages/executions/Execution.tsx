@@ -7,6 +7,7 @@ import { Canvas } from "../../graph/Canvas"
 import { edgeLook, portTaken } from "../../graph/FlowEdge"
 import { portOf } from "../../graph/layout"
 import { useNow, useQuery } from "../../live"
+import { useReader } from "../../masks/Showing"
 import { CopyButton, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../parts/basics"
 import { JsonView } from "../../parts/JsonView"
 import { go, href, refine, useRoute } from "../../route"
@@ -36,7 +37,7 @@ function useDefinition(
 ): { definition?: Definition; inputs?: Execution["final_output"] } {
   const { data, error } = useQuery<{ workflow: Definition; inputs: Execution["final_output"] }>(
     at("executions", id, "definition"),
-    { live: false },
+    { live: false, by: useReader().get },
   )
   const steps = execution?.steps
   return useMemo(() => {
@@ -49,14 +50,15 @@ function useDefinition(
 
 export function ExecutionPage({ id }: { id: string }) {
   const { query } = useRoute()
+  const reader = useReader()
   const [seq, setSeq] = useState<number>()
   const {
     data: execution,
     error,
     reload,
-  } = useQuery<Execution>(`${at("executions", id)}?steps=1`, { gap_ms: 400 })
+  } = useQuery<Execution>(`${at("executions", id)}?steps=1`, { gap_ms: 400, by: reader.get })
   const isLive = !!execution && !ENDED.has(execution.status)
-  const { events, isWhole } = useHistory(id, execution && isLive, reload)
+  const { events, isWhole } = useHistory(id, execution && isLive, reload, reader)
   const { definition, inputs } = useDefinition(id, execution)
   const now = useNow(isLive ? 500 : 60_000)
   const tab = (query.get("tab") ?? "timeline") as Tab
@@ -155,6 +157,7 @@ export function ExecutionPage({ id }: { id: string }) {
           </Fact>
         ))}
       </dl>
+      {reader.isOpen && <ProblemNote problem={error} />}
       <Why execution={execution} onChoose={(step) => refine({ step })} />
       <div className="split">
         <section className="stage" aria-label="Graph">

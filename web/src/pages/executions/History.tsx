@@ -3,6 +3,7 @@
 import { useMemo, useState } from "react"
 import type { HistoryEvent } from "../../api"
 import { brief, fullMoment, words } from "../../format"
+import { Masked } from "../../masks/Masked"
 import { Table } from "../../parts/Table"
 import { keyOf } from "./replay"
 
@@ -65,7 +66,7 @@ export function History({ events, isWhole, current, onChoose }: HistoryProps) {
               {event.step && keyOf(event.step, event.path)}
             </span>
             <span role="gridcell" className="mono rest" title={JSON.stringify(event.detail)}>
-              {event.detail && brief(event.detail, 160)}
+              <Masked text={event.detail && brief(event.detail, 160)} />
             </span>
           </>
         )}

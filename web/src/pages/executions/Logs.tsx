@@ -4,6 +4,8 @@ import { useEffect } from "react"
 import { at } from "../../api"
 import { fullMoment } from "../../format"
 import { useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
+import { useReader } from "../../masks/Showing"
 import { Empty, ProblemNote } from "../../parts/basics"
 import { Table } from "../../parts/Table"
 import { keyOf } from "./replay"
@@ -25,7 +27,7 @@ function useLines(id: string, isLive: boolean, step?: string) {
   const query = step === undefined ? "limit=5000" : `limit=200&step=${encodeURIComponent(step)}`
   const { data, error, reload } = useQuery<{ lines: Line[]; omitted: number }>(
     `${at("executions", id, "logs")}?${query}`,
-    { gap_ms: 1000 },
+    { gap_ms: 1000, by: useReader().get },
   )
   useEffect(() => {
     if (!isLive) return
@@ -83,7 +85,7 @@ export function Logs({
               {line.attempt > 1 && <small> #{line.attempt}</small>}
             </span>
             <span role="gridcell" className={`mono ${isBad(line) ? "bad" : ""}`} title={line.text}>
-              {line.text}
+              <Masked text={line.text} />
             </span>
           </>
         )}
@@ -111,7 +113,7 @@ export function StepLogs({ id, step, isLive }: { id: string; step: string; isLiv
               {"\n"}
             </small>
           )}
-          {line.text}
+          <Masked text={line.text} />
           {"\n"}
         </span>
       ))}

@@ -6,6 +6,8 @@ import type { Page } from ".."
 import { at, ENDED, post, type Problem, type Status, type Summary, Waiting } from "../../api"
 import { ago, brief, count, duration, fullMoment, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
+import { Showing } from "../../masks/Showing"
 import { Bars, type Statistics, sum } from "../../parts/Bars"
 import { attempt, Empty, ExecutionId, ProblemNote, say, StatusMark } from "../../parts/basics"
 import { FilterField } from "../../parts/FilterField"
@@ -20,7 +22,14 @@ import "./page.css"
 
 export const page: Page = { place: 10, title: "Executions", key: "e", icon: Gauge, may: "executions:read" }
 
-export default ({ id }: { id?: string }) => (id ? <ExecutionPage id={id} /> : <ExecutionsPage />)
+export default ({ id }: { id?: string }) =>
+  id ? (
+    <Showing>
+      <ExecutionPage id={id} />
+    </Showing>
+  ) : (
+    <ExecutionsPage />
+  )
 
 const STATUSES: Status[] = [
   "running",
@@ -206,7 +215,7 @@ function ExecutionsPage() {
                 ))}
                 {row.error_message && (
                   <span className="bad" title={row.error_message}>
-                    {brief(row.error_message, 200)}
+                    <Masked text={brief(row.error_message, 200)} />
                   </span>
                 )}
               </span>

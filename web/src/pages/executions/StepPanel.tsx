@@ -5,6 +5,7 @@ import { useState } from "react"
 import { at, type Definition, ENDED, type Execution, type Json, post, type Usage } from "../../api"
 import { sentAhead } from "../../files"
 import { bytes, duration, fullMoment, moment, several, shortId } from "../../format"
+import { Masked } from "../../masks/Masked"
 import { Dialog, Fold, More, StatusMark } from "../../parts/basics"
 import { JsonField } from "../../parts/Fields"
 import { Form } from "../../parts/Form"
@@ -154,7 +155,7 @@ function Linked({ text }: { text: string }) {
   if (child) return <a href={href(["executions", child])}>execution {shortId(child)}</a>
   const letter = /^dead letter (dl-\d+)$/.exec(text)?.[1]
   if (letter) return <a href={href(["dead-letters"], { letter })}>a decision, as dead letter {letter}</a>
-  return text
+  return <Masked text={text} />
 }
 
 function Used({ usage }: { usage: Usage }) {
@@ -179,7 +180,7 @@ function Failures({ states }: { states: StepState[] }) {
             <time title={fullMoment(failure.at)}>{moment(failure.at)}</time>{" "}
             {states.length > 1 && failure.key} attempt {failure.attempt}
             <p>
-              {failure.message} <small>{failure.code}</small>
+              <Masked text={failure.message} /> <small>{failure.code}</small>
             </p>
           </li>
         ))}

@@ -4,6 +4,7 @@ import { CircleHelp } from "lucide-react"
 import { useState } from "react"
 import { at, ENDED, type Execution, type Json, post } from "../../api"
 import { useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
 import { attempt, Linked } from "../../parts/basics"
 import { go, href } from "../../route"
 import { If, useSession } from "../../session"
@@ -29,7 +30,8 @@ interface WhyAnswer {
   refused?: Refusal[] // not of nodes of an earlier release
 }
 
-/** Also of one that has ended: its steps may have been refused something. */
+/** Also of one that has ended: its steps may have been refused something. It keeps its masks after *Show*: its texts
+ * count seconds, so each poll would be a record. */
 export const useWhy = (id: string) => useQuery<WhyAnswer>(at("executions", id, "why"), { gap_ms: 1000 }).data
 
 const FOLLOWS = new Set(["steps_before", "join"]) // these wait for others, whose own reason says more
@@ -81,7 +83,14 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
                 {place ?? node}
               </button>
             )}{" "}
-            failed{item && <> for {item}</>}: {message} <small>{code}</small>
+            failed
+            {item && (
+              <>
+                {" "}
+                for <Masked text={item} />
+              </>
+            )}
+            : <Masked text={message} /> <small>{code}</small>
           </li>
           {refusals}
         </ul>
@@ -109,7 +118,8 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
             <button className="link strong" onClick={() => onChoose(reason.step)}>
               {reason.step}
             </button>{" "}
-            {wordsOf(reason)} <Remedy reason={reason} execution={execution.id} onSignal={onSignal} />
+            <Masked text={wordsOf(reason)} />{" "}
+            <Remedy reason={reason} execution={execution.id} onSignal={onSignal} />
           </li>
         ))}
         {refusals}

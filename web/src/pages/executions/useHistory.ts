@@ -1,9 +1,11 @@
 /** Every event of an execution so far, then each as it happens. */
 
 import { useEffect, useRef, useState } from "react"
-import { at, events as follow, get, type HistoryEvent } from "../../api"
+import { at, events as follow, type HistoryEvent } from "../../api"
 import { fromJson } from "../../json"
 import { useVisible } from "../../live"
+import { mayOpen } from "../../masks/classes"
+import { Reader } from "../../masks/reader"
 
 const PAGE = 10_000
 const EVENTS_MAX = 100_000 // some 50 MB in the page; the beginning is what is kept
@@ -12,7 +14,8 @@ const AGAIN_MS = 1000
 
 const pause = (milliseconds: number) => new Promise((resolve) => setTimeout(resolve, milliseconds))
 
-interface Reader {
+interface Following {
+  reader?: Reader
   signal: AbortSignal
   /** Undefined while nobody knows. One that has ended may live again, when somebody retries it. */
   isLive: () => boolean | undefined
@@ -21,7 +24,10 @@ interface Reader {
 }
 
 /** Goes on until there are too many, or `signal` says so: the node may be away for a moment. */
-export async function readHistory(id: string, { signal, isLive, onEvents }: Reader) {
+export async function readHistory(
+  id: string,
+  { signal, isLive, onEvents, reader = new Reader() }: Following,
+) {
   let shown: HistoryEvent[] = []
   let news: HistoryEvent[] = []
   const last = () => (news.at(-1) ?? shown.at(-1))?.seq ?? 0
@@ -34,7 +40,7 @@ export async function readHistory(id: string, { signal, isLive, onEvents }: Read
   const load = async () => {
     show()
     for (let after: number | null = last(); after !== null && shown.length < EVENTS_MAX;) {
-      const page: { events: HistoryEvent[]; next_after: number | null } = await get(
+      const page: { events: HistoryEvent[]; next_after: number | null } = await reader.get(
         `${at("executions", id, "history")}?limit=${PAGE}&after=${after}`,
         signal,
       )
@@ -47,6 +53,8 @@ export async function readHistory(id: string, { signal, isLive, onEvents }: Read
     for await (const { event, data } of follow(path, signal)) {
       if (event === "problem") return
       if (!news.length) setTimeout(show, GATHER_MS)
+      // A stream that opens values costs a record each time that it connects: this event is loaded instead.
+      if ((await reader.note(data)).some(mayOpen) && reader.isOpen) return
       news.push(fromJson(data) as unknown as HistoryEvent)
     }
   }
@@ -64,7 +72,7 @@ export async function readHistory(id: string, { signal, isLive, onEvents }: Read
   }
 }
 
-export function useHistory(id: string, isLive: boolean | undefined, onNews: () => void) {
+export function useHistory(id: string, isLive: boolean | undefined, onNews: () => void, reader?: Reader) {
   const [events, setEvents] = useState<HistoryEvent[]>([])
   const isVisible = useVisible()
   const live = useRef(isLive)
@@ -73,6 +81,7 @@ export function useHistory(id: string, isLive: boolean | undefined, onNews: () =
     if (!isVisible) return
     const stop = new AbortController()
     void readHistory(id, {
+      reader,
       signal: stop.signal,
       isLive: () => live.current,
       onEvents: (all, isNews) => {
@@ -81,6 +90,6 @@ export function useHistory(id: string, isLive: boolean | undefined, onNews: () =
       },
     })
     return () => stop.abort()
-  }, [id, isVisible, onNews])
+  }, [id, isVisible, onNews, reader])
   return { events, isWhole: events.length < EVENTS_MAX }
 }

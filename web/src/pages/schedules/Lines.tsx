@@ -5,6 +5,7 @@ import { type ReactNode, useState } from "react"
 import { at, type Execution, post } from "../../api"
 import { count, several, shortId } from "../../format"
 import { useQuery } from "../../live"
+import { Masked } from "../../masks/Masked"
 import { attempt } from "../../parts/basics"
 import { href } from "../../route"
 import { If, nameOf } from "../../session"
@@ -33,7 +34,13 @@ interface ItemProps {
 
 function WhyFailed({ id }: { id: string }) {
   const { data } = useQuery<Execution>(at("executions", id), { live: false })
-  return data?.error && <p className="bad">{data.error.message}</p>
+  return (
+    data?.error && (
+      <p className="bad">
+        <Masked text={data.error.message} />
+      </p>
+    )
+  )
 }
 
 function Item({ entry: { line, due, outcome, time }, title, schedule, isOne, canRun }: ItemProps) {

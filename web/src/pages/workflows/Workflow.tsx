@@ -15,8 +15,9 @@ import { Form } from "../../parts/Form"
 import { JsonView } from "../../parts/JsonView"
 import { go, href, refine, useRoute } from "../../route"
 import { If } from "../../session"
-import { difference, edgeKey, told } from "../../parts/difference"
+import { difference, edgeKey, lookOf, told } from "../../parts/difference"
 import { StartDialog } from "../../parts/StartDialog"
+import { drawnWay, type Way, WayTable } from "./Way"
 
 export function WorkflowPage({ id }: { id: string }) {
   const { query } = useRoute()
@@ -38,6 +39,14 @@ export function WorkflowPage({ id }: { id: string }) {
   const changed = useMemo(
     () => (definition && older?.workflow && against ? difference(older.workflow, definition) : undefined),
     [against, definition, older],
+  )
+  const { data: way } = useQuery<Way>(workflow ? `${path}/data?version=${workflow.version}` : null, {
+    live: false,
+  })
+  const only = query.get("class") ?? ""
+  const drawn = useMemo(
+    () => (way?.classes.length && !changed ? drawnWay(way, only) : undefined),
+    [way, only, changed],
   )
   if (!workflow || !definition)
     return error?.status === 404 ? (
@@ -84,10 +93,11 @@ export function WorkflowPage({ id }: { id: string }) {
               definition={shown}
               chosen={step}
               onChoose={(next) => refine({ step: next })}
-              look={(one) => ({ mark: changed?.steps.get(one), ...marks.get(one) })}
-              edgeClass={(edge) => changed?.edges.get(edgeKey(edge)) ?? ""}
+              look={(one) => ({ ...(changed ? lookOf(changed, one) : drawn?.look(one)), ...marks.get(one) })}
+              edgeClass={(edge) => changed?.edges.get(edgeKey(edge)) ?? drawn?.edgeClass(edge) ?? ""}
             />
           </div>
+          {way && drawn && <WayTable way={way} only={only} onChoose={(name) => refine({ class: name })} />}
           {!changed && verdict && verdict.faults.length + verdict.warnings.length > 0 && (
             <div className="verdict" role="status" aria-label="What the node says about it">
               <Findings verdict={verdict} onChoose={(next) => refine({ step: next })} />

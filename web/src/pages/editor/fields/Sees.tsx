@@ -4,6 +4,7 @@ import { ChevronRight } from "lucide-react"
 import { type KeyboardEvent, memo, type ReactNode, useEffect, useId, useMemo, useRef, useState } from "react"
 import type { Json } from "../../../api"
 import { brief, count } from "../../../format"
+import { Masked } from "../../../masks/Masked"
 import { Fold, say } from "../../../parts/basics"
 import { PATH_TYPE } from "./Code"
 import { glimpse } from "./completing"
@@ -204,7 +205,11 @@ const Tree = memo(({ roots, hands, level }: { roots: Root[]; hands: Values["hand
               ) : (
                 <>
                   <span className="name">{brief(path.at(-1), 80)}</span>{" "}
-                  {(!isOpen || Array.isArray(value)) && <b className={toneOf(value)}>{glimpse(value, 80)}</b>}{" "}
+                  {(!isOpen || Array.isArray(value)) && (
+                    <b className={toneOf(value)}>
+                      <Masked text={glimpse(value, 80)} />
+                    </b>
+                  )}{" "}
                   {line.note && <small>{line.note}</small>}
                 </>
               )}

@@ -6,6 +6,7 @@ import { Fold } from "../../../parts/basics"
 import { JsonField } from "../../../parts/Fields"
 import type { Fault } from "../../../parts/useValidation"
 import { useEditing } from "../editing"
+import { StepMarks } from "../Marks"
 import { OtherFields } from "../steps/OtherFields"
 import { PolicyForm } from "./PolicyForm"
 import { type Schema, SchemaForm } from "./SchemaForm"
@@ -63,7 +64,7 @@ export function StepFields({ node, schema, faults, onChange, actions }: StepFiel
           schema={node.type === "approval" ? ofApproval(schema, node.data?.choices) : schema}
           value={node.data ?? {}}
           flaws={flawsOf(faults, "data")}
-          skip={["label"]}
+          skip={node.type === "for_each" ? ["label", "subject"] : ["label"]}
           onChange={(data) => onChange({ ...node, data })}
         />
       ) : (
@@ -90,6 +91,7 @@ export function StepFields({ node, schema, faults, onChange, actions }: StepFiel
           }}
         />
       </Fold>
+      {level === 2 && <StepMarks node={node} onChange={onChange} />}
     </StepValues>
   )
 }

@@ -4,6 +4,7 @@ import { FileUp } from "lucide-react"
 import { type DragEvent, type ReactNode, use, useEffect, useId, useMemo, useRef, useState } from "react"
 import { checkSize } from "../../../files"
 import { brief, count } from "../../../format"
+import { Masked } from "../../../masks/Masked"
 import { Level } from "../../../parts/Fields"
 import { JsonView } from "../../../parts/JsonView"
 import { textOfBytes } from "../../../parts/reading"
@@ -230,12 +231,23 @@ export function Written(props: WrittenProps) {
 
 function Gives({ found: { value = null, cut, error }, isOld }: { found: Evaluated; isOld: boolean }) {
   const [isOpen, setOpen] = useState(false)
-  if (error) return <small>{error.message}</small>
+  if (error)
+    return (
+      <small>
+        <Masked text={error.message} />
+      </small>
+    )
   const line = brief(typeof value === "string" ? JSON.stringify(value) : value, GLIMPSE_MAX)
   const isLong = line.length === GLIMPSE_MAX
   return (
     <div aria-busy={isOld}>
-      {isOpen && isLong ? <JsonView value={value} name="Its value" /> : <samp>= {line}</samp>}{" "}
+      {isOpen && isLong ? (
+        <JsonView value={value} name="Its value" />
+      ) : (
+        <samp>
+          = <Masked text={line} />
+        </samp>
+      )}{" "}
       {isOpen && isLong && cut && <small>It is long: this is its beginning. </small>}
       {isLong && (
         <button type="button" className="link" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>

@@ -5,6 +5,7 @@ import { use, useId, useState } from "react"
 import type { InputDeclaration } from "../../../api"
 import { brief, count, several } from "../../../format"
 import { inputsOf, Level, titleOf } from "../../../parts/Fields"
+import { namesOf } from "../../../parts/markChanges"
 import "./declarations.css"
 import { changed, type Declared, freeName, INPUTS_MAX, KINDS, kindOf, withKind } from "./declaring"
 import { Details } from "./Details"
@@ -166,6 +167,7 @@ function summaryOf(declaration: InputDeclaration): string {
   const { description, default: preset, choices, required_when } = declaration
   return [
     titleOf(declaration) || (typeof description === "string" && description),
+    declaration.class && `class ${namesOf(declaration.class).join(", ")}`,
     preset !== undefined && `default ${brief(preset, 30)}`,
     Array.isArray(choices) && several(choices.length, "choice"),
     required_when && `required when ${[required_when].flat().join(" or ")}`,

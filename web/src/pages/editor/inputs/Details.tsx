@@ -8,6 +8,7 @@ import { SomeOf } from "../../../parts/ChoiceFields"
 import { InputField, Level, titleOf } from "../../../parts/Fields"
 import { TextField } from "../../../parts/SimpleFields"
 import { TextArea } from "../../../parts/TextArea"
+import { ClassField } from "../Marks"
 import { changed, choicesOf, faultOfChoices, kindOf, takesChoices, tooLong } from "./declaring"
 
 interface DetailsProps {
@@ -71,6 +72,13 @@ export function Details(props: DetailsProps) {
         onChange={(value) => set({ default: value })}
         isDefinition
       />
+      {!ports && (level === 2 || declaration.class !== undefined) && (
+        <ClassField
+          value={declaration.class}
+          onChange={(mark) => set({ class: mark })}
+          hint="Who may not see the class gets a mask."
+        />
+      )}
       {hasPorts && (
         <SomeOf
           label="Required when the answer is"

@@ -16,11 +16,11 @@ const isSame = (one: unknown, other: unknown) => JSON.stringify(one) === JSON.st
 export function useRenaming() {
   const { definition, change } = useEditing()
   return async (under: string, name: string, next: string) => {
-    const { language, nodes, policy } = definition
+    const { language, nodes, policy, subject } = definition
     let answer: Renamed
     try {
       answer = await post<Renamed>("/v1/workflows:rename-steps", {
-        workflow: { language, nodes, policy },
+        workflow: { language, nodes, policy, subject },
         inputs: { [name]: next },
       })
     } catch (error) {
@@ -31,13 +31,14 @@ export function useRenaming() {
     const touched = (workflow.nodes ?? []).flatMap((node, place) =>
       isSame(node, nodes![place]) ? [] : [{ sent: nodes![place], node }],
     )
-    if (!touched.length && !left.length && isSame(workflow.policy, policy)) return
+    const keys = ["policy", "subject"].filter((key) => !isSame(workflow[key], definition[key]))
+    if (!touched.length && !left.length && !keys.length) return
     change(
       under,
       (before) => {
-        const rest = isSame(before.rest.policy, policy)
-          ? { ...before.rest, policy: workflow.policy }
-          : before.rest
+        const rest = keys
+          .filter((key) => isSame(before.rest[key], definition[key]))
+          .reduce((others, key) => ({ ...others, [key]: workflow[key] }), before.rest)
         return touched.reduce(
           (drawing, { sent, node }) => {
             const own = drawing.steps.find(({ id }) => id === node.id)?.data.node

@@ -11,7 +11,7 @@ import { Form } from "../../../parts/Form"
 import { InputFields } from "../../../parts/StartDialog"
 import { useEditing } from "../editing"
 import { hasRunAny } from "./outcomes"
-import { pinned, whyNotPinned, withPinned, withResult } from "./samples"
+import { pinned, whyKeptOut, whyNotPinned, withPinned, withResult } from "./samples"
 import { useRun, type Wish } from "./useRunning"
 
 export function Asked() {
@@ -45,7 +45,7 @@ interface WishProps {
 
 function InputsDialog({ wish, onClose }: WishProps) {
   const { definition, change } = useEditing()
-  const { inputs, foreign, begin, setAsking } = useRun()
+  const { inputs, masked, foreign, begin, setAsking } = useRun()
   const [given, setGiven] = useState(inputs)
   const [refused, setRefused] = useState<Place[]>()
   const wasPinned = Object.keys(pinned(definition, "inputs")).length > 0
@@ -73,6 +73,7 @@ function InputsDialog({ wish, onClose }: WishProps) {
             write is sent for real, once more.
           </p>
         )}
+        {masked.length > 0 && <p className="note">Masked inputs are not filled in: {masked.join(", ")}.</p>}
         <InputFields definition={definition} values={given} onChange={setGiven} problems={refused} />
         <div className="field">
           <label>
@@ -80,7 +81,8 @@ function InputsDialog({ wish, onClose }: WishProps) {
             Pin them
           </label>
           <small className={refusal ? "bad" : ""}>
-            {refusal || "Pinned values are saved with the drawing. Others are taken from the last run."}
+            {refusal ||
+              "Pinned values are saved with the drawing, unmasked. Others are taken from the last run."}
           </small>
         </div>
         <footer>
@@ -188,7 +190,8 @@ function PinDialog({ step, onPinned, onClose }: { step: string; onPinned: () => 
   const { definition, change } = useEditing()
   const { outcomes } = useRun()
   const [value, setValue] = useState(() => {
-    const [results, last] = [pinned(definition, "results"), outcomes.get(step)?.value]
+    const [results, outcome] = [pinned(definition, "results"), outcomes.get(step)]
+    const last = outcome && !whyKeptOut(outcome) ? outcome.value : undefined
     return Object.hasOwn(results, step) ? results[step] : last === undefined ? undefined : sendable(last)
   })
   const refusal = whyNotPinned(value)

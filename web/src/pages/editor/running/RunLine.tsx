@@ -5,6 +5,8 @@ import { useEffect } from "react"
 import { at, ENDED, type Execution } from "../../../api"
 import { duration, brief, ms, several } from "../../../format"
 import { useQuery } from "../../../live"
+import { Masked } from "../../../masks/Masked"
+import { ShowButton } from "../../../masks/Showing"
 import { ExecutionId, Fold, StatusMark } from "../../../parts/basics"
 import { JsonView } from "../../../parts/JsonView"
 import { href } from "../../../route"
@@ -52,6 +54,7 @@ export function RunLine() {
         )}
         <ExecutionId id={id} href={href(["executions", id])} />
         <span className="end">
+          <ShowButton />
           {isLive && (
             <If may="executions:operate">
               <button onClick={() => void stop()}>
@@ -70,7 +73,10 @@ export function RunLine() {
         <Fold
           title={
             <>
-              Result <code>{brief(final_output, 200)}</code>
+              Result{" "}
+              <code>
+                <Masked text={brief(final_output, 200)} />
+              </code>
             </>
           }
         >

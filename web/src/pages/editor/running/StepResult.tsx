@@ -5,12 +5,13 @@ import { useId } from "react"
 import type { Json } from "../../../api"
 import { duration } from "../../../format"
 import { sendable } from "../../../json"
+import { Masked } from "../../../masks/Masked"
 import { say, StatusMark } from "../../../parts/basics"
 import { JsonView } from "../../../parts/JsonView"
 import { useMay } from "../../../session"
 import { useEditing } from "../editing"
 import { isInLoop } from "./outcomes"
-import { pinned, whyNotPinned, withResult } from "./samples"
+import { pinned, whyKeptOut, whyNotPinned, withResult } from "./samples"
 import { useRun } from "./useRunning"
 
 export function StepResult({ step }: { step: string }) {
@@ -23,7 +24,7 @@ export function StepResult({ step }: { step: string }) {
   const inLoop = isInLoop(definition, step)
   const hasFailed = !!outcome?.error
   const pin = (value: Json | undefined) => {
-    const refusal = whyNotPinned(value)
+    const refusal = (value !== undefined && outcome && whyKeptOut(outcome)) || whyNotPinned(value)
     if (refusal) say(refusal, { bad: true })
     else change("", (before) => ({ ...before, rest: withResult(before.rest, step, value) }))
   }
@@ -88,8 +89,12 @@ export function StepResult({ step }: { step: string }) {
       <div className="shown">
         {outcome?.error && (
           <p className="note bad">
-            {outcome.error.item && <>For {outcome.error.item}: </>}
-            {outcome.error.message} <small>{outcome.error.code}</small>
+            {outcome.error.item && (
+              <>
+                For <Masked text={outcome.error.item} />:{" "}
+              </>
+            )}
+            <Masked text={outcome.error.message} /> <small>{outcome.error.code}</small>
           </p>
         )}
         {outcome?.value !== undefined && !(isPinned && outcome.isGiven) && (

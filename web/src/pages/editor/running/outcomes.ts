@@ -25,6 +25,8 @@ export interface Run {
   drawn: Definition
   inputs: Record<string, Json>
   tried?: Tried
+  /** Its results may be marked values that *Show* has opened. Its inputs never are. */
+  isOpened?: boolean
   /** The execution whose inputs it has, if that was started elsewhere: itself, or one that it corrects. */
   foreign?: string
 }

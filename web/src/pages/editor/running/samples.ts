@@ -4,6 +4,8 @@ import type { Definition, Json } from "../../../api"
 import { partsIn } from "../../../files"
 import { bytes } from "../../../format"
 import { isStored } from "../../../json"
+import { hasMasks } from "../../../masks/classes"
+import type { Outcome } from "./outcomes"
 
 export type Values = Record<string, Json>
 type Kind = "inputs" | "results"
@@ -29,6 +31,14 @@ export function withPinned(definition: Definition, kind: Kind, values: Values): 
 export function withResult(definition: Definition, step: string, value: Json | undefined): Definition {
   const { [step]: _, ...others } = pinned(definition, "results")
   return withPinned(definition, "results", value === undefined ? others : { ...others, [step]: value })
+}
+
+/** Why the result of a run stays out of the drawing, where nothing is sealed; empty if it need not. */
+export function whyKeptOut({ value, run }: Outcome): string {
+  if (run.isOpened) return "Nothing is pinned while masked values are shown: Hide them first."
+  return hasMasks(value)
+    ? "This result has a class, and everybody reads what is pinned: type a made-up one."
+    : ""
 }
 
 /** Why a value cannot be saved with a drawing; empty if it can. */

@@ -7,6 +7,8 @@ import { brief } from "../../../format"
 import { portTaken } from "../../../graph/FlowEdge"
 import type { StepData } from "../../../graph/StepNode"
 import { sendable } from "../../../json"
+import { hasMasks } from "../../../masks/classes"
+import { useHide, useReader } from "../../../masks/Showing"
 import { attempt } from "../../../parts/basics"
 import { inputsOf } from "../../../parts/Fields"
 import { useKey } from "../../../parts/Form"
@@ -38,7 +40,11 @@ const readsInputs = ({ language, nodes }: Definition) =>
 
 /** `draftOf`: the workflow whose rights the steps have, if one may save it. */
 export function useRunning(draft: string, definition: Definition, first?: string, draftOf?: string) {
-  const { ids, runs, take, addTrial } = useRuns(draft, first)
+  const reader = useReader()
+  const hide = useHide()
+  const { ids, runs, take, addTrial } = useRuns(draft, first, reader)
+  /** The inputs last sent from here: marked ones come back as masks, and nobody should type them for each run. */
+  const [typed, setTyped] = useState<Values>({})
   /** Runs from here that had not ended when the next began: their questions still stand in Decisions. */
   const [earlier, setEarlier] = useState<string[]>([])
   const [item, setItem] = useState(0)
@@ -59,14 +65,21 @@ export function useRunning(draft: string, definition: Definition, first?: string
     [ids, item, progress],
   )
 
+  const last = Object.entries(sendable(runs[0]?.inputs ?? {}) as Values)
+  const usable = last.flatMap(([name, value]) =>
+    !hasMasks(value) ? [[name, value]] : Object.hasOwn(typed, name) ? [[name, typed[name]]] : [],
+  )
   /** Those that are pinned, and for the others those of the last run. */
-  const inputs: Values = { ...(sendable(runs[0]?.inputs ?? {}) as Values), ...pinned(definition, "inputs") }
+  const inputs: Values = { ...Object.fromEntries(usable), ...pinned(definition, "inputs") }
+  /** Inputs of the last run that only the node has. */
+  const masked = last.map(([name]) => name).filter((name) => !Object.hasOwn(inputs, name))
   /** Of a run that was started elsewhere: they may be a real order, which nobody runs again without a look. */
   const foreign = whole?.foreign
   const declared = inputsOf(definition)
   const lacksInputs = declared.length
     ? declared.some(
-        ([name, { required, default: preset }]) => required && preset === undefined && !(name in inputs),
+        ([name, { required, default: preset }]) =>
+          required && preset === undefined && !(name in inputs) && !masked.includes(name),
       )
     : !runs.length && !Object.keys(inputs).length && readsInputs(definition)
 
@@ -91,7 +104,12 @@ export function useRunning(draft: string, definition: Definition, first?: string
               ...(wish.kind !== "run" && { step: wish.step, execution: source.execution }),
             },
           ]
-    const { id } = await post<Execution>(path, { ...body, idempotency_key: keyOf([body, starts.current]) })
+    const { id } = await post<Execution>(
+      path,
+      { ...body, idempotency_key: keyOf([body, starts.current]) },
+      { reason: reader.reason },
+    )
+    if (given) setTyped(given)
     starts.current++
     if (!isWhole) return addTrial(id, wish.step, wish.kind === "up to")
     const own = live.filter((run) => !run.foreign).map(({ execution }) => execution.id)
@@ -105,7 +123,8 @@ export function useRunning(draft: string, definition: Definition, first?: string
 
   /** Starts it, or asks what has to be said before. Throws what else the node refuses. */
   const begin = async (wish: Wish) => {
-    const isUnclear = wish.kind === "run" ? lacksInputs || foreign : wish.kind !== "try" && lacksInputs
+    const isUnclear =
+      wish.kind === "run" ? lacksInputs || foreign || masked.length > 0 : wish.kind !== "try" && lacksInputs
     if (isUnclear && !wish.inputs) return setAsking({ about: "inputs", wish })
     try {
       await started(wish)
@@ -113,6 +132,8 @@ export function useRunning(draft: string, definition: Definition, first?: string
     } catch (error) {
       if (!(error instanceof Problem)) throw error
       const { code, places: steps } = error
+      if (error.status === 403 && error.message.includes("reason needed]"))
+        throw new Error("This takes a value whose class needs a reason: give it by Show, below the canvas.")
       const paths = steps.map(({ path }) => path)
       const isOfInputs = steps.every(({ path }) => /^inputs\b/.test(path))
       const wantsInputs = code === "inputs_invalid" || (code === "values_missing" && isOfInputs)
@@ -170,8 +191,13 @@ export function useRunning(draft: string, definition: Definition, first?: string
     look,
     item,
     setItem,
-    take,
+    take: (id: string) => {
+      hide()
+      setTyped({})
+      take(id)
+    },
     inputs,
+    masked,
     foreign,
     isStarting,
     isLive: live.length > 0,

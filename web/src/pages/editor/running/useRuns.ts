@@ -3,6 +3,7 @@
 import { useCallback, useEffect, useMemo, useRef, useState } from "react"
 import { at, type Definition, ENDED, type Execution, get, type Json, type Problem } from "../../../api"
 import { onChange } from "../../../live"
+import type { Reader } from "../../../masks/reader"
 import { type Run, type Tried, triedStep } from "./outcomes"
 import { drawingOfTrial } from "./ran"
 
@@ -62,21 +63,25 @@ async function foreignOf(execution: Execution, isTrial: boolean, signal: AbortSi
 }
 
 /** Tells of it whenever it may have got further; of undefined, if it is not there for this login. */
-async function follow(id: string, signal: AbortSignal, tell: (run: Run | undefined) => void) {
+async function follow(id: string, reader: Reader, signal: AbortSignal, tell: (run: Run | undefined) => void) {
   let begun: { workflow: Definition; inputs: Record<string, Json> | null } | undefined
   let drawn: Definition | undefined
   let from: { foreign?: string } | undefined
   for (let wait_s = 0; !signal.aborted;) {
     try {
-      begun ??= await get<NonNullable<typeof begun>>(at("executions", id, "definition"), signal)
-      const execution = await get<Execution>(`${at("executions", id)}?steps=1&wait_s=${wait_s}`, signal)
+      begun ??= await reader.masked<NonNullable<typeof begun>>(at("executions", id, "definition"), signal)
+      const execution = await reader.get<Execution>(
+        `${at("executions", id)}?steps=1&wait_s=${wait_s}`,
+        signal,
+      )
       drawn ??= drawingOfTrial(begun.workflow, execution.tags) ?? begun.workflow
-      const tried = drawn !== begun.workflow ? await get<Tried>(at("trials", id), signal) : undefined
+      const tried = drawn !== begun.workflow ? await reader.get<Tried>(at("trials", id), signal) : undefined
       from ??= { foreign: await foreignOf(execution, !!tried, signal) }
       const inputs = Object.entries(begun.inputs ?? {}).filter(
         ([name]) => !(tried && name.startsWith("$given:")),
       )
-      tell({ execution, drawn, inputs: Object.fromEntries(inputs), tried, ...from })
+      if (signal.aborted) return
+      tell({ isOpened: reader.isOpen, execution, drawn, inputs: Object.fromEntries(inputs), tried, ...from })
       if (ENDED.has(execution.status)) return
       const rests = execution.status === "waiting" || execution.status === "paused"
       if (rests) await nextChange(signal)
@@ -90,7 +95,7 @@ async function follow(id: string, signal: AbortSignal, tell: (run: Run | undefin
 }
 
 /** `first`: the execution that the editor was opened with. */
-export function useRuns(draft: string, first: string | undefined) {
+export function useRuns(draft: string, first: string | undefined, reader: Reader) {
   const [ids, setIds] = useState(() => new Map(remembered()).get(draft) ?? (first ? [first] : []))
   const [known, setKnown] = useState<Record<string, Run>>({})
   const following = useRef(new Map<string, AbortController>())
@@ -107,20 +112,20 @@ export function useRuns(draft: string, first: string | undefined) {
     for (const id of ids.filter((one) => !following.current.has(one))) {
       const stop = new AbortController()
       following.current.set(id, stop)
-      void follow(id, stop.signal, (run) =>
+      void follow(id, reader, stop.signal, (run) =>
         run
           ? setKnown((before) => ({ ...before, [id]: run }))
           : setIds((before) => before.filter((one) => one !== id)),
       )
     }
-  }, [ids])
+  }, [ids, reader])
   useEffect(() => {
     const all = following.current
     return () => {
       for (const stop of all.values()) stop.abort()
       all.clear()
     }
-  }, [])
+  }, [reader])
 
   const runs = useMemo(() => ids.flatMap((id) => known[id] ?? []), [ids, known])
   /** All values come from this one. */

@@ -1,0 +1,67 @@
+/** How one page reads what may be marked. Each answer with an opened value costs a record, so pages poll with masks even
+ * after *Show*, and ask for values only when a new mask has come. These are in memory only, and go with the reader. */
+
+import { ask, type Asking, type Json } from "../api"
+import { fromJson } from "../json"
+import { isClass, learnClasses, mayOpen } from "./classes"
+import { mapped, type Mask, masksIn, mayHaveMasks } from "./masks"
+
+/** By place: what was there in place of which text. */
+type Opened = Map<string, { masked: string; value: Json }>
+
+export class Reader {
+  private readonly opened = new Map<string, Opened>()
+
+  /** `reason`: as in `Asking`. */
+  constructor(
+    readonly reason?: string,
+    private readonly onMasks: (masks: Mask[]) => void = () => {},
+  ) {}
+
+  get isOpen() {
+    return this.reason !== undefined
+  }
+
+  /** Tells the page of the masks in a text, and gives them. */
+  async note(text: string): Promise<Mask[]> {
+    if (!mayHaveMasks(text)) return []
+    await learnClasses()
+    const masks = masksIn(text, isClass)
+    this.onMasks(masks)
+    return masks
+  }
+
+  /** With masks, also after *Show*. */
+  async masked<T>(path: string, signal?: AbortSignal): Promise<T> {
+    return (await this.answer(path, { signal })).value as T
+  }
+
+  readonly get = async <T>(path: string, signal?: AbortSignal): Promise<T> => {
+    const { value, masks } = await this.answer(path, { signal })
+    if (!this.isOpen || !masks.some(mayOpen)) return value as T
+    const wanted = new Map<string, string>()
+    mapped(value, (part, place) => {
+      if (typeof part === "string" && masksIn(part, isClass).some(mayOpen)) wanted.set(place, part)
+      return undefined
+    })
+    const atOnce = path.replace(/&wait_s=[\d.]+/, "")
+    let opened: Opened = this.opened.get(atOnce) ?? new Map()
+    if ([...wanted].some(([place, masked]) => opened.get(place)?.masked !== masked)) {
+      const whole = (await this.answer(atOnce, { signal, reason: this.reason })).value
+      opened = new Map()
+      mapped(whole, (part, place) => {
+        if (!wanted.has(place)) return undefined
+        opened.set(place, { masked: wanted.get(place)!, value: part })
+        return null
+      })
+      this.opened.set(atOnce, opened)
+      return whole as T
+    }
+    return mapped(value, (_, place) => (wanted.has(place) ? opened.get(place)!.value : undefined)) as T
+  }
+
+  private async answer(path: string, asking: Asking) {
+    const text = await (await ask(path, asking)).text()
+    return { value: fromJson(text), masks: await this.note(text) }
+  }
+}

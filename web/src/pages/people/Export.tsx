@@ -1,0 +1,72 @@
+/** A copy of a person's data, to hand out. */
+
+import { useEffect, useRef, useState } from "react"
+import { ask, Problem, sent } from "../../api"
+import { save } from "../../files"
+import { bytes } from "../../format"
+import { ReasonField } from "../../masks/Showing"
+import { Dialog } from "../../parts/basics"
+import { Form } from "../../parts/Form"
+import type { Totals } from "./Find"
+import { Check } from "./parts"
+
+export function ExportDialog({
+  subject,
+  totals,
+  onClose,
+}: {
+  subject: string
+  totals: Totals
+  onClose: () => void
+}) {
+  const [reason, setReason] = useState("")
+  const [shared, setShared] = useState(false)
+  const [isComing, setComing] = useState(false)
+  const stop = useRef<AbortController>(undefined)
+  useEffect(() => () => stop.current?.abort(), [])
+  const work = async () => {
+    stop.current = new AbortController()
+    const answer = await ask("/v1/data/export", {
+      ...sent({ subject, shared }),
+      reason: reason.trim(),
+      signal: stop.current.signal,
+    })
+    setComing(true)
+    const archive = await answer.blob().catch(() => undefined)
+    setComing(false)
+    if (!archive)
+      throw new Problem(
+        0,
+        "page",
+        "The export broke off, and nothing was saved.",
+        "Try it again, or use `thaiyyal-node data export`, which says why and takes more than a browser holds.",
+      )
+    // Browsers remember the names of downloads.
+    const name = `export-${new Date().toISOString().slice(0, 10)}.zip`
+    save({ name, content: () => archive })
+    return `Saved as ${name}, ${bytes(archive.size)}`
+  }
+  return (
+    <Dialog title="Export this person's data" onClose={onClose}>
+      <Form work={work} onDone={onClose}>
+        <p>
+          A ZIP with the data of <b>{subject}</b>, unmasked: <code>index.html</code> to read,{" "}
+          <code>data.json</code> for machines. It is recorded as a read.
+        </p>
+        <ReasonField classes={totals.classes} reason={reason} onText={setReason} />
+        {totals.shared > 0 && (
+          <Check
+            label="Also values that are about others too"
+            hint="Read them before you hand it out."
+            isOn={shared}
+            onChange={setShared}
+          />
+        )}
+        <footer>
+          {isComing && <em role="status">It is being made…</em>}
+          <button className="primary">Export</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

@@ -1,0 +1,31 @@
+import { expect, test } from "vitest"
+import type { Definition } from "../api"
+import { markChanges } from "./markChanges"
+
+const count = { id: "count", class: "none", data: { expression: "length(input)" } }
+const first: Definition = {
+  language: 2,
+  inputs: { iban: { class: ["payment", "personal"] } },
+  nodes: [count],
+}
+const told = (next: Definition) =>
+  markChanges(first, { ...first, ...next }).map(({ what, after }) => `${what}: ${after}`)
+
+test("a new step that lets go comes first", () => {
+  expect(told({ inputs: {}, nodes: [count, { id: "all", class: "none" }] })).toEqual([
+    "class of step all: none",
+    "class of input iban: ",
+  ])
+})
+
+test("a step that lets go of something else is told, the order of classes is not", () => {
+  expect(told({ nodes: [{ ...count, data: { expression: "input" } }] })).toEqual([
+    "class of step count: none",
+  ])
+  expect(told({ edges: [{ source: "pay", target: "count" }] })).toEqual(["class of step count: none"])
+  expect(told({ inputs: { iban: { class: ["personal", "payment"] } } })).toEqual([])
+})
+
+test("going to language 1 takes all marks away", () => {
+  expect(told({ language: 1 })).toHaveLength(2)
+})
