@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 DEFAULT_TENANT: Final = "default"
 DRY_RUN: Final = "*"
@@ -132,3 +132,9 @@ def acting_as(caller: Caller | None) -> Iterator[None]:
         yield
     finally:
         _current.reset(before)
+
+
+def not_looking() -> contextlib.AbstractContextManager[None]:
+    """For a block whose answers do not go to the caller: marked values in them are masks, and no read is recorded."""
+    caller = _current.get()
+    return acting_as(caller and structs.replace(caller, wants_masks=True))

@@ -47,6 +47,16 @@ class Missing:
         raise Unavailable(f"this test has no part with {name}")
 
 
+class Unmarked(Missing):
+    """The Opening of a node without a master key, as far as marks go."""
+
+    def may_have_marks(self, tenant: str, *, or_unheard: bool = False) -> bool:
+        return False
+
+
+UNMARKED: Any = Unmarked()
+
+
 def check(payload: bytes) -> CheckReport:
     """Valid is what is a JSON object without an edge to nowhere."""
     try:
@@ -102,7 +112,7 @@ async def serve(
             admin=cluster.seen_from(node_id),
             payloads=missing,
             vault=missing,
-            opening=missing,
+            opening=UNMARKED,
             background={"access": access},
             issuer=issuer,
         )

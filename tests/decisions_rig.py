@@ -27,7 +27,7 @@ from node.coordinator.state.levels import LEVEL
 from node.features.api import Api
 from node.features.decisions.background import Decisions
 from node.features.rules.background import CallRights
-from tests.api_server import Missing, check
+from tests.api_server import UNMARKED, Missing, check
 from tests.forward_rig import engine_of
 from tests.level2_rig import Level2, level2
 from thaiyyal.client import Client, RetrySettings
@@ -96,7 +96,7 @@ async def deciding(data_dir: Path, *, level: int = LEVEL) -> AsyncIterator[Decid
                 admin=missing,
                 payloads=missing,
                 vault=missing,
-                opening=missing,
+                opening=UNMARKED,
                 background={"rules": rights, "decisions": decisions},
                 level=it.engine.cluster_level,
                 judging=rights,

@@ -11,6 +11,7 @@ from node.errors import TooLarge
 
 if TYPE_CHECKING:
     from node.api.authentication import Grants
+    from node.api.parts import ApiParts
     from node.api.replies import AnyReply
     from node.api.server import Call
     from node.caller import Caller
@@ -58,6 +59,11 @@ async def kept_of(call: Call) -> Kept:
 
 class Repeats(Protocol):
     """The server."""
+
+    @property
+    def node(self) -> ApiParts:
+        """That it serves."""
+        ...
 
     async def repeat(self, kept: Kept, caller: Caller) -> AnyReply:
         """Carry out a call that was kept, for whoever sent it. Raises AgreementNeeded, and for nothing else that it

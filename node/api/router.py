@@ -17,6 +17,7 @@ from node.api.replies import AnyReply
 from node.rights.permissions import Permission
 
 if TYPE_CHECKING:
+    from node.api.marked_bodies import FindsMarked
     from node.api.server import Call
 
 _NEEDLESS: Final = re.compile("%(?:3[Aa]|2[DdEe]|5[Ff]|7[Ee]|3[0-9]|[46][1-9A-Fa-f]|[57][0-9Aa])")
@@ -65,6 +66,8 @@ class Route:
     is void if that has changed meanwhile (node/coordinator/state/versions.py)."""
     before: Callable[[Call], Awaitable[Any]] | None = None
     """What stands there, in the form of a body that would write it: whoever agrees sees the difference."""
+    marked: FindsMarked | None = None
+    """What is marked in its body: while it waits for others, that is sealed."""
     is_secret: bool = False
     """Its answer holds a secret, or its body: when others have agreed to it, whoever asked sends it again."""
     has_secret_body: bool = False

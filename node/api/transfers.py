@@ -13,7 +13,7 @@ from typing import Final
 from node.errors import Overloaded
 from node.values.references import CHUNK_BYTES
 from node.values.sealed import for_store
-from node.values.sealing import Sealer
+from node.values.sealing import Seals
 
 uploads_max: Final = 32
 """Bodies that this node receives at once, however slowly they come: each takes up to 64 MiB of its disk meanwhile."""
@@ -69,7 +69,7 @@ def spooled(directory: Path, count: int) -> Iterator[list[Path]]:
             path.unlink(missing_ok=True)
 
 
-def seal_file(path: Path, sealer: Sealer) -> None:
+def seal_file(path: Path, sealer: Seals) -> None:
     """What is in the file, sealed, in its place."""
     path.write_bytes(for_store(sealer.seal(path.read_bytes())))
 

@@ -84,6 +84,9 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     draft_of: str = ""  # with `workflow`: whose rights its steps are to have (leader/sent_along.py)
     marks: Marks | None = None  # by which its inputs are sealed, under `row`
     row: NewKey | None = None
+    more_marks: Marks | None = None  # they count together with those of its workflow
+    sources: tuple[Plain, ...] = ()  # rows that its inputs were under: it is about the same people
+    slot_of: str = ""  # the expression that has given `slot`
 
 
 def usage_object(usage: Usage) -> dict[str, float | int]:

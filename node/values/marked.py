@@ -11,12 +11,12 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 from node.values.references import fields_of, is_object
-from node.values.sealed import SEAL_MARK, TEXT_MARK_BYTES, rewritten, tokens_in
+from node.values.sealed import SEAL_MARK, TEXT_MARK_BYTES, rewritten, rewritten_texts, tokens_in
 
 MARKED: Final = b"\xff\xff\xff\xff"
 VALUE_MARK: Final = SEAL_MARK + MARKED
@@ -135,6 +135,18 @@ def locks_in(value: bytes) -> set[Lock]:
 def mask(classes: Iterable[str], why: str = "") -> str:
     """What a reader gets in the place of a value: `[payment]`, `[payment, personal, erased 2026-06-01]`."""
     return f"[{', '.join([*classes, why] if why else classes)}]"
+
+
+def with_masks(text: str) -> str:
+    """A text for where nothing is opened: with masks in the place of what is marked in it."""
+
+    def masked(tokens: Sequence[str]) -> str | None:
+        found = lock_at(token_bytes(tokens[0]))
+        return None if found is None else mask(found[0].classes)
+
+    if f".{TOKEN_MARK}" not in text:
+        return text
+    return rewritten_texts(text, masked, key=lambda token: lock_at(token_bytes(token)))
 
 
 def rows_around(item: bytes | None) -> list[bytes]:

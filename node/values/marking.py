@@ -21,6 +21,21 @@ MARKS_NEEDED: Final = "marks_needed"
 _MASK: Final = re.compile(r"\[([a-z][a-z0-9_, -]{0,400})\]")
 
 
+def both(own: Marks | None, more: Marks | None) -> Marks | None:
+    """What counts where there are two."""
+    if own is None or more is None:
+        return own or more
+    return Marks(
+        tuple(dict.fromkeys(own.subjects + more.subjects)),
+        {
+            name: joined(own.inputs.get(name, ()), more.inputs.get(name, ()))
+            for name in own.inputs | more.inputs
+        },
+        {name: joined(own.steps.get(name, ()), more.steps.get(name, ())) for name in own.steps | more.steps},
+        more.hosts | own.hosts,
+    )
+
+
 def classes_of_input(marks: Marks, name: bytes) -> Classes:
     """By its encoded name."""
     own = marks.inputs.get(text_of_element(name) or "", ())

@@ -19,6 +19,7 @@ from workflow.trials.asked import Asked, Fed, Lacks
 from workflow.trials.drawing import Link, reach
 from workflow.trials.given import GIVEN, INDEXES, KEPT, PICK, PREFIX, STATE, TRIAL, state_value
 from workflow.trials.known import Known, is_failure
+from workflow.trials.marks import item_subject
 from workflow.trials.runs import Path, Run, as_input, is_apart, loop_id
 from workflow.trials.standing import is_same_value, standing
 from workflow.trials.writes import what_it_does, writes
@@ -341,6 +342,8 @@ class _Deriving:
                 each: f"{{{{ [node[{json.dumps(each, ensure_ascii=False)}]] ?? null }}}}" for each in ran
             }
             self.nodes[name] = {"id": name, "type": "for_each"}
+            if (subject := item_subject(self.drawing.steps[loop])) and self.given.get(loop) != [None]:
+                self.nodes[name] = {**self.nodes[name], "subject": subject}
             self.nodes[f"{name}:end"] = {"id": f"{name}:end", "type": "set", "data": {"values": values}}
             self.edges += [Link(loop, name, None, -1), Link(name, f"{name}:end", "item", -1)]
             inner = [name]

@@ -10,6 +10,7 @@ from msgspec import json as msgspec_json
 
 from node.api.openapi.schema import TEXT, TIME, Json, object_of, ref
 from node.api.problems import CATALOGUE, PROBLEM_TYPE
+from node.api.reasons import HEADERS
 from node.api.router import Route
 from node.rights.permissions import Permission
 
@@ -58,6 +59,20 @@ _READ_FIRST: Final = (
 """Tags in the order in which a reader needs them; others follow by name."""
 
 
+_WITH_VALUES: Final = (
+    "executions",
+    "dead letters",
+    "values",
+    "decisions",
+    "payloads",
+    "trials",
+    "original",
+    "people",
+    "schedules",
+)
+"""Tags under which answers may have marked values."""
+
+
 def document(
     routes: Sequence[Route], schemas: Mapping[str, Json], tags: Mapping[str, str], *, version: str
 ) -> Json:
@@ -103,8 +118,9 @@ def _operation(route: Route) -> Json:
         {"name": name, "in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
         for name in re.findall(r"\{(\w+)\}", route.path)
     ]
-    if parameters or route.parameters:
-        entry["parameters"] = [*parameters, *route.parameters]
+    headers = HEADERS if route.tag in _WITH_VALUES and route.permission is not Permission.OPEN else ()
+    if parameters or route.parameters or headers:
+        entry["parameters"] = [*parameters, *route.parameters, *headers]
     if route.body is not None:
         entry["requestBody"] = {
             "required": not route.body_optional,

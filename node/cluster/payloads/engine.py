@@ -24,7 +24,7 @@ from node.coordinator.engine import ExecutionEvent, ExecutionView, StartRequest
 from node.coordinator.operations import Fork
 from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError, TooLarge
 from node.values.fields import mapper_of, values_in
-from node.values.marking import MARKS_NEEDED, hidden_keys
+from node.values.marking import MARKS_NEEDED, both, hidden_keys
 from node.values.names import name_of
 from node.values.policy_keys import KeyInvalid, defaults_needed, keys_of, missing_keys
 from node.values.references import (
@@ -77,7 +77,9 @@ class PayloadEngine(ClusterEngine):
         else:
             answer = await super().ask(await self._closed(question, tenant), stale=stale)
         try:
-            opened: A = await self._opened(answer, answer_of(type(question)), tenant)
+            opened: A = await self._opened(
+                answer, answer_of(type(question)), tenant, is_whole=getattr(question, "is_whole", False)
+            )
         except ThaiyyalError as error:
             if not isinstance(question, Change):
                 raise
@@ -153,7 +155,9 @@ class PayloadEngine(ClusterEngine):
             not _is_plain(request.inputs) or len(request.inputs or b"") > VALUE_INLINE_MAX // 2
         )  # sealed, it grows
         try:
-            return await self._marking.marks_for(request, is_big=is_big, is_told=is_told)
+            return both(
+                await self._marking.marks_for(request, is_big=is_big, is_told=is_told), request.more_marks
+            )
         except ThaiyyalError as error:
             return error
 
@@ -253,6 +257,17 @@ class PayloadEngine(ClusterEngine):
                     or (b"" if request.idempotency_key is None else marker.digest(given or b"")),
                     keys=self._keys_of(request, marker, defaults),
                 )
+            if marker and sealer is None and request.marks is not None and request.slot is not None:
+                slots = {request.slot_of: request.slot}
+                slots = hidden_keys(
+                    slots,
+                    given,
+                    request.marks,
+                    marker,
+                    tenant=request.tenant,
+                    execution_id=request.execution_id,
+                )
+                request = msgspec.structs.replace(request, slot=slots[request.slot_of])
             if sealer is not None:
                 fields = fields_of(inputs) if inputs is not None else None
                 inputs = sealer.seal_fields(fields) if fields is not None else inputs
@@ -337,7 +352,7 @@ class PayloadEngine(ClusterEngine):
         may_name = caller is None or caller.role != ""  # what a stranger sends is taken as it is written
         if may_name and not _is_plain(value):
             value = await self._named(value, tenant)
-        if marked is not None and MARK in value:
+        if marked is not None and MARK in value and may_name:  # the files of a link's form come sealed
             value = await self._marking.filled(value, tenant)
         fields = fields_of(value) if len(value) > VALUE_INLINE_MAX else None
         if fields is not None and _is_decision([name for name, _ in fields]):
@@ -356,6 +371,7 @@ class PayloadEngine(ClusterEngine):
         marker = sealer or (await self._marking.marker(tenant) if entry is not None else None)
         digest = marker.digest(asked) if marker is not None else b""
         kept = {step: await self._stored(value, tenant, marked=marked) for step, value in results.items()}
+        await self._marking.entered(entry, list(results.values()))
         fork = msgspec.structs.replace(fork, results=kept, digest=digest)
         given = None if inputs is None else self._opening.for_members(inputs)
         inputs = None if given is None else await self._named(given, tenant)
@@ -411,6 +427,7 @@ class PayloadEngine(ClusterEngine):
         stored = iter(
             [await self._stored(value, tenant, is_big=is_big, marked=marked) for value, is_big in given]
         )
+        await self._marking.entered(entry, [value for value, _ in given])
         question = mapper(question, lambda *_: next(stored))
         sealer = await self._opening.sealer_for_new(tenant)
         key, is_digest = once_key_of(question.__class__) or ("", False)
@@ -422,7 +439,9 @@ class PayloadEngine(ClusterEngine):
 
     # ---- answers ----------------------------------------------------------------------------------------------
 
-    async def _opened(self, answer: Any, kind: Any, tenant: str, *, is_own: bool = False) -> Any:
+    async def _opened(
+        self, answer: Any, kind: Any, tenant: str, *, is_own: bool = False, is_whole: bool = False
+    ) -> Any:
         """As its reader may see it."""
         tenant = getattr(answer, "tenant", tenant)
         if type(answer) is ExecutionView and answer.error is None and answer.steps is None:
@@ -430,7 +449,7 @@ class PayloadEngine(ClusterEngine):
         mapper = mapper_of(kind)
         values = [value for value, _ in values_in(answer, mapper)] if mapper is not None else []
         values = await self._filled_values(values, tenant) if any(map(_hides, values)) else []
-        answer, opened = await self._opening.answer(answer, values, tenant, is_own=is_own)
+        answer, opened = await self._opening.answer(answer, values, tenant, is_own=is_own, is_whole=is_whole)
         if mapper is None or not opened:
             return answer
         filled = iter(opened)

@@ -7,8 +7,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from node.caller import acting_as, current_caller
 from node.cluster.payloads.opening import Opening
-from node.cluster.payloads.questions import GetEntry, GetMarks
+from node.cluster.payloads.questions import GetEntry, GetMarks, NoteUploads
 from node.cluster.payloads.service import PayloadService
 from node.cluster.questions import Ask
 from node.coordinator.engine import StartRequest
@@ -16,13 +17,14 @@ from node.coordinator.leader.marking import Entry
 from node.errors import NotFound, RequestInvalid, TooLarge
 from node.values.class_keys import ClassKeys
 from node.values.marked import Lock, has_marks
-from node.values.marking import classes_of_input, marked_inputs, masked_input
+from node.values.marking import classes_of_input, is_mask, marked_inputs, masked_input
 from node.values.references import (
     MARK,
     PAYLOAD_BYTES_MAX,
     ReferenceInvalid,
     fields_of,
     find,
+    named_in_json,
     object_of,
     replaced,
 )
@@ -72,6 +74,18 @@ class Marking:
         if id is None or not self._opening.may_have_marks(tenant, or_unheard=is_big):
             return None
         return await self._ask(GetEntry(id, getattr(question, "step", ""), getattr(question, "name", "")))
+
+    async def entered(self, entry: Entry | None, values: list[bytes]) -> None:
+        """These values, as they were sent, are about to enter an execution: the uploads that they name are erased with
+        it. Raises RequestInvalid for one that was copied from an answer with masks."""
+        caller = current_caller()
+        if entry is None or not entry.lock.classes or (caller is not None and not caller.role):
+            return
+        if any(is_mask(value, entry.lock.classes) for value in values):
+            raise RequestInvalid("this is the mask of a value: give the value itself")
+        if names := [name for value in values for name in named_in_json(value)]:
+            with acting_as(None):  # it is no part of what others may have agreed to
+                await self._ask(NoteUploads(entry.lock.row, names))
 
     async def marker(self, tenant: str) -> Seals:
         """For what is compared and never read."""

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from node.cluster.questions import Question
+from node.cluster.questions import Change, Question
 from node.coordinator.leader.marking import Entry, check_marks, entry_of, marks_of
 from node.coordinator.leader.unlocking import Unlocked, unlock
+from node.coordinator.run import commands
 from node.values.fields import Plain
 from node.values.marked import Lock
 from workflow.messages import Marks
@@ -73,3 +74,14 @@ class Unlock(Question[Unlocked], frozen=True, tag=3):
 
     async def answer(self, leader: Coordinator) -> Unlocked:
         return await unlock(leader, self.tenant, self.locks, set(self.recorded))
+
+
+class NoteUploads(Change[None], frozen=True, tag=221):
+    """See the command."""
+
+    asked_by = "any node"
+    row: Plain
+    names: list[Plain]
+
+    async def answer(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.propose(commands.NoteUploads(self.row, self.names), size=sum(map(len, self.names)))

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from node.caller import RECOVERY, Caller, acting_as, current_caller, who_asks
 from node.coordinator.leader.rights import workflow_of
-from node.coordinator.leader.signals import At
+from node.coordinator.leader.signals import At, for_callers
 from node.coordinator.run import commands as c
 from node.coordinator.run.asking import asked_of, closed_max
 from node.coordinator.run.counting import decided_value
@@ -78,6 +78,7 @@ class QuestionView(Struct, frozen=True, array_like=True, kw_only=True):
     why_not: str
     may_reply: bool
     payloads: tuple[str, ...] = ()  # names of those in what it shows, and in its answers
+    is_marked: bool = False  # its execution is
 
 
 class _Found(NamedTuple):
@@ -110,7 +111,7 @@ async def question_view(leader: Coordinator, id: str, step: str, path: tuple[int
     view = await _view(leader, found, caller)
     if not may_read and not (caller is not None and _concerns(leader, caller, found, view)):
         raise unknown
-    return view
+    return msgspec.structs.replace(view, approvers=for_callers(view.approvers))
 
 
 async def _find(
@@ -142,6 +143,7 @@ async def _view(leader: Coordinator, found: _Found, caller: Caller | None) -> Qu
     view = QuestionView(
         execution_id=x.id,
         tenant=x.tenant,
+        is_marked=bool(x.key_rows),
         workflow_id=x.workflow_id,
         step=each.step,
         path=asked.path,
@@ -178,9 +180,7 @@ async def _view(leader: Coordinator, found: _Found, caller: Caller | None) -> Qu
     payloads = tuple(
         one.hash.hex() for value in (view.text, *view.values, view.outcome) for one in find(value)
     )
-    return msgspec.structs.replace(
-        view, why_not=why_not, approvers=[*dict.fromkeys(approvers)], payloads=payloads
-    )
+    return msgspec.structs.replace(view, why_not=why_not, approvers=approvers, payloads=payloads)
 
 
 async def _why_not(

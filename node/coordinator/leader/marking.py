@@ -16,13 +16,24 @@ from node.values.fields import Plain
 from node.values.marked import Classes, Lock, joined, lent_by, locks_in
 from node.values.marking import MARKS_NEEDED
 from node.values.references import MARK, fields_of, text_of_element
+from node.values.subjects import together
 from node.worker.messages import TaskKeys
 from workflow.messages import ControlPlan, Marks, NewKey
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-__all__ = ["Entry", "check_marks", "check_sealed", "entry_of", "forked_key", "keys_for", "marks_of"]
+__all__ = [
+    "Entry",
+    "check_marks",
+    "check_sealed",
+    "classes_of_inputs",
+    "entry_of",
+    "forked_key",
+    "keys_for",
+    "marks_of",
+    "with_sources",
+]
 
 fork_origins_max: Final = 64
 """Executions whose marked values a fork of a fork, and so on, may hold."""
@@ -87,10 +98,10 @@ def entry_of(state: State, x: Execution, plan: ControlPlan, steps: Iterable[str]
     if steps is not None:
         classes = joined(*[(*own.get(step, ()), *row.steps.get(step, ())) for step in steps])
     parts = {name: state.key_rows.part(id, name) for name in classes}
-    return Entry(Lock(id, classes), parts, replace(marks, inputs=_with_given(marks, x, row.classes)))
+    return Entry(Lock(id, classes), parts, replace(marks, inputs=classes_of_inputs(marks, x, row.classes)))
 
 
-def _with_given(marks: Marks, x: Execution, every: Classes) -> dict[str, Classes]:
+def classes_of_inputs(marks: Marks, x: Execution, every: Classes) -> dict[str, Classes]:
     """Classes of inputs, with those that a parent has given them."""
     inputs = dict(marks.inputs)
     for key, value in (fields_of(x.context) if x.context is not None else None) or ():
@@ -116,6 +127,24 @@ def forked_key(state: State, origin: Execution, fork: Execution, key: NewKey | N
     fork.key_rows = list(origin.key_rows)
     row = state.key_rows.get(origin.key_rows[0])
     return replace(key, follows=origin.key_rows[0], classes=joined(key.classes, row.classes if row else ()))
+
+
+def with_sources(state: State, tenant: str, key: NewKey, sources: Iterable[bytes]) -> NewKey:
+    """A new row for copies of values that are under these: it is erased whenever one of them is. Raises Conflict."""
+    subjects, batches = key.subjects, {}
+    for id in sources:
+        row = state.key_rows.get(id)
+        if row is None or row.tenant != tenant or row.is_barred or not (row.seed or row.parts):
+            raise Conflict("this takes values of an execution whose data is erased, or is to be")
+        subjects = together(subjects, row.subjects)
+        if row.inner:
+            batches[id] = row.follows
+    last = batches.keys() - set(batches.values())  # what follows another goes with that, too
+    if len(last) > 1:
+        raise Conflict(
+            "this takes values of several executions whose items are about people: name one of them"
+        )
+    return replace(key, subjects=subjects, follows=min(last, default=b""))
 
 
 def keys_for(state: State, x: Execution, attempt: Attempt) -> TaskKeys:

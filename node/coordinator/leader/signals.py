@@ -44,7 +44,7 @@ from node.coordinator.state.journal import Kind, operation_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
-from node.values.marked import has_marks
+from node.values.marked import has_marks, with_masks
 from node.values.references import fields_of, object_of, reference_of
 from node.values.sealed import blanked
 from workflow import codec
@@ -77,6 +77,24 @@ class Sealing(Protocol):
     async def values(self, values: Sequence[bytes], tenant: str | None = None) -> list[bytes]: ...
 
     async def texts(self, found: list[str], tenant: str | None = None) -> list[str]: ...
+
+
+class MarkedName(str):
+    """An approver who was computed of marked values. Callers get `sealed`, or its mask."""
+
+    __slots__ = ("sealed",)
+    sealed: str
+
+    @classmethod
+    def of(cls, name: str, sealed: str) -> MarkedName:
+        found = cls(name)
+        found.sealed = sealed
+        return found
+
+
+def for_callers(approvers: Sequence[str]) -> list[str]:
+    """Each of these once, the marked ones sealed again."""
+    return [name.sealed if isinstance(name, MarkedName) else name for name in dict.fromkeys(approvers)]
 
 
 class _Judged(NamedTuple):
@@ -259,9 +277,13 @@ class Signalling:
         return next((each for each in self.awaited(x.plan) or () if each.segment == attempt.segment), None)
 
     async def readable(self, x: Execution, approvers: list[str]) -> list[str]:
-        """Opened."""
+        """Opened, for the node itself to compare."""
         with acting_as(None):
-            return approvers if self.sealing is None else await self.sealing.texts(approvers, x.tenant)
+            opened = approvers if self.sealing is None else await self.sealing.texts(approvers, x.tenant)
+        if not x.key_rows:
+            return opened
+        pairs = zip(opened, approvers, strict=True)
+        return [MarkedName.of(name, kept) if with_masks(kept) != kept else name for name, kept in pairs]
 
     # ---- values in the place of results -----------------------------------------------------------------------
 
@@ -534,7 +556,7 @@ class _NotAsked(RequestInvalid):
 
 def _not_yours(name: str, approvers: Sequence[str]) -> RequestInvalid:
     who = who_asks()[0]
-    text = f"{who} may not decide {name}: that is for {listed(list(dict.fromkeys(approvers)))}"
+    text = f"{who} may not decide {name}: that is for {with_masks(listed(for_callers(approvers)))}"
     return RequestInvalid(text, code="not_an_approver", status=403)
 
 

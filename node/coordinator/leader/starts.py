@@ -14,7 +14,7 @@ from node.caller import Caller
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.idempotency import plain_key
 from node.coordinator.leader.calls import Call, refusal_error
-from node.coordinator.leader.marking import check_sealed, marks_of
+from node.coordinator.leader.marking import check_marks, check_sealed, marks_of, with_sources
 from node.coordinator.leader.registry import check_needs
 from node.coordinator.leader.sent_along import taken_for
 from node.coordinator.run import commands as c
@@ -27,6 +27,7 @@ from node.rights.permissions import Permission, permits
 from node.telemetry.trace_ids import from_outside
 from node.tenants import key_of
 from node.values.binding import bind_beside_references
+from node.values.marking import both
 from node.values.policy_keys import KeyInvalid, given_keys, keys_of
 from node.values.references import ReferenceInvalid
 
@@ -159,10 +160,21 @@ async def _submit_start(
     else:
         raise RequestInvalid("a start needs a workflow or a workflow_id", status=400)
     check_needs(coordinator, compiled)
-    if compiled.control.marks is not None or request.marks is not None or coordinator.replica.state.marks:
+    if (
+        compiled.control.marks is not None
+        or request.marks is not None
+        or request.more_marks is not None
+        or coordinator.replica.state.marks
+    ):
         named = request.workflow_id or request.draft_of or compiled.workflow_id
         marks = marks_of(coordinator.replica.state, request.tenant, named, compiled.control)
-        await check_sealed(coordinator, request.tenant, marks, request.marks)
+        await check_sealed(coordinator, request.tenant, both(marks, request.more_marks), request.marks)
+        if request.more_marks is not None and request.row is not None:
+            await check_marks(coordinator, request.tenant, request.more_marks)
+            request = replace(
+                request,
+                row=with_sources(coordinator.replica.state, request.tenant, request.row, request.sources),
+            )
     inputs = request.inputs
     keys: list[str] | None = None
     if compiled.bind is not None:

@@ -17,6 +17,7 @@ from node.coordinator.state.program import Program
 from node.coordinator.state.state import Execution, Scope, State, scope_at
 from node.values.class_keys import SEED_BYTES, part_of
 from node.values.marked import ITEM_BYTES, ROW_BYTES, classes_text, joined, rows_around
+from node.values.marking import both
 from node.values.subjects import DIGEST_BYTES, subjects_max, together
 from workflow.messages import ControlPlan, Marked, Marks, NewKey
 
@@ -36,17 +37,7 @@ def marks_of(state: State, tenant: str, workflow_id: str, plan: ControlPlan) -> 
     own, kept = plan.marks, _kept(state, tenant, workflow_id)
     if own is not None and not own.is_sure:
         own = own if any((tenant, name) in state.classes for name in joined(*own.steps.values())) else None
-    if own is None or kept is None:
-        return own or kept
-    return Marks(
-        tuple(dict.fromkeys(own.subjects + kept.subjects)),
-        {
-            name: joined(own.inputs.get(name, ()), kept.inputs.get(name, ()))
-            for name in own.inputs | kept.inputs
-        },
-        {name: joined(own.steps.get(name, ()), kept.steps.get(name, ())) for name in own.steps | kept.steps},
-        kept.hosts | own.hosts,
-    )
+    return both(own, kept)
 
 
 def _kept(state: State, tenant: str, workflow_id: str) -> Marks | None:

@@ -87,11 +87,16 @@ class Request(Struct, array_like=True, frozen=True):
     )
     answer: bytes = b""  # what the call has answered, for whoever asked: encoded, perhaps sealed
     urgent_until: float = 0.0  # so long more of its kind may go, from when it is carried out
+    sealed: bytes = b""  # `body` as it came, where that has masks: under a row of keys of the request's own
 
     @property
     def is_open(self) -> bool:
         """It waits for people, or for being carried out."""
         return self.status not in ENDS
+
+    def is_over(self, now: float) -> bool:
+        """It has ended, or has waited for too long."""
+        return not self.is_open or (self.status == WAITING and not self.urgent and self.until <= now)
 
     def is_same(self, other: Request) -> bool:
         """Is that call this one again? What came to nothing may be asked for anew, and so may what is sent again once
@@ -150,11 +155,11 @@ class Requests(Rows[RequestKey, Request]):
             if known.status in ENDS:
                 ended.append(number)
             else:
-                waiting, size = waiting + 1, size + len(known.body)
+                waiting, size = waiting + 1, size + len(known.body) + len(known.sealed)
         if waiting >= limits.waiting_max:
             text = f"{waiting} calls wait for an agreement (limit {limits.waiting_max})"
             raise Refusal("overloaded", text, limit="requests.waiting_max")
-        if size + len(request.body) > limits.waiting_bytes_max:
+        if size + len(request.body) + len(request.sealed) > limits.waiting_bytes_max:
             text = f"calls that wait for an agreement hold {size} bytes (limit {limits.waiting_bytes_max})"
             raise Refusal("overloaded", text, limit="requests.waiting_bytes_max")
         for number in ended[: max(len(ended) - limits.ended_kept + 1, 0)]:

@@ -10,6 +10,7 @@ from msgspec import Meta, Struct
 from node.api.asking import QUESTION, question_object
 from node.api.bodies import LoopPath, ShortText, encoded
 from node.api.idempotency import idempotency_key_of
+from node.api.marked_bodies import into_execution
 from node.api.openapi.schema import CHANGES, Json
 from node.api.problems import invalid_value
 from node.api.questions import GetQuestion
@@ -55,6 +56,7 @@ def _saying(action: str, name: str, permission: Permission, body: type[Struct]) 
         permission,
         {200: "Question"},
         body=body,
+        marked=into_execution("text"),
         problems=CHANGES,
         thing=FOUND,
         row="executions id",

@@ -30,6 +30,7 @@ from node.errors import Conflict, ThaiyyalError, Unavailable
 from node.features.audit.verify import record_line, seal_line, withheld_line
 from node.identity.seals import AUDIT
 from node.values.fields import Plain
+from node.values.marked import has_marks, with_masks
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -268,10 +269,20 @@ def _changed(what: str) -> Conflict:
 
 
 def _event_text(event: ExecutionEvent) -> bytes:
-    """An event as a record of a chain: what has no value is left out."""
+    """An event as a record of a chain: what has no value is left out. It is the same for all readers, and outlasts an
+    erasure: so it has masks."""
     head = {"number": event.seq, "at": int(event.time * 1000), "type": event.type}
     more = {"step": event.step, "path": event.path, "attempt": event.attempt, "detail": event.detail}
-    return _encode_event(head | {name: value for name, value in more.items() if value})
+    text = _encode_event(head | {name: value for name, value in more.items() if value})
+    return msgspec.json.encode(_masked(msgspec.json.decode(text))) if has_marks(text) else text
+
+
+def _masked(found: object) -> object:
+    if isinstance(found, dict):
+        return {name: _masked(each) for name, each in found.items()}
+    if isinstance(found, list):
+        return list(map(_masked, found))
+    return with_masks(found) if isinstance(found, str) else found
 
 
 def _matches(row: AuditRow, wanted: AuditFilter) -> bool:

@@ -12,6 +12,7 @@ from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
 from node.api.bodies import AnyValue, encoded_value
+from node.api.marked_bodies import into_execution
 from node.api.openapi.schema import CHANGES_WITH_CONTENT, CURSOR_QUERY, LIMIT_QUERY, query
 from node.api.problems import ApiError, invalid_query
 from node.api.render import error_object, execution_reply, page_json, time_or_null, time_text, value_json
@@ -21,7 +22,14 @@ from node.api.server import Call, Query
 from node.api.short_ids import whole_id
 from node.errors import NotFound, Problem
 from node.features.dead_letters.openapi import SCHEMAS as SCHEMAS
-from node.features.dead_letters.questions import GetLetter, GroupLetters, ListLetters, change_all, change_one
+from node.features.dead_letters.questions import (
+    GetLetter,
+    GroupLetters,
+    ListLetters,
+    change_all,
+    change_one,
+    execution_of,
+)
 from node.features.dead_letters.views import (
     BulkAction,
     LetterChanges,
@@ -196,12 +204,17 @@ async def _lines(call: Call, wanted: LetterFilter, page: LetterPage, *, inputs: 
 # --- deciding --------------------------------------------------------------------------------------------
 
 
+async def _execution(call: Call) -> str:
+    return await execution_of(call.ask, _id(call))
+
+
 @Route(
     "POST /v1/dead-letters/{id}/redrive",
     "redriveDeadLetter",
     Permission.OPERATE,
     {200: "Execution", 202: "Execution"},
     body=RedriveBody,
+    marked=into_execution("input", _execution),
     body_optional=True,
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
@@ -224,6 +237,7 @@ async def redrive(call: Call) -> AnyReply:
     Permission.OPERATE,
     {200: "Execution", 202: "Execution"},
     body=ResolveBody,
+    marked=into_execution("value", _execution),
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
     row="dead_letters id",

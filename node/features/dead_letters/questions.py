@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from node.caller import not_looking
 from node.cluster.questions import Ask, Change, Question
 from node.coordinator.engine import ExecutionView
 from node.coordinator.run import commands as c
@@ -251,8 +252,13 @@ class ChangeSome(Change[SomeChanged], frozen=True, tag=41):
 
 async def change_one(ask: Ask, id: str, action: Action, value: bytes | None = None) -> ExecutionView:
     """Durable when it returns. See ChangeLetter."""
-    letter = await ask(GetLetter(id))
-    return await ask(ChangeLetter(action, id, letter.execution_id, value))
+    return await ask(ChangeLetter(action, id, await execution_of(ask, id), value))
+
+
+async def execution_of(ask: Ask, id: str) -> str:
+    """Of a letter."""
+    with not_looking():
+        return (await ask(GetLetter(id))).execution_id
 
 
 async def change_all(

@@ -26,6 +26,7 @@ from node.api.server import Call
 from node.coordinator.state.requests import AGREED
 from node.features.decisions.background import Decisions
 from node.features.decisions.earlier import as_listed
+from node.features.decisions.marked import opened
 from node.features.decisions.questions import (
     Agree,
     End,
@@ -107,7 +108,7 @@ async def get_question(call: Call) -> AnyReply:
 )
 async def get_decision(call: Call) -> AnyReply:
     """One of them, with what would be done, and what is there before."""
-    view = await call.ask(GetRequest(_number(call)))
+    view = await opened(call.node.opening, await call.ask(GetRequest(_number(call))))
     if view.sees_before and not view.before:
         return _whole(view, before=await call.node.part(Decisions).before(view))
     return _whole(view)

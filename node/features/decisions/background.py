@@ -30,10 +30,11 @@ from node.cluster.background import Around, Part
 from node.cluster.questions import Ask
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.logins import Login
-from node.coordinator.run.commands import Restate
+from node.coordinator.run.commands import ForgetCallKeys, Restate
 from node.coordinator.state.requests import AGREED
 from node.coordinator.state.versions import EXECUTIONS
 from node.errors import AgreementNeeded, Conflict, ThaiyyalError
+from node.features.decisions.marked import closed, opened
 from node.features.decisions.questions import (
     AskMore,
     End,
@@ -44,7 +45,7 @@ from node.features.decisions.questions import (
     TakeUp,
     Unfinished,
 )
-from node.features.decisions.render import kept_answer, kept_call, kept_value, waiting_reply
+from node.features.decisions.render import kept_answer, kept_call, waiting_reply
 from node.features.decisions.views import RequestView
 
 log = logging.getLogger(__name__)
@@ -54,6 +55,7 @@ CARRY_OUT_S: Final = 20.0
 """Whoever agreed last waits for it; an execution that was started goes on."""
 TELL_AGAIN_S: Final = 30.0
 """After so long the leader hears of the same login again: another node may lead."""
+_FORGOTTEN_AT_ONCE: Final = 500
 _TOLD_MAX: Final = 10_000
 _LATER: Final = frozenset({408, 429, 503, 507})
 """It may pass another time."""
@@ -97,12 +99,13 @@ class Decisions(Part):
             headers = (("Node", node),) if route.is_of_node else ()
             shown = kept._replace(body=b"" if route.has_secret_body else kept.body, headers=headers)
         said = sha256(repr(shown._replace(body=b"")).encode("utf-8", "replace") + shown.body).hexdigest()
+        body, said, sealed, keys = await closed(call, shown, said)
         view = await self._ask(
             HoldCall(
                 shown.operation,
                 f"{shown.method} {shown.target}",
                 shown.content_type,
-                kept_value(shown),
+                body,
                 error.thing,
                 error.rules,
                 call.node.authenticator.knows_others,
@@ -111,6 +114,8 @@ class Decisions(Part):
                 call.caller.tenant,
                 row,
                 said if is_sent_again else "",
+                sealed,
+                keys,
             )
         )
         if is_sent_again and view.status == AGREED:
@@ -186,7 +191,13 @@ class Decisions(Part):
 
     async def _take_up(self, tenant: str, number: int) -> RequestView:
         with acting_as(_itself(tenant)):
-            return await self._ask(TakeUp(tenant, number))
+            view = await self._ask(TakeUp(tenant, number))
+        if view.sealed and self._api is not None:
+            with acting_as(None):  # for the call alone: nobody sees it
+                view = await opened(self._api.node.opening, view)
+        if view.sealed:
+            raise Conflict("marked data in it is erased")
+        return view
 
     async def _ask_more(self, view: RequestView, error: AgreementNeeded) -> str:
         if {asked.rule for asked in view.asked}.issuperset(error.rules):
@@ -220,6 +231,7 @@ class Decisions(Part):
             try:
                 for tenant, number in await self._ask(Unfinished()):
                     await self._carry_out_again(tenant, number)
+                await _forget_keys(self._coordinator)
             except ThaiyyalError as error:
                 _tell_waits(error)
 
@@ -259,6 +271,13 @@ class Decisions(Part):
                 login,
                 self._loop.time() + LOOK_S,
             )  # sooner, with another call of theirs
+
+
+async def _forget_keys(leader: Coordinator) -> None:
+    now = leader.cluster_clock.now()
+    over = [key for key, request in leader.state.requests.items() if request.sealed and request.is_over(now)]
+    if over:
+        await leader.propose(ForgetCallKeys(over[:_FORGOTTEN_AT_ONCE]))
 
 
 def _key_in(call: Call, body: bytes) -> str:

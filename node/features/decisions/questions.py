@@ -6,13 +6,16 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+import msgspec
 from msgspec.structs import replace
 
 from node.caller import Caller
 from node.cluster.questions import Change, OnceDigest, Question
 from node.coordinator.leader.logins import Login
+from node.coordinator.leader.marking import with_sources
 from node.coordinator.leader.starts import makes_tokens
 from node.coordinator.run import commands as c
+from node.coordinator.run.marking import why_closed
 from node.coordinator.state.requests import AGREED, WAITING, Asked, Request
 from node.coordinator.state.versions import has_changed, version_of
 from node.errors import Conflict, Forbidden, NotFound, Overloaded, RequestInvalid, TooLarge
@@ -30,7 +33,9 @@ from node.features.decisions.views import (
 )
 from node.rights.judge import CLUSTER
 from node.rights.permissions import Permission
-from node.values.fields import Value
+from node.values.fields import Plain, Value
+from node.values.marked import lock_of
+from workflow.messages import NewKey
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -66,6 +71,8 @@ class HoldCall(Change[RequestView], frozen=True, tag=154):
     tenant: str = ""
     row: tuple[str, str] = ("", "")
     again: str = ""
+    sealed: Plain = b""  # see `Request`
+    keys: Plain = b""  # encoded: (the row that this is under, the rows that its values go to)
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> RequestView:
         caller = who_asks()
@@ -95,10 +102,15 @@ class HoldCall(Change[RequestView], frozen=True, tag=154):
             headers=self.headers,
             row=self.row,
             is_sent_again=bool(self.again),
+            sealed=self.sealed,
         )
         request = replace(request, version=version_of(leader.state, caller.tenant, request))
-        size = len(self.body) + len(self.target) + len(repr(self.headers)) + 1000
-        number: int = await leader.propose(c.HoldCall(caller.tenant, request), size=size)
+        key = None
+        if self.keys:
+            key, sources = msgspec.msgpack.decode(self.keys, type=tuple[NewKey, list[bytes]])
+            key = with_sources(leader.state, caller.tenant, key, sources)
+        size = len(self.body) + len(self.sealed) + len(self.target) + len(repr(self.headers)) + 1000
+        number: int = await leader.propose(c.HoldCall(caller.tenant, request, key), size=size)
         return view_of(leader, number, leader.state.requests[caller.tenant, number])
 
 
@@ -243,6 +255,8 @@ class TakeUp(Question[RequestView], frozen=True, tag=3):
             raise Conflict(f"rq-{self.number} is not to be carried out")
         if why := has_changed(leader.state, self.tenant, request):
             raise Conflict(why)
+        if (lock := lock_of(request.sealed)) is not None and why_closed(leader.state, [lock.row]):
+            raise Conflict("marked data in it is erased, or is to be")
         for asked in request.asked:
             now = leader.rights.agreement(self.tenant, asked.rule)
             if now is not None and (now.needed, now.who) != (asked.needed, asked.who):

@@ -55,6 +55,7 @@ class RequestView(Struct, frozen=True, array_like=True):
     is_sent_again: bool = False
     answer: Value = _NIL  # of the call, for whoever has sent it
     sees_before: bool = False  # it has not happened yet, and whoever asks may see what it would change
+    sealed: Plain = b""  # see `Request`; marked.py opens it
 
 
 def view_of(leader: Coordinator, number: int, request: Request, *, in_list: bool = False) -> RequestView:
@@ -90,6 +91,7 @@ def view_of(leader: Coordinator, number: int, request: Request, *, in_list: bool
         if request.answer and not in_list and caller.subject == request.caller.subject
         else _NIL,
         sees_before and not request.was_carried_out,
+        b"" if in_list or not request.body else request.sealed,
     )
 
 

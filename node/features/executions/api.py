@@ -27,7 +27,7 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.short_ids import execution_id_of
-from node.caller import acting_as
+from node.caller import acting_as, not_looking
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest, Status
 from node.coordinator.state.levels import LEVEL
 from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
@@ -39,6 +39,7 @@ from node.features.executions.starts import (
     StartBody,
     check_start,
     is_known_to_start,
+    marked_start,
     start_request,
     wait_s_max,
 )
@@ -79,6 +80,7 @@ KEY_HEADER: Final[Json] = {
     Permission.START,
     {200: "Execution", 202: "Execution"},
     body=StartBody,
+    marked=marked_start,
     parameters=(KEY_HEADER,),
     problems=(*ADDITIONS, 404),
     thing=FOUND,
@@ -288,7 +290,8 @@ async def events(call: Call) -> AnyReply:
     """
     execution_id = await execution_id_of(call)
     after = _last_event_id(call)
-    view = await call.node.engine.get(execution_id)
+    with not_looking():
+        view = await call.node.engine.get(execution_id)
     if view.status in TERMINAL and not await call.ask(GetHistory(execution_id, after=after, limit=1)):
         return Reply(b"", status=204, content_type="")
     return event_stream(call, _stream(call, execution_id, after))

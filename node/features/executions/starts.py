@@ -20,11 +20,13 @@ from node.api.bodies import (
     encoded_inputs,
 )
 from node.api.ids import new_execution_id
+from node.api.marked_bodies import MarkedBody, fields_if_marked, of_inputs
 from node.api.problems import ApiError, invalid_value
 from node.api.server import ApiServer, Call
 from node.caller import Caller
+from node.cluster.payloads.questions import GetMarks
 from node.coordinator.engine import ExecutionView, StartRequest
-from node.errors import Forbidden, Problem, ThaiyyalError
+from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
 from node.rights.judge import Thing
 from node.rights.permissions import Permission, permits, refusal
 from node.telemetry.trace_ids import current_trace
@@ -107,6 +109,24 @@ def start_request(
         trace=current_trace.get(),
         draft_of=fields.draft_of or "",
     )
+
+
+async def marked_start(call: Call, body: bytes) -> MarkedBody:
+    """See `Route.marked`."""
+    fields = fields_if_marked(call, body)
+    if fields is None or fields.inputs is UNSET:
+        return MarkedBody()
+    sent, id = (
+        None if fields.workflow is UNSET else bytes(fields.workflow),
+        fields.workflow_id or fields.draft_of,
+    )
+    try:
+        marks = await call.ask(GetMarks(call.caller.tenant, sent, id or "", fields.version))
+    except NotFound:
+        if call.node.opening.may_have_marks(call.caller.tenant):  # it may be meant for a marked one
+            raise
+        return MarkedBody()
+    return await of_inputs(call, marks, fields.inputs)
 
 
 def is_known_to_start(call: Call, fields: StartBody | BatchItem) -> bool:

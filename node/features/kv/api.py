@@ -7,10 +7,11 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, field, msgpack
 from msgspec import json as msgspec_json
-from msgspec.structs import astuple, replace
+from msgspec.structs import asdict, replace
 
-from node.api.bodies import AnyValue, ShortText, encoded_value
+from node.api.bodies import AnyValue, ShortText, encoded_value, reader_of
 from node.api.idempotency import idempotency_key_of
+from node.api.marked_bodies import MarkedBody
 from node.api.openapi.schema import (
     ADDITIONS,
     ANY,
@@ -89,6 +90,19 @@ async def _value_before(call: Call) -> object:
     return {"value": msgspec_json.decode(value_json(found.value))}
 
 
+async def _marked(call: Call, body: bytes) -> MarkedBody:
+    try:
+        fields = reader_of(KvBody).decode(body)
+    except ApiError:
+        if b'"class"' in body or b'"subject"' in body:  # it would be kept as it is
+            raise
+        return MarkedBody()
+    if not (classes := classes_of(fields.classes, fields.subject)):
+        return MarkedBody()
+    row, _ = await new_row(call, classes, fields.subject)
+    return MarkedBody({("value",): classes, ("subject",): classes if row.subjects else ()}, row.subjects)
+
+
 @Route(
     "PUT /v1/kv/{key}",
     "putValue",
@@ -98,6 +112,7 @@ async def _value_before(call: Call) -> object:
     problems=ADDITIONS,
     row="kv key",
     before=_value_before,
+    marked=_marked,
 )
 async def put_value(call: Call) -> AnyReply:
     """Keep a value of up to 32 KiB; with `if_revision` only in place of the one that was read."""
@@ -120,7 +135,7 @@ async def _put_marked(call: Call, put: PutKv, fields: KvBody) -> KvView:
     classes = classes_of(fields.classes, fields.subject)
     if is_mask(put.value, (*classes, *BUILT_IN_CLASSES)):
         raise invalid_value("value", "is the mask of a value: give the value itself")
-    marked = PutMarkedKv(*astuple(put), says_subjects=fields.subject is not None)
+    marked = PutMarkedKv(**asdict(put), says_subjects=fields.subject is not None)
     if not classes:
         return await call.ask(put if call.node.level() < PutMarkedKv.feature_level else marked)
     row, sealer = await new_row(call, classes, fields.subject)

@@ -96,7 +96,7 @@ class PutKv(Change[KvView], frozen=True, tag=90):
 
 
 class PutMarkedKv(PutKv, frozen=True, tag=220):
-    """See `state.KvMarks`. `row`: an encoded NewKey, or nil. The answer has the mask: whoever writes knows the value."""
+    """See `state.KvMarks`. `row`: an encoded NewKey, or nil. The answer has the mask: who writes knows the value."""
 
     feature_level = state.MARKS_LEVEL
     row: Plain = b"\xc0"

@@ -257,11 +257,15 @@ def _size(key: str, value: bytes) -> int:
 
 
 def _row_to_forget(state: State, key: str, known: KvEntry | None) -> bytes:
-    """The id of the row of keys of a value that is about to go; b"": it has none."""
+    """The id of the row of keys of a value that is about to go; b"": it has none. Raises Refusal."""
     lock = lock_of(known.value) if known is not None else None
     row = state.key_rows.get(lock.row) if lock is not None else None
     if lock is None or row is None or row.kept != key:
         return b""
+    if state.holds.of_row(lock.row, row):
+        raise Refusal(
+            "conflict", f"{key!r} is held, and stays as it is until the hold ends: take another key"
+        )
     return lock.row
 
 

@@ -12,18 +12,19 @@ from html import escape
 from typing import Final
 
 from msgspec import json as msgspec_json
+from msgspec.structs import replace
 
 from node.api.problems import ApiError, invalid_value
 from node.api.questions import GetQuestion, SignalTo
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.senders.posted import PostedTooMuch, begins_as_json, fields_of, value_of
 from node.api.server import Call
-from node.caller import acting_as
+from node.caller import LINK, Caller, acting_as
 from node.coordinator.leader.asking import QuestionView
 from node.coordinator.state.asked import DECIDED, TIMED_OUT, WAITING
 from node.errors import Conflict, NotFound, Problem, RequestInvalid
 from node.features.links import pages
-from node.features.links.files import Reader, file_reply
+from node.features.links.files import Reader, file_reply, opened
 from node.features.links.form import (
     Filled,
     answer_in,
@@ -34,6 +35,7 @@ from node.features.links.form import (
     in_words,
 )
 from node.features.links.receiving import drop_expired, received, take_kept
+from node.values.marked import has_marks
 from node.values.names import with_names
 from node.values.references import object_of
 from workflow import codec
@@ -47,13 +49,20 @@ _UNTITLED: Final = "Your decision"
 
 
 async def asked(call: Call, path: tuple[int, ...]) -> QuestionView | None:
-    """The question of the link that was called; None: it has not been asked."""
+    """The question of the link that was called; None: it has not been asked. What it shows is still sealed."""
+    opening = call.node.opening
     try:
         with acting_as(None):
-            view = await call.ask(GetQuestion(call.parameters["id"], call.parameters["signal"], path))
+            view = await (opening.ask or call.ask)(
+                GetQuestion(call.parameters["id"], call.parameters["signal"], path)
+            )
     except NotFound:
         return None
-    return view if view.link else None
+    if not view.link:
+        return None
+    with acting_as(Caller(LINK, view.tenant, "", LINK, wants_masks=True)):
+        title, outcome = await opening.values([view.title, view.outcome])
+    return replace(view, title=view.title if has_marks(view.title) else title, outcome=outcome)
 
 
 def not_yet(call: Call) -> Reply:
@@ -147,6 +156,8 @@ async def _send(call: Call, view: QuestionView, given: dict[str, Value], filled:
 
 
 async def _page(call: Call, view: QuestionView, filled: Filled, faults: dict[str, str]) -> Reply:
+    title, about, *values = await opened(call, [view.title, view.text, *view.values])
+    view = replace(view, title=title, text=about, values=values)
     asks, reader = _asks(view), Reader(call, view)
     text = str(await reader.value(view.text) or "")
     shown = [(await reader.shown(place)).html for place in range(len(view.values))]
@@ -182,7 +193,8 @@ def _over(call: Call, view: QuestionView) -> Reply:
 
 
 def _title(view: QuestionView) -> str:
-    return str(codec.decode(view.title) or "")
+    """A marked one is shown with the open question alone."""
+    return "" if has_marks(view.title) else str(codec.decode(view.title) or "")
 
 
 def _verdict(answer: dict[str, Value]) -> str:

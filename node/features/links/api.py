@@ -20,7 +20,7 @@ from node.api.router import Route
 from node.api.senders.deliveries import read_delivery
 from node.api.senders.posted import PostedTooMuch, header_map
 from node.api.server import FAILED_LOGINS_PER_S_MAX, Call
-from node.caller import Caller, acting_as, set_caller
+from node.caller import LINK, Caller, acting_as, set_caller
 from node.coordinator.leader.asking import QuestionView
 from node.coordinator.state.audit_records import CLUSTER
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, ThaiyyalError
@@ -124,8 +124,12 @@ async def _linked(call: Call) -> Linked:
         return await call.ask(FindLinked(call.parameters["id"], call.parameters["signal"]))
 
 
-def _act_by_link(call: Call, bound: Bound, tenant: str) -> None:
-    set_caller(Caller(bound.subject, tenant, "", "link", call.caller.address, call.caller.request_id))
+def _act_by_link(call: Call, bound: Bound, of: Linked | QuestionView) -> None:
+    """Whom the link of a marked execution went to is not said: no erasure reaches the audit log."""
+    who = LINK if of.is_marked else bound.subject
+    set_caller(
+        Caller(who, of.tenant, "", LINK, call.caller.address, call.caller.request_id, wants_masks=True)
+    )
 
 
 async def _question(call: Call, bound: Bound, path: tuple[int, ...]) -> QuestionView | None:
@@ -134,13 +138,13 @@ async def _question(call: Call, bound: Bound, path: tuple[int, ...]) -> Question
     if view is None:
         with acting_as(None):
             asker = await call.ask(FindAsker(call.parameters["id"], call.parameters["signal"], path))
-        _act_by_link(call, bound, asker.tenant)
+        _act_by_link(call, bound, asker)
         if asker.takes != "nothing":
             return None
         view = await answering.asked(call, path)  # it may have begun to wait in between
         if view is None:
             raise _gone()
-    _act_by_link(call, bound, view.tenant)
+    _act_by_link(call, bound, view)
     return view
 
 
@@ -161,7 +165,7 @@ async def _send(call: Call, bound: Bound) -> None:
         payload, once = await call.server.decode(len(body), read)
     except (PostedTooMuch, codec.CodecError) as error:
         raise invalid_value("the body", str(error)) from None
-    _act_by_link(call, bound, linked.tenant)
+    _act_by_link(call, bound, linked)
     try:
         await call.ask(Signal(id, signal, payload, key=f"link/{signal}/{once}"))
     except (Conflict, RequestInvalid) as error:

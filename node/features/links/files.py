@@ -8,9 +8,12 @@ from collections.abc import AsyncIterator
 from typing import Final
 from urllib.parse import quote
 
+from msgspec.structs import replace
+
 from node.api.replies import StreamReply, header_lines
 from node.api.server import Call
 from node.api.transfers import Transfers
+from node.caller import acting_as, current_caller
 from node.coordinator.leader.asking import QuestionView
 from node.errors import NotFound
 from node.features.links.shown import Shown, picture_type, size_text
@@ -23,6 +26,14 @@ from workflow.values import Bytes, Value
 read_bytes_max: Final = 2 * PAYLOAD_BYTES_MAX
 """Out of the store for one request. Of what is beyond the page has the size alone."""
 _PLACE: Final = re.compile(r"([0-9]{1,3})\.([0-9]{1,3})", re.ASCII)
+
+
+async def opened(call: Call, values: list[bytes]) -> list[bytes]:
+    """Of what the question shows: a link opens this, with a record, and gets masks for all else."""
+    caller = current_caller()
+    assert caller is not None, "it acts by the link"
+    with acting_as(replace(caller, wants_masks=False)):
+        return await call.node.opening.values(values)
 
 
 class Reader:
@@ -39,7 +50,7 @@ class Reader:
     async def value(self, encoded: bytes) -> Value:
         """With what it only names; what somebody has written to look like a name stays as it is. Raises
         Overloaded, Unavailable."""
-        encoded = with_names(encoded)
+        [encoded] = await opened(self._call, [with_names(encoded)])
         value = await self._call.server.decode(len(encoded), lambda: codec.decode(encoded))
         return await self._filled(value) if has_names(encoded) else value
 
@@ -61,7 +72,7 @@ class Reader:
             self._left -= found
             async with self._call.server.own(Transfers).converting:
                 data = b"".join([piece async for piece in node.payloads.read(name, tenant)])
-                (encoded,) = await node.opening.values([from_store(data)], tenant)
+                (encoded,) = await opened(self._call, [from_store(data)])
                 return await asyncio.to_thread(codec.decode, encoded)
         except NotFound:
             return "(this is not kept any more)"

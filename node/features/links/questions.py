@@ -21,6 +21,7 @@ class Linked(Struct, frozen=True, array_like=True):
 
     tenant: str
     takes: Takes
+    is_marked: bool = False
 
 
 class FindLinked(Question[Linked], frozen=True):
@@ -33,7 +34,7 @@ class FindLinked(Question[Linked], frozen=True):
 
     async def answer(self, leader: Coordinator) -> Linked:
         x, _ = await leader.live_or_ended(self.execution_id)
-        return Linked(x.tenant, "nothing" if x.status else _takes(leader, x, self.signal))
+        return Linked(x.tenant, "nothing" if x.status else _takes(leader, x, self.signal), bool(x.key_rows))
 
 
 class FindAsker(Question[Linked], frozen=True):
@@ -49,11 +50,11 @@ class FindAsker(Question[Linked], frozen=True):
         x, _ = await leader.live_or_ended(self.execution_id)
         each = next((one for one in leader.signalling.awaited(x.plan) or () if one.step == self.step), None)
         if x.status or x.ending or each is None:
-            return Linked(x.tenant, "nothing")
+            return Linked(x.tenant, "nothing", bool(x.key_rows))
         program = leader.state.definitions[x.plan].program
         scope = scope_at(x, program, each.segment, self.path)  # its link was made in it: None is over
         may_ask = scope is not None and may_come_in(scope, program, each.segment)
-        return Linked(x.tenant, "decision" if may_ask else "nothing")
+        return Linked(x.tenant, "decision" if may_ask else "nothing", bool(x.key_rows))
 
 
 def _takes(leader: Coordinator, x: Execution, signal: str) -> Takes:

@@ -20,13 +20,16 @@ from node.api.problems import ApiError
 from node.api.senders.posted import percent_decoded
 from node.api.server import Call, refuse_encoding
 from node.api.transfers import UPLOAD_S_MAX, Transfers, put_behind, seal_file, spooled
+from node.caller import acting_as
 from node.cluster.payloads.opening import callers_tenant
+from node.cluster.payloads.questions import GetEntry
 from node.cluster.payloads.sources import FileSource
 from node.errors import NotFound
 from node.features.links.form import Control, Filled, Stored
 from node.features.links.held import KEPT_S, Held
 from node.features.links.shown import size_text
 from node.values.references import CHUNK_BYTES, PAYLOAD_BYTES_MAX, REFERENCE_BYTES, reference_of
+from node.values.sealing import Seals
 from workflow import codec
 
 answer_bytes_max: Final = 1024 * 1024 * 1024
@@ -151,7 +154,7 @@ class _Form:
             ):
                 self._filled.faults[field] = fault
                 return
-            sealer = await node.opening.sealer_for_new()
+            sealer = await self._sealer()
             async with self._call.server.own(Transfers).converting:
                 await asyncio.to_thread(put_behind, head, body, value)
                 body.unlink()
@@ -160,6 +163,16 @@ class _Form:
             reference = await node.payloads.keep(FileSource(value), tenant=callers_tenant(), keep_s=KEPT_S)
         proof = _proof(self._call, (reference.encoded() + name.encode()).hex())
         self._filled.files[field] = Stored(reference, name, proof)
+
+    async def _sealer(self) -> Seals | None:
+        """With the classes of the step that asks: no plain copy of a file is stored first."""
+        call, opening, tenant = self._call, self._call.node.opening, callers_tenant()
+        if opening.may_have_marks(tenant, or_unheard=True):
+            with acting_as(None):
+                entry = await call.ask(GetEntry(call.parameters["id"], call.parameters["signal"]))
+            if entry is not None and entry.lock.classes:
+                return entry.sealer(await opening.class_key(tenant))
+        return await opening.sealer_for_new()
 
     async def _written(self, part: BodyPartReader, path: Path) -> int:
         """Its size; the file has no more than a value may."""

@@ -29,6 +29,7 @@ from node.api.questions import DeleteWorkflow, GetWorkflow, ListWorkflows, Regis
 from node.api.replies import AnyReply, Reply, header_lines
 from node.api.router import FOUND, Handler, Route
 from node.api.server import Call
+from node.cluster.payloads.questions import GetMarks
 from node.coordinator.engine import INLINE, TERMINAL, ExecutionView, StartRequest, WorkflowView
 from node.errors import AgreementNeeded, NotFound, RequestInvalid, ThaiyyalError, TooLarge
 from node.features.original.clients import ClientConfigInvalid, ClientExists, register
@@ -175,7 +176,10 @@ async def execute_saved(call: Call) -> AnyReply:
         saved = _Saved(await call.ask(GetWorkflow(workflow_id)))
     except NotFound:
         return _failure(404, "Failed to load workflow", _no_workflow(workflow_id))
-    is_judged = bool(call.caller.asks) and saved.data is saved.view.payload  # rules know it by its name
+    # Rules know it by its name, and so do marks that are kept beside it.
+    is_judged = saved.data is saved.view.payload and (
+        bool(call.caller.asks) or await _is_marked(call, saved.view)
+    )
     answer = await _run(
         call,
         StartRequest(
@@ -200,6 +204,13 @@ async def execute_saved(call: Call) -> AnyReply:
             "results": _results(answer),
         }
     )
+
+
+async def _is_marked(call: Call, view: WorkflowView) -> bool:
+    tenant = call.caller.tenant
+    if not call.node.opening.may_have_marks(tenant, or_unheard=True):
+        return False
+    return await call.ask(GetMarks(tenant, None, view.id, view.version)) is not None
 
 
 async def _run(call: Call, request: StartRequest) -> ExecutionView | Reply:

@@ -26,12 +26,14 @@ from node.api.replies import AnyReply, Reply, StreamReply, as_json, header_lines
 from node.api.router import Route
 from node.api.server import Call, refuse_encoding
 from node.api.transfers import UPLOAD_S_MAX, Transfers, put_behind, seal_file, spooled
+from node.caller import not_looking
 from node.cluster.payloads.opening import callers_tenant
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.sources import FileSource
 from node.errors import NotFound, Problem
 from node.features.payloads.convert import convert
 from node.rights.permissions import Permission
+from node.values.marked import has_marks
 from node.values.references import CHUNK_BYTES, PAYLOAD_BYTES_MAX, specimen
 from node.values.sealed import from_store
 from workflow import codec
@@ -170,7 +172,9 @@ _FORMAT_QUERY: Final = query(
 async def get_question_payload(call: Call) -> AnyReply:
     """A big value that a question shows, or that it was answered with: for whoever may read the question."""
     name = call.parameters["name"]
-    if name not in (await question_of(call)).payloads:
+    with not_looking():
+        question = await question_of(call)
+    if name not in question.payloads:
         raise NotFound(f"the question has no payload with the name {name[:100]!r}")
     return await get_payload.handler(call)
 
@@ -201,7 +205,9 @@ async def get_payload(call: Call) -> AnyReply:
     if call.request.method == "HEAD" and form == "json":
         return Reply(b"", content_type="application/json")
     headers = b""
-    pieces = _readable(call, payloads.read(bytes.fromhex(name), tenant))
+    pieces = _readable(
+        call, payloads.read(bytes.fromhex(name), tenant), is_whole=query.get("format") in ("text", "bytes")
+    )
     if form == "bytes" and query.get("format") == "plain":  # the mask of a file is a text
         begin = await anext(pieces, b"\xc0")
         pieces, is_text = _joined(begin, pieces), codec.read_bytes_head(begin) is None
@@ -220,8 +226,9 @@ async def get_payload(call: Call) -> AnyReply:
     return StreamReply(_joined(first, parts), content_type=kind, headers=headers)
 
 
-async def _readable(call: Call, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """The pieces of a value, opened if it is sealed: then all of it is in memory for a moment."""
+async def _readable(call: Call, pieces: AsyncIterator[bytes], *, is_whole: bool) -> AsyncIterator[bytes]:
+    """The pieces of a value, opened if it is sealed: then all of it is in memory for a moment. `is_whole`: a mask
+    would be saved as the file; raises Forbidden."""
     first = await anext(pieces, b"")
     if from_store(first) is first:
         yield first
@@ -229,7 +236,7 @@ async def _readable(call: Call, pieces: AsyncIterator[bytes]) -> AsyncIterator[b
             yield piece
         return
     sealed = b"".join([first, *[piece async for piece in pieces]])
-    (value,) = await call.node.opening.values([from_store(sealed)])
+    _, (value,) = await call.node.opening.answer(None, [from_store(sealed)], is_whole=is_whole)
     for at in range(0, len(value), CHUNK_BYTES):
         yield value[at : at + CHUNK_BYTES]
 
@@ -240,9 +247,14 @@ async def _json_of(
     work = call.server.own(Transfers)
     with work.downloads.taken(), spooled(payloads.spool, 2) as (value, document):
         async with work.converting:
+            is_marked, last = False, b""
             with value.open("wb") as file:
                 async for piece in pieces:
+                    is_marked, last = is_marked or has_marks(last + piece), piece[-64:]
                     await asyncio.to_thread(file.write, piece)
+            if is_marked:  # in parts, as the results of a loop whose items have subjects
+                [opened] = await call.node.opening.values([await asyncio.to_thread(value.read_bytes)])
+                await asyncio.to_thread(value.write_bytes, opened)
             await convert("to-json", value, document)
         value.unlink()
         with document.open("rb") as file:

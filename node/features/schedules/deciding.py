@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.commands.executions import Start
 from node.coordinator.run.gate import under_way
+from node.coordinator.run.marking import marks_of
 from node.coordinator.run.starters import Starters
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.effects import Recorded, Refused
@@ -44,6 +45,7 @@ from node.features.schedules.rows import (
 )
 from node.features.schedules.texts import time_text
 from node.tenants import key_of
+from node.values.marked import with_masks
 from workflow import codec
 from workflow.messages import StepError
 
@@ -231,6 +233,7 @@ class Schedules(PackedRows[Key, Schedule], Starters[Key, Schedule]):
         elif x.status == "failed":
             unsettle(t, key, starter.time, Unsettled(x.status, starter.since, x.id))
             reason = x.error.message if x.error is not None else ""
+            reason = with_masks(reason) if x.key_rows else reason
             if not starter.batch:  # data of long ago may be gone: that says nothing about the next due time
                 place = self._pause_after(t, key, replace(place, failures=place.failures + 1))
             tell(t, key, starter.time, "failed", reason, x.id)
@@ -463,6 +466,11 @@ def _count_in_batch(t: Transition, key: Key, x: Execution, starter: Starter) -> 
 # ---- telling ----------------------------------------------------------------------------------------------------
 
 
+TELLS_MARKED: Final = (
+    "a workflow with `class` or `subject` cannot be told: tell one that starts it as a sub-workflow"
+)
+
+
 def tell(t: Transition, key: Key, time: float, what: str, reason: str, execution_id: str) -> None:
     """Start the workflow that is to be told of trouble with a run. It is no run itself: nobody is told of it."""
     state, (tenant, name) = t.state, key
@@ -495,3 +503,6 @@ def tell(t: Transition, key: Key, time: float, what: str, reason: str, execution
         timeout_s=definition.plan.max_execution_time_s or 0.0,
     )
     t.begin(x, definition.program)
+    if not x.status and marks_of(state, tenant, schedule.tell, definition.plan) is not None:
+        error = StepError("workflow_invalid", TELLS_MARKED, None, retryable=False)  # no key can be made here
+        t.end(x, definition.program, "failed", error)

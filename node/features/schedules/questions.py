@@ -12,10 +12,11 @@ from msgspec.structs import replace
 
 from node.cluster.questions import Change, Question
 from node.coordinator.leader.rights import workflow_of
+from node.coordinator.run.marking import marks_of
 from node.coordinator.state.members import Paused
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, TooLarge
 from node.features.schedules import state as commands
-from node.features.schedules.deciding import SCHEDULES
+from node.features.schedules.deciding import SCHEDULES, TELLS_MARKED
 from node.features.schedules.definition import (
     INPUTS_BYTES_MAX,
     Definition,
@@ -57,6 +58,7 @@ from node.features.schedules.when.errors import WhenInvalid
 from node.features.schedules.when.marks import Mark, mark_at, time_of
 from node.features.schedules.when.rules import Rule, check
 from node.rights.permissions import Permission
+from node.tenants import key_of
 from node.values.fields import Plain, Value
 from node.values.sealed import SEAL_MARK
 
@@ -184,6 +186,25 @@ class HookView(Struct, frozen=True, array_like=True):
     key: Value
     since: float
     now: float
+    is_marked: bool = False  # its workflow is: then nothing that it is sent is kept beside the run
+
+
+def _is_marked(leader: Coordinator, tenant: str, workflow_id: str, version: int | None = None) -> bool:
+    state = leader.state
+    workflow = state.workflows.get(key_of(tenant, workflow_id))
+    versions = reversed(workflow.versions if workflow is not None else [])
+    found = next((each for each in versions if version in (None, each.version)), None)
+    return (
+        found is not None
+        and marks_of(state, tenant, workflow_id, state.definitions[found.plan].plan) is not None
+    )
+
+
+def _starts_marked(leader: Coordinator, tenant: str, name: str) -> bool:
+    schedule = SCHEDULES.of(leader.state).get((tenant, name))
+    if schedule is None or not leader.state.vault.has_class_keys:
+        return False
+    return _is_marked(leader, tenant, schedule.workflow, definition_of(schedule.definition).body.version)
 
 
 class GetHook(Question[HookView], frozen=True, tag=9):
@@ -201,7 +222,14 @@ class GetHook(Question[HookView], frozen=True, tag=9):
             raise NotFound(f"{self.name!r} has no hook")
         since = PLACES.of(leader.state)[key].since
         now = leader.judged_wall()
-        return HookView(schedule.definition, schedule.inputs or None, schedule.hook, since, now)
+        return HookView(
+            schedule.definition,
+            schedule.inputs or None,
+            schedule.hook,
+            since,
+            now,
+            _starts_marked(leader, *key),
+        )
 
 
 class Started(Struct, frozen=True, array_like=True):
@@ -258,8 +286,22 @@ class GetDelivery(Question[Value], frozen=True, tag=11):
         if row is None or not row.event:
             kept = leader.state.limits.schedules.deliveries_kept
             text = f"what {self.name!r} was sent as {self.id!r} is not kept"
+            if _starts_marked(leader, self.tenant, self.name):
+                raise NotFound(
+                    f"{text}, since its workflow is marked: retry or fork the run, or have it sent again"
+                )
             raise NotFound(f"{text}: the last {kept} are, of up to {INPUTS_BYTES_MAX} bytes each")
         return row.event
+
+
+_MAY_QUOTE: Final = (
+    "the inputs of the schedule",
+    "concurrency.key",
+    "policy key",
+    "the body",
+    "the query",
+)
+"""So refusals begin that may have a part of what was sent."""
 
 
 class KeepDelivery(Change[None], frozen=True, tag=131):
@@ -274,6 +316,11 @@ class KeepDelivery(Change[None], frozen=True, tag=131):
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> None:
         row = Delivery(leader.judged_wall(), self.event or b"", self.reason)
+        if _starts_marked(leader, self.tenant, self.name):  # no erasure would find it
+            what = self.reason.partition(":")[0]
+            row = Delivery(
+                row.at, b"", f"{what}: the sender was told why" if what.startswith(_MAY_QUOTE) else row.reason
+            )
         command = commands.KeepDelivery(self.tenant, self.name, self.id, row)
         await leader.propose(command, size=len(row.event))
 
@@ -369,6 +416,8 @@ class PutSchedule(Change[ScheduleView], frozen=True, tag=121):
         for workflow in filter(None, (body.workflow, body.tell)):  # it starts both
             leader.rights.check_workflow(workflow)
             leader.rights.check_workflow(workflow, also=Permission.START)
+        if body.tell and _is_marked(leader, self.tenant, body.tell):
+            raise RequestInvalid(f"tell: {TELLS_MARKED}")
         for other in body.after:
             first = SCHEDULES.of(leader.state).get((self.tenant, other))
             if first is not None and not leader.rights.may_read(workflow_of(first.workflow)):

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from node.api.connections import error_reply
 from node.api.ids import new_execution_id
+from node.api.marked_bodies import MarkedBody, subjects_of
 from node.api.openapi.schema import ADDITIONS
 from node.api.problems import ApiError, invalid_value
 from node.api.render import value_json
@@ -33,6 +34,7 @@ from node.api.senders.posted import PostedTooMuch, header_map
 from node.api.senders.signatures import Scheme, SignatureInvalid, check, check_scheme
 from node.api.server import Call
 from node.caller import Caller, set_caller
+from node.cluster.payloads.questions import GetMarks
 from node.coordinator.engine import TERMINAL, ExecutionView, StartRequest
 from node.coordinator.leader.waits import LIMIT as CLIENTS_WAITING
 from node.errors import Conflict, NotFound, Overloaded, Problem, RequestInvalid, ThaiyyalError, TooLarge
@@ -42,7 +44,9 @@ from node.features.schedules.rows import Claim
 from node.features.schedules.starting import run_request
 from node.rights.permissions import Permission
 from node.telemetry.trace_ids import current_trace
+from node.values.marked import Classes, joined
 from node.values.names import has_names, with_names
+from node.values.subjects import together as of_all
 from workflow import codec
 from workflow.values import Bytes, Value
 
@@ -63,21 +67,9 @@ REFUSED_PER_S_MAX: Final = 1.0
 # ---- events ------------------------------------------------------------------------------------------------------
 
 
-@Route(
-    "POST /v1/events",
-    "sendEvents",
-    Permission.START,
-    {202: "EventsTaken"},
-    any_body=True,
-    problems=ADDITIONS,
-)
-async def send_events(call: Call) -> AnyReply:
-    """CloudEvents 1.0: binary, structured, or up to 100 in a batch.
-
-    Each schedule with a fitting `"when": {"event": …}` starts a run. The same `source` and `id` count once.
-    """
+async def _events(call: Call, body: bytes) -> tuple[list[Event], list[Started]]:
+    """Those in a body, and what they start. Raises ApiError."""
     headers = header_map(call.request.headers.items())
-    body = await call.any_body()
     try:
         events = await call.server.decode(
             len(body), partial(read_events, headers, body, batch_max=EVENTS_MAX)
@@ -86,6 +78,46 @@ async def send_events(call: Call) -> AnyReply:
         place = Problem(path=error.path, message=error.message)
         raise ApiError("invalid_value", str(error), problems=[place]) from None
     found = await call.ask(FindByEvent(call.caller.tenant, [(event.type, event.source) for event in events]))
+    return events, found
+
+
+async def _marked(call: Call, body: bytes) -> MarkedBody:
+    """All of it has the classes and subjects of the inputs that are made of it."""
+    if not call.node.opening.may_have_marks(call.caller.tenant, or_unheard=True):
+        return MarkedBody()
+    events, found = await _events(call, body)
+    classes: Classes = ()
+    subjects = b""
+    for each in found:
+        said = definition_of(each.definition).body
+        with contextlib.suppress(NotFound, RequestInvalid):  # this run will be refused, and not the others
+            if (
+                marks := await call.ask(GetMarks(call.caller.tenant, None, said.workflow, said.version))
+            ) is None:
+                continue
+            classes = joined(classes, *marks.inputs.values())
+            made = partial(_by_event, call.caller, each, events[each.event], new_execution_id())
+            if isinstance(request := await call.server.decode(len(body), made), StartRequest):
+                subjects = of_all(subjects, await subjects_of(call, marks, request.inputs))
+    return MarkedBody({(): classes}, subjects)
+
+
+@Route(
+    "POST /v1/events",
+    "sendEvents",
+    Permission.START,
+    {202: "EventsTaken"},
+    any_body=True,
+    problems=ADDITIONS,
+    marked=_marked,
+)
+async def send_events(call: Call) -> AnyReply:
+    """CloudEvents 1.0: binary, structured, or up to 100 in a batch.
+
+    Each schedule with a fitting `"when": {"event": …}` starts a run. The same `source` and `id` count once.
+    """
+    body = await call.any_body()
+    events, found = await _events(call, body)
     taken: list[list[dict[str, Any]]] = [[] for _ in events]
     together = min(max(TOGETHER_BYTES_MAX // (len(body) or 1), 1), TOGETHER_MAX)
     for first in range(0, len(found), together):
@@ -350,7 +382,7 @@ async def _start(call: Call, hook: HookView, sent: Sent, by: Caller) -> AnyReply
     def made() -> StartRequest:
         """All that takes longer for a big body; what it was read into is gone, too, when this is done."""
         read = _read(when.get("signed"), sent, call.parameters["key"])
-        kept = codec.encode(read.event) if len(sent.body) <= KEPT_OF_BYTES_MAX else b""
+        kept = codec.encode(read.event) if len(sent.body) <= KEPT_OF_BYTES_MAX and not hook.is_marked else b""
         if len(kept) > INPUTS_BYTES_MAX:
             kept = b""
         if kept and sealer is not None:

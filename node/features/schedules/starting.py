@@ -80,6 +80,7 @@ def run_request(
         version=body.version,
         inputs=given,
         slot=_key_of(turns.key, given, schedule, tenant) if turns.key is not None and not batch else None,
+        slot_of=turns.key or "",
         priority=body.priority if priority is None else priority,
         tags=body.tags,
         idempotency_key=key,

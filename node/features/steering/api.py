@@ -22,6 +22,7 @@ from node.api.bodies import (
 )
 from node.api.idempotency import idempotency_key_of
 from node.api.ids import new_execution_id
+from node.api.marked_bodies import into_execution
 from node.api.openapi.schema import (
     CHANGES,
     CHANGES_WITH_CONTENT,
@@ -98,13 +99,15 @@ class ForkBody(Struct, frozen=True, forbid_unknown_fields=True):
 _EXECUTION: Final = {200: "Execution", 202: "Execution"}
 
 
-def _operation(request: str, name: str, body: type[Struct] = OperationBody) -> Route:
+def _operation(request: str, name: str, body: type[Struct] = OperationBody, value: str = "") -> Route:
+    """`value`: the field of the body that enters the execution."""
     return Route(
         request,
         name,
         Permission.OPERATE,
         _EXECUTION,
         body=body,
+        marked=into_execution(value) if value else None,
         body_optional=True,
         problems=CHANGES,
         thing=FOUND,
@@ -187,7 +190,7 @@ async def retry(call: Call) -> AnyReply:
     return await _operate(call, Retry(fields.by, fields.reason), fields.key)
 
 
-@_operation("POST /v1/executions/{id}/steps/{step}/skip", "skipStep", SkipBody)
+@_operation("POST /v1/executions/{id}/steps/{step}/skip", "skipStep", SkipBody, "value")
 async def skip(call: Call) -> AnyReply:
     """Take a value as the result of a step that waits or has failed, and go on.
 
@@ -206,6 +209,7 @@ async def skip(call: Call) -> AnyReply:
     Permission.OPERATE,
     _EXECUTION,
     body=ForkBody,
+    marked=into_execution("results"),
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
     row="executions id",
@@ -225,7 +229,7 @@ async def fork(call: Call) -> AnyReply:
     return execution_reply(view, is_new=True)
 
 
-@_operation("POST /v1/executions/{id}/signals/{name}", "signalExecution", SignalBody)
+@_operation("POST /v1/executions/{id}/signals/{name}", "signalExecution", SignalBody, "payload")
 async def signal(call: Call) -> AnyReply:
     """Hand a value to the step that waits for this signal, now or later; 202 when that is durable. An approval takes
     `{"approved": true}` or `{"approved": false}`, with a `comment` if you like, of those who may decide; one

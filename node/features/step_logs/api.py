@@ -15,6 +15,7 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.short_ids import execution_id_of
+from node.caller import not_looking
 from node.coordinator.engine import TERMINAL
 from node.errors import Forbidden, NotFound, ThaiyyalError
 from node.features.step_logs.background import StepLogs
@@ -76,14 +77,16 @@ async def follow(call: Call) -> AnyReply:
 async def _readable(call: Call) -> str:
     """The execution. Who may read it may read its lines: the engine is asked for it."""
     execution_id = await execution_id_of(call)
-    await call.node.engine.get(execution_id)
+    with not_looking():
+        await call.node.engine.get(execution_id)
     return execution_id
 
 
 async def _stream(
     call: Call, logs: StepLogs, execution_id: str, step: str | None
 ) -> AsyncGenerator[bytes, None]:
-    ended = asyncio.create_task(_wait_ended(call, execution_id), name="end of a followed execution")
+    with not_looking():
+        ended = asyncio.create_task(_wait_ended(call, execution_id), name="end of a followed execution")
     loop = asyncio.get_running_loop()
     try:
         said_at = loop.time()

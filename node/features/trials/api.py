@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from node.api.bodies import InputsObject, ShortText, WorkflowId, WorkflowObject
 from node.api.idempotency import key_as_sent
 from node.api.ids import new_execution_id
+from node.api.marked_bodies import MarkedBody, fields_if_marked, of_inputs
 from node.api.openapi.schema import ADDITIONS, query
 from node.api.problems import ApiError, invalid_value
 from node.api.render import execution_reply
@@ -22,10 +23,11 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.short_ids import execution_id_of, whole_id
-from node.caller import acting_as
+from node.caller import acting_as, current_caller
 from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL, StartRequest
 from node.errors import AgreementNeeded, Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
 from node.features.trials.background import Computers
+from node.features.trials.marking import marks_of_trial
 from node.features.trials.messages import Answered, Derived, Job, Refused, RunOutline, Want
 from node.features.trials.openapi import SCHEMAS as SCHEMAS
 from node.features.trials.questions import GetValues, Values
@@ -33,7 +35,10 @@ from node.features.trials.render import trial_object
 from node.rights.judge import SOME
 from node.rights.permissions import Permission
 from node.telemetry.trace_ids import current_trace
+from node.values.class_keys import ClassKeys
+from node.values.marked import Lock
 from workflow.level2.plan import LOOP_DEPTH_MAX
+from workflow.messages import Marks
 from workflow.payload import steps_max
 
 TAG: Final = "trials"
@@ -108,7 +113,7 @@ async def look(call: Call) -> AnyReply:
     """
     await call.check(Permission.READ, SOME)
     fields = await call.read(LookBody)
-    return Reply((await _computed(call, Answered, fields, task="look", field=fields.field)).json)
+    return Reply((await _computed(call, Answered, fields, task="look", field=fields.field))[0].json)
 
 
 @Route(
@@ -127,8 +132,25 @@ async def evaluate(call: Call) -> AnyReply:
     """
     await call.check(Permission.READ, SOME)
     fields = await call.read(EvaluateBody)
-    found = await _computed(call, Answered, fields, task=fields.kind, field=fields.field, text=fields.text)
+    found, _ = await _computed(call, Answered, fields, task=fields.kind, field=fields.field, text=fields.text)
     return Reply(found.json)
+
+
+async def _derived(call: Call, fields: TrialBody) -> tuple[Derived, Marks | None, tuple[bytes, ...]]:
+    """(what is to be started, its marks, the rows of keys that its values come from)."""
+    task = "to_end" if fields.to_end else "up_to" if fields.up_to else "step"
+    with acting_as(replace(call.caller, wants_masks=False, carries=0)):  # these values are for its steps
+        trial, runs = await _computed(call, Derived, fields, task=task, send=tuple(fields.send))
+    marks = await marks_of_trial(call, trial, runs, fields.draft_of or "")
+    return trial, marks, tuple(run.row for run in runs if run.row)
+
+
+async def _marked(call: Call, body: bytes) -> MarkedBody:
+    fields = fields_if_marked(call, body)
+    if fields is None or fields.inputs is UNSET:
+        return MarkedBody()
+    _, marks, sources = await _derived(call, fields)
+    return (await of_inputs(call, marks, fields.inputs))._replace(sources=sources)
 
 
 @Route(
@@ -137,6 +159,7 @@ async def evaluate(call: Call) -> AnyReply:
     Permission.START,
     {200: "Execution", 202: "Execution"},
     body=TrialBody,
+    marked=_marked,
     problems=(*ADDITIONS, 404),
     thing=FOUND,
 )
@@ -161,8 +184,7 @@ async def start_trial(call: Call) -> AnyReply:
     if fields.step is None and not fields.to_end:
         message = "is required, unless the trial goes `to_end`"
         raise ApiError("missing_field", f"step: {message}", problems=[Problem("step", message)])
-    task = "to_end" if fields.to_end else "up_to" if fields.up_to else "step"
-    trial = await _computed(call, Derived, fields, task=task, send=tuple(fields.send))
+    trial, marks, sources = await _derived(call, fields)
     if held is not None:
         raise held
     tags = {TRIAL_TAG: WHOLE_TRIAL if fields.to_end or fields.step is None else fields.step}
@@ -172,11 +194,13 @@ async def start_trial(call: Call) -> AnyReply:
         inputs=trial.inputs,
         tags=tags | ({"corrects": trial.corrects} if trial.corrects else {}),
         idempotency_key=key,
-        digest=await _digest(call, fields) if key is not None else b"",
+        digest=await _digest(call, fields, marks) if key is not None else b"",
         by=call.caller,
         tenant=call.caller.tenant,
         trace=current_trace.get(),
         draft_of=fields.draft_of or "",
+        more_marks=marks,
+        sources=sources,
     )
     [answer] = await call.node.engine.start([request], wait_s=0.0 if call.caller.carries else fields.wait_s)
     if isinstance(answer, ThaiyyalError):
@@ -204,11 +228,21 @@ async def get_trial(call: Call) -> AnyReply:
     return Reply(as_json(trial_object(view)))
 
 
-async def _computed(call: Call, kind: type[T], fields: LookBody | TrialBody, **task: Any) -> T:
+async def _computed(
+    call: Call, kind: type[T], fields: LookBody | TrialBody, **task: Any
+) -> tuple[T, list[RunOutline]]:
     """By a process of its own, which asks for the values that it needs."""
 
     async def fetch(want: Want) -> Values:
-        return await call.ask(GetValues(want.execution_id, want.steps, want.inputs, want.definition))
+        return await call.ask(
+            GetValues(
+                want.execution_id,
+                want.steps,
+                want.inputs,
+                want.definition,
+                is_whole=issubclass(kind, Derived),
+            )
+        )
 
     named = [fields.execution] if isinstance(fields.execution, str) else fields.execution or []
     with _reading(call):
@@ -229,13 +263,13 @@ async def _computed(call: Call, kind: type[T], fields: LookBody | TrialBody, **t
         problems = [Problem(path, message) for path, message in ending.problems]
         raise ApiError(ending.code, ending.message, problems=problems)
     assert isinstance(ending, kind)
-    return ending
+    return ending, job.runs
 
 
 @contextmanager
 def _reading(call: Call) -> Iterator[None]:
     """Whoever takes values of an execution reads it, whatever they go on to do."""
-    caller = call.caller
+    caller = current_caller() or call.caller
     with acting_as(replace(caller, asks=Permission.READ.value) if caller.asks else caller):
         yield
 
@@ -249,7 +283,13 @@ async def _outline(call: Call, given: str, *, is_copied: bool) -> RunOutline:
             f"rules hide the executions of {found.kept_from_viewers} from viewers, and a trial would show them the "
             f'values of {execution_id}: try with values of your own, or have Workflow::"inline" hidden likewise'
         )
-    return RunOutline(execution_id, found.types, found.tags.get(TRIAL_TAG, WHOLE_TRIAL) == WHOLE_TRIAL)
+    return RunOutline(
+        execution_id,
+        found.types,
+        found.tags.get(TRIAL_TAG, WHOLE_TRIAL) == WHOLE_TRIAL,
+        found.marks,
+        found.row,
+    )
 
 
 class _PythonSteps:
@@ -266,9 +306,15 @@ class _PythonSteps:
         return self._effects
 
 
-async def _digest(call: Call, fields: TrialBody) -> bytes:
+async def _digest(call: Call, fields: TrialBody, marks: Marks | None) -> bytes:
     """A repetition is told by what was sent: values that are computed may differ, as `now()` does."""
     sent = msgspec.json.encode(replace(fields, wait_s=0.0, idempotency_key=None))
+    if marks is not None and call.node.opening.may_have_marks(call.caller.tenant, or_unheard=True):
+        return (
+            ClassKeys(await call.node.opening.class_key(call.caller.tenant))
+            .sealer(Lock(b"", ()))
+            .digest(sent)
+        )
     sealer = await call.node.opening.sealer_for_new()
     return hashlib.sha256(sent).digest() if sealer is None else sealer.digest(sent)
 

@@ -41,6 +41,7 @@ from workflow.trials.asked import Asked, TooMuchWork
 from workflow.trials.derive import derive
 from workflow.trials.drawing import Drawing, object_of, tree_of
 from workflow.trials.given import TRIAL
+from workflow.trials.marks import drawn_marks
 from workflow.trials.runs import Fetched, Run, Wanted
 
 T = TypeVar("T")
@@ -88,7 +89,15 @@ def _carry_out(job: Job, ask: Callable[[Want], Values]) -> Ending:
             return Answered(msgspec.json.encode(_shown(job, asked)) + b"\n")
         trial = derive(asked, job.step, job.task, job.send)  # type: ignore[arg-type]
         definition = json.dumps(trial.definition, separators=(",", ":")).encode()
-        return Derived(definition, codec.encode(trial.inputs), trial.places, trial.corrects)
+        id = asked.drawing.field(asked.drawing.tree, "workflow_id")
+        return Derived(
+            definition,
+            codec.encode(trial.inputs),
+            trial.places,
+            trial.corrects,
+            drawn_marks(asked.drawing),
+            id if isinstance(id, str) else "",
+        )
     except LoadError as error:
         return Refused(error.code, error.text, [(each.path, each.message) for each in error.problems])
     except codec.CodecError as error:

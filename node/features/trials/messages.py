@@ -10,6 +10,8 @@ from typing import Final, Literal
 import msgspec
 from msgspec import Struct
 
+from workflow.messages import Marks
+
 HEAD_BYTES: Final = 4
 message_bytes_max: Final = 96 * 1024 * 1024
 """A drawing twice, and the biggest inputs."""
@@ -21,6 +23,8 @@ class RunOutline(Struct, frozen=True):
     id: str
     types: dict[str, str]
     is_whole: bool
+    marks: Marks | None = None  # see `questions.Values`
+    row: bytes = b""
 
 
 class Job(Struct, frozen=True, kw_only=True):
@@ -64,6 +68,8 @@ class Derived(Struct, frozen=True, tag=True):
     inputs: bytes
     places: dict[str, str]
     corrects: str | None
+    marks: Marks | None = None  # of the drawing
+    workflow_id: str = ""
 
 
 class Refused(Struct, frozen=True, tag=True):

@@ -9,11 +9,15 @@ from msgspec.structs import replace
 
 from node.caller import current_caller
 from node.cluster.questions import Question
+from node.coordinator.engine import TRIAL_TAG
+from node.coordinator.leader.marking import classes_of_inputs, marks_of
 from node.coordinator.leader.rights import workflow_of
+from node.coordinator.state.state import Execution, State
 from node.rights.judge import SENT_ALONG
 from node.rights.permissions import Permission
 from node.values.fields import BigValue, Plain
-from node.values.references import fields_of, object_of, text_of_element
+from node.values.references import MARK, fields_of, object_of, text_of_element
+from workflow.messages import ControlPlan, Marks
 from workflow.trials.given import PREFIX
 
 if TYPE_CHECKING:
@@ -30,6 +34,8 @@ class Values(Struct, frozen=True, array_like=True):
     inputs: BigValue | None
     definition: Plain
     kept_from_viewers: str = ""
+    marks: Marks | None = None  # the classes of its inputs; all that it has stand as those of a step ""
+    row: Plain = b""  # of its keys, while it has any
 
 
 class GetValues(Question[Values], frozen=True):
@@ -41,6 +47,7 @@ class GetValues(Question[Values], frozen=True):
     steps: tuple[str, ...] = ()
     inputs: bool = False
     definition: bool = False
+    is_whole: bool = False  # masks will not do: `ask` raises Forbidden
 
     async def answer(self, leader: Coordinator) -> Values:
         x, plan = await leader.live_or_ended(self.execution_id)
@@ -53,7 +60,19 @@ class GetValues(Question[Values], frozen=True):
             _without_given(x.context) if self.inputs and x.context is not None else None,
             await leader.fetch_plan(x.plan) if self.definition else b"",
             x.workflow_id if is_first and _is_kept_from_viewers(leader, x.workflow_id) else "",
+            *_marked(leader.state, x, plan),
         )
+
+
+def _marked(state: State, x: Execution, plan: ControlPlan) -> tuple[Marks | None, bytes]:
+    row = state.key_rows.get(x.key_rows[0]) if x.key_rows else None
+    if not x.key_rows or row is None or not row.classes:
+        return None, b""
+    inputs = classes_of_inputs(marks_of(state, x.tenant, x.workflow_id, plan) or Marks(), x, row.classes)
+    if TRIAL_TAG in x.tags:  # its definition does not say them, and a reference does not show them
+        big = [name for name, value in fields_of(x.context or b"\x80") or () if MARK in value]
+        inputs |= {text_of_element(name) or "": row.classes for name in big}
+    return Marks((), inputs, {"": row.classes}), x.key_rows[0]
 
 
 def _is_kept_from_viewers(leader: Coordinator, workflow_id: str) -> bool:

@@ -26,11 +26,14 @@ def trial_object(view: ExecutionView) -> dict[str, Any]:
     around = {len(step.path): step.id for step in steps if step.type == PICK}
     hidden = {*given, *around.values()} - {tried}
     outside = {name: value for name, value in view.node_results.items() if name not in hidden}
-    inside = results_in_loops({name: codec.decode(value) for name, value in outside.items() if path_of(name)})
+    loops = {name: codec.decode(value) for name, value in outside.items() if path_of(name)}
+    inside = results_in_loops(loops)
     results: dict[str, Any] = {
         name: Raw(value_json(value)) for name, value in outside.items() if not _OWN.match(name)
     }
     results |= {name: plain(value) for name, (_, value) in inside.items()}
+    for mask in filter(None, map(_mask_in, loops.values())):
+        results.setdefault(tried, mask)
     took = {
         step.id: round((step.finished_at - step.started_at) * 1000, 3)
         for step in steps
@@ -45,6 +48,13 @@ def trial_object(view: ExecutionView) -> dict[str, Any]:
         "error": None if view.error is None else _error(view.error, item, around),
         "took": took,
     }
+
+
+def _mask_in(loop: Any) -> str:
+    """What stands for the results of a loop around the step, which are objects for who may read them."""
+    rounds = loop.get("results") if isinstance(loop, dict) else loop
+    found = rounds[0] if isinstance(rounds, list) and rounds else rounds
+    return found if isinstance(found, str) else ""
 
 
 def _error(error: StepError, item: Path, loops: dict[int, str]) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.marked import Refused
-from tests.process.test_sealing import found_in_files
+from tests.process.marked_places.asking import erase, files_with
 
 ANN = "plugh-kv@example.org"
 
@@ -22,7 +22,7 @@ def test_a_value_is_masked_and_in_no_file(cluster, admin, support):
     assert put(support, "a", {"to": ANN}, "payment", subject=ANN, key="plugh-kv") == kept
     assert support.get("/v1/kv/a") == kept | {"value": "[payment]"}
     assert admin.get("/v1/kv/a") == kept
-    assert found_in_files(cluster.directory, "plugh-kv") == []
+    assert files_with(cluster, "plugh-kv") == []
 
 
 def test_neither_class_nor_subject_is_lost_unawares(support):
@@ -50,3 +50,15 @@ def test_a_value_that_is_replaced_all_the_time_is_never_without_its_key(admin):
         writes = [pool.submit(put, admin, "c", 1, "health") for _ in range(40)]
         while not writes[-1].done():
             assert admin.get("/v1/kv/c")["value"] == 1
+
+
+def test_a_held_value_stays_and_an_erased_one_is_its_mask(admin):
+    put(admin, "d", 1, subject="eve@example.org")
+    admin.send("PUT", "/v1/data/holds/case", {"subject": "eve@example.org", "why": "court"})
+    with pytest.raises(Refused, match="is held"):
+        put(admin, "d", 2, "none")
+    with pytest.raises(Refused, match="is held"):
+        admin.send("DELETE", "/v1/kv/d")
+    admin.send("DELETE", "/v1/data/holds/case")
+    erase(admin, "eve@example.org")
+    assert admin.get("/v1/kv/d")["value"].startswith("[personal, erased 20")

@@ -44,6 +44,7 @@ from node.coordinator.run.commands.requests import (
     AskMore,
     CarryOut,
     EndRequest,
+    ForgetCallKeys,
     GoAhead,
     HoldCall,
     KeepAnswer,
@@ -58,6 +59,7 @@ from node.coordinator.run.commands.tenants import (
     RevokeApiToken,
     SetQuota,
 )
+from node.coordinator.run.commands.uploads import NoteUploads
 from node.coordinator.run.commands.workflows import (
     Configure,
     DeleteWorkflow,
@@ -101,6 +103,7 @@ __all__ = [
     "DropPayloads",
     "EndRequest",
     "ForceBreaker",
+    "ForgetCallKeys",
     "Fork",
     "GoAhead",
     "Grant",
@@ -111,6 +114,7 @@ __all__ = [
     "MemberDown",
     "MemberUp",
     "MoveBreaker",
+    "NoteUploads",
     "ParkAttempts",
     "Part",
     "Pause",

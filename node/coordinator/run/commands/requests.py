@@ -12,10 +12,13 @@ from node.coordinator.run.decisions import login_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Answer, Refused
+from node.coordinator.state.key_rows import KeyRow
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.requests import AGREED, DONE, DUE_S, WAITING, Agreed, Asked, Request
+from node.coordinator.state.requests import AGREED, DONE, DUE_S, EXPIRED, WAITING, Agreed, Asked, Request
 from node.coordinator.state.rights import Grant
 from node.coordinator.state.versions import has_changed
+from node.values.marked import classes_text, lock_of
+from workflow.messages import NewKey
 
 
 class HoldCall(Command, frozen=True, tag=150):
@@ -24,12 +27,37 @@ class HoldCall(Command, frozen=True, tag=150):
     feature_level = 5
     tenant: str
     request: Request
+    key: NewKey | None = None  # of `request.sealed`, from feature level 8 on
 
     def apply(self, t: Transition) -> Answer:
-        return t.state.requests.add(self.tenant, replace(self.request, at=t.now), t.state.limits.requests)
+        request, key = replace(self.request, at=t.now), self.key
+        number = t.state.requests.add(self.tenant, request, t.state.limits.requests)
+        if key is not None and t.state.requests[self.tenant, number] is request:
+            ended = int(request.until + DUE_S)  # no class has had its time while it may be carried out
+            row = KeyRow(self.tenant, classes_text(key.classes), key.seed, key.subjects, ended=ended)
+            t.state.key_rows.add(key.id, replace(row, kept=f"rq-{number}", follows=key.follows))
+        return number
 
     def told(self) -> Told:
         return Told("holdCall", self.request.operation, self.request.thing)
+
+
+class ForgetCallKeys(Own, frozen=True, tag=222):
+    """These requests are over: what was marked in them goes, with its row of keys."""
+
+    feature_level = 8
+    requests: list[tuple[str, int]]
+
+    def apply(self, t: Transition) -> None:
+        for key in self.requests:
+            request = t.state.requests.get(key)
+            if request is not None and request.is_over(t.now) and (lock := lock_of(request.sealed)):
+                t.state.key_rows.forget(lock.row)
+                status = EXPIRED if request.is_open else request.status
+                ended_at = request.ended_at or request.until
+                t.state.requests[key] = replace(
+                    request, status=status, ended_at=ended_at, body=b"", sealed=b""
+                )
 
 
 class AgreeTo(Command, frozen=True, tag=151):

@@ -1,0 +1,32 @@
+"""Uploads whose copies a marked execution has sealed on its way. Those of its inputs come with its row."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import Own
+from node.coordinator.state.refusal import Refusal
+
+marked_uploads_max: Final = 1000
+"""Of one execution, as long as they are stored."""
+
+
+class NoteUploads(Own, frozen=True, tag=221):
+    """They are deleted with the keys of this row, unless their time is over before."""
+
+    feature_level = 8
+    row: bytes
+    names: list[bytes]
+
+    def apply(self, t: Transition) -> None:
+        row = t.state.key_rows.get(self.row)
+        if row is None or not row.seed:
+            raise Refusal("conflict", "the marked data of the execution is erased")
+        names = [name for name in dict.fromkeys([*row.uploads, *self.names]) if name in t.state.payloads.rows]
+        if len(names) > marked_uploads_max:
+            text = f"the execution was sent {len(names)} uploads that are still stored: give them a shorter keep_s"
+            raise Refusal("overloaded", text, limit="marked_uploads_max")
+        t.state.key_rows.put(self.row, replace(row, uploads=tuple(names)))

@@ -1,0 +1,51 @@
+"""A trial is marked as its drawing is, and as the executions that it takes values from."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.marked import Refused, flow, step
+from tests.process.marked_places.asking import MARKS, erase, files_with
+
+STEPS = step("a", "expression", expression="inputs.email"), step("b", "expression", expression='input + "!"')
+MARKED, PLAIN = flow(*STEPS, edges="a>b", **MARKS), flow(*STEPS, edges="a>b")
+EACH = step("each", "for_each", {"subject": "item"}, items="{{ inputs.all }}")
+LOOP = flow(EACH, STEPS[1], edges="each.item>b", inputs={"all": {"class": "personal"}})
+
+
+def tried(person, workflow, **more):
+    return person.post("/v1/trials", workflow=workflow, step="b", wait_s=60, **more)
+
+
+def results(person, trial):
+    return person.get(f"/v1/trials/{trial['id']}")["results"]
+
+
+def test_trials_are_masked_and_erased_with_the_person(cluster, admin, support):
+    ann = "plugh-trials@example.org"
+    run, batch = (
+        admin.run(MARKED, {"email": ann})["id"],
+        admin.run(LOOP, {"all": ["bob@example.org", ann]})["id"],
+    )
+    trials = [
+        tried(support, MARKED, inputs={"email": ann}, idempotency_key="k"),
+        tried(admin.but(X_Thaiyyal_Masks="all"), PLAIN, execution=run),
+        tried(admin, PLAIN, execution=run, to_end=True),
+        tried(admin, LOOP, inputs={"all": [ann]}),
+        tried(admin, LOOP, execution=batch, item=1),
+    ]
+    of_another_item = tried(admin, LOOP, execution=[trials[-1]["id"], batch], item=0)
+    for each in trials:
+        assert (results(admin, each)["b"], results(support, each)["b"]) == (f"{ann}!", "[personal]")
+    assert files_with(cluster, "plugh-trials") == []
+    erase(admin, ann)
+    for each in [*trials, of_another_item]:
+        assert ann not in str([results(admin, each), admin.inputs(each)])
+
+
+def test_no_trial_runs_on_masks(support):
+    run = support.run(MARKED, {"email": "eve@example.org"})["id"]
+    with pytest.raises(Refused, match=r"403.*only the mask, \[personal\]"):
+        tried(support, MARKED, execution=run)
+    with pytest.raises(Refused, match="class_unknown"):
+        tried(support, PLAIN | {"inputs": {"email": {"class": "persnal"}}}, inputs={"email": "e"})
