@@ -18,7 +18,7 @@ from node.coordinator.run.decisions import names_of_login
 from node.coordinator.state.audit_records import record_of
 from node.errors import Forbidden, NotFound, RequestInvalid
 from node.features.people.holdings import Holding, Piece, kept_values, pieces_of
-from node.features.people.traces import Traces, Whose, check_history, may_read, traces_of, whose
+from node.features.people.traces import Trace, Whose, check_history, may_read, traces_of, whose
 from node.rights.judge import TENANT, Thing
 from node.rights.permissions import Permission
 from node.values.fields import Plain
@@ -36,6 +36,13 @@ _RECORDS_AT_ONCE: Final = 2000
 _METHOD: Final = "engine.people"
 
 
+class Traces(Struct, frozen=True, array_like=True):
+    """`after` asks for what follows; None: nothing does. What several rows feed may be on several pages."""
+
+    items: list[Trace]
+    after: Plain | None
+
+
 class GetTraces(Question[Traces], frozen=True, tag=1):
     """See `traces_of`."""
 
@@ -46,7 +53,7 @@ class GetTraces(Question[Traces], frozen=True, tag=1):
     limit: int
 
     async def answer(self, leader: Coordinator) -> Traces:
-        return await traces_of(leader, callers_tenant(), self.digest, self.after, self.limit)
+        return Traces(*await traces_of(leader, callers_tenant(), self.digest, self.after, self.limit))
 
 
 class GetWhose(Question[list[Whose]], frozen=True, tag=2):

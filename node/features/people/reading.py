@@ -13,8 +13,8 @@ from node.api.problems import invalid_value
 from node.api.render import time_or_null
 from node.errors import NotFound, Unavailable
 from node.features.people.holdings import Holding
-from node.features.people.questions import GetHoldings, GetTraces
-from node.features.people.traces import Trace, Traces, rows_at_once_max
+from node.features.people.questions import GetHoldings, GetTraces, Traces
+from node.features.people.traces import Trace, rows_at_once_max
 from node.values.class_keys import ClassKeys, digests_of
 from node.values.marked import has_marks, lock_of
 from node.values.references import Reference

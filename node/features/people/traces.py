@@ -45,13 +45,6 @@ class Trace(Struct, array_like=True, gc=False):
     is_barred: bool = False
 
 
-class Traces(Struct, frozen=True, array_like=True):
-    """`after` asks for what follows; None: nothing does. What several rows feed may be on several pages."""
-
-    items: list[Trace]
-    after: Plain | None
-
-
 def whose(rows: KeyRows, id: bytes, digest: bytes) -> Whose:
     """To the person with this digest.
 
@@ -80,8 +73,10 @@ def may_read(leader: Coordinator, workflow_id: str | None) -> bool:
     return leader.rights.may(Permission.READ, TENANT if workflow_id is None else workflow_of(workflow_id))
 
 
-async def traces_of(leader: Coordinator, tenant: str, digest: bytes, after: bytes, limit: int) -> Traces:
-    """What up to `limit` rows behind `after` lead to, oldest first. Raises Unavailable."""
+async def traces_of(
+    leader: Coordinator, tenant: str, digest: bytes, after: bytes, limit: int
+) -> tuple[list[Trace], bytes | None]:
+    """What up to `limit` rows behind `after` lead to, oldest first, and where to go on. Raises Unavailable."""
     rows, limit = leader.state.key_rows, min(limit, rows_at_once_max)
     ids = rows.about(digest, after=after, limit=limit)
     named = {id[:ROW_BYTES] for id in ids}
@@ -105,7 +100,7 @@ async def traces_of(leader: Coordinator, tenant: str, digest: bytes, after: byte
         if len(seen) % rows_at_once_max == 0:
             await asyncio.sleep(0)
     await _look_in_history(leader, [each for each in traces.values() if each.execution])
-    return Traces([traces[id] for id in sorted(traces)], _behind(ids[-1]) if len(ids) == limit else None)
+    return [traces[id] for id in sorted(traces)], _behind(ids[-1]) if len(ids) == limit else None
 
 
 def _behind(id: bytes) -> bytes:
