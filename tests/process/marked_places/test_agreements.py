@@ -25,6 +25,7 @@ def second(admin):
 
 
 def test_who_agrees_sees_masks_and_the_call_is_carried_out_with_the_values(cluster, admin, support, second):
+    before = reads_in(admin)
     held = support.start("waits", {"email": ANN, "n": 40}, idempotency_key="k")
     assert support.start("waits", {"email": ANN, "n": 40}, idempotency_key="k") == held
     path = f"/v1/decisions/{held['request']}"
@@ -32,7 +33,7 @@ def test_who_agrees_sees_masks_and_the_call_is_carried_out_with_the_values(clust
     seen = answer_to(admin, f"GET {path}")
     assert ANN in seen.text
     assert ANN not in json.dumps(second.post(f"{path}/agree"))
-    assert reads_in(admin) == [seen.request]
+    assert reads_in(admin) == [seen.request, *before]
     started = support.get(path)["answer"]["body"]
     assert admin.inputs(started)["email"] == ANN
 
