@@ -10,6 +10,7 @@ from typing import Any, Protocol, Self
 
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.name_settings import NameSettings
+from node.cluster.payloads.service import PayloadService
 from node.cluster.questions import Ask
 from node.cluster.vault_keeper import VaultKeeper
 from node.coordinator.coordinator import Coordinator
@@ -48,6 +49,7 @@ class Around:
     level: Callable[[], int]  # of the cluster; 1 also on a worker that no leader has told yet
     door: Door  # by which the steps that run here reach what is outside
     vault: VaultKeeper
+    payloads: PayloadService
     worker: WorkerSettings
     say: Callable[[list[LogLine]], None]  # lines of attempts, as if steps had said them
     tell: Callable[[Reported], None]  # the audit log, of what leaves no command

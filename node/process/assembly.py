@@ -117,6 +117,7 @@ class Assembly:
             level=self.cluster_level,
             door=self.door,
             vault=self.vault,
+            payloads=self.payloads,
             worker=settings.worker,
             say=self._take_lines,
             tell=self.tell,

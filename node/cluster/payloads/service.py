@@ -618,7 +618,18 @@ class PayloadService:
         remove_files(self.spool, age_s=self.settings.left_age_s)
         if self._coordinator is None:
             return 0
-        old = await self._in_thread(self.store.older_than, self.settings.orphan_age_s)
+        return self._unlink_orphans(await self._in_thread(self.store.older_than, self.settings.orphan_age_s))
+
+    async def scrub(self) -> None:
+        """Unlink young orphans too: a snapshot does not tell which payloads were deleted. Each file came after its pin,
+        so behind the barrier the table knows all that are listed before it. Raises NotLeader, Unavailable."""
+        assert self._coordinator is not None
+        found = await self._in_thread(self.store.older_than, float("-inf"))
+        await self._coordinator.read_barrier()
+        self._unlink_orphans(found)
+
+    def _unlink_orphans(self, old: Iterable[bytes]) -> int:
+        assert self._coordinator is not None
         table = self._coordinator.payloads
         orphans = [digest for digest in old if not table.needs(digest)]
         for digest in orphans:

@@ -102,13 +102,17 @@ def encode_row(row: KeyRow) -> bytes:
 class KeyRows:
     """Owner of both tables. Without a shelf all rows stay in memory."""
 
-    __slots__ = ("_changed", "_flushing", "_indexed", "none", "on_row", "shelf")
+    __slots__ = ("_added", "_added_before", "_changed", "_flushing", "_indexed", "none", "on_row", "shelf")
 
     def __init__(self) -> None:
         self.shelf: Shelf | None = None
         self._changed: dict[bytes, KeyRow | None] = {}
         self._flushing: dict[bytes, KeyRow | None] = {}
         self._indexed: dict[tuple[bytes, bytes], bool] = {}  # (subject, id) -> whether it comes or goes
+        self._added: dict[
+            tuple[str, bytes], list[bytes]
+        ] = {}  # "items" and "followers" of a row, in `_changed`
+        self._added_before: dict[tuple[str, bytes], list[bytes]] = {}  # the same in `_flushing`
         self.none: Rows[bytes, KeyRow] = Rows()
         """What the tables have in memory."""
         self.on_row: Callable[[bytes, KeyRow], None] | None = None
@@ -141,10 +145,13 @@ class KeyRows:
 
     def items(self, id: bytes) -> Iterator[tuple[bytes, KeyRow]]:
         """The rows of an execution's items."""
-        owner, after = self.get(id), id
-        while owner is not None and owner.inner and (page := self.page(after, up_to=id + LAST[ROW_BYTES:])):
-            yield from page
-            after = page[-1][0]
+        owner = self.get(id)
+        if owner is None or not owner.inner:
+            return
+        shelved = self.shelf.rows(id, id + LAST[ROW_BYTES:], 1 << 62) if self.shelf is not None else []
+        for each in sorted({*[each for each, _ in shelved], *self._unshelved("items", id)}):
+            if (row := self.get(each)) is not None:
+                yield each, row
 
     def about(self, subject: bytes, *, after: bytes = b"", limit: int = 1 << 62) -> list[bytes]:
         """Ids of the rows that name the subject with this digest, in order. Digests of two tenants differ."""
@@ -168,12 +175,12 @@ class KeyRows:
         """The rows that it feeds. Those that follow it count once it is about more people than they name."""
         if not row.inner:
             return list(row.feeds)
-        newer = self._flushing | self._changed
-        shelved = [
-            each for each in (self.shelf.about(id) if self.shelf is not None else ()) if each not in newer
-        ]
-        fresh = [each for each, other in newer.items() if other is not None and other.follows == id]
-        return [*row.feeds, *sorted(shelved + fresh)]
+        shelved = self.shelf.about(id) if self.shelf is not None else ()
+        followers = {*shelved, *self._unshelved("followers", id)}
+        return [*row.feeds, *[each for each in sorted(followers) if self.get(each) is not None]]
+
+    def _unshelved(self, kind: str, id: bytes) -> list[bytes]:
+        return [*self._added_before.get((kind, id), ()), *self._added.get((kind, id), ())]
 
     def part(self, id: bytes, name: str) -> bytes:
         """What a row gives to the keys of a class; b"": it is gone."""
@@ -194,7 +201,10 @@ class KeyRows:
         self.put(id, row)
         for subject in digests_in(row.subjects):
             self._indexed[subject, id] = True
+        if len(id) > ROW_BYTES:
+            self._added.setdefault(("items", id[:ROW_BYTES]), []).append(id)
         if row.follows:
+            self._added.setdefault(("followers", row.follows), []).append(id)
             self._indexed[row.follows, id] = True
             followed = self.get(row.follows)
             self._changed[id] = replace(row, inner=followed.inner) if followed is not None else row
@@ -273,6 +283,8 @@ class KeyRows:
         """For a flush. The one before is on the shelf by then."""
         changed, self._changed = self._changed, {}
         self._flushing = changed if self.shelf is not None else self._flushing | changed
+        if self.shelf is not None:
+            self._added_before, self._added = self._added, {}
         put = [(id, encode_row(row)) for id, row in changed.items() if row is not None]
         return put, [(id,) for id, row in changed.items() if row is None]
 

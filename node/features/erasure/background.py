@@ -16,18 +16,19 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.holds import Holds
 from node.coordinator.state.store.spared import EVERYTHING, NOTHING, Spared
 from node.errors import NotFound, NotLeader, ThaiyyalError
+from node.features.erasure import state as c
 from node.features.erasure.erasing import Erasing
 from node.features.erasure.held_payloads import find_payloads
 from node.features.erasure.questions import ConfirmScrub
 from node.features.erasure.retention import Retention
-from node.features.erasure.rows import ERASURES, SCRUBS
+from node.features.erasure.rows import ERASURES, SCRUBS, is_scrubbed, keepers
 from node.features.erasure.survey import ROWS_AT_ONCE, know_holds
 from node.features.erasure.views import is_overdue, status_of
 from node.tenants import key_of
 
 log = logging.getLogger(__name__)
 
-HAS_REPLICA: Final = "erasure.has_replica"
+HAS_KEYS: Final = "erasure.has_keys"
 _ASK_S: Final = 2.0
 _RETRY_S: Final = 3.0
 
@@ -49,7 +50,7 @@ class Eraser(Part):
         self._spared: tuple[Holds | None, int, Spared] = None, 0, NOTHING  # of which holds, at which revision
         if node.coordinator is not None:
             node.coordinator.stores.spared = self._what_is_spared
-            node.calls.serve(HAS_REPLICA, self._on_has_replica)
+            node.calls.serve(HAS_KEYS, self._on_has_keys)
 
     @property
     def _coordinator(self) -> Coordinator:
@@ -110,10 +111,12 @@ class Eraser(Part):
         if not coordinator.is_leading:
             self._office = None
             return due
-        self._office = self._office or (Erasing(coordinator, self._has_no_replica), Retention(coordinator))
+        self._office = self._office or (Erasing(coordinator), Retention(coordinator))
         erasing, retention = self._office
         if scrub.due or ERASURES.of(state).unfinished:
             due["erasures"] = erasing.step
+        if scrub.number and not is_scrubbed(state, scrub.number):
+            due["standby"] = self._excuse_standby
         if retention.is_due():
             due["retention"] = lambda: self._sweep(retention)
         if state.holds.unsearched and coordinator.history_complete:
@@ -124,7 +127,7 @@ class Eraser(Part):
         try:
             with suppress(NotLeader):
                 await chore()
-        except (ThaiyyalError, sqlite3.Error) as error:
+        except (ThaiyyalError, OSError, sqlite3.Error) as error:
             log.warning(
                 "work for erasures or retention has failed; it will be tried again",
                 extra={"event": "erasure.failed", "work": name, "error": str(error)},
@@ -136,9 +139,9 @@ class Eraser(Part):
     async def _scrub(self) -> None:
         number = SCRUBS.of(self._coordinator.state).last.number
         if self._scrubbed < number:
+            await self._node.payloads.scrub()
             await self._coordinator.scrub()
             self._scrubbed = number
-            log.info("the disk is scrubbed", extra={"event": "erasure.scrubbed", "number": number})
         await self._node.ask(ConfirmScrub(self._node.node_id, number))
 
     async def _sweep(self, retention: Retention) -> None:
@@ -151,14 +154,21 @@ class Eraser(Part):
                 with suppress(NotFound):
                     await find_payloads(self._coordinator, key, hold)
 
-    async def _has_no_replica(self, node_id: str) -> bool:
-        """A member that could vote gets the log only once it is needed."""
-        if node_id in self._node.voters():
-            return False
+    async def _excuse_standby(self) -> None:
+        """A member that could vote gets the log only once it is needed, so it hears of no scrub. It is asked after the
+        voters have confirmed: whatever it gets from them later is clean."""
+        state = self._coordinator.state
+        scrub, members = SCRUBS.of(state).last, state.membership.members
+        number = min(map(scrub.of, self._node.voters()), default=0)
+        for id in [id for id in keepers(state) if members[id].up and not scrub.has(id, number)]:
+            if await self._has_no_keys(id):
+                await self._coordinator.propose(c.ConfirmScrub(id, number, has_no_keys=True))
+
+    async def _has_no_keys(self, node_id: str) -> bool:
         try:
-            return await self._node.calls.call(node_id, HAS_REPLICA, b"", timeout_s=_ASK_S) == b"no"
+            return await self._node.calls.call(node_id, HAS_KEYS, b"", timeout_s=_ASK_S) == b"no"
         except ThaiyyalError:
             return False
 
-    async def _on_has_replica(self, caller: str, payload: bytes) -> bytes:
-        return b"yes" if self._coordinator.replica.applied_index or self._node.voters() else b"no"
+    async def _on_has_keys(self, caller: str, payload: bytes) -> bytes:
+        return b"yes" if self._coordinator.has_keys else b"no"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -13,7 +12,17 @@ from node.coordinator.state.state import Execution
 from node.errors import Conflict, NotFound
 from node.features.erasure import state as c
 from node.features.erasure.receipts import receipt_of, signed, summary_of
-from node.features.erasure.rows import ERASURES, OPEN, SCRUBBING, SCRUBS, Erasure, ErasureKey, Left, keepers
+from node.features.erasure.rows import (
+    ERASURES,
+    OPEN,
+    SCRUBBING,
+    SCRUBS,
+    Erasure,
+    ErasureKey,
+    Left,
+    is_scrubbed,
+    keepers,
+)
 from node.features.erasure.survey import ROWS_AT_ONCE, Survey, in_commands, survey_of
 
 if TYPE_CHECKING:
@@ -40,10 +49,8 @@ class _Look(NamedTuple):
 class Erasing:
     """For one time in office."""
 
-    def __init__(self, leader: Coordinator, has_no_replica: Callable[[str], Awaitable[bool]]) -> None:
-        """`has_no_replica`: does this member say so?"""
+    def __init__(self, leader: Coordinator) -> None:
         self._leader = leader
-        self._has_no_replica = has_no_replica
         self._looks: dict[ErasureKey, _Look] = {}
 
     async def step(self) -> None:
@@ -60,7 +67,14 @@ class Erasing:
                 await asyncio.sleep(0)
         if 0.0 < SCRUBS.of(leader.state).last.due <= leader.cluster_clock.now():
             await leader.propose(c.BeginScrub())
-        await self._finish_all()
+        for key in list(ERASURES.of(leader.state).unfinished):
+            erasure = ERASURES.of(leader.state).get(key)
+            if (
+                erasure is not None
+                and erasure.status == SCRUBBING
+                and is_scrubbed(leader.state, erasure.scrub)
+            ):
+                await self._finish(key, erasure)
 
     def _given(self, erasure: Erasure) -> tuple[object, ...]:
         return erasure.status, erasure.now_at, erasure.takes_shared, self._leader.state.holds.changes
@@ -93,9 +107,14 @@ class Erasing:
         self._looks[key] = _Look(given, index, now, survey.found.rows - len(survey.free))
 
     async def _open_again(self, key: ErasureKey, erasure: Erasure) -> None:
-        survey = await survey_of(self._leader, erasure.subject, takes_shared=True)
-        await self._propose_rows(key, survey.barred, set())
-        self._looks.clear()  # another erasure may have barred some of them too
+        """But for what another erasure has barred too."""
+        self._looks.pop(key, None)
+        barred = set((await survey_of(self._leader, erasure.subject, takes_shared=True)).barred)
+        for (tenant, _), other in list(ERASURES.of(self._leader.state).items()):
+            if barred and tenant == key[0] and other.status == OPEN:
+                barred -= set((await survey_of(self._leader, other.subject, takes_shared=True)).barred)
+                await asyncio.sleep(0)
+        await self._propose_rows(key, sorted(barred), set())
         await self._leader.propose(c.ForgetSubject(*key, erasure.status))
 
     async def _propose_rows(self, key: ErasureKey, ids: list[bytes], heavy: set[bytes]) -> None:
@@ -119,30 +138,14 @@ class Erasing:
             0 if erasure.takes_shared else survey.found.shared,
         )
 
-    async def _finish_all(self) -> None:
-        state = self._leader.state
-        erasures, scrub, members = ERASURES.of(state), SCRUBS.of(state).last, keepers(state)
-        by_scrub: dict[int, list[ErasureKey]] = {}
-        for key in erasures.unfinished:
-            if erasures[key].status == SCRUBBING and erasures[key].scrub <= scrub.number:
-                by_scrub.setdefault(erasures[key].scrub, []).append(key)
-        for number, keys in sorted(by_scrub.items()):
-            missing = tuple([id for id in members if not scrub.has(id, number)])
-            if len(missing) == len(members) or not all(
-                await asyncio.gather(*map(self._has_no_replica, missing))
-            ):
-                return
-            for key in keys:
-                await self._finish(key, erasures[key], missing)
-
-    async def _finish(self, key: ErasureKey, erasure: Erasure, empty: tuple[str, ...]) -> None:
+    async def _finish(self, key: ErasureKey, erasure: Erasure) -> None:
         leader, (tenant, number) = self._leader, key
         assert leader.signer is not None, "a node that leads has its certificate"
         scrub, now = SCRUBS.of(leader.state).last, leader.cluster_clock.now()
         receipt = receipt_of(key, erasure, scrub, keepers(leader.state), now)
         text = signed(receipt, number, leader.signer(), wall=leader.clock.wall())
         await leader.propose(
-            c.FinishErasure(tenant, number, text, summary_of(erasure.gone), empty),
+            c.FinishErasure(tenant, number, text, summary_of(erasure.gone)),
             size=len(text),
             caller=Caller(ITSELF, tenant, "", ""),
         )

@@ -42,7 +42,7 @@ def receipt_of(
         "done_at": time_text(now),
         "erased": tally_object(erasure.gone),
         "terminated": erasure.terminated,
-        "voters": [{"id": id, "scrubbed_at": time_text(at)} for id, at in scrubbed.items()],
+        "voters": [{"id": id, "scrubbed_at": time_text(at)} for id, at in scrubbed.items() if at],
         "removed": [id for id in erasure.nodes if id not in members and id not in scrubbed],
         "restored": erasure.was_restored,
     }

@@ -147,11 +147,15 @@ class Scrub(Struct, array_like=True, frozen=True):
     number: int = 0  # of the last one that has begun
     begun_at: float = 0.0
     due: float = 0.0  # of the next one; 0: none is needed
-    confirmed: dict[str, tuple[int, float]] = {}  # node -> (its last one, when)
+    confirmed: dict[str, tuple[int, float]] = {}  # node -> (its last one, when; 0: it had no keys)
+
+    def of(self, node: str) -> int:
+        """The last one that the node has confirmed."""
+        return self.confirmed.get(node, (0, 0.0))[0]
 
     def has(self, node: str, number: int) -> bool:
         """Has the node confirmed this one, or a later one?"""
-        return self.confirmed.get(node, (0, 0.0))[0] >= number
+        return self.of(node) >= number
 
 
 class Scrubs(Rows[int, Scrub]):
@@ -190,6 +194,12 @@ class Scrubs(Rows[int, Scrub]):
 def keepers(state: State) -> tuple[str, ...]:
     """The members that may have a replica: those that vote, could, or did."""
     return tuple(sorted(id for id, member in state.membership.members.items() if member.role == "voter"))
+
+
+def is_scrubbed(state: State, number: int) -> bool:
+    """Have all confirmed this scrub? After a restore there is a moment without members."""
+    scrub = SCRUBS.of(state).last
+    return scrub.number >= number and min(map(scrub.of, keepers(state)), default=0) >= number
 
 
 ERASURES: Final = Table("erasures", "tenant TEXT, number INTEGER, row BLOB", Erasures, home="tenant")

@@ -1,5 +1,9 @@
 """The commands of classes, holds, erasures and scrubs. Each decides by the state as it is when it is applied: what the
-leader has seen before is only a proposal."""
+leader has seen before is only a proposal.
+
+Those that remove keys write to more than one home: the rows, the erasure that counts them, the scrub that is wanted. So
+no crash makes a receipt wrong; a state that is split has to count by slice.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +30,7 @@ from node.features.erasure.rows import (
     WITHDRAWN,
     Erasure,
     Left,
+    is_scrubbed,
     keepers,
 )
 from node.tenants import name_of
@@ -385,18 +390,14 @@ class ForgetSubject(_OfErasure, frozen=True, tag=191):
 
 
 class FinishErasure(_OfErasure, frozen=True, tag=192):
-    """All have confirmed, but for `empty`: they have told the leader that they have no replica."""
+    """All have confirmed its scrub."""
 
     receipt: str
     summary: str
-    empty: tuple[str, ...] = ()
 
     def apply(self, at: Moment) -> None:
-        erasure, scrub = self._erasure(at.state, SCRUBBING), SCRUBS.of(at.state).last
-        missing = [
-            id for id in keepers(at.state) if id not in self.empty and not scrub.has(id, erasure.scrub)
-        ]
-        if missing or scrub.number < erasure.scrub:
+        erasure = self._erasure(at.state, SCRUBBING)
+        if not is_scrubbed(at.state, erasure.scrub):
             raise Refusal("conflict", f"er-{self.number} waits for its scrub")
         self._keep(at.state, replace(erasure, status=DONE, ended_at=at.now, receipt=self.receipt))
 
@@ -420,11 +421,12 @@ class BeginScrub(Command, frozen=True, tag=193):
 
 
 class ConfirmScrub(Own, frozen=True, tag=194):
-    """This node has scrubbed its disk after that scrub had begun."""
+    """This node has scrubbed its disk after that scrub had begun, or it has never had a key."""
 
     feature_level = LEVEL
     node: str
     number: int
+    has_no_keys: bool = False
 
     def apply(self, at: Moment) -> None:
-        SCRUBS.of(at.state).confirm(self.node, self.number, at.now)
+        SCRUBS.of(at.state).confirm(self.node, self.number, 0.0 if self.has_no_keys else at.now)

@@ -120,7 +120,7 @@ def _scrub_waits(state: State, number: int, now: float) -> list[Shown]:
     away = tuple([id for id in missing if not state.membership.members[id].up])
     waits = []
     if busy := tuple([id for id in missing if id not in away]):
-        hint = "; read the log there, and remove a node that votes no more" * (now > scrub.begun_at + _SLOW_S)
+        hint = "; the log there says why it takes so long" * (now > scrub.begun_at + _SLOW_S)
         waits.append(_wait("voters", f"the scrub on {', '.join(busy)}{hint}", busy))
     if away:
         text = f"{', '.join(away)} (away): start the node again, or remove it and destroy its disk"

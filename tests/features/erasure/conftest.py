@@ -1,0 +1,18 @@
+from __future__ import annotations
+
+import pytest
+
+from node.identity.identity import found_cluster
+from node.identity.seals import signer_of
+from tests.features.erasure.rig import in_office
+
+
+@pytest.fixture(scope="session")
+def founder(tmp_path_factory):
+    return found_cluster(tmp_path_factory.mktemp("founder"), node_id="n1")
+
+
+@pytest.fixture
+async def office(tmp_path, founder):
+    async with in_office(tmp_path, signer_of(founder)) as found:
+        yield found

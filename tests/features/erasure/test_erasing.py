@@ -1,0 +1,166 @@
+"""An erasure from its request to its receipt, on a coordinator in this process."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from node.coordinator.run import commands as core
+from node.coordinator.state.limits import DataLimits, Limits
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, NotLeader
+from node.features.audit.verify import read_authorities
+from node.features.backup.state import BeginAgain
+from node.features.erasure import state as c
+from node.features.erasure.naming import is_named
+from node.features.erasure.receipts import verified
+from node.features.erasure.rows import ERASURES, OPEN, SCRUBS
+from node.features.erasure.survey import ROWS_AT_ONCE
+from node.identity.identity import found_cluster
+from node.identity.seals import SealInvalid
+from tests.features.erasure.rig import ANN, BOB, CEM, DAY, TENANT, waits
+
+
+async def test_erasures_of_a_day_share_a_scrub_and_keep_no_digest(office):
+    rows = office.ended(ANN, hosts=("bank",)), office.ended(ANN, kept="k", users=1), office.ended(CEM)
+    await office.leader.flush()
+    assert waits(await office.erase(ANN)) == {"scrub": []}
+    assert office.opens(*rows) == [False, False, True]
+    assert ANN not in encode(
+        [dict(ERASURES.of(office.state).items())[TENANT, 1], office.state.key_rows.page()]
+    )
+    office.wait(DAY / 2)
+    assert waits(await office.erase(BOB)) == {"scrub": []}
+    office.wait(DAY / 2)
+    assert waits(await office.step()) == {"voters": ["n1"]}
+    await office.erase(CEM)
+    await office.confirm("n1")
+    assert [(await office.step(number))["status"] for number in (1, 2, 3)] == ["done", "done", "scrubbing"]
+    erased = (await office.step())["receipt"]["receipt"]["erased"]
+    assert (erased["executions"], erased["values"], erased["hosts"]) == (1, 1, ["bank"])
+    assert SCRUBS.of(office.state).last.number == 1
+
+
+async def test_a_voter_that_is_away_is_named_until_it_confirms_or_is_removed(office):
+    for node in "back", "lost", "standby":
+        await office.join(node)
+    await office.erase(ANN, now=True)
+    await office.confirm("n1")
+    await office.confirm("back")
+    await office.do(c.ConfirmScrub("standby", 1, has_no_keys=True))
+    assert not (await office.step())["overdue"]
+    office.wait(DAY)
+    late = await office.step()
+    assert (late["overdue"], "lost" in waits(late)["away"]) == (True, True)
+    with pytest.raises(Conflict):
+        await office.do(c.FinishErasure(TENANT, 1, "{}", ""))
+    await office.leader.remove_member("lost")
+    receipt = (await office.step())["receipt"]["receipt"]
+    assert ([each["id"] for each in receipt["voters"]], receipt["removed"]) == (["back", "n1"], ["lost"])
+
+
+async def test_after_a_restore_the_disks_are_scrubbed_again(office):
+    await office.erase(ANN, now=True)
+    await office.confirm("n1")
+    await office.do(BeginAgain())
+    assert waits(await office.step()) == {"voters": ["n1"]}
+    await office.confirm("n1")
+    assert (await office.step())["receipt"]["receipt"]["restored"]
+
+
+async def test_live_executions_are_waited_for_seven_days(office):
+    rows = ends, lasts, _ = await office.start(ANN), await office.start(ANN), office.ended(ANN)
+    assert waits(await office.erase(ANN)) == {"executions": []}
+    await office.do(c.EraseRows(TENANT, 1, [ends]))
+    assert office.opens(*rows) == [True, True, False]
+    await office.end(ends)
+    office.wait(7 * DAY - 100)
+    await office.step()
+    assert office.opens(*rows) == [False, True, False]
+    office.wait(100)
+    erasure = await office.step()
+    assert (erasure["status"], erasure["terminated"], erasure["erased"]["executions"]) == ("scrubbing", 1, 3)
+    assert (await office.leader.execution(lasts.hex())).error.code == "erased"
+
+
+async def test_asked_again_it_is_the_same_erasure_and_others_at_once_are_their_own(office):
+    live = await office.start(ANN)
+    assert await asyncio.gather(office.ask(ANN), office.ask(BOB), office.ask(CEM)) == [1, 2, 3]
+    assert (await office.erase(ANN, now=True, key="k"))["id"] == "er-1"
+    assert office.opens(live) == [False]
+    assert (await office.ask(ANN, key="k"), await office.ask(ANN)) == (1, 4)
+
+
+async def test_a_batch_and_its_fork_go_only_with_shared_and_the_items_of_others_stay(office):
+    batch, of_ann, of_bob = office.batch(ANN, BOB)
+    rows = batch, office.ended(b"", follows=batch), of_ann, of_bob
+    assert waits(await office.erase(ANN)) == {"shared": []}
+    assert all(office.opens(*rows))
+    erased = (await office.erase(ANN, shared=True))["erased"]
+    assert (erased["executions"], erased["items"], erased["shared"]) == (2, 1, 2)
+    assert office.opens(*rows) == [False, False, False, True]
+    assert (await office.erase(BOB))["erased"]["classes"] == ["payment", "personal"]
+    assert office.opens(of_bob) == [False]
+
+
+async def test_it_goes_on_where_a_leader_stopped_and_counts_each_row_once(office, monkeypatch):
+    parents = [office.ended(b"") for _ in range(ROWS_AT_ONCE + 1)]
+    children = [office.ended(ANN, feeds=(each,)) for each in parents]
+    await office.ask(ANN)
+
+    async def only_one(command, **more):
+        await office.do(command, **more)
+        raise NotLeader("another leads")
+
+    with monkeypatch.context() as patched:
+        patched.setattr(office.leader, "propose", only_one)
+        with pytest.raises(NotLeader):
+            await office.step()
+    assert sum(office.opens(*parents)) == sum(office.opens(*children)) == 1
+    for early in c.ForgetSubject(TENANT, 1, OPEN), c.WithdrawErasure(TENANT, 1):
+        with pytest.raises(Conflict):
+            await office.do(early)
+    await office.do(c.EraseRows(TENANT, 1, children[:5]))
+    assert (await office.step())["erased"]["executions"] == 2 * len(parents)
+    assert not any(office.opens(*parents, *children))
+
+
+async def test_open_and_ended_erasures_are_bounded_and_no_number_comes_twice(office):
+    await office.do(core.Configure(Limits(data=DataLimits(erasures_open_max=1, erasures_kept=1))))
+    for number in 1, 2, 3:
+        assert await office.ask(ANN) == number
+        with pytest.raises(Conflict, match="erasures_open_max"):
+            await office.ask(BOB)
+        await office.do(c.WithdrawErasure(TENANT, number))
+        await office.step(number)
+    assert ERASURES.of(office.state).numbers(TENANT) == [2, 3]
+
+
+async def test_a_receipt_verifies_in_any_layout_but_not_changed_or_by_another_ca(
+    office, founder, tmp_path_factory
+):
+    await office.erase(ANN, now=True)
+    await office.confirm("n1")
+    text = json.dumps((await office.step())["receipt"], indent=2, sort_keys=True).encode()
+    ours = read_authorities(founder.ca_cert)
+    theirs = read_authorities(found_cluster(tmp_path_factory.mktemp("other"), node_id="n1").ca_cert)
+    assert verified(text, ours).receipt["id"] == "er-1"
+    for document, trusted in (text.replace(b"er-1", b"er-2"), ours), (text, theirs), (b"[\xff", ours):
+        with pytest.raises(SealInvalid):
+            verified(document, trusted)
+
+
+@pytest.mark.parametrize(
+    ("subject", "text", "expected"),
+    [
+        ("Ann <ann@example.org>", "mail of ANN@example.org.", True),
+        ("0171 555", "call 01 71555", True),
+        ("Jörg Maier", "for JO\u0308RG  maier", True),
+        ("17", "court, 2017/881", False),
+        ("ann", "annual request", False),
+    ],
+)
+def test_a_subject_is_found_in_a_reason_however_it_is_written(subject, text, expected):
+    assert is_named(subject, text) == expected

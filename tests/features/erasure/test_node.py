@@ -1,0 +1,186 @@
+"""Routes, client and commands on one real node."""
+
+from __future__ import annotations
+
+import json
+import shlex
+
+import jsonschema
+import pytest
+
+from cli.main import main
+from tests.cluster_process import eventually
+from tests.marked import Person, Refused, flow, node_options, step
+from tests.node_process import node
+from tests.process.test_sealing import found_in_files
+
+pytestmark = pytest.mark.timeout(180)
+
+MARKS = {"subject": "inputs.email", "inputs": {"email": {"class": "personal"}}}
+GREETS = flow(step("a", "expression", expression="inputs.email"), **MARKS)
+WAITS = flow(
+    step("a", "expression", expression="inputs.email"),
+    step("b", "wait_signal", name="go"),
+    edges="a>b",
+    **MARKS,
+)
+HISTORY_MAX = 20
+
+
+@pytest.fixture(scope="module")
+def admin(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("erasure")
+    with node(folder / "n", *node_options(folder), "--limit", f"history_keep_max={HISTORY_MAX}") as running:
+        yield Person(running)
+
+
+@pytest.fixture
+def data(admin, capsys, monkeypatch):
+    """`thaiyyal-node data …` in this process: what it prints."""
+    monkeypatch.setenv("THAIYYAL_NODE", admin.node.address)
+
+    def run(words, status=0):
+        with pytest.raises(SystemExit) as ended:
+            main(["data", *shlex.split(words)])
+        out, err = capsys.readouterr()
+        assert ended.value.code == status, err
+        return out or err
+
+    return run
+
+
+def check(admin, answer, name):
+    components = admin.get("/v1/openapi.json")["components"]
+    jsonschema.validate(answer, {"$ref": f"#/components/schemas/{name}", "components": components})
+
+
+def test_erase_now_ends_children_forks_and_batches_and_leaves_a_receipt(admin, data, tmp_path):
+    ann = "xyzzy-ann@example.org"
+    admin.register("waits", WAITS)
+    each = step("each", "for_each", {"subject": "item"}, items="{{ inputs.all }}")
+    child = step("s", "sub_workflow", workflow_id="waits", inputs={"email": "{{ item }}"})
+    batch = flow(each, child, edges="each.item>s", inputs={"all": {"class": "personal"}})
+    admin.start(batch, {"all": [ann, "other@example.org"]})
+    origin = admin.start("waits", {"email": ann})
+    admin.post(f"/v1/executions/{origin['id']}/signals/go")
+    admin.ended(origin)
+    admin.post(f"/v1/executions/{origin['id']}/fork", from_step="b")
+    eventually(lambda: "live: 3 " in data(f"erase {ann} --dry-run"), timeout_s=30, what="the child")
+    check(admin, admin.post("/v1/data/erasures", subject=ann, dry_run=True), "ErasurePreview")
+    assert "data_shared" in data(f"erase {ann} --why request", 4)
+
+    done = json.loads(data(f"erase {ann.upper()} --why request --now --shared --json"))
+    assert (done["status"], done["erased"]["executions"], done["erased"]["items"]) == ("done", 4, 1)
+    ended = admin.get("/v1/executions?status=terminated")["executions"]
+    assert [admin.ended(each)["error"]["code"] for each in ended] == ["erased"] * done["terminated"]
+    assert admin.inputs(origin)["email"].startswith("[personal, erased 20")
+    check(admin, admin.get(f"/v1/data/erasures/{done['id']}"), "Erasure")
+    check(admin, admin.get("/v1/data/erasures"), "ErasurePage")
+    check(admin, admin.get("/v1/data:scrub"), "Scrub")
+    [record] = admin.get("/v1/audit?action=finishErasure")["records"]
+    assert json.loads(record["receipt"]) == json.loads(data(f"erasures receipt {done['id']}"))
+    verify = f"erasures verify {tmp_path}/r --ca {admin.node.data_dir}/security/ca.crt"
+    for text, status in (record["receipt"], 0), (record["receipt"].replace('"items":1', '"items":2'), 1):
+        (tmp_path / "r").write_text(text)
+        data(verify, status)
+
+
+def test_held_executions_stay_in_the_history_masked_and_go_with_their_holds(admin, data):
+    bob = "xyzzy-bob@example.org"
+    admin.register("audited", GREETS)
+    data(f"hold put a --subject {bob} --why court")
+    data("hold put b --workflow audited --why court")
+    held = [
+        admin.run(GREETS, {"email": bob}),
+        admin.run("audited", {"email": "a@example.org"}),
+        admin.run(flow(step("a", "now")), {}),
+    ]
+    data(f"hold put c --execution {held[2]['id'][-12:]} --why court")
+    check(admin, admin.get("/v1/data/holds?limit=2"), "HoldPage")
+    assert [each["name"] for each in admin.get("/v1/data/holds?cursor=b")["items"]] == ["c"]
+    other = admin.run(GREETS, {})
+
+    def are_gone(*executions):
+        for _ in range(HISTORY_MAX):
+            admin.start(flow(step("a", "now")), {})
+        return not any(admin.get(f"/v1/executions?text={each['id']}")["executions"] for each in executions)
+
+    are_gone()
+    assert "waits for the end of the hold a" in data(f"erase {bob} --why request --now", 7)
+    eventually(lambda: are_gone(other), timeout_s=60, what="retention", every_s=0.3)
+    assert [admin.ended(each)["status"] for each in held] == ["completed"] * 3
+    assert admin.inputs(held[0]) == {"email": "[personal, held]"}
+    with admin.node.client() as client:
+        [erasure], _ = client.erasure.list(only_open=True)
+        with pytest.raises(TimeoutError, match="hold a"):
+            client.erasure.wait(erasure.id, timeout_s=0)
+        assert client.erasure.withdraw(erasure.id).status == "withdrawn"
+    for name in "abc":
+        data(f"hold release {name}")
+    eventually(lambda: are_gone(*held), timeout_s=60, what="retention", every_s=0.3)
+
+
+def test_a_shorter_time_says_what_goes_and_a_class_in_use_stays(admin, data):
+    data("class put salary --about pay")
+    admin.register("pays", flow(step("a", "now", {"class": "salary"})))
+    paid = admin.run("pays", {})
+    seen = admin.with_role("viewer").get("/v1/data/classes")
+    check(admin, seen, "DataClasses")
+    assert [each["may_read"] for each in seen["items"]] == [False] * 4
+    assert "used by pays" in data("class delete salary", 4)
+    eventually(
+        lambda: "1 execution" in data("class put salary --keep 1s --dry-run"), timeout_s=30, what="age"
+    )
+    assert "1 execution will lose" in data("class put salary --keep 1s", 2)
+    kept = json.loads(data("class put salary --keep 1s --yes --json"))
+    assert (kept["about"], kept["may_read"]) == ("pay", True)
+    eventually(
+        lambda: "[salary, erased" in str(admin.ended(paid)["final_output"]), timeout_s=30, what="the sweep"
+    )
+    admin.send("DELETE", "/v1/workflows/pays")
+    data("class delete salary")
+
+
+def test_a_call_that_waits_for_a_second_person_has_no_name_in_it(admin):
+    shop, cem = admin.but(X_Thaiyyal_Tenant="shop"), "xyzzy-cem@example.org"
+    asks, agrees = shop.with_role("operator"), shop.with_role("author")
+    started = shop.run(GREETS, {"email": cem})
+    scope = '(principal, action in [Action::"data:erase", Action::"data:manage"], resource);'
+    rules = f'@id("a") permit {scope}'
+    rules += (
+        f'@id("b") @agree("1 of role:author") forbid {scope[:-1]} unless {{ principal in Role::"admin" }};'
+    )
+    shop.send("PUT", "/v1/access/rules", {"text": rules})
+    fingerprint = asks.post("/v1/data/erasures", subject=cem, dry_run=True)["fingerprint"]
+    for method, path in ("PUT", "holds/case"), ("POST", "erasures"):
+        waiting = asks.send(method, f"/v1/data/{path}", {"subject": cem, "why": "request"})["request"]
+        assert asks.get("/v1/data/erasures")["items"] == []
+        assert agrees.get(f"/v1/decisions/{waiting}")["request"]["body"]["subject"] == fingerprint
+        agrees.post(f"/v1/decisions/{waiting}/agree")
+        assert fingerprint not in json.dumps(asks.get(f"/v1/decisions/{waiting}"))
+    eventually(lambda: shop.inputs(started) == {"email": "[personal, held]"}, timeout_s=30, what="both calls")
+    assert admin.post("/v1/data/erasures", subject=fingerprint, dry_run=True)["found"]["executions"] == 0
+    assert found_in_files(admin.node.data_dir.parent, "xyzzy") == []
+
+
+@pytest.mark.parametrize(
+    ("request_", "body", "said"),
+    [
+        ("POST erasures", {"subject": "xyzzy", "why": "for Xyzzy"}, "why: is kept"),
+        ("POST erasures", {"subject": "xyzzy"}, "why: say what"),
+        ("POST erasures", {"subject": " ", "why": "r"}, "subject is empty"),
+        ("POST erasures/er-99/withdraw", None, "404"),
+        ("PUT holds/for-xyzzy", {"subject": "xyzzy", "why": "r"}, "name: is kept"),
+        ("PUT holds/h", {"subject": "xyzzy", "workflow": "w", "why": "r"}, "exactly one"),
+        ("PUT holds/h", {"workflow": "typo", "why": "r"}, "no workflow"),
+        ("PUT holds/h", {"execution": "typo", "why": "r"}, "no execution"),
+        ("PUT classes/none", {}, "name: has"),
+        ("PUT classes/a", {"keep_s": 0}, "keep_s"),
+        ("DELETE classes/payment", None, "built in"),
+    ],
+)
+def test_what_cannot_be_is_refused_with_its_cause_and_for_an_author_at_once(admin, request_, body, said):
+    method, path = request_.split()
+    for who, expected in (admin, said), (admin.with_role("author"), "403"):
+        with pytest.raises(Refused, match=expected):
+            who.send(method, f"/v1/data/{path}", body)
