@@ -262,6 +262,9 @@ class AskErasure(Change[Shown], frozen=True, tag=186):
         said = self.subject, self.why, who_asks()[0], self.key, self.is_now, self.takes_shared
         for _ in range(_TRIES_MAX):
             number = c.number_for(leader.state, self.tenant, self.subject, self.key)
+            known = ERASURES.of(leader.state).get((self.tenant, number))
+            if known is not None and known.key == self.key:  # in the log its digest could outlast the scrub
+                return _erasure(leader, self.tenant, number)
             with suppress(NotFound):  # another has got that number
                 await leader.propose(c.AskErasure(self.tenant, number, *said), size=len(self.why))
                 return _erasure(leader, self.tenant, number)

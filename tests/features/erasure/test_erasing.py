@@ -90,7 +90,10 @@ async def test_asked_again_it_is_the_same_erasure_and_others_at_once_are_their_o
     assert await asyncio.gather(office.ask(ANN), office.ask(BOB), office.ask(CEM)) == [1, 2, 3]
     assert (await office.erase(ANN, now=True, key="k"))["id"] == "er-1"
     assert office.opens(live) == [False]
-    assert (await office.ask(ANN, key="k"), await office.ask(ANN)) == (1, 4)
+    applied = office.leader.replica.applied_index
+    assert await office.ask(ANN, key="k") == 1
+    assert office.leader.replica.applied_index == applied, "the digest must not get into the log again"
+    assert await office.ask(ANN) == 4
 
 
 async def test_a_batch_and_its_fork_go_only_with_shared_and_the_items_of_others_stay(office):
