@@ -21,8 +21,8 @@ class BeginAgain(Own, frozen=True, tag=132):
             rows.begin_again()
         marked = [x for x in t.state.executions.values() if x.key_rows]  # none below feature level 8
         for x in sorted(marked, key=lambda x: x.number):
-            rows = map(t.state.key_rows.get, x.key_rows or ())
-            if not x.status and not all(row is not None and row.seed for row in rows):
+            keys = map(t.state.key_rows.get, x.key_rows or ())
+            if not x.status and not all(row is not None and row.seed for row in keys):
                 _end_without_keys(t, x)
 
 
