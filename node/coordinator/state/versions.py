@@ -119,6 +119,7 @@ _ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "quotas": _quota,
     "data_classes": lambda state, tenant, name: state.classes.get((tenant, name)),
     "data_holds": _hold,
+    "erasures": lambda state, tenant, id: None,  # one that has begun refuses by itself
 }
 """Beside the tables of features, whose rows stand under (tenant, name)."""
 _OF_OPERATIONS: Final = {"putRules": (RULES, ""), "putClusterRules": (CLUSTER_RULES, "")}

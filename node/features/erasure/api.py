@@ -289,6 +289,7 @@ async def get_erasure(call: Call) -> AnyReply:
     Permission.DATA_ERASE,
     {200: "Erasure"},
     problems=_DELETIONS,
+    row="erasures id",
 )
 async def withdraw_erasure(call: Call) -> AnyReply:
     """Take back one that has erased nothing yet."""

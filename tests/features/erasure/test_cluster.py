@@ -101,8 +101,9 @@ def test_an_erasure_survives_the_death_of_its_leader(cluster, moment):
         erasure = other.get(path)
         return erasure["receipt"] or [each["names"] for each in erasure["waits_for"]] == [[dead]]
 
-    eventually(only_the_dead_one_is_missing, timeout_s=60, what="the scrubs of the others")
-    assert not (other.get(path)["receipt"] and files_with(cluster, *secrets))
+    if IS_LONG:
+        eventually(only_the_dead_one_is_missing, timeout_s=60, what="the scrubs of the others")
+        assert not (other.get(path)["receipt"] and files_with(cluster, *secrets))
     leader.start()
     document = eventually(lambda: other.get(path)["receipt"], timeout_s=60, what="the receipt")
 
