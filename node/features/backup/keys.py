@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.key_rows import KEY_ROWS, SUBJECTS, KeyRow, decode_row
+from node.coordinator.state.key_rows import KEY_ROWS, SUBJECTS, KeyRow, decode_row, encode_row
 from node.coordinator.state.state import State
 from node.coordinator.state.store.copies import Frame
 from node.coordinator.state.tables import encode
@@ -41,7 +41,7 @@ def lineage_of(state: State) -> str:
 
 def bare_rows(rows: Iterable[tuple[bytes, KeyRow]]) -> list[tuple[bytes, bytes, bool]]:
     """Rows of the table `key_rows`, as FILE has them."""
-    return [(id, encode(_bare(row)), _has_secrets(row)) for id, row in rows]
+    return [(id, encode_row(_bare(row)), _has_secrets(row)) for id, row in rows]
 
 
 def newer_keys(header: Header, directories: Iterable[Path]) -> Path | None:
@@ -84,7 +84,7 @@ class Joining:
                 yield table, rows
                 continue
             whole = [(id, self._row(id, decode_row(bare), had_secrets)) for id, bare, had_secrets in rows]
-            yield KEY_ROWS.name, [(id, encode(row)) for id, row in whole]
+            yield KEY_ROWS.name, [(id, encode_row(row)) for id, row in whole]
             yield (
                 SUBJECTS.name,
                 [
