@@ -199,20 +199,26 @@ def scrub_command(addresses: list[str], as_json: bool) -> None:
 
     Exit status 7 when a voter is away: it scrubs its disk when it is back.
     """
-
-    async def scrub(client: Client) -> Scrub:
-        await client.erasure.scrub()
-        return await _followed(
-            "it", client.erasure.last_scrub, lambda last: not last.waits_for or _needs_somebody(last)
-        )
-
-    last = ask(addresses, scrub)
-    tell("; ".join(_waits(last)) or "all voters have scrubbed their disks", asdict(last), as_json=as_json)
+    last = ask(addresses, scrubbed)
+    tell(scrub_text(last), asdict(last), as_json=as_json)
     if last.waits_for:
         sys.exit(exits.WAITS)
 
 
 COMMANDS: Final = [class_command, hold_command, erase_command, erasures_command, scrub_command]
+
+
+async def scrubbed(client: Client) -> Scrub:
+    """Begin a scrub, and wait until it is done or needs somebody."""
+    await client.erasure.scrub()
+    return await _followed(
+        "it", client.erasure.last_scrub, lambda last: not last.waits_for or _needs_somebody(last)
+    )
+
+
+def scrub_text(last: Scrub) -> str:
+    """How far it is."""
+    return "; ".join(_waits(last)) or "all voters have scrubbed their disks"
 
 
 async def _followed(name: str, look: Callable[[], Awaitable[T]], is_enough: Callable[[T], bool]) -> T:

@@ -1,18 +1,21 @@
-"""`data mark`: marks that are kept beside a workflow."""
+"""`data mark` and `data reseal`: marks that are kept beside a workflow, and executions from before the marks."""
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+import sys
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 
 import click
 
+from cli import exits
+from cli.data_erasure import scrub_text, scrubbed
 from cli.held import held_options
 from cli.options import json_option, node_option
-from cli.output import note, one_line, print_json, print_table, tell
+from cli.output import note, one_line, out_console, print_json, print_table, tell
 from cli.questions import ask
-from thaiyyal.marks import Marks
+from thaiyyal.marks import Marks, Resealed
 
 
 def _classes(
@@ -93,7 +96,9 @@ def mark_command(
         return
     _print_marks(marks)
     if is_given:
-        note(f"for new executions; their way: thaiyyal-node workflows show {shlex.quote(workflow)} --data")
+        note(
+            f"they count for new executions; seal older ones: thaiyyal-node data reseal {shlex.quote(workflow)}"
+        )
 
 
 def _print_marks(marks: Marks) -> None:
@@ -103,3 +108,62 @@ def _print_marks(marks: Marks) -> None:
     print_table(("MARK", "OF", "CLASSES"), rows)
     for text in marks.warnings:
         note(f"warning: {one_line(text)}")
+
+
+@click.command("reseal")
+@click.argument("workflow")
+@click.option("--dry-run", is_flag=True, help="Only say what would be sealed.")
+@held_options
+@node_option
+@json_option
+def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: bool) -> None:
+    """Seal the ended executions of a workflow that lack today's marks, and scrub the disks.
+
+    Their log lines are deleted, and classes that have had their time are erased. It may be interrupted and repeated.
+    Exit status 1 when one cannot be sealed, 7 when some have not ended or a voter is away.
+    """
+
+    def on_page(so_far: Resealed) -> None:
+        note(f"{_executions(so_far.sealed + so_far.unchanged)} so far")
+
+    done = ask(addresses, lambda client: client.marks.reseal(workflow, dry_run=dry_run, on_page=on_page))
+    for line in [] if as_json else _resealed_lines(done, "to seal" if dry_run else "sealed"):
+        out_console().print(one_line(line))
+    scrub = None if dry_run else ask(addresses, scrubbed)  # also after a run that was interrupted before it
+    if as_json:
+        print_json({**asdict(done), "scrub": scrub and asdict(scrub)})
+    elif scrub is None:
+        note("nothing was changed; sealing deletes the log lines of these executions")
+    else:
+        note(scrub_text(scrub))
+        note("backups made before still have the old values: make a new one, and delete those when you can")
+    if done.failed:
+        sys.exit(exits.NOT_OK)
+    if scrub is not None and (done.later or scrub.waits_for):
+        sys.exit(exits.WAITS)
+
+
+def _resealed_lines(done: Resealed, verb: str) -> Iterator[str]:
+    yield f"{_executions(done.sealed)} {verb}" + f", {done.unchanged:,} had these marks already" * bool(
+        done.unchanged
+    )
+    if done.past_time:
+        yield f"{done.past_time:,} past the time of a class: once sealed, its values get erased"
+    if done.without_subject:
+        ids = _first(done.without_subject_ids, done.without_subject)
+        yield f"{done.without_subject:,} with a subject that cannot be computed, so not found by it: {ids}"
+    if done.later:
+        yield f"{done.later:,} not ended yet, left for a later run: {_first(done.later_ids, done.later)}"
+    if done.payloads_staying:
+        yield f"big values that stay as they were, for other executions or as uploads: {done.payloads_staying:,}"
+    if done.failed:
+        yield f"{done.failed:,} cannot be sealed:"
+        yield from (f"- {id}: {why}" for id, why in done.failures.items())
+
+
+def _executions(count: int) -> str:
+    return f"{count:,} execution{'s' * (count != 1)}"
+
+
+def _first(ids: Sequence[str], count: int) -> str:
+    return ", ".join(ids[:5]) + (f" and {count - 5:,} more" if count > 5 else "")

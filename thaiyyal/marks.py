@@ -7,7 +7,7 @@ hosts = (await client.marks.way("order")).hosts
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from typing import Any, TypeVar, cast
 from urllib.parse import quote
 
@@ -15,6 +15,7 @@ from thaiyyal.connection import Connection
 
 T = TypeVar("T")
 ByName = Mapping[str, str | Sequence[str]]
+_NAMED_MAX = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +70,24 @@ class Way:
     warnings: Sequence[str]
 
 
+@dataclass(frozen=True, slots=True)
+class Resealed:
+    """Counts of executions; `…_ids` and `failures` name the first ones. Of those `sealed`, `past_time` have a class
+    that has had its time, and `without_subject` name somebody who cannot be told. `later`: they, or those that started
+    them, have not ended. `payloads_staying`: old big values that others need."""
+
+    sealed: int = 0
+    unchanged: int = 0
+    past_time: int = 0
+    without_subject: int = 0
+    without_subject_ids: Sequence[str] = ()
+    later: int = 0
+    later_ids: Sequence[str] = ()
+    failed: int = 0
+    failures: Mapping[str, str] = field(default_factory=dict)
+    payloads_staying: int = 0
+
+
 class MarkCalls:
     """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
 
@@ -103,6 +122,23 @@ class MarkCalls:
             await self._connection.call("GET", f"/v1/workflows/{quote(workflow, safe='')}/data", query=query)
         )
 
+    async def reseal(
+        self, workflow: str, *, dry_run: bool = False, on_page: Callable[[Resealed], None] | None = None
+    ) -> Resealed:
+        """Seal the ended executions that lack today's marks; `on_page` is told the counts so far. It may be repeated.
+        Their old values and log lines leave the disks with `client.erasure.scrub()`."""
+        total, body = Resealed(), {"dry_run": dry_run, "cursor": None}
+        while True:
+            page = await self._connection.call("POST", f"{_path(workflow)}/reseal", body=body, answer_s=120.0)
+            total = Resealed(
+                **{each.name: _sum(getattr(total, each.name), page[each.name]) for each in fields(total)}
+            )
+            if page["cursor"] is None:
+                return total
+            body["cursor"] = page["cursor"]
+            if on_page is not None:
+                on_page(total)
+
 
 class SyncMarks:
     """`SyncClient.marks`: the methods of `MarkCalls`, blocking."""
@@ -136,6 +172,18 @@ class SyncMarks:
         """See MarkCalls.way."""
         return cast(Way, self._wait(self._calls.way(workflow, version=version)))
 
+    def reseal(
+        self, workflow: str, *, dry_run: bool = False, on_page: Callable[[Resealed], None] | None = None
+    ) -> Resealed:
+        """See MarkCalls.reseal."""
+        return cast(Resealed, self._wait(self._calls.reseal(workflow, dry_run=dry_run, on_page=on_page)))
+
+
+def _sum(known: Any, more: Any) -> Any:
+    if isinstance(more, dict):
+        return dict([*known.items(), *more.items()][:_NAMED_MAX])
+    return (*known, *more)[:_NAMED_MAX] if isinstance(more, list) else known + more
+
 
 def _path(workflow: str) -> str:
     return f"/v1/data/marks/{quote(workflow, safe='')}"
@@ -143,7 +191,7 @@ def _path(workflow: str) -> str:
 
 def _made(kind: type[T], answer: Mapping[str, Any]) -> T:
     """A newer node may tell more."""
-    return kind(**{field.name: answer[field.name] for field in fields(cast(Any, kind))})
+    return kind(**{each.name: answer[each.name] for each in fields(cast(Any, kind))})
 
 
 def _way(answer: Mapping[str, Any]) -> Way:

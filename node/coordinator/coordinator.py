@@ -140,6 +140,8 @@ class Coordinator:
         self._in_office = asyncio.Event()
         self._closing = False
         self._scrubbing = asyncio.Lock()
+        self.scrub_beside: builtins.list[Callable[[], Awaitable[None]]] = []
+        """What `scrub` calls for files of features, once the stores are up to date."""
         self._watchers: dict[str, list[tuple[Call, int]]] = {}
         self._followers: dict[str, list[asyncio.Event]] = {}
         self._waiting_clients = 0

@@ -107,6 +107,8 @@ class Replica:
             self._stores.add_ended(fx.finished)
             if self._stores.waiting >= self._settings.flush_rows_max:
                 self._flush_asked.set()
+        if fx.rewritten:
+            self._stores.add_ended(fx.rewritten)
         if fx.audited:
             self._stores.add_audited(fx.audited)
         if fx.recorded:
@@ -174,6 +176,7 @@ class Replica:
             self._restoring = True
         try:
             state, installed = self._stores.install(index, chunks)
+            state.payloads.take_over(self.state.payloads)
             with self._swap:
                 self.state, self.applied_index, self._term, self._parts = state, installed, term, []
         finally:

@@ -304,7 +304,8 @@ class Marking:
                 object_of([(_ITEM, of_item.seal(fields[_ITEM])), (INDEX, of_index.seal(fields[INDEX]))])
             )
         carry = None if spawn.carry is None else sealer.seal(spawn.carry)
-        return replace(spawn, items=items, carry=carry, digest=spawn.digest and sealer.digest(spawn.digest))
+        digest = spawn.digest and (self._tenants or sealer).digest(spawn.digest)  # as before it was resealed
+        return replace(spawn, items=items, carry=carry, digest=digest)
 
     def _row_of_item(self, expressions: Sequence[str], encoded: bytes) -> bytes | None:
         """None: it names nobody."""

@@ -150,6 +150,10 @@ class Spread:
                 found |= self._failures[index]
         return found
 
+    def failure_of(self, step: StepPlan) -> set[str]:
+        """Of its error, which names the items around it."""
+        return self._failures[step.index]
+
     def way(self) -> Way:
         steps = self._plan.steps
         has_state = any(flow.writes_state or flow.reads.state for flow in self.flows)

@@ -6,6 +6,8 @@ Part of the coordinator, in a file of its own: it uses the coordinator's parts.
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -74,11 +76,17 @@ class Operating:
 
     async def _revive(self, id: str, operation: Retry | Skip, key: str) -> ExecutionView:
         """Bring a failed execution back, with a value for a step that failed if it is one to be skipped."""
+        with self.holding_record(id):
+            return await self._bring_back(id, operation, key)
+
+    @contextmanager
+    def holding_record(self, id: str) -> Iterator[None]:
+        """For one at a time, from reading the record of an ended execution until what is made of it is applied."""
         if id in self._reviving:
-            raise Conflict(f"execution {id} is being retried")
+            raise Conflict(f"execution {id} is being retried or resealed; try again")
         self._reviving.add(id)
         try:
-            return await self._bring_back(id, operation, key)
+            yield
         finally:
             self._reviving.discard(id)
 

@@ -32,6 +32,8 @@ async def scrub(coordinator: Coordinator, *, wait_s: float = _WAIT_S) -> None:
             raise Unavailable("the engine is starting or stopping")
         index = replica.applied_index
         await replica.wait_durable(wait_s)
+        for beside in coordinator.scrub_beside:
+            await beside()
         await scrub_stores(coordinator.stores, wait_s=wait_s)
         try:
             await journal.scrub(lambda: replica.wait_durable(wait_s), wait_s=wait_s)

@@ -67,6 +67,7 @@ class Finished(Struct, frozen=True, gc=False):
 
     execution: Execution
     definition: Definition
+    rewritten_at: float = 0.0  # it had ended before: this takes the place of its record (store/rewritten.py)
 
 
 class Recorded(Struct, frozen=True, array_like=True, gc=False):
@@ -98,6 +99,7 @@ class Effects(Struct):
     audited: list[AuditRow] = []  # new records of the audit log
     ends: list[AttemptKey] = []  # writes beside a failure: not to be handed out; what runs may end
     recorded: list[Recorded] = []  # for history.db, beside executions
+    rewritten: tuple[Finished, ...] = ()  # for history.db alone
 
 
 def no_effects() -> Effects:

@@ -239,6 +239,11 @@ class Payloads:
             row.references = 0
             self._count_in(name, row)
 
+    def take_over(self, before: Payloads) -> None:
+        """This table has come with a snapshot: what only the one before had was deleted meanwhile."""
+        gone = [(name, row.chunks) for name, row in before.rows.items() if name not in self.rows]
+        self.dropped = before.dropped + gone
+
     def load_references(self, known: Iterable[bytes]) -> None:
         """Of an execution from the store. Raises KeyError for a payload that is not in the table."""
         for name in known:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final
 
+import msgspec
 from msgspec import Meta, Struct
 
 from node.api.bodies import ShortText
-from node.api.openapi.schema import ADDITIONS, TEXT, Json, object_of, query, ref
+from node.api.openapi.schema import ADDITIONS, COUNT, TEXT, TEXT_OR_NULL, Json, object_of, query, ref
 from node.api.problems import ApiError, invalid_value
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
@@ -15,6 +16,7 @@ from node.api.server import Call
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, Problem, TooLarge
 from node.features.marks.questions import DeleteMarks, GetMarks, GetWay, MarksView, PutMarks
+from node.features.marks.resealing import Resealing
 from node.rights.permissions import Permission
 from workflow.classes.way import checked_marks
 from workflow.definition import LoadError
@@ -35,6 +37,13 @@ class MarksBody(Struct, frozen=True, forbid_unknown_fields=True):
     subjects: tuple[str, ...] = ()
     inputs: _Named = {}
     steps: _Named = {}
+
+
+class ResealBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/marks/{workflow}/reseal`. `cursor`: of the answer before. `dry_run`: only count."""
+
+    cursor: Annotated[str, Meta(pattern=r"^[0-9]{1,18}(-[0-9]{1,18})?$(?!\n)")] | None = None
+    dry_run: bool = False
 
 
 @Route("GET /v1/data/marks/{workflow}", "getMarks", Permission.DATA, {200: "Marks"}, problems=(400, 404, 503))
@@ -109,6 +118,23 @@ async def get_way(call: Call) -> AnyReply:
     return Reply(way + b"\n")
 
 
+@Route(
+    "POST /v1/data/marks/{workflow}/reseal",
+    "resealExecutions",
+    Permission.DATA,
+    {200: "Resealed"},
+    body=ResealBody,
+    body_optional=True,
+    problems=(*ADDITIONS, 404),
+    is_told=True,
+)
+async def reseal(call: Call) -> AnyReply:
+    """Seal ended executions that lack today's marks, for some seconds; go on while the answer has a `cursor`."""
+    workflow, fields = _workflow(call), await call.read(ResealBody)
+    tally = await Resealing(call, workflow, await _class_key(call), is_dry=fields.dry_run).run(fields.cursor)
+    return Reply(as_json(msgspec.to_builtins(tally)))
+
+
 async def _class_key(call: Call) -> bytes:
     """Members below level 8 could not read its row."""
     if call.node.level() < 8:
@@ -139,6 +165,27 @@ _BY_NAME: Final[Json] = {"type": "object", "additionalProperties": _TEXTS}
 SCHEMAS: Final[dict[str, Json]] = {
     "Marks": object_of(
         {"workflow": TEXT, "subjects": _TEXTS, "inputs": _BY_NAME, "steps": _BY_NAME, "warnings": _TEXTS}
+    ),
+    "Resealed": object_of(
+        {
+            "sealed": COUNT,
+            "unchanged": {**COUNT, "description": "They had today's marks."},
+            "past_time": {
+                **COUNT,
+                "description": "Of the sealed ones: a class has had its time, or is erased.",
+            },
+            "without_subject": {
+                **COUNT,
+                "description": "Of the sealed ones: a subject could not be computed.",
+            },
+            "without_subject_ids": _TEXTS,
+            "later": {**COUNT, "description": "They, or those that started them, have not ended."},
+            "later_ids": _TEXTS,
+            "failed": COUNT,
+            "failures": {"type": "object", "additionalProperties": TEXT, "description": "Why, by execution."},
+            "payloads_staying": {**COUNT, "description": "Old big values that others need."},
+            "cursor": TEXT_OR_NULL,
+        }
     ),
     "WayStep": object_of(
         {

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from msgspec import Struct, json
+from msgspec import Struct, json, msgpack
 from msgspec.structs import replace
 
 from node.cluster.questions import Change, Question
 from node.errors import NotFound
 from node.features.marks import state
 from node.features.marks.checking import check_classes, check_names, warnings_of
+from node.features.marks.leftovers import Searched, search
+from node.features.marks.older import Family, Older, OlderPage, replace_record
+from node.features.marks.recipes import Recipe, recipe_of
 from node.features.marks.views import Viewing
 from node.features.marks.ways import Ways
 from node.values.fields import Plain
+from node.values.marked import Classes
 from workflow.messages import Marks
 
 if TYPE_CHECKING:
@@ -96,3 +100,68 @@ class GetWay(Question[Plain], frozen=True, tag=2):
         followed = await ways.follow(await ways.plan(bytes.fromhex(found.hash)), kept)
         view = Viewing(leader.rights.sees() or (lambda _: True)).view(self.workflow, found.version, followed)
         return json.encode(replace(view, warnings=warnings_of(self.workflow, kept, followed)))
+
+
+# ---- executions from before the marks -----------------------------------------------------------------------------
+
+
+class ListOlder(Question[OlderPage], frozen=True, tag=3):
+    """Those behind the number `after`. Raises NotFound, Conflict, Unavailable."""
+
+    method = "engine.marks"
+    tenant: str
+    workflow: str
+    after: int
+
+    async def answer(self, leader: Coordinator) -> OlderPage:
+        return await Family(leader, self.tenant, self.workflow).page(self.after)
+
+
+class GetOlder(Question[Older | None], frozen=True, tag=4):
+    """The parent or origin of one of them."""
+
+    method = "engine.marks"
+    tenant: str
+    workflow: str
+    id: str
+
+    async def answer(self, leader: Coordinator) -> Older | None:
+        return await Family(leader, self.tenant, self.workflow).one(self.id)
+
+
+class GetRecipe(Question[Recipe], frozen=True, tag=5):
+    """Raises NotFound, RequestInvalid for a plan that is not kept, or does not load any more."""
+
+    method = "engine.marks"
+    tenant: str
+    workflow: str
+    plan: Plain
+    given: dict[str, Classes]
+
+    async def answer(self, leader: Coordinator) -> Recipe:
+        return await recipe_of(Ways(leader, self.tenant), self.workflow, self.plan, self.given)
+
+
+class Reseal(Change[None], frozen=True, tag=212):
+    """See `replace_record`. Only voters ask these: they have the rows of keys anyway."""
+
+    is_remembered = False
+    tenant: str
+    before: Plain
+    command: Plain
+
+    async def answer(self, leader: Coordinator, in_doubt: bool) -> None:
+        await replace_record(
+            leader, self.tenant, self.before, msgpack.decode(self.command, type=state.Reseal)
+        )
+
+
+class DropReplaced(Change[Searched], frozen=True, tag=214):
+    """See `leftovers.search`."""
+
+    tenant: str
+    began: float
+    after: int
+
+    async def answer(self, leader: Coordinator, in_doubt: bool) -> Searched:
+        return await search(leader, self.tenant, self.began, self.after)

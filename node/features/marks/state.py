@@ -1,13 +1,23 @@
-"""Commands that change marks which are kept beside workflows. The table is the coordinator's: starts look there."""
+"""Commands that change kept marks, whose table is the coordinator's, and that seal older executions."""
 
 from __future__ import annotations
 
+import math
+from hashlib import sha256
 from typing import Final
 
-from node.coordinator.state.commands import Command, Told
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.state.commands import Command, Own, Told
+from node.coordinator.state.effects import Finished
+from node.coordinator.state.key_rows import KeyRow, KeyRows
 from node.coordinator.state.moment import Moment
 from node.coordinator.state.refusal import Refusal
-from node.values.marked import joined
+from node.coordinator.state.state import Execution, decode_execution, values_of
+from node.coordinator.state.tables import Rows, Table, encode
+from node.values.marked import joined, lock_of
+from node.values.subjects import together
 from workflow.messages import Marks
 
 marks_per_tenant_max: Final = 2_000
@@ -53,3 +63,110 @@ class DeleteMarks(Command, frozen=True, tag=211):
 
     def told(self) -> Told:
         return Told("deleteMarks", self.workflow)
+
+
+# ---- executions from before the marks -----------------------------------------------------------------------------
+
+REPLACED: Final = Table(
+    "replaced_payloads", "tenant TEXT, hash BLOB, since REAL", Rows[tuple[str, bytes], float], home="tenant"
+)
+"""Payloads of a tenant that a resealed execution has let go of, until it is known whether others need them."""
+
+
+class Item(Struct, frozen=True, array_like=True):
+    """The row of a loop's item. It has the subjects of its execution beside these."""
+
+    id: bytes
+    subjects: bytes
+    feeds: bytes
+
+
+def digest_of(row: KeyRow | None) -> bytes:
+    """Tells whether it has changed."""
+    return b"" if row is None else sha256(encode(row)).digest()
+
+
+class Reseal(Own, frozen=True, tag=212):
+    """Another record for an execution that has ended, with the row of keys that it is sealed under. That the record
+    before was still the last one is the leader's to see to (older.py)."""
+
+    feature_level = 8
+    record: bytes
+    row: KeyRow
+    instead_of: bytes  # `digest_of` the row before
+    items: list[Item]
+    payloads: list[bytes]  # that it had before
+    cached: list[str]  # names in the cache under which it has put values
+
+    def apply(self, at: Moment) -> None:
+        state, x = at.state, decode_execution(self.record)
+        id = x.key_rows[0] if x.key_rows else b""
+        if not id or x.id in state.executions or digest_of(state.key_rows.get(id)) != self.instead_of:
+            raise Refusal("conflict", f"execution {x.id} has changed meanwhile")
+        if x.plan not in state.definitions:
+            raise Refusal("definition_unknown", "the definition is not stored; send it along")
+        if not all(name in state.payloads.rows for name in set(x.payloads or ()).difference(self.payloads)):
+            raise Refusal("conflict", f"a big value of execution {x.id} is not stored any more")
+        self._put_rows(state.key_rows, id)
+        self._move_payloads(at, x)
+        for name in self.cached:
+            found = state.keyed.cache.get((x.tenant, name))
+            if found is not None and lock_of(found.value) is None:
+                state.keyed.delete((x.tenant, name), at.now)
+        at.fx.rewritten += (Finished(x, state.definitions[x.plan], at.now),)
+
+    def _put_rows(self, rows: KeyRows, id: bytes) -> None:
+        row = self.row
+        known = [(each, item) for each, item in rows.items(id) if item.subjects]
+        new = [
+            (item.id, KeyRow(row.tenant, subjects=item.subjects, feeds=(item.feeds,)))
+            for item in self.items
+            if rows.get(item.id) is None
+        ]
+        rows.add(id, row)
+        for each, item in known + new:
+            rows.add(each, replace(item, subjects=together(item.subjects, row.subjects)))
+
+    def _move_payloads(self, at: Moment, x: Execution) -> None:
+        payloads = at.state.payloads
+        named = x.payloads = dict[bytes, None]()
+        for value in values_of(x):
+            payloads.refer(x.tenant, named, value)
+        payloads.release(named, x.finished_at + at.state.limits.payloads.history_keep_s)
+        at.state.holds.ended(x, at.now)
+        for name in self.payloads:
+            if name not in named and name in payloads.rows and payloads.rows[name].tenant == x.tenant:
+                REPLACED.of(at.state)[x.tenant, name] = at.now
+
+
+class SpareReplaced(Own, frozen=True, tag=213):
+    """A search of the history that `began` then has found others that need these payloads."""
+
+    feature_level = 8
+    tenant: str
+    began: float
+    names: list[bytes]
+
+    def apply(self, at: Moment) -> None:
+        replaced = REPLACED.of(at.state)
+        for name in self.names:
+            if replaced.get((self.tenant, name), math.inf) <= self.began:
+                del replaced[self.tenant, name]
+
+
+class DropReplaced(Own, frozen=True, tag=214):
+    """It has found nobody who needs these. The answer: how many stay for what is live, or has ended since."""
+
+    feature_level = 8
+    tenant: str
+    began: float
+    names: list[bytes]
+
+    def apply(self, at: Moment) -> int:
+        replaced, payloads, staying = REPLACED.of(at.state), at.state.payloads, 0
+        for name in self.names:
+            if replaced.get((self.tenant, name), math.inf) <= self.began:
+                del replaced[self.tenant, name]
+                payloads.drop([name], self.began + at.state.limits.payloads.history_keep_s)
+                staying += name in payloads.rows
+        return staying

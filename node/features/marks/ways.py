@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from node.coordinator.state.state import Version
@@ -65,6 +65,11 @@ class Ways:
         """Empty ones where none are kept."""
         return self._leader.state.marks.get((self._tenant, workflow)) or Marks()
 
+    def shortest_keep_s(self, classes: Classes) -> float | None:
+        """None: all are kept as long as the history."""
+        found = [self._leader.state.classes.named(self._tenant, name) for name in classes]
+        return min((each.keep_s for each in found if each and each.keep_s is not None), default=None)
+
     def versions(self, workflow: str) -> list[Version]:
         """Oldest first; none where it is not registered."""
         found = self._leader.state.workflows.get(key_of(self._tenant, workflow))
@@ -85,6 +90,7 @@ class Ways:
 
     async def follow(self, plan: Plan, *more: Marks) -> Followed:
         """With the plan's own marks and these. What a sub-workflow gives back counts as brought in by its step."""
+        plan = _not_letting_go(plan, {id for each in more for id in each.steps})
         marks = [plan.marks or Marks(), *more]
         subjects = tuple(dict.fromkeys(text for each in marks for text in each.subjects))
         starting = [step for step in plan.steps if step.type == "sub_workflow" and plan.level > 1]
@@ -116,6 +122,15 @@ class Ways:
             followed = await self.follow(plan, self.kept(workflow), Marks(inputs=dict(given)))
             self._children[key] = Child(workflow, version.version, followed)
         return self._children.get(key)
+
+
+def _not_letting_go(plan: Plan, marked: set[str]) -> Plan:
+    """A kept mark at a step goes before its `"class": "none"`."""
+    written = plan.definition.written
+    steps = {id: classes for id, classes in written.steps.items() if classes or id not in marked}
+    if steps == written.steps:
+        return plan
+    return replace(plan, definition=replace(plan.definition, written=replace(written, steps=steps)))
 
 
 def _handed(spread: Spread, step: StepPlan) -> Given:

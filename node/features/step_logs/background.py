@@ -12,6 +12,7 @@ import sqlite3
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
@@ -21,7 +22,8 @@ from node.api.refusals import StepRefusal
 from node.cluster.background import Around, Part
 from node.cluster.leader_watch import LeaderWatch
 from node.coordinator.coordinator import Coordinator
-from node.errors import StorageFull, ThaiyyalError
+from node.coordinator.state.store.history import HistoryReader
+from node.errors import StorageFull, ThaiyyalError, Unavailable
 from node.features.step_logs.lines import COPY, GATHER, PUT, READ, REFUSALS, Found, Look, StepLine
 from node.features.step_logs.store import LINE_BYTES, LogStore, StepLogSettings
 from node.links.calls import Calls
@@ -57,7 +59,7 @@ class StepLogs(Part):
     @classmethod
     def of(cls, node: Around) -> Self:
         """Raises sqlite3.Error, StoreDamaged."""
-        return cls(
+        logs = cls(
             node_id=node.node_id,
             calls=node.calls,
             watch=node.watch,
@@ -65,6 +67,9 @@ class StepLogs(Part):
             data_dir=node.data_dir if node.coordinator is not None else None,
             coordinator=node.coordinator,
         )
+        if node.coordinator is not None:
+            node.coordinator.scrub_beside.append(partial(logs.scrub, node.coordinator))
+        return logs
 
     def __init__(
         self,
@@ -110,6 +115,29 @@ class StepLogs(Part):
             await self._in_thread(self._store.close)
             self._store = None
         self._thread.shutdown(wait=False)
+
+    async def scrub(self, coordinator: Coordinator) -> None:
+        """Take off this disk what executions had printed before they were resealed, unless they are held. Raises
+        Unavailable while the history may still have records from before that, StorageFull."""
+        stores = coordinator.stores
+        if stores.gap is not None:
+            raise Unavailable(
+                "the history of this node is being copied from another voter; try again afterwards"
+            )
+        store, after = self._store, 0
+        if store is None:
+            return
+        try:
+            while page := await stores.read_history(
+                partial(HistoryReader.rewritten_after, after=after, limit=500)
+            ):
+                held = await coordinator.spared_among([id for _, id, _ in page]) if stores.spared() else ()
+                due = {id: at for _, id, at in page if id not in held}
+                await self._in_thread(partial(store.drop_unsealed, due))
+                after = page[-1][0]
+            await self._in_thread(store.overwrite)
+        except (sqlite3.Error, OSError) as error:
+            raise Unavailable(f"logs.db could not be written anew: {error}; look at the disk") from error
 
     def figures(self) -> dict[str, Any]:
         """For the metrics."""

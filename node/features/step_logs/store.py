@@ -9,7 +9,8 @@ One that is held when its turn comes is **set aside**: its `newest` is 0, and it
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+import sqlite3
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,8 +18,10 @@ from typing import Final
 
 import msgspec
 
+from node.coordinator.state.store.rebuilding import empty_wal, rebuild
 from node.coordinator.state.store.sqlite import open_database
 from node.features.step_logs.lines import REFUSALS, Found, Look, StepLine
+from node.values.marked import locks_in_text
 
 _FORMAT: Final = 1
 _SCHEMA: Final = """
@@ -26,7 +29,8 @@ CREATE TABLE IF NOT EXISTS executions (id TEXT PRIMARY KEY, bytes INTEGER NOT NU
 CREATE INDEX IF NOT EXISTS by_age ON executions (newest);
 CREATE TABLE IF NOT EXISTS lines (row INTEGER PRIMARY KEY, execution TEXT NOT NULL, node TEXT NOT NULL,
   number INTEGER NOT NULL, line BLOB NOT NULL, UNIQUE (node, number));
-CREATE INDEX IF NOT EXISTS by_execution ON lines (execution, row)
+CREATE INDEX IF NOT EXISTS by_execution ON lines (execution, row);
+CREATE TABLE IF NOT EXISTS to_overwrite (one INTEGER PRIMARY KEY)
 """
 LINE_BYTES: Final = 150
 """Of a line beside its text, with its places in the indexes."""
@@ -61,6 +65,7 @@ class LogStore:
     def __init__(self, path: Path, settings: StepLogSettings) -> None:
         """Raises sqlite3.Error, StoreDamaged."""
         self._settings = settings
+        self._path = path
         self._connection = open_database(path, _SCHEMA, version=_FORMAT)
         self._connection.execute("PRAGMA synchronous=NORMAL")  # lines are no promise
         self._aside_after = ""  # those that are set aside are looked at in rounds
@@ -167,6 +172,32 @@ class LogStore:
         self.bytes -= self._bytes_of(execution_id)
         self._connection.execute("DELETE FROM lines WHERE execution = ?", (execution_id,))
         self._connection.execute("DELETE FROM executions WHERE id = ?", (execution_id,))
+
+    def drop_unsealed(self, resealed: Mapping[str, float]) -> None:
+        """Of executions that were resealed then, only what a retry has printed since under their keys stays."""
+        with self._transaction():
+            for id, at in resealed.items():
+                for line in [*self.read(Look(id)).lines, *self.read(Look(id + REFUSALS)).lines]:
+                    if line.time <= at or not locks_in_text(line.text):
+                        self._drop(line)
+
+    def _drop(self, line: StepLine) -> None:
+        connection, size = (
+            self._connection,
+            min(len(line.text) + LINE_BYTES, self._bytes_of(line.execution_id)),
+        )
+        connection.execute("DELETE FROM lines WHERE node = ? AND number = ?", (line.node, line.number))
+        connection.execute("UPDATE executions SET bytes = bytes - ? WHERE id = ?", (size, line.execution_id))
+        connection.execute("INSERT OR IGNORE INTO to_overwrite VALUES (1)")
+        self.bytes -= size
+
+    def overwrite(self) -> None:
+        """Leave no byte of what `drop_unsealed` has dropped. Raises StorageFull, OSError, sqlite3.Error."""
+        if self._connection.execute("SELECT 1 FROM to_overwrite").fetchone():
+            rebuild(self._connection, self._path, lambda: False)
+            if not empty_wal(self._connection, self._path):
+                raise sqlite3.OperationalError("another program is reading it")
+            self._connection.execute("DELETE FROM to_overwrite")
 
     def read(self, look: Look) -> Found:
         """In the order in which they came."""

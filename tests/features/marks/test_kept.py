@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
-from tests.marks_rig import options, register, step
-from tests.node_process import NodeProcess, node, run_cli
+from tests.marks_rig import options, person, register, step
+from tests.node_process import ROOT, NodeProcess, node, run_cli
 from thaiyyal.client import ApiError
 
 pytestmark = pytest.mark.timeout(120)
@@ -91,3 +93,56 @@ def test_a_workflow_that_starts_itself_is_followed_once(served: NodeProcess) -> 
 def test_marks_that_do_not_fit_are_refused(served: NodeProcess, marks: dict[str, Any], said: str) -> None:
     with served.client() as client, pytest.raises(ApiError, match=said):
         client.marks.put("refund", **marks)
+
+
+def originals() -> list[dict[str, Any]]:
+    """Files of the original builder that read `context`, with what the original has made of them."""
+    files = sorted((ROOT / "tests/data/conformance").glob("*.jsonl"))
+    cases = [
+        json.loads(line) for file in files for line in file.read_bytes().splitlines() if b"context." in line
+    ]
+    return [case for case in cases if case["expect"]["ok"] and "config" not in case]
+
+
+def test_saved_files_of_the_original_give_the_same_to_an_admin_and_masks_to_others(
+    served: NodeProcess,
+) -> None:
+    operator = person(served, "operator")
+    cases = originals()
+    assert len(cases) > 10
+    with served.client() as client:
+        for case in cases:
+            id = served.request("POST", "/api/v1/workflow/save", {"name": "n", "data": case["workflow"]})[
+                "id"
+            ]
+            path, results = f"/api/v1/workflow/execute/{id}", case["expect"]["node_results"]
+            before, first = served.request("POST", path), next(iter(results))
+            client.marks.put(id, steps={first: "health"})
+            assert before["results"]["node_results"] == results
+            before["results"]["execution_id"] = ANY
+            assert served.request("POST", path) == before
+            masks = {
+                each.id: "[health]"
+                for each in client.marks.way(id).steps
+                if each.classes and each.id in results
+            }
+            assert operator("POST", path)["results"]["node_results"] == results | masks != results
+        done = client.marks.reseal(id)
+    assert (done.sealed, done.unchanged) == (1, 2)
+
+
+def test_kept_marks_count_for_a_file_that_is_sent_along_under_their_id(served: NodeProcess) -> None:
+    file = {**originals()[0]["workflow"], "workflow_id": "order"}
+    start = {"workflow": file, "inputs": {"max": 5, "email": "ann@example.org"}, "wait_s": 20}
+    before, author = served.request("POST", "/v1/executions", start), person(served, "author")
+    with served.client() as client:
+        client.marks.put("order", subjects=["context.email"], inputs={"max": "payment"})
+        after = served.request("POST", "/v1/executions", start)
+        assert client.marks.reseal("order").sealed == 1
+        assert client.erasure.preview("ann@example.org").found.executions == 2
+        client.marks.put("order", steps={"z": "health"})
+    for each in (before, after):
+        path = f"/v1/executions/{each['id']}"
+        assert served.request("GET", path)["node_results"] == before["node_results"]
+        assert author("GET", path)["node_results"] == {"z": 11, "zc": "[payment]"}
+    assert author("POST", "/api/v1/workflow/execute", file)["results"]["final_output"] == "[health]"

@@ -6,6 +6,7 @@
 - `history.py`: `history.db`, finished executions; searches, the gap that a snapshot leaves.
 - `audit.py`: the records of the audit log, in `history.db` too; retention and gap of their own.
 - `history_copy.py`: closing both gaps from another node.
+- `rewritten.py`: records that were sealed after their end, and which of two is the later one.
 - `retention.py`: what leaves `history.db`, and when; `spared.py`: what a hold keeps there.
 - `scrubbing.py`, `rebuilding.py`: both files written anew, without the bytes of what was deleted.
 

@@ -21,7 +21,7 @@ import msgspec
 
 from node.coordinator.state.schema import Schema, Tables
 from node.coordinator.state.state import State
-from node.coordinator.state.store import history, live, records
+from node.coordinator.state.store import history, live, records, rewritten
 from node.coordinator.state.store.history import HistoryStore, tags_of
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.sqlite import open_reader
@@ -144,8 +144,11 @@ class Copy:
     ) -> tuple[list[tuple[Any, ...]], Any, bool]:
         """(some rows behind `after`, the last one's key, whether there may be more)"""
         bound = "" if limit is None else f"AND {key} <= {limit}"
-        sources = ("executions", "replaced") if table == "executions" else (table,)
-        selects = [f"SELECT {_COLUMNS[table]} FROM {each} WHERE {key} > ?1 {bound}" for each in sources]  # noqa: S608 - our own names
+        sources = rewritten.as_of(self.now) if table == "executions" else {table: ""}
+        selects = [
+            f"SELECT {_COLUMNS[table]} FROM {each} WHERE {key} > ?1 {bound} {condition}"  # noqa: S608 - our own names
+            for each, condition in sources.items()
+        ]
         cursor = self._history.execute(
             f"{' UNION ALL '.join(selects)} ORDER BY {key} LIMIT ?2", (after, _PAGE_ROWS)
         )

@@ -24,7 +24,7 @@ from msgspec.structs import astuple
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.audit_chain import AuditRow
 from node.coordinator.state.effects import Recorded
-from node.coordinator.state.store import audit, records
+from node.coordinator.state.store import audit, records, rewritten
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.retention import Retention
 from node.coordinator.state.store.spared import NOTHING, Spared
@@ -48,6 +48,7 @@ CREATE TABLE IF NOT EXISTS plans (hash BLOB PRIMARY KEY, control BLOB NOT NULL, 
   last_used REAL NOT NULL);
 DROP TABLE IF EXISTS replaced; CREATE TABLE replaced ({_COLUMNS});
 {records.SCHEMA}
+{rewritten.SCHEMA}
 {audit.SCHEMA}"""
 _SUMMARY: Final = (
     "executions.number, id, workflow_id, status, created_at, started_at, finished_at, tags, error, steps_total, "
@@ -124,6 +125,7 @@ class HistoryPage(Struct, array_like=True, frozen=True):
     plans: list[HistoryPlan]
     below: int | None
     records: list[Recorded] = []  # of the places that the page goes through
+    rewritten: dict[int, float] = {}  # by number: when a record was written anew
 
 
 def tag_text(key: str, value: str) -> str:
@@ -180,7 +182,7 @@ class HistoryStore:
         try:
             if copies:
                 connection.executemany(
-                    "INSERT OR REPLACE INTO replaced SELECT * FROM executions WHERE id = ? AND number < ?",
+                    "INSERT OR IGNORE INTO replaced SELECT * FROM executions WHERE id = ? AND number < ?",
                     [(row.id, row.number) for row in job.finished],
                 )
             else:
@@ -203,7 +205,7 @@ class HistoryStore:
                         row.plan,
                         row.record,
                     )
-                    for row in job.finished
+                    for row in rewritten.to_flush(connection, job, keeps_aside=copies)
                 ],
             )
             tags = [(tag, row.number) for row in job.finished for tag in tags_of(row.tags, row.workflow_id)]
@@ -277,6 +279,7 @@ class HistoryStore:
                 "DELETE FROM executions WHERE id = ? AND number < ?",  # retried since, and ended anew
                 [(row.id, row.number) for row in rows],
             )
+            rewritten.before_copy(connection, page.rows, page.rewritten)
             before = connection.total_changes
             connection.executemany(
                 "INSERT OR IGNORE INTO executions VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
@@ -367,13 +370,17 @@ class HistoryReader:
         ).fetchone()
         rows: list[HistoryRow] = []
         plans: dict[bytes, HistoryPlan] = {}
+        times: dict[int, float] = {}
         size = 0
         found = self._connection.execute(
-            "SELECT * FROM executions WHERE number < ? AND number >= ? AND finished_at >= ? ORDER BY number DESC",
+            f"SELECT *, {rewritten.WHEN} AS anew FROM executions WHERE number < ?1 AND number >= ?2 "  # noqa: S608 - our own
+            "AND (finished_at >= ?3 OR anew >= ?3) ORDER BY number DESC",
             (below, floor[0] if floor else 0, since),
         )
-        for columns in found:
+        for *columns, anew in found:
             row = HistoryRow(*columns)
+            if anew:
+                times[row.number] = anew
             rows.append(row)
             size += len(row.record) + _ROW_BYTES
             if row.plan not in plans_known and row.plan not in plans:
@@ -386,9 +393,9 @@ class HistoryReader:
             if size >= bytes_max:
                 found.close()
                 beside = records.between(self._connection, row.number, below, since)
-                return HistoryPage(rows, list(plans.values()), row.number, beside)
+                return HistoryPage(rows, list(plans.values()), row.number, beside, times)
         beside = records.between(self._connection, floor[0] if floor else 0, below, since)
-        return HistoryPage(rows, list(plans.values()), floor[0] if floor else None, beside)
+        return HistoryPage(rows, list(plans.values()), floor[0] if floor else None, beside, times)
 
     def workflows_of(self, ids: Sequence[str]) -> dict[str, str]:
         """`tenants.key_of` the workflow of each of a few executions that is here."""
@@ -398,6 +405,14 @@ class HistoryReader:
     def records(self, owner: str, *, below: int, limit: int) -> list[Recorded]:
         """See store/records.py."""
         return records.newest(self._connection, owner, below=below, limit=limit)
+
+    def records_after(self, after: int, *, rows_max: int, bytes_max: int) -> list[tuple[int, bytes]]:
+        """See store/rewritten.py."""
+        return rewritten.records_after(self._connection, after, rows_max=rows_max, bytes_max=bytes_max)
+
+    def rewritten_after(self, after: int, limit: int) -> list[tuple[int, str, float]]:
+        """See store/rewritten.py."""
+        return rewritten.page(self._connection, after, limit)
 
     def audit_range(self, after: int, up_to: int, bytes_max: int) -> audit.AuditRange:
         """See store/audit.py."""

@@ -2,7 +2,7 @@
 
 A replica that was given a snapshot never sees what ended before it. `HistoryCopier` asks for pages, newest first; a
 page and the place after it are one transaction, so a node that dies goes on where it was. What is here already stays
-as it is: an execution that has ended does not change. `answer_page` is the other side.
+as it is, unless it was sealed since (rewritten.py). `answer_page` is the other side.
 
 Nothing here knows the wire: both sides are bytes; `chunks_of` and `joined` carry them over streams.
 """

@@ -1,0 +1,112 @@
+"""Ended executions whose record was written anew, with its values sealed (features/marks): which, and when.
+
+Within the transactions and the thread of HistoryStore. A line belongs to its execution. By it the later record wins,
+in whatever order a flush, a replay and a copy from another node bring them.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping, Sequence
+from operator import attrgetter
+from typing import Final, Protocol
+
+from node.coordinator.state.store.flush import FinishedRow, FlushJob
+
+SCHEMA: Final = """
+CREATE TABLE IF NOT EXISTS rewritten (number INTEGER PRIMARY KEY, id TEXT NOT NULL, at REAL NOT NULL);
+CREATE INDEX IF NOT EXISTS rewritten_by_id ON rewritten (id);
+"""
+WHEN: Final = "(SELECT max(at) FROM rewritten WHERE rewritten.id = executions.id)"
+"""A column for rows of `executions`; also of one that was retried since, under another number."""
+_KEEP_S: Final = 31 * 86_400.0  # at least: as long as what the steps have printed
+
+
+class _Row(Protocol):
+    @property
+    def number(self) -> int: ...
+    @property
+    def id(self) -> str: ...
+
+
+def to_flush(connection: sqlite3.Connection, job: FlushJob, *, keeps_aside: bool) -> list[FinishedRow]:
+    """The rows of a job that are not outdated. `keeps_aside`: a copy of an earlier moment is being made."""
+    if not job.finished:
+        return job.finished
+    last = connection.execute("SELECT coalesce(max(number), 0) FROM rewritten").fetchone()[0]
+    has_any = any(map(attrgetter("rewritten_at"), job.ended))
+    if not last and not has_any:
+        return job.finished
+    rows = []
+    for row, ended in zip(job.finished, job.ended, strict=True):
+        if ended.rewritten_at:
+            if _make_way(connection, row, ended.rewritten_at, keeps_aside=keeps_aside):
+                rows.append(row)
+        elif row.number > last or not _at(connection, row.number):
+            rows.append(row)
+    if has_any:
+        gone = "DELETE FROM rewritten WHERE number < (SELECT min(number) FROM executions) AND at < ?"
+        connection.execute(gone, (job.now - _KEEP_S,))
+    return rows
+
+
+def before_copy(connection: sqlite3.Connection, rows: Sequence[_Row], times: Mapping[int, float]) -> None:
+    """Take out the records that another node has later ones of."""
+    for row in rows:
+        if row.number in times:
+            _make_way(connection, row, times[row.number], keeps_aside=False)
+
+
+def page(connection: sqlite3.Connection, after: int, limit: int) -> list[tuple[int, str, float]]:
+    """(number, id, when), in order."""
+    found = connection.execute(
+        "SELECT * FROM rewritten WHERE number > ? ORDER BY number LIMIT ?", (after, limit)
+    )
+    return found.fetchall()
+
+
+def records_after(
+    connection: sqlite3.Connection, after: int, *, rows_max: int, bytes_max: int
+) -> list[tuple[int, bytes]]:
+    """(number, record) of ended executions, in order: what may have to be written anew. Empty at the end."""
+    found = connection.execute(
+        "SELECT number, record FROM executions WHERE number > ? ORDER BY number LIMIT ?", (after, rows_max)
+    )
+    rows = []
+    for row in found:
+        rows.append(row)
+        if (bytes_max := bytes_max - len(row[1])) <= 0:
+            break
+    found.close()
+    return rows
+
+
+def as_of(moment: float) -> dict[str, str]:
+    """By table, a condition for the rows that a copy of this moment takes: it has no keys for a later record."""
+    later = (
+        f"EXISTS (SELECT 1 FROM rewritten WHERE rewritten.number = {{}}.number AND at > {float(moment)!r})"  # noqa: S608 - a number
+    )
+    retried = "NOT EXISTS (SELECT 1 FROM executions WHERE executions.number = replaced.number)"
+    return {
+        "executions": f"AND NOT {later.format('executions')}",
+        "replaced": f"AND ({later.format('replaced')} OR {retried})",
+    }
+
+
+def _at(connection: sqlite3.Connection, number: int) -> float:
+    found = connection.execute("SELECT at FROM rewritten WHERE number = ?", (number,)).fetchone()
+    return found[0] if found else 0.0
+
+
+def _make_way(connection: sqlite3.Connection, row: _Row, at: float, *, keeps_aside: bool) -> bool:
+    """False: what is here is later."""
+    if _at(connection, row.number) > at:
+        return False
+    connection.execute("INSERT OR REPLACE INTO rewritten VALUES (?, ?, ?)", (row.number, row.id, at))
+    if keeps_aside:
+        connection.execute(
+            "INSERT OR IGNORE INTO replaced SELECT * FROM executions WHERE number = ?", (row.number,)
+        )
+    connection.execute("DELETE FROM executions WHERE number = ?", (row.number,))
+    retried = connection.execute("SELECT 1 FROM executions WHERE id = ? AND number > ?", (row.id, row.number))
+    return retried.fetchone() is None
