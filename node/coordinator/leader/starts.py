@@ -30,6 +30,7 @@ from node.values.binding import bind_beside_references
 from node.values.marking import both
 from node.values.policy_keys import KeyInvalid, given_keys, keys_of
 from node.values.references import ReferenceInvalid
+from node.values.sealed import blanked
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -188,7 +189,7 @@ async def _submit_start(
         keys = given_keys(expressions, request.keys, request.inputs, inputs)
     elif expressions:
         try:
-            keys = keys_of(expressions, inputs, request.tenant, request.execution_id)
+            keys = keys_of(expressions, inputs and blanked(inputs), request.tenant, request.execution_id)
         except KeyInvalid as error:
             raise RequestInvalid(str(error)) from None
     size = len(request.claim) + (len(inputs) if inputs is not None else 0)
