@@ -63,6 +63,7 @@ from node.features.decisions import approvals
 from node.features.decisions import views as requests
 from node.features.kv import questions as values
 from node.features.kv import state as kv
+from node.features.marks import leftovers, older, recipes
 from node.features.rules import past
 from node.features.schedules import rows as schedules
 from node.features.schedules import views as due_times
@@ -194,6 +195,7 @@ FAMILIES: Final[dict[str, Family]] = {
         (), (payload_wire.PinCall, payload_wire.Pinned, payload_wire.StoredCall, payload_wire.Looked)
     ),
     "marked": Family((ASKED["engine.marked"],), (marking.Entry, unlocking.Unlocked, unlocking.Read)),
+    "resealing": Family((), (older.OlderPage, recipes.Recipe, leftovers.Searched)),
     "vault": Family((), (vault_rows.RowsAnswer, vault_rows.PutCall, vault_rows.DeleteCall)),
     "questions": Family((), (ASKED["engine.question"], asking.QuestionView)),
     "decisions": Family((), (approvals.ApprovalView, requests.RequestView)),

@@ -126,6 +126,7 @@ async def get_way(call: Call) -> AnyReply:
     body=ResealBody,
     body_optional=True,
     problems=(*ADDITIONS, 404),
+    row="marks workflow",
     is_told=True,
 )
 async def reseal(call: Call) -> AnyReply:
