@@ -75,6 +75,5 @@ async def test_actions_are_called_as_the_operations_of_the_api(served: Served) -
     operations = {operation["operationId"] for methods in paths for operation in methods.values()}
     told = [sample(kind).told() for kind in schema().commands]
     actions = {each.action for each in told if each is not None}
-    assert actions - operations <= {"joinCluster", "setIdentityIssuer", "deleteClient", "holdCall"}, (
-        "no call of the API does these"
-    )
+    own = {"joinCluster", "setIdentityIssuer", "deleteClient", "holdCall", "readData", "finishErasure"}
+    assert actions - operations <= own, "no call of the API does these"

@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from node.caller import Caller
-from node.rights.permissions import ROLES, RULES, Permission, permits, permitted
+from node.rights.permissions import BY_RULE, ROLES, RULES, Permission, permits, permitted
 
 
 def caller(role: str, *, everywhere: bool = False) -> Caller:
@@ -16,7 +16,7 @@ def caller(role: str, *, everywhere: bool = False) -> Caller:
 
 def test_every_permission_has_its_rule() -> None:
     assert set(RULES) == set(Permission)
-    assert all(rule.role in (None, *ROLES) for rule in RULES.values())
+    assert all(rule.role in (None, BY_RULE, *ROLES) for rule in RULES.values())
 
 
 @pytest.mark.parametrize("everywhere", [False, True])
