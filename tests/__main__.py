@@ -27,7 +27,7 @@ import xml.etree.ElementTree as ET
 from collections import Counter
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import IO
 
@@ -106,7 +106,7 @@ STAGES = (
     ),
     Stage(
         "unit",
-        "unit, property, scenario and conformance tests, with coverage",
+        "unit, property, scenario and conformance tests; with --soak their coverage too",
         240,
         (
             pytest_command(
@@ -175,6 +175,14 @@ STAGES = (
         beside=True,
     ),
 )
+
+
+def without_coverage(stage: Stage) -> Stage:
+    """For the short run, which has no time to trace every line."""
+    tests = [command for command in stage.commands if command[0] != str(BIN / "coverage")]
+    return replace(
+        stage, commands=tuple(tuple(w for w in each if not w.startswith("--cov")) for each in tests)
+    )
 
 
 def run_stages(stages: Iterable[Stage], environment: dict[str, str]) -> Totals:
@@ -351,7 +359,7 @@ def main() -> int:
             f"{free_disk()}: perhaps too little for nodes that preallocate their logs; TMPDIR may name another place"
         )
     chosen = [stage for stage in STAGES if not arguments.stages or stage.name in arguments.stages]
-    totals = run_stages(chosen, environment)
+    totals = run_stages(chosen if arguments.soak else map(without_coverage, chosen), environment)
     print("\n=== summary")
     print("\n".join(totals.lines))
     if totals.skipped:
