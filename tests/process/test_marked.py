@@ -165,6 +165,35 @@ def test_a_cached_value_is_found_only_for_the_same_person(admin, support):
     assert not admin.run(flow(looks), {})["final_output"]["found"]
 
 
+def test_the_list_of_a_batch_is_not_lent_before_its_people_are_known(admin):
+    batch = flow(
+        step("a", "expression", expression="inputs.all"),
+        step("b", "cache", cache_op="set", cache_key="list"),
+        step("c", "approval", title="go?"),
+        step("d", "for_each", items="{{ inputs.all }}", subject="item"),
+        step("e", "expression", expression="item"),
+        edges="a>b b>c c.approved>d d.item>e",
+        inputs={"all": {"class": "personal"}},
+    )
+    path = f"/v1/executions/{admin.start(batch, {'all': [ANN, BOB]})['id']}"
+    admin.soon(f"{path}/questions/c", "title")
+    looks = flow(step("a", "cache", cache_op="get", cache_key="list"), **MARKS)
+    assert not admin.run(looks, OF_ANN)["final_output"]["found"]
+    admin.post(f"{path}/terminate")
+
+
+def test_a_fork_takes_nothing_that_an_erasure_would_miss(cluster, admin):
+    two = flow(step("a", "now"), step("b", "now"), edges="a>b", **MARKS)
+    path = f"/v1/executions/{admin.run(two, OF_ANN)['id']}/fork"
+    with pytest.raises(Refused, match="name another person"):
+        admin.post(path, from_step="b", inputs={"email": BOB}, results={"a": BOB})
+    admin.register("later", flow(step("a", "expression", expression="inputs.email")))
+    older = admin.run("later", {"email": "nobody"})
+    admin.at(cluster.leader()).send("PUT", "/v1/data/marks/later", {"subjects": ["inputs.email"]})
+    with pytest.raises(Refused, match="data reseal"):
+        admin.post(f"/v1/executions/{older['id']}/fork", from_step="a", inputs={"email": "somebody"})
+
+
 def test_policies_have_keys_of_marked_inputs(admin):
     policy = {"concurrency": {"key": "inputs.email", "max": 1, "on_full": "reject"}}
     admin.register("alone", flow(step("a", "wait_signal", name="go"), policy=policy, **MARKS))

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "Entry",
+    "check_given",
     "check_marks",
     "check_sealed",
     "classes_of_inputs",
@@ -110,6 +111,29 @@ def classes_of_inputs(marks: Marks, x: Execution, every: Classes) -> dict[str, C
         if classes := joined(inputs.get(name, ()), unseen, *[lock.classes for lock in locks_in(value)]):
             inputs[name] = classes
     return inputs
+
+
+def check_given(
+    state: State, origin: Execution, plan: ControlPlan, key: NewKey | None, *, has_results: bool
+) -> None:
+    """Raises Conflict where what is given to a fork would outlast the erasure of whom it is about."""
+    if not origin.key_rows:
+        if marks_of(state, origin.tenant, origin.workflow_id, plan) is not None:
+            raise Conflict(
+                f"execution {origin.id} is older than the marks of its workflow, and a fork of it would not be sealed: "
+                "run `thaiyyal-node data reseal` first"
+            )
+        return
+    row = state.key_rows.get(origin.key_rows[0])
+    if (
+        has_results
+        and key is not None
+        and row is not None
+        and together(row.subjects, key.subjects) != row.subjects
+    ):
+        raise Conflict(
+            "a fork whose inputs name another person takes no `results`: fork from an earlier step"
+        )
 
 
 def forked_key(state: State, origin: Execution, fork: Execution, key: NewKey | None) -> NewKey | None:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from node.caller import current_caller
 from node.coordinator.engine import ExecutionView
-from node.coordinator.leader.marking import forked_key
+from node.coordinator.leader.marking import check_given, forked_key
 from node.coordinator.leader.starts import makes_tokens
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.operations import Fork, Operation, Pause, Resume, Retry, Skip, Terminate
@@ -258,6 +258,8 @@ class Operating:
         )
         by, claimed_by = self._c.asker(operation.by)
         given = msgspec.msgpack.decode(operation.row, type=NewKey) if operation.row else None
+        if operation.inputs is not None or operation.results:
+            check_given(self._c.replica.state, origin, plan, given, has_results=bool(operation.results))
         row = forked_key(self._c.replica.state, origin, x, given)
         command = c.Fork(
             operation.id,

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.key_rows import KeyRow
+from node.coordinator.state.key_rows import KeyRow, execution_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Execution, Scope, State, scope_at
 from node.values.class_keys import SEED_BYTES, part_of
@@ -183,4 +183,7 @@ def may_borrow(state: State, x: Execution, scope: Scope, id: bytes) -> bool:
     theirs, ours = state.key_rows.get(id), state.key_rows.get(row_of(x, scope))
     if theirs is None or ours is None or theirs.tenant != x.tenant or (theirs.inner and theirs.is_shared):
         return False
+    setter = state.executions.get(execution_of(id, theirs)) if len(id) == ROW_BYTES else None
+    if setter is not None and "for_each" in state.definitions[setter.plan].plan.step_types:
+        return False  # its items may yet name more people
     return together(ours.subjects, theirs.subjects, theirs.inner) == ours.subjects
