@@ -282,9 +282,6 @@ class _OfErasure(Command, frozen=True):
     def _keep(self, state: State, erasure: Erasure) -> None:
         ERASURES.of(state)[self.tenant, self.number] = erasure
 
-    def told(self) -> Told | None:
-        return None
-
 
 class WithdrawErasure(_OfErasure, frozen=True, tag=187):
     """It keeps its subject until what it has barred opens again."""
@@ -302,7 +299,7 @@ class WithdrawErasure(_OfErasure, frozen=True, tag=187):
         return Told("withdrawErasure", f"er-{self.number}")
 
 
-class EraseRows(_OfErasure, frozen=True, tag=188):
+class EraseRows(_OfErasure, Own, frozen=True, tag=188):
     """Each of these goes with all that it feeds, if nothing is in the way; one that is held is barred. For an erasure
     that is withdrawn they open again."""
 
@@ -329,7 +326,7 @@ class EraseRows(_OfErasure, frozen=True, tag=188):
             SCRUBS.of(at.state).want(at.now + at.state.limits.data.scrub_after_s)
 
 
-class EndExecutions(_OfErasure, frozen=True, tag=189):
+class EndExecutions(_OfErasure, Own, frozen=True, tag=189):
     """It waits for these no longer. Each is named with the row for whose sake it ends."""
 
     executions: list[tuple[str, bytes]]
@@ -352,7 +349,7 @@ class EndExecutions(_OfErasure, frozen=True, tag=189):
             self._keep(t.state, replace(erasure, terminated=erasure.terminated + count, begun_at=begun_at))
 
 
-class NoteLeft(_OfErasure, frozen=True, tag=190):
+class NoteLeft(_OfErasure, Own, frozen=True, tag=190):
     """What it waits for. With `now`, what has gone so far leaves the disks without the rest."""
 
     left: Left
@@ -364,7 +361,7 @@ class NoteLeft(_OfErasure, frozen=True, tag=190):
             scrubs.want(at.now)
 
 
-class ForgetSubject(_OfErasure, frozen=True, tag=191):
+class ForgetSubject(_OfErasure, Own, frozen=True, tag=191):
     """No row is left that has to be found. The digest goes before the scrub, which takes it off the disks too."""
 
     status: str  # that the leader has looked at the rows for
