@@ -9,7 +9,6 @@ from urllib.parse import unquote
 from msgspec.structs import replace
 
 from node.api.openapi.schema import Json
-from node.api.problems import ApiError
 from node.caller import Caller
 from node.coordinator.state.audit_records import TEXT_CHARS_MAX, clean
 
@@ -35,10 +34,6 @@ HEADERS: Final[tuple[Json, ...]] = (
 
 
 def with_reason(caller: Caller, headers: Mapping[str, str]) -> Caller:
-    """Raises ApiError."""
-    reason, masks = " ".join(unquote(headers.get(REASON, "")).split()), headers.get(MASKS)
-    if len(reason) > TEXT_CHARS_MAX:
-        raise ApiError("invalid_value", f"the reason has {len(reason)} characters (limit {TEXT_CHARS_MAX})")
-    if masks not in (None, "all"):
-        raise ApiError("invalid_value", f"{MASKS} is `all`, or is left out")
-    return replace(caller, reason=clean(reason), wants_masks=masks is not None)
+    """Nothing is refused: a long reason is cut, and masks are the safe answer to any value."""
+    reason = clean(" ".join(unquote(headers.get(REASON, "")).split()))
+    return replace(caller, reason=reason, wants_masks=MASKS in headers)
