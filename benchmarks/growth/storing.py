@@ -13,6 +13,7 @@ from node.caller import DEFAULT_TENANT
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.store.flush import FinishedRow, FlushJob, encode_control
 from node.coordinator.state.store.history import NUMBER_MAX, HistoryReader, HistoryStore, Wanted
+from node.coordinator.state.store.spared import NOTHING
 from node.tenants import key_of
 from tests.unit.coordinator.plans import Machine, chain, done
 
@@ -49,7 +50,16 @@ def _history(path: Path, size: int) -> Figures:
 
     def flush(first: int) -> None:  # to the store that is open
         rows = [row(number) for number in range(first, first + _PER_FLUSH)]
-        job = SimpleNamespace(finished=rows, plans=plans, now=float(first), audited=[], index=first)
+        job = SimpleNamespace(
+            finished=rows,
+            plans=plans,
+            now=float(first),
+            audited=[],
+            recorded=[],
+            ended=[],
+            spared=NOTHING,
+            index=first,
+        )
         store.write(cast(FlushJob, job))
 
     cpu = Cpu()

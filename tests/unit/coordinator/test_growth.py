@@ -20,6 +20,7 @@ from node.coordinator.state.effects import Effects
 from node.coordinator.state.state import State
 from node.coordinator.state.store.flush import FinishedRow
 from node.coordinator.state.store.history import HistoryReader, HistoryStore, Wanted
+from node.coordinator.state.store.spared import NOTHING
 from node.tenants import key_of
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, put, spawns, start
 from workflow.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy
@@ -167,7 +168,16 @@ class Ended:
     def add(self, first: int, count: int) -> None:
         rows = [self._row(number) for number in range(first, first + count)]
         audited = [AuditRow(number, 1, "t", b"", b"") for number in range(first, first + count)]
-        job = SimpleNamespace(finished=rows, plans={}, now=1.0, audited=audited, recorded=[], index=first)
+        job = SimpleNamespace(
+            finished=rows,
+            plans={},
+            now=1.0,
+            audited=audited,
+            recorded=[],
+            ended=[],
+            spared=NOTHING,
+            index=first,
+        )
         self.store.write(job)  # type: ignore[arg-type]
 
     @staticmethod
