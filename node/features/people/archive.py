@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from node.errors import StorageFull, TooLarge
 
@@ -60,8 +60,7 @@ class Archive:
         self._spool = spool
         self._beside = tempfile.SpooledTemporaryFile(16 * _CHUNK, dir=str(spool))  # noqa: SIM115 - see `close`
         self._waiting = bytearray()
-        self._cipher = Cipher(algorithms.AES(os.urandom(32)), modes.CTR(bytes(16)))
-        self._sealing = self._cipher.encryptor()
+        self._cipher = AESGCM(os.urandom(32))  # the nonce of a piece is its number
         self._lengths: list[int] = []
 
     def close(self) -> None:
@@ -93,7 +92,7 @@ class Archive:
             await asyncio.to_thread(self._put_by)
 
     def _put_by(self) -> None:
-        sealed = self._sealing.update(zlib.compress(self._waiting, 1))
+        sealed = self._cipher.encrypt(len(self._lengths).to_bytes(12), zlib.compress(self._waiting, 1), None)
         self._waiting.clear()
         try:
             if self._beside.tell() > 16 * _CHUNK and shutil.disk_usage(self._spool).free < _FREE_BYTES_MIN:
@@ -109,9 +108,10 @@ class Archive:
     def _taken_back(self) -> Iterator[bytes]:
         self._put_by()
         self._beside.seek(0)
-        opening = self._cipher.decryptor()
-        for length in self._lengths:
-            chunk = zlib.decompress(opening.update(self._beside.read(length)))
+        for number, length in enumerate(self._lengths):
+            chunk = zlib.decompress(
+                self._cipher.decrypt(number.to_bytes(12), self._beside.read(length), None)
+            )
             self._size -= len(chunk)  # it is counted again
             yield chunk
 
