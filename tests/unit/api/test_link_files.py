@@ -30,8 +30,9 @@ async def test_a_file_that_is_not_kept_any_more_has_to_be_chosen_again(
         return filled, {"approved": True}, {}
 
     async def ask(question: Any) -> Any:
-        if hasattr(question, "payload"):
-            raise RequestInvalid("a payload is not stored", code="payload_unknown")
+        raise RequestInvalid("a payload is not stored", code="payload_unknown")
+
+    async def asked(*_: Any) -> Any:
         return view
 
     async def look(name: bytes, tenant: str) -> None:
@@ -42,6 +43,7 @@ async def test_a_file_that_is_not_kept_any_more_has_to_be_chosen_again(
         return list(filled.files), faults
 
     monkeypatch.setattr(answering, "_posted", posted)
+    monkeypatch.setattr(answering, "asked", asked)
     monkeypatch.setattr(answering, "_page", page)
     monkeypatch.setattr(answering.pages, "is_for_browser", lambda call: is_browser)
     node = SimpleNamespace(payloads=SimpleNamespace(look=look))
