@@ -86,9 +86,7 @@ class Marks(Struct, frozen=True, array_like=True):
         str, tuple[str, ...]
     ] = {}  # by id: what a step brings in, also by the signal that it waits for
     hosts: dict[str, str] = {}  # by id: where a step sends something marked to, if the host is written out
-    is_sure: bool = (
-        True  # False: only steps have a `class`, which is an editor's key unless the tenant has such a one
-    )
+    is_sure: bool = True  # False: only steps have a `class`; those that the tenant lacks are an editor's keys
 
 
 class NewKey(Struct, frozen=True, array_like=True, gc=False):

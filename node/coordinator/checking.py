@@ -58,7 +58,7 @@ def check_payload(
         definition = payload.load(raw, registry=registry)
     except LoadError as error:
         return CheckReport(False, error.text, _problems(error), loads=False)
-    problems: list[Problem] = []
+    problems = [Problem(each.path, each.message) for each in definition.written.wrong]
     plan = None
     warnings: tuple[Problem, ...] = ()
     try:

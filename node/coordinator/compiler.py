@@ -49,6 +49,7 @@ def language_compiler(
             needs_of(definition, control),
             plan.state_uses,
             partial(whole, definition.canonical),
+            definition.written,
         )
 
     return compile_payload
@@ -85,7 +86,8 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         for step in approvals
         if step.id in reminded
     ]
-    needs += [Need(8, place, "it has `class` or `subject`") for place in definition.written.places[:1]]
+    if definition.written.new_place:
+        needs.append(Need(8, definition.written.new_place, "it has `class` or `subject`"))
     if GIVEN in definition.step_types:
         needs.append(Need(6, TRIAL, "it is a trial"))
     return tuple(needs)

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from node.values.binding import Bind
+from workflow.definition import UNMARKED, Written
 from workflow.messages import ControlPlan
 from workflow.plan import Plan
 from workflow.state_uses import StateUse
@@ -41,6 +42,7 @@ class Compiled:
     needs: tuple[Need, ...] = ()
     state_uses: tuple[StateUse, ...] = ()
     whole: Callable[[], Plan] | None = None  # compiles it again, with the data of its steps; it blocks
+    written: Written = UNMARKED
 
 
 Compile = Callable[[bytes], Compiled]

@@ -147,7 +147,9 @@ class Marking:
         if read.classes:
             self._senders.add(id)
         kept = _Label(self._given.steps.get(id, ()), _INNERMOST)
-        seen = self._seen[step] = _all([read, resumed, _Label(flow.own, _INNERMOST), kept])
+        # what the row lacks is an editor's key
+        own = flow.own and tuple([name for name in flow.own if name in self._given.classes])
+        seen = self._seen[step] = _all([read, resumed, _Label(own, _INNERMOST), kept])
         self._results[step] = kept if flow.lets_go else seen
         if flow.writes_state:
             self._state = _all([self._state, _Label(seen.classes, 0)])

@@ -125,7 +125,7 @@ def test_a_class_that_an_editor_has_written_is_none_until_the_tenant_makes_it(cl
 
 def test_what_cannot_be_marked_is_refused_with_its_cause(admin):
     with pytest.raises(Refused, match=r"class_unknown.*data class put persnal"):
-        admin.register("typo", flow(step("a", "now", {"class": "persnal"})))
+        admin.register("typo", flow(step("a", "now", {"class": "persnal"}), subject="inputs.who"))
     with pytest.raises(Refused, match="input 'iban' is the mask of a value"):
         admin.start("refund", {"iban": "[payment]"})
     several = flow(step("a", "now"), subject="inputs.who")

@@ -138,6 +138,21 @@ def hand_over(cluster: Cluster, name: str) -> None:
     eventually(leads, timeout_s=30, what=f"{name} leads", every_s=0.3)
 
 
+def drawn(name: str) -> dict[str, Any]:
+    """With keys of an editor that look like marks."""
+    nodes = [
+        {"id": each, "type": "expression", "class": each, "data": {"expression": "1"}}
+        for each in ("wide", "Health", "payment")
+    ]
+    edges = [{"source": "wide", "target": "Health"}, {"source": "Health", "target": "payment"}]
+    return {"language": 2, "name": name, "subject": "Weekly report", "nodes": nodes, "edges": edges}
+
+
+def check_drawn_runs(node: NodeProcess, *starts: dict[str, Any]) -> None:
+    for start in starts:
+        assert node.request("POST", "/v1/executions", {**start, "wait_s": 20})["final_output"] == 1
+
+
 def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load(
     tmp_path: Path, release: Release
 ) -> None:
@@ -148,9 +163,12 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
             (upgrade if name == "v2" else release.run)(node).start()
             cluster.note(name)
         cluster.wait_formed(voters=3, up=3)
+        new = cluster.nodes["v2"]
         with Load(cluster, order, executions=1_000_000, clients=2, pause_s=RATE_PAUSE_S) as load:
             for leader in ("v0", "v2", "v1"):  # each version leads the other
                 hand_over(cluster, leader)
+                new.request("POST", "/v1/workflows", {"id": leader, "workflow": drawn(leader)})
+                check_drawn_runs(new, {"workflow_id": "v0"}, {"workflow": drawn("inline")})
                 load.wait_started(len(load.acknowledged) + 60)
             for name in ("v1", "v0"):
                 node = cluster.nodes[name]
@@ -166,6 +184,8 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
         assert not failed, next(iter(failed.values()))
         wrong = {number: view for number, view in views.items() if view.final_output != 2 * number + 1}
         assert not wrong, next(iter(wrong.values()))
+        eventually(lambda: level(new)[0] == LEVEL, timeout_s=30, what="the level rises")
+        check_drawn_runs(new, {"workflow_id": "v0"}, {"workflow_id": "v2"})
         check_engines(cluster)
         check_logs(cluster)
         for node in cluster.alive():

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
+from difflib import get_close_matches
 from typing import Final
 
 from workflow.classes.changes import marks_by_place
 from workflow.classes.reads import Reads
 from workflow.classes.way import Spread
-from workflow.classes.written import EVERY_INPUT, NONE, is_meant_as_class
+from workflow.classes.written import EVERY_INPUT, NONE, built_in_of, is_meant_as_class
 from workflow.definition import Problem
 from workflow.level2.grammar import compile_expression
 from workflow.level2.plan import ERROR_PORT
 from workflow.level2.types import SHAPES
+from workflow.messages import BUILT_IN_CLASSES
 from workflow.plan import Plan, StepPlan
 
 _TIME: Final = "how long it waits"
@@ -48,6 +50,10 @@ def odd_marks(plan: Plan) -> Iterable[Problem]:
             yield Problem(f"nodes[{step.step.index}].data.class", text)
     if plan.marks is None:
         return
+    if not plan.marks.is_sure:
+        yield from _unsure(plan)
+        if not built_in_of(plan.marks.steps):
+            return
     yield from _odd_subjects(plan)
     spread = Spread(plan, [plan.marks])
     branching = {edge.source for edge in plan.definition.edges if edge.handle not in (None, ERROR_PORT)}
@@ -69,6 +75,17 @@ def odd_marks(plan: Plan) -> Iterable[Problem]:
                 "readable and is never erased. Give a `class` to the input or step that brings it"
             )
             yield Problem(path, text)
+
+
+def _unsure(plan: Plan) -> Iterable[Problem]:
+    written = plan.definition.written
+    for step in plan.definition.steps:
+        for name in written.steps.get(step.id, ()):
+            if name not in BUILT_IN_CLASSES:
+                near = get_close_matches(name, BUILT_IN_CLASSES, n=1, cutoff=0.75)
+                hint = "".join(f"; did you mean {each!r}?" for each in near)
+                text = f"passed over, and marks nothing, unless the tenant has made a class {name!r}{hint}"
+                yield Problem(f"nodes[{step.index}].class", text)
 
 
 def _odd_subjects(plan: Plan) -> Iterable[Problem]:

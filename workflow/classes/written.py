@@ -1,8 +1,9 @@
 """Reading and checking `class` and `subject`.
 
 Beside `nodes` and beside a step's `id` other keys are the editor's, so stored workflows may have a `"subject": "Weekly
-report"` or a `"class": "wide box"`. What is no mark is therefore refused only in a workflow that surely means to mark;
-in others it is passed over, and `validate` says so.
+report"` or a `"class": "wide box"`. What is no mark is therefore wrong only in a workflow that surely means to mark: by
+a subject, or a class at an input. In others it is passed over, and `validate` says so. Whatever releases below feature
+level 8 load is loaded here too, since they may have stored it: it is refused when it is sent (`Written.wrong`).
 """
 
 from __future__ import annotations
@@ -26,14 +27,16 @@ NONE: Final = "none"
 EVERY_INPUT: Final = "*"
 PERSONAL: Final = ("personal",)
 _ALIKE: Final = 0.87  # a letter more or less
-_MEANT_AS_SUBJECT: Final = re.compile(r"\b(?:inputs|context|item)(?:\??\.\w|\[)|\A(?:inputs|item)\Z")
+_MEANT_AS_SUBJECT: Final = re.compile(
+    r"\W*(?:\w+\(\W*)*(?:inputs|context|item)(?:\??\.\w|\[)|(?:inputs|item)\Z"
+)
 
 Classes = tuple[str, ...]
 """Sorted, each once."""
 
 
 def read_marks(tree: Mapping[str, Any], steps: Sequence[Step], problems: list[Problem]) -> Written:
-    """What a payload of level 2 with these steps marks. What refuses it goes to `problems`."""
+    """What a payload of level 2 with these steps marks. What keeps it from loading goes to `problems`."""
     reader = MarkReader()
     subjects = reader.subjects("subject", tree.get("subject"), ("inputs",))
     if tree.get("class") is not None:
@@ -42,7 +45,7 @@ def read_marks(tree: Mapping[str, Any], steps: Sequence[Step], problems: list[Pr
     declared = tree.get("inputs")
     for name, spec in declared.items() if isinstance(declared, dict) else ():
         if isinstance(spec, dict) and "class" in spec:
-            reader.surely_marks(f"inputs.{name}.class")
+            reader.marks_anew(f"inputs.{name}.class")
             if (classes := reader.classes(f"inputs.{name}.class", spec["class"])) is not None:
                 inputs[name] = classes
     own: dict[str, Classes] = {}
@@ -57,8 +60,8 @@ def read_marks(tree: Mapping[str, Any], steps: Sequence[Step], problems: list[Pr
             of_items[step.id] = found
     inputs = with_personal(inputs, subjects)
     if not reader.are_few([*inputs.values(), *own.values(), PERSONAL if of_items else ()]):
-        own = {}
-    if reader.is_sure:
+        own = built_in_of(own)
+    if reader.new_place:
         problems += reader.problems
     return Written(
         subjects,
@@ -66,9 +69,17 @@ def read_marks(tree: Mapping[str, Any], steps: Sequence[Step], problems: list[Pr
         own,
         of_items,
         tuple(reader.places),
-        tuple(reader.problems),
+        () if reader.is_sure else tuple(reader.problems),
         reader.is_sure or not own,
+        tuple(reader.problems) if reader.is_sure else (),
+        reader.new_place,
     )
+
+
+def built_in_of(steps: Mapping[str, Classes]) -> dict[str, Classes]:
+    """Of the classes of steps those that every tenant has."""
+    found = {id: tuple(name for name in names if name in BUILT_IN_CLASSES) for id, names in steps.items()}
+    return {id: names for id, names in found.items() if names}
 
 
 def _item_subjects(reader: MarkReader, step: Step, given: Any) -> tuple[str, ...]:
@@ -78,7 +89,7 @@ def _item_subjects(reader: MarkReader, step: Step, given: Any) -> tuple[str, ...
             reader.wrong(path, f"stands at the workflow or at a for_each, not at a {step.type} step")
         return ()
     if "subject" in data:
-        reader.surely_marks(f"nodes[{step.index}].data.subject")
+        reader.marks_anew(f"nodes[{step.index}].data.subject")
     if data.get("subject") is not None:
         if given is not None:
             reader.wrong(path, "stands in the step's data too; one of the two must go")
@@ -102,7 +113,7 @@ def is_meant_as_class(given: Any) -> bool:
 def is_meant_as_subject(given: Any) -> bool:
     """Whether it looks like an expression of inputs or of an item, and not like the subject of a letter."""
     return any(
-        type(text) is str and "{{" not in text and _MEANT_AS_SUBJECT.search(text) for text in _listed(given)
+        type(text) is str and "{{" not in text and _MEANT_AS_SUBJECT.match(text) for text in _listed(given)
     )
 
 
@@ -117,6 +128,7 @@ class MarkReader:
         self.problems: list[Problem] = []
         self.places: dict[str, None] = {}
         self.is_sure = False
+        self.new_place = ""
 
     def wrong(self, path: str, message: str) -> None:
         self.problems.append(Problem(path, message))
@@ -125,11 +137,15 @@ class MarkReader:
         self.is_sure = True
         self.places[path] = None
 
+    def marks_anew(self, path: str) -> None:
+        """At a place where releases below feature level 8 refuse the key."""
+        self.surely_marks(path)
+        self.new_place = self.new_place or path
+
     def classes(self, path: str, given: Any) -> Classes | None:
         """() for `none`; None where nothing is said, or something wrong."""
         if given is None:
             return None
-        self.is_sure |= is_meant_as_class(given)
         names = _listed(given)
         if not names or not all(type(name) is str and CLASS_NAME.fullmatch(name) for name in names):
             self.wrong(

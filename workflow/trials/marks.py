@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from workflow.classes.written import PERSONAL, MarkReader, with_personal
+from workflow.classes.written import PERSONAL, MarkReader, built_in_of, with_personal
 from workflow.definition import LoadError
 from workflow.messages import Marks
 from workflow.trials.drawing import Drawing, Drawn
@@ -27,11 +27,9 @@ def drawn_marks(drawing: Drawing) -> Marks | None:
             classes = classes or PERSONAL
         if classes:
             steps[step.id] = classes
-    if (
-        not reader.is_sure
-    ):  # an editor's keys, or classes of the tenant at steps, which keep them when they run
-        return None
-    if reader.problems:
+    if not reader.is_sure:  # others are an editor's keys, or the tenant's classes: steps that run keep those
+        steps = built_in_of(steps)
+    elif reader.problems:
         raise LoadError(f"{reader.problems[0].path}: {reader.problems[0].message}", reader.problems)
     marks = Marks(subjects, with_personal(inputs, subjects), steps)
     return None if marks == Marks() else marks

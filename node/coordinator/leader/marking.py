@@ -97,7 +97,8 @@ def entry_of(state: State, x: Execution, plan: ControlPlan, steps: Iterable[str]
     own = plan.marks.steps if plan.marks is not None else {}
     classes = row.classes
     if steps is not None:
-        classes = joined(*[(*own.get(step, ()), *row.steps.get(step, ())) for step in steps])
+        said = {name for step in steps for name in (*own.get(step, ()), *row.steps.get(step, ()))}
+        classes = joined(said.intersection(row.classes))  # what the row lacks is an editor's key
     parts = {name: state.key_rows.part(id, name) for name in classes}
     return Entry(Lock(id, classes), parts, replace(marks, inputs=classes_of_inputs(marks, x, row.classes)))
 

@@ -7,13 +7,15 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from node.caller import acting_as, current_caller
-from node.coordinator.definitions import Compiled
+from node.coordinator.definitions import Compiled, Need
 from node.coordinator.engine import WorkflowView
 from node.coordinator.leader.marking import check_marks, marks_of
 from node.coordinator.leader.views import workflow_view
 from node.coordinator.run import commands as c
+from node.coordinator.run.marking import is_from_before
 from node.coordinator.state.state import Version
-from node.errors import Conflict, NotFound, Unavailable
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, NotFound, Problem, RequestInvalid, Unavailable
 from node.tenants import key_of, name_of, own_tenant
 from node.values.binding import bind_beside_references
 
@@ -41,15 +43,13 @@ async def register_workflow(
         coordinator.check_level(7)
     compiled = await coordinator._definitions.compiled(payload)
     check_needs(coordinator, compiled)
+    check_written(coordinator, own_tenant(), workflow_id if coordinator.state.level < 8 else "", compiled)
     if (marks := marks_of(coordinator.state, own_tenant(), "", compiled.control)) is not None:
         await check_marks(coordinator, own_tenant(), marks)
     if caller is not None and caller.asks:
         coordinator.rights.check_started_by(caller, workflow_id, compiled)
-    first: c.PutDefinition | None = None
-    size = 0
-    if not coordinator._leader.has_definition(compiled.plan):
-        first = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
-        size = len(compiled.payload) + len(compiled.control_bytes)
+    first = definition_to_put(coordinator, compiled)
+    size = 0 if first is None else len(first.payload) + len(first.control)
     command = c.RegisterWorkflow(
         key_of(own_tenant(), workflow_id), compiled.plan, name, description, if_version, if_hash, signers
     )
@@ -70,10 +70,46 @@ async def register_workflow(
 def check_needs(coordinator: Coordinator, compiled: Compiled) -> None:
     """Raises Conflict, Unavailable for what a member of an earlier release would not load, or would get wrong."""
     for need in compiled.needs:
-        try:
-            coordinator.check_level(need.level)
-        except (Conflict, Unavailable) as error:
-            raise type(error)(f"{need.what}; {error.message}") from None
+        _check_need(coordinator, need)
+
+
+def _check_need(coordinator: Coordinator, need: Need) -> None:
+    try:
+        coordinator.check_level(need.level)
+    except (Conflict, Unavailable) as error:
+        raise type(error)(f"{need.what}; {error.message}") from None
+
+
+def check_written(coordinator: Coordinator, tenant: str, workflow_id: str, compiled: Compiled) -> None:
+    """Raises RequestInvalid for wrong marks; Conflict, Unavailable for a subject that could not count yet. A version of
+    this workflow from before the marks passes."""
+    written, state = compiled.written, coordinator.state
+    if not (written.wrong or written.subjects or written.item_subjects):
+        return
+    if state.level >= 8 and not written.wrong:
+        return
+    if is_from_before(state, tenant, workflow_id, compiled.plan):
+        return
+    if state.level >= 8:
+        problems = [Problem(each.path, each.message) for each in written.wrong]
+        text = f"{problems[0].path}: {problems[0].message}"
+        raise RequestInvalid(text, code="workflow_invalid", status=422, problems=problems)
+    if written.subjects or written.item_subjects:
+        _check_need(coordinator, Need(8, "subject", "it has `subject`"))
+
+
+def definition_to_put(
+    coordinator: Coordinator, compiled: Compiled, *, anyway: bool = False
+) -> c.PutDefinition | None:
+    """None: the state has it, with its marks. Below level 8 it has none: older replicas would drop them."""
+    state, marks = coordinator.state, compiled.control.marks
+    is_there = not anyway and coordinator._leader.has_definition(compiled.plan)
+    if is_there and (marks is None or state.level < 8 or state.definitions[compiled.plan].plan.marks):
+        return None
+    control = compiled.control_bytes
+    if marks is not None and state.level < 8:
+        control = encode(replace(compiled.control, marks=None))
+    return c.PutDefinition(compiled.plan, compiled.payload, control)
 
 
 def get_workflow(coordinator: Coordinator, workflow_id: str, version: int | None = None) -> WorkflowView:

@@ -15,7 +15,7 @@ from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.idempotency import plain_key
 from node.coordinator.leader.calls import Call, refusal_error
 from node.coordinator.leader.marking import check_marks, check_sealed, marks_of, with_sources
-from node.coordinator.leader.registry import check_needs
+from node.coordinator.leader.registry import check_needs, check_written, definition_to_put
 from node.coordinator.leader.sent_along import taken_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.request_keys import place_of
@@ -151,6 +151,8 @@ async def _submit_start(
         if compiled is None:
             compiled = await coordinator._definitions.compiled(request.workflow)
         workflow_id, version = taken_for(coordinator, request, compiled)
+        if compiled.written.places or compiled.written.wrong:
+            check_written(coordinator, request.tenant, workflow_id, compiled)
         if request.by is not None and request.by.asks:
             coordinator.rights.check_started_by(request.by, "", compiled)
     elif request.workflow_id is not None:
@@ -193,10 +195,9 @@ async def _submit_start(
         except KeyInvalid as error:
             raise RequestInvalid(str(error)) from None
     size = len(request.claim) + (len(inputs) if inputs is not None else 0)
-    first: c.PutDefinition | None = None
-    if put or not coordinator._leader.has_definition(compiled.plan):
-        first = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
-        size += len(compiled.payload) + len(compiled.control_bytes)
+    first = definition_to_put(coordinator, compiled, anyway=put)
+    if first is not None:
+        size += len(first.payload) + len(first.control)
     if size > coordinator.settings.value_bytes_max:
         raise RequestInvalid(f"the request holds {size} bytes (limit value_bytes_max)", status=400)
     if request.tags:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from node.coordinator.state.key_rows import KeyRow, execution_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Execution, Scope, State, scope_at
+from node.tenants import key_of
 from node.values.class_keys import SEED_BYTES, part_of
 from node.values.marked import ITEM_BYTES, ROW_BYTES, classes_text, joined, rows_around
 from node.values.marking import both
@@ -34,10 +35,34 @@ _HOST_CHARS_MAX: Final = 253
 
 def marks_of(state: State, tenant: str, workflow_id: str, plan: ControlPlan) -> Marks | None:
     """Those of the workflow itself, together with those that are kept beside it."""
-    own, kept = plan.marks, _kept(state, tenant, workflow_id)
-    if own is not None and not own.is_sure:
-        own = own if any((tenant, name) in state.classes for name in joined(*own.steps.values())) else None
-    return both(own, kept)
+    return both(
+        own_marks(state, tenant, workflow_id, plan.hash, plan.marks), _kept(state, tenant, workflow_id)
+    )
+
+
+def own_marks(
+    state: State, tenant: str, workflow_id: str, plan: bytes, written: Marks | None
+) -> Marks | None:
+    """What counts of those that are written in the plan with this hash; the rest is an editor's keys."""
+    if written is None or state.level < 8 or is_from_before(state, tenant, workflow_id, plan):
+        return None
+    if written.is_sure:
+        return written
+    steps = {
+        id: known
+        for id, classes in written.steps.items()
+        if (known := tuple([name for name in classes if state.classes.named(tenant, name) is not None]))
+    }
+    return replace(written, steps=steps) if steps else None
+
+
+def is_from_before(state: State, tenant: str, workflow_id: str, plan: bytes) -> bool:
+    """Is a plan with `class` or `subject` a version that was last registered below feature level 8?"""
+    workflow = state.workflows.get(key_of(tenant, workflow_id))
+    for version in reversed(workflow.versions) if workflow is not None else ():
+        if version.plan == plan:
+            return not version.has_marks
+    return False
 
 
 def _kept(state: State, tenant: str, workflow_id: str) -> Marks | None:
@@ -51,7 +76,8 @@ def give_row(t: Transition, x: Execution, key: NewKey, *, around: bytes = b"", f
     """An execution that begins gets its row. It has the subjects of the row `around` it, too, which it `feeds` if that
     is its parent's."""
     rows = t.state.key_rows
-    own, kept = t.state.definitions[x.plan].plan.marks, _kept(t.state, x.tenant, x.workflow_id)
+    own = own_marks(t.state, x.tenant, x.workflow_id, x.plan, t.state.definitions[x.plan].plan.marks)
+    kept = _kept(t.state, x.tenant, x.workflow_id)
     outer = rows.get(around) if around else None
     steps = kept.steps if kept is not None else {}
     brought = [*steps.values(), *(own.steps.values() if own is not None else ())]

@@ -286,6 +286,7 @@ class Version(Struct, array_like=True, frozen=True):
     description: str
     created_at: float
     signers: tuple[str, ...] = ()  # level 7
+    has_marks: bool = False  # level 8: its `class` and `subject` count; before, they were an editor's keys
 
 
 class Workflow(Struct, array_like=True):

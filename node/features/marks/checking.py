@@ -8,7 +8,7 @@ from difflib import get_close_matches
 from node.coordinator.state.data_classes import DataClasses
 from node.errors import Problem, RequestInvalid
 from node.features.marks.views import written_in
-from node.features.marks.ways import Followed
+from node.features.marks.ways import FROM_BEFORE, Followed
 from node.values.marked import joined
 from workflow.classes.written import EVERY_INPUT, workflow_classes_max
 from workflow.messages import Marks
@@ -45,6 +45,8 @@ def warnings_of(workflow: str, kept: Marks, followed: Followed | None) -> list[s
             f"no workflow {workflow} is registered: the marks count for files that are sent with this workflow_id"
         ]
     warnings = [f"a kept mark has no effect: {each.message}" for each in _unknown(kept, followed.plan)]
+    passed_over = followed.plan.definition.written.passed_over
+    warnings += [each.message for each in passed_over if each.message == FROM_BEFORE]
     if followed.way.classes and not (followed.subjects or followed.plan.definition.written.item_subjects):
         warnings.append(
             "there is no subject: values are masked, but cannot be found or erased by a person's name"

@@ -97,7 +97,7 @@ class GetWay(Question[Plain], frozen=True, tag=2):
         found = leader.get_workflow(self.workflow, self.version)
         ways = Ways(leader, self.tenant)
         kept = ways.kept(self.workflow)
-        followed = await ways.follow(await ways.plan(bytes.fromhex(found.hash)), kept)
+        followed = await ways.follow(await ways.plan(self.workflow, bytes.fromhex(found.hash)), kept)
         view = Viewing(leader.rights.sees() or (lambda _: True)).view(self.workflow, found.version, followed)
         return json.encode(replace(view, warnings=warnings_of(self.workflow, kept, followed)))
 

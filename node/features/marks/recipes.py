@@ -66,7 +66,7 @@ class Recipe(Struct, frozen=True, array_like=True):
 
 async def recipe_of(ways: Ways, workflow: str, name: bytes, given: Given) -> Recipe:
     """For the plan with this hash. `given`: by a parent. Raises NotFound, RequestInvalid."""
-    own, newest, kept = await ways.plan(name), await ways.newest(workflow), ways.kept(workflow)
+    own, newest, kept = await ways.plan(workflow, name), await ways.newest(workflow), ways.kept(workflow)
     written = await asyncio.to_thread(applied, own, newest or own, kept)
     plan = dataclasses.replace(own, definition=dataclasses.replace(own.definition, written=written))
     followed = await ways.follow(plan, Marks(inputs=dict(given)))

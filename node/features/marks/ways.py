@@ -4,15 +4,17 @@ walked off the loop."""
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
+from node.coordinator.run.marking import own_marks
 from node.coordinator.state.state import Version
 from node.tenants import key_of
 from node.values.marked import Classes, joined
 from workflow.classes.way import Spread, Way
-from workflow.classes.written import EVERY_INPUT
+from workflow.classes.written import EVERY_INPUT, built_in_of
+from workflow.definition import Problem, Written
 from workflow.messages import Marks
 from workflow.plan import Plan, StepPlan
 
@@ -21,6 +23,10 @@ if TYPE_CHECKING:
 
 followed_max: Final = 100
 """Sub-workflows that one question follows, each with the classes that it is given."""
+FROM_BEFORE: Final = (
+    "this version was registered below feature level 8, so its `class` and `subject` mark nothing: "
+    "register it again"
+)
 
 Given = Mapping[str, Classes]
 """The classes of inputs, as in `Marks.inputs`."""
@@ -75,18 +81,19 @@ class Ways:
         found = self._leader.state.workflows.get(key_of(self._tenant, workflow))
         return [] if found is None else found.versions
 
-    async def plan(self, name: bytes) -> Plan:
-        """By its hash. Raises NotFound, RequestInvalid."""
+    async def plan(self, workflow: str, name: bytes) -> Plan:
+        """By its hash, with those of its marks that count for this workflow. Raises NotFound, RequestInvalid."""
         if name not in self._plans:
             compiled = await self._leader._definitions.compiled(await self._leader.fetch_plan(name), name)
             assert compiled.whole is not None, "the language's compiler gives it"
-            self._plans[name] = await asyncio.to_thread(compiled.whole)
-        return self._plans[name]
+            self._plans[name] = await asyncio.to_thread(_with_marks, compiled.whole)
+        plan = self._plans[name]
+        return _counting(plan, own_marks(self._leader.state, self._tenant, workflow, name, plan.marks))
 
     async def newest(self, workflow: str) -> Plan | None:
         """None: it is not registered."""
         versions = self.versions(workflow)
-        return await self.plan(versions[-1].plan) if versions else None
+        return await self.plan(workflow, versions[-1].plan) if versions else None
 
     async def follow(self, plan: Plan, *more: Marks) -> Followed:
         """With the plan's own marks and these. What a sub-workflow gives back counts as brought in by its step."""
@@ -118,10 +125,27 @@ class Ways:
         key = (workflow, version.version, *sorted(given.items()))
         if key not in self._children and len(self._children) < followed_max:
             self._children[key] = None
-            plan = await self.plan(version.plan)
+            plan = await self.plan(workflow, version.plan)
             followed = await self.follow(plan, self.kept(workflow), Marks(inputs=dict(given)))
             self._children[key] = Child(workflow, version.version, followed)
         return self._children.get(key)
+
+
+def _with_marks(whole: Callable[[], Plan]) -> Plan:
+    plan = whole()
+    _ = plan.marks  # worked out here, off the loop
+    return plan
+
+
+def _counting(plan: Plan, marks: Marks | None) -> Plan:
+    """Without the keys that are an editor's. Runners let go at `none` anyway."""
+    written = plan.definition.written
+    if marks == plan.marks:
+        return plan
+    steps = {id: () for id, classes in written.steps.items() if not classes} | (marks or Marks()).steps
+    is_meant = marks is None and (written.is_sure or built_in_of(written.steps))
+    said = (Problem(written.places[0], FROM_BEFORE),) if is_meant else ()
+    return replace(plan, definition=replace(plan.definition, written=Written(steps=steps, passed_over=said)))
 
 
 def _not_letting_go(plan: Plan, marked: set[str]) -> Plan:

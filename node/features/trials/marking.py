@@ -24,6 +24,8 @@ async def marks_of_trial(
 ) -> Marks | None:
     """By which its inputs are sealed; None: nothing is marked."""
     marks, tenant = trial.marks, call.caller.tenant
+    if marks is not None and not (marks.subjects or marks.inputs) and call.node.level() < 8:
+        marks = None  # until then a `class` at a step is an editor's key
     if call.node.opening.may_have_marks(tenant, or_unheard=True):
         with suppress(RequestInvalid):  # the start says it, with the places of the drawing
             marks = both(

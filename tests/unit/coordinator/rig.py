@@ -187,7 +187,7 @@ async def running(
     log = log or MemoryLog()
     coordinator = Coordinator(
         directory,
-        compile_payload=Plans(*plans.items()),
+        compile_payload=more.pop("compile_payload", None) or Plans(*plans.items()),
         settings=settings,
         rng=random.Random(seed),
         schema=schema(),

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from jsonschema import Draft202012Validator
 
+from node.coordinator.checking import check_payload
 from node.coordinator.compiler import needs_of
 from workflow.classes.changes import changes_of_marks
 from workflow.classes.reads import NOTHING, Reads, flows_of
@@ -89,7 +90,7 @@ def test_items_that_have_a_class_do_not_become_personal() -> None:
         ({"inputs": {"a": {"class": "x" * 33}}}, "inputs.a.class: must be the name"),
         ({"inputs": {"a": {"class": ["none", "health"]}}}, "stands alone"),
         ({"inputs": {"a": {"class": list("abcdefgh")}}}, "9 classes"),
-        ({"nodes": [computes("a", "1", "Health")], "subject": None, "inputs": {}}, "must be the name"),
+        ({"nodes": [computes("a", "1", "Health")]}, "must be the name"),
         ({"nodes": [computes("a", "1") | {"subject": "item"}]}, "at a for_each"),
         ({"nodes": [step("a", "fail", **{"class": "health"})]}, "beside the step's id"),
         ({"nodes": [step("a", "for_each", subject="inputs.a")]}, "sees item and index only"),
@@ -106,13 +107,27 @@ def test_marks_at_their_limits_load() -> None:
     assert len(way_of(plan, None).classes) == 8
 
 
-@pytest.mark.parametrize("given", ["Weekly report", "Billing", "For {{ inputs.name }}", "", 7, {"a": 1}])
+@pytest.mark.parametrize(
+    "given", ["Weekly report", "Payment", "See item.txt", "For {{ inputs.name }}", "", 7, {"a": 1}]
+)
 def test_an_editors_keys_of_these_names_change_nothing(given: Any) -> None:
     payload = workflow(computes("a", "1", given) | {"subject": given}, subject=given)
     plan = compile_plan(load(payload))
     assert plan.hash == hashlib.sha256(json.dumps(payload, separators=(",", ":")).encode()).digest()
     assert (plan.marks, needs_of(plan.definition, plan.control())) == (None, ())
     assert [found.path for found in findings(plan)] == ["subject", "nodes[0].class", "nodes[0].subject"]
+
+
+@pytest.mark.parametrize("subject", ["inputs.email", "lower(inputs.email"])
+def test_a_wrong_mark_that_an_earlier_release_has_stored_loads_and_is_not_valid(subject: str) -> None:
+    payload = workflow(computes("a", "1", "Health"), subject=subject)
+    assert load(payload).written.wrong
+    report = check_payload(json.dumps(payload))
+    assert (report.valid, report.problems[-1].path) == (False, "nodes[0].class")
+
+
+def test_validate_says_that_a_class_of_a_step_alone_may_be_an_editors() -> None:
+    assert "did you mean 'personal'" in warned(computes("a", "1", "persnal"))["nodes[0].class"]
 
 
 def test_level_1_passes_marks_over_and_says_where_they_go() -> None:

@@ -19,16 +19,22 @@ SIGNED_BY: Final = " signed by "
 
 
 class PutDefinition(Own, frozen=True, tag=9):
-    """A canonical definition and its compiled plan (an encoded ControlPlan: replicas do not compile)."""
+    """A canonical definition and its compiled plan (an encoded ControlPlan: replicas do not compile). A plan
+    that was stored below level 8 gets the marks of this one."""
 
     plan: bytes
     payload: bytes
     control: bytes
 
     def apply(self, t: Transition) -> Answer:
-        if self.plan not in t.state.definitions:
+        known = t.state.definitions.get(self.plan)
+        if known is None:
             plan = decode_control(self.control)
             t.state.definitions[self.plan] = Definition(self.payload, plan, Program(plan))
+        elif t.state.level >= 8 and not known.plan.marks and (marks := decode_control(self.control).marks):
+            known.plan = replace(known.plan, marks=marks)
+            known.program = Program(known.plan)
+            t.state.definitions[self.plan] = known
         return None
 
 
@@ -83,16 +89,20 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
             workflow = Workflow([])
         if why := self.why_late(workflow):
             return Refused("conflict", why)
+        has_marks = state.level >= 8 and definition.plan.marks is not None
         for place, version in enumerate(workflow.versions):
             if version.plan != self.plan:
                 continue
+            if has_marks and not version.has_marks:
+                version = workflow.versions[place] = replace(version, has_marks=True)
+                state.workflows[self.workflow_id] = workflow
             if more := [name for name in self.signers if name not in version.signers]:
                 signers = (*version.signers, *more)[: state.limits.signers.per_version_max]
                 workflow.versions[place] = replace(version, signers=signers)
                 state.workflows[self.workflow_id] = workflow
             return workflow.versions[place]
         number = workflow.versions[-1].version + 1 if workflow.versions else 1
-        version = Version(number, self.plan, self.name, self.description, t.now, self.signers)
+        version = Version(number, self.plan, self.name, self.description, t.now, self.signers, has_marks)
         workflow.versions.append(version)
         state.workflows[self.workflow_id] = workflow
         definition.references += 1

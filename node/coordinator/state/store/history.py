@@ -68,6 +68,11 @@ SEARCHED_ROWS_MAX: Final = 20_000
 _TAGGED: Final = "tags CROSS JOIN executions ON executions.number = tags.number"
 """In the order of the tag's own index (CROSS JOIN keeps SQLite to it): what is not on the page is not looked at."""
 _OF_DEFAULT: Final = f"(instr(workflow_id, '/') = 0 OR workflow_id LIKE '{DEFAULT_TENANT}/%')"
+_PUT_PLAN: Final = """
+INSERT INTO plans VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO UPDATE SET last_used = max(last_used, excluded.last_used),
+    control = CASE WHEN length(excluded.control) > length(control) THEN excluded.control ELSE control END
+"""
+"""A plan from below feature level 8 may have got its marks since."""
 
 
 class Wanted(NamedTuple):
@@ -211,7 +216,7 @@ class HistoryStore:
             tags = [(tag, row.number) for row in job.finished for tag in tags_of(row.tags, row.workflow_id)]
             connection.executemany("INSERT OR IGNORE INTO tags VALUES (?, ?)", tags)
             connection.executemany(
-                "INSERT INTO plans VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO UPDATE SET last_used = excluded.last_used",
+                _PUT_PLAN,
                 [(plan, control, payload, job.now) for plan, (control, payload) in job.plans.items()],
             )
             records.write(connection, job.recorded)
@@ -293,8 +298,7 @@ class HistoryStore:
             ]
             connection.executemany("INSERT OR IGNORE INTO tags VALUES (?, ?)", tags)
             connection.executemany(
-                "INSERT INTO plans VALUES (?, ?, ?, ?) ON CONFLICT (hash) "
-                "DO UPDATE SET last_used = max(last_used, excluded.last_used)",
+                _PUT_PLAN,
                 [(plan.hash, plan.control, plan.payload, now) for plan in page.plans],
             )
             # A record may come pages before its execution: which of them are spared is left to retention.

@@ -249,10 +249,10 @@ class Stores:
         )
         self._accepted_at_flush = state.accepted
         for finished in ended:
-            plan = finished.execution.plan
-            if state.now - self._plans_known.get(plan, float("-inf")) > PLAN_REFRESH_S:
-                self._plans_known[plan] = state.now
-                definition = finished.definition
+            plan, definition = finished.execution.plan, finished.definition
+            name = plan if definition.plan.marks is None else plan + b" marked"  # it may get its marks later
+            if state.now - self._plans_known.get(name, float("-inf")) > PLAN_REFRESH_S:
+                self._plans_known[name] = state.now
                 self._job.plans[plan] = (encode(definition.plan), definition.payload)
         if len(self._plans_known) > 10 * self._settings.compiled_max:
             self._plans_known.clear()  # they are written once more than needed

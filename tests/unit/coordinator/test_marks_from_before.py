@@ -1,0 +1,112 @@
+"""Files with `class` and `subject` below feature level 8, and what has been stored of them when the level rises."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from msgspec.structs import astuple
+
+from node.coordinator.compiler import language_compiler
+from node.coordinator.operations import Terminate
+from node.coordinator.run import commands as c
+from node.coordinator.run.marking import marks_of
+from node.coordinator.state.state import decode_control
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, RequestInvalid
+from node.features.marks.checking import warnings_of
+from node.features.marks.ways import FROM_BEFORE, Ways
+from tests.marked import flow, step
+from tests.unit.coordinator.rig import Rig, raise_level, running
+from workflow.messages import Marks
+
+
+class WithMasterKey:
+    async def class_key(self, tenant: str) -> bytes:
+        return bytes(32)
+
+
+def file(*classes: str, **more: Any) -> bytes:
+    steps = [step(f"s{at}", "expression", {"class": name}, expression="1") for at, name in enumerate(classes)]
+    return json.dumps(flow(*steps, **more)).encode()
+
+
+def cluster(tmp_path, level: int):
+    return running(tmp_path, {}, level=level, compile_payload=language_compiler(), behave=lambda task: None)
+
+
+async def start(rig: Rig, **named: Any) -> None:
+    (view,) = await rig.engine.start([rig.request(**{"workflow": None} | named)])
+    if isinstance(view, Exception):
+        raise view
+
+
+def stored_marks(rig: Rig, id: str) -> Marks | None:
+    """As signals and parents find them."""
+    state = rig.engine.state
+    return marks_of(state, "default", id, state.definitions[state.workflows[id].versions[-1].plan].plan)
+
+
+async def register_as_before(rig: Rig, id: str, raw: bytes) -> None:
+    """As a leader does that knows no marks."""
+    compiled = language_compiler()(raw)
+    control = encode(astuple(compiled.control)[:-1])
+    put = c.PutDefinition(compiled.plan, compiled.payload, control)
+    await rig.engine.propose(c.RegisterWorkflow(id, compiled.plan, "", ""), first=put)
+
+
+@pytest.mark.parametrize("name", ["wide", "payment", "Payment", "none"])
+async def test_below_level_8_a_class_at_a_step_is_an_editors_key_and_no_replica_gets_it(tmp_path, name):
+    async with cluster(tmp_path, 7) as rig:
+        await start(rig, workflow=file(name, name))
+        await rig.engine.register_workflow(workflow_id="w", payload=file(name))
+        await start(rig, workflow_id="w")
+        assert [each.plan.marks for each in rig.engine.state.definitions.values()] == [None, None]
+
+
+@pytest.mark.parametrize("more", [{"subject": "inputs.a"}, {"inputs": {"a": {"class": "health"}}}])
+async def test_below_level_8_what_surely_marks_is_refused(tmp_path, more):
+    async with cluster(tmp_path, 7) as rig:
+        with pytest.raises(Conflict, match="feature level 8"):
+            await start(rig, workflow=file("health", **more))
+        with pytest.raises(Conflict, match="feature level 8"):
+            await rig.engine.register_workflow(workflow_id="w", payload=file("health", **more))
+
+
+@pytest.mark.parametrize("name", ["health", "wide box"])
+async def test_a_version_from_before_runs_as_it_did_without_a_master_key(tmp_path, name):
+    raw = file(name, subject="inputs.a", workflow_id="w")
+    async with cluster(tmp_path, 7) as rig:
+        await register_as_before(rig, "w", raw)
+        await rig.engine.register_workflow(workflow_id="w", payload=raw)
+        for level in (7, 8):
+            await raise_level(rig.engine, level)
+            await start(rig, workflow_id="w")
+            await start(rig, workflow=raw)
+            assert stored_marks(rig, "w") is None
+        ways = Ways(rig.engine, "default")
+        followed = await ways.follow(await ways.newest("w"))
+        assert (followed.way.classes, warnings_of("w", Marks(), followed)) == ((), [FROM_BEFORE])
+        with pytest.raises(RequestInvalid, match="master key" if name == "health" else "name of a class"):
+            await rig.engine.register_workflow(workflow_id="w", payload=raw)
+
+
+async def test_its_marks_count_once_it_is_registered_again_and_for_no_other_workflow(tmp_path):
+    raw = file("health", "wide")
+    async with cluster(tmp_path, 7) as rig:
+        for id in ("w", "other"):
+            await register_as_before(rig, id, raw)
+        await start(rig, workflow_id="w")
+        await rig.engine.operate(f"{1:026x}", Terminate())
+        await rig.engine.flush()
+        await raise_level(rig.engine, 8)
+        rig.engine.signalling.sealing = WithMasterKey()
+        again = await rig.engine.register_workflow(workflow_id="w", payload=raw)
+        assert (again.version, stored_marks(rig, "w").steps) == (1, {"s0": ("health",)})
+        assert stored_marks(rig, "other") is None
+        await start(rig, workflow_id="other")
+        await rig.engine.operate(f"{2:026x}", Terminate())
+        await rig.engine.flush()
+        _, control = await rig.engine.stores.read_history(lambda history: history.record(f"{2:026x}"))
+        assert decode_control(control).marks is not None, "a retry takes its plan from the history"
