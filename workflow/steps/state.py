@@ -39,7 +39,7 @@ def _set_variable(state: RunState, settings: Settings, name: str, value: Value) 
     limit = settings.max_variables
     if name not in state.variables and 0 < limit <= len(state.variables):
         raise StepFailed(f"maximum variables exceeded: {len(state.variables)} (limit: {limit})")
-    state.variables[name] = value
+    state.variables = {**state.variables, name: value}  # a result, or this value, may hold the ones before
 
 
 def _size_problem(value: Value, settings: Settings) -> str | None:
@@ -202,6 +202,7 @@ def run_context_constant(step: Step, inputs: Sequence[Value], state: RunState, s
 def _define_context(step: Step, state: RunState, services: Services, *, constant: bool) -> Value:
     assert step.data is not None
     short, plural = ("const", "constants") if constant else ("variable", "variables")
+    state.context = dict(state.context)  # a result, or a value that is set here, may hold the one before
     if step.data["context_values"]:
         defined: dict[str, Value] = {}
         for entry in step.data["context_values"]:
