@@ -125,8 +125,8 @@ class Leader:
         self._clear()
         self.proposing.open(journal)
         self.scheduler.paused_queues = state.paused_queues
-        if state.limits != self._settings.limits:
-            self.proposing.submit(c.Configure(self._settings.limits))
+        if state.limits != (limits := self._settings.limits.at_level(state.level)):
+            self.proposing.submit(c.Configure(limits))
         ready, timers = outstanding(state)
         running = {key for _, key, _ in self.scheduler.all_running()}
         takeover = self._takeover = self.begin_takeover()

@@ -159,7 +159,12 @@ async def raise_level(coordinator: Coordinator) -> bool:
     target = min(outlook(state.membership.members.values()).reachable, coordinator.settings.feature_level)
     if target <= state.level:
         return False
+    before = state.level
     await coordinator.propose(c.RaiseLevel(target))
+    if (limits := coordinator.settings.limits.at_level(target)) != coordinator.settings.limits.at_level(
+        before
+    ):
+        await coordinator.propose(c.Configure(limits))
     return True
 
 
@@ -187,6 +192,8 @@ async def put_sealed(
     coordinator: Coordinator, tenant: str, kind: RowKind, name: str, value: bytes, *, instead_of: bytes | None
 ) -> None:
     """Keep a data key or a secret, see Vault.put. Raises Conflict, Overloaded."""
+    if kind == "classes":
+        coordinator.check_level(8)
     command = c.PutSealed(tenant, kind, name, value, instead_of)
     await coordinator.propose(command, size=len(value) + len(instead_of or b"") + len(name))
 

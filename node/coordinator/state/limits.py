@@ -6,6 +6,7 @@ Field order is the format on disk: new fields go to the end, with defaults.
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from node.coordinator.state.access import AccessLimits
 from node.coordinator.state.deadletters import DeadLetterLimits
@@ -110,3 +111,7 @@ class Limits(Struct, array_like=True, frozen=True, kw_only=True):
     drafts: DraftLimits = DraftLimits()
     signers: SignerLimits = SignerLimits()
     data: DataLimits = DataLimits()
+
+    def at_level(self, level: int) -> Limits:
+        """As all members can keep them: one that does not know a field would drop it."""
+        return self if level >= 8 else replace(self, data=DataLimits())

@@ -10,6 +10,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Refused
 from node.coordinator.state.levels import LEVEL, CommandUnknown, LevelUnknown, check_spoken, outlook
+from node.coordinator.state.limits import DataLimits, Limits
 from node.coordinator.state.members import Member
 from node.coordinator.state.state import State
 from node.coordinator.state.store.live import LiveStore
@@ -18,7 +19,7 @@ from node.features import schema
 from raft.effects import Role
 from tests.cluster_rig import Rig
 from tests.unit.coordinator.plans import Machine, chain, failed, retrying
-from tests.unit.coordinator.rig import MemoryLog, running, settle
+from tests.unit.coordinator.rig import MemoryLog, raise_level, running, settle
 from tests.unit.coordinator.test_members import HASH, member, token
 
 
@@ -206,6 +207,21 @@ async def test_how_long_to_wait_is_in_the_log_once_all_members_can_read_it(tmp_p
             if isinstance(command, c.Completed)
         ]
     assert written[:1] == [written_s]
+
+
+async def test_limits_of_data_are_replicated_once_all_members_know_them(tmp_path):
+    limits = Limits(write_window=3, data=DataLimits(holds_max=1))
+    async with running(tmp_path, {}, settings=Settings(limits=limits), level=7) as rig:
+        await settle()
+        assert rig.engine.state.limits == Limits(write_window=3)
+        await raise_level(rig.engine, 8)
+        assert rig.engine.state.limits == limits
+
+
+async def test_a_key_of_classes_waits_until_all_members_can_read_its_row(tmp_path):
+    async with running(tmp_path, {}, level=7) as rig:
+        with pytest.raises(Conflict, match="feature level 8"):
+            await rig.engine.put_sealed("default", "classes", "key", b"sealed", instead_of=b"")
 
 
 class PutLater(c.Command, frozen=True, tag=9999):
