@@ -211,9 +211,10 @@ async def replace_record(leader: Coordinator, tenant: str, before: bytes, comman
     with acting_as(None), leader._operating.holding_record(new.id):
         await leader.read_barrier()
         x, plan = await leader.live_or_ended(new.id)
-        if replace(x, payloads=new.payloads) == new:
-            return  # an earlier leader has taken it
+        is_last = sha256(encode_execution(x)).digest() == before
+        if not is_last and replace(x, payloads=new.payloads) == new:
+            return  # an earlier leader has taken it; with the last record only its rows change
         is_same = (x.number, x.plan, x.status, x.tenant) == (new.number, new.plan, new.status, new.tenant)
-        if not is_same or x.tenant != tenant or sha256(encode_execution(x)).digest() != before:
+        if not is_same or x.tenant != tenant or not is_last:
             raise Conflict(f"execution {x.id} has changed meanwhile")
         await leader._operating._propose(command, x, plan, len(encode(command)))

@@ -160,6 +160,16 @@ def test_more_marks_are_added_and_what_is_live_is_left_for_later(served: NodePro
     )
 
 
+def test_a_subject_is_added_where_all_values_are_sealed_already(served: NodeProcess) -> None:
+    register(served, "late", ECHO)
+    with served.client() as client:
+        client.marks.put("late", inputs={"who": "personal"})
+        run(served, "late", who="ann@late.example")
+        client.marks.put("late", subjects=["inputs.who"])
+        assert [client.marks.reseal("late").sealed for _ in range(2)] == [1, 0]
+        assert client.erasure.preview("ann@late.example").found.executions == 1
+
+
 def test_a_big_value_stays_while_another_execution_has_it(served: NodeProcess) -> None:
     big = "plugh41178" * 10_000
     for name in ("one", "other"):
