@@ -153,7 +153,7 @@ def take_marked(t: Transition, x: Execution, scope: Scope, marked: Marked) -> st
 
 def note_lost(t: Transition, x: Execution, program: Program, segment: int) -> None:
     """Nobody will tell where this attempt has sent its values: where its step says, then."""
-    marks = program.plan.marks
+    marks = marks_of(t.state, x.tenant, x.workflow_id, program.plan) if x.key_rows else None
     host = marks.hosts.get(program.last_steps[segment]) if marks is not None else None
     if host and x.key_rows and (row := t.state.key_rows.get(x.key_rows[0])) is not None:
         t.state.key_rows.put(x.key_rows[0], replace(row, hosts=_with_hosts(row.hosts, [host])))

@@ -16,10 +16,12 @@ from node.coordinator.state.state import decode_control
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, RequestInvalid
 from node.features.marks.checking import warnings_of
+from node.features.marks.state import PutMarks
 from node.features.marks.ways import FROM_BEFORE, Ways
+from node.worker.messages import Lost
 from tests.marked import flow, step
-from tests.unit.coordinator.rig import Rig, raise_level, running
-from workflow.messages import Marks
+from tests.unit.coordinator.rig import Rig, raise_level, running, settle
+from workflow.messages import Marks, NewKey
 
 
 class WithMasterKey:
@@ -90,6 +92,21 @@ async def test_a_version_from_before_runs_as_it_did_without_a_master_key(tmp_pat
         assert (followed.way.classes, warnings_of("w", Marks(), followed)) == ((), [FROM_BEFORE])
         with pytest.raises(RequestInvalid, match="master key" if name == "health" else "name of a class"):
             await rig.engine.register_workflow(workflow_id="w", payload=raw)
+
+
+async def test_the_host_of_a_lost_attempt_is_noted_by_kept_marks(tmp_path):
+    raw = json.dumps(flow(step("pay", "http", method="POST", url="https://bank.example/{{ inputs.a }}")))
+    marks = Marks(inputs={"a": ("payment",)}, hosts={"pay": "bank.example"})
+    async with cluster(tmp_path, 8) as rig:
+        rig.engine.signalling.sealing = WithMasterKey()
+        await rig.engine.register_workflow(workflow_id="w", payload=raw.encode())
+        await rig.engine.propose(PutMarks("default", "w", marks))
+        row = NewKey((1).to_bytes(13, "big"), bytes(16))
+        await start(rig, workflow_id="w", marks=marks, row=row)
+        await settle()
+        rig.workers.finish(rig.workers.seen[0], Lost("runner_died", "gone", True, True))
+        await settle()
+        assert rig.engine.state.key_rows.get(row.id).hosts == ("bank.example",)
 
 
 async def test_its_marks_count_once_it_is_registered_again_and_for_no_other_workflow(tmp_path):
