@@ -45,6 +45,7 @@ def warnings_of(workflow: str, kept: Marks, followed: Followed | None) -> list[s
             f"no workflow {workflow} is registered: the marks count for files that are sent with this workflow_id"
         ]
     warnings = [f"a kept mark has no effect: {each.message}" for each in _unknown(kept, followed.plan)]
+    warnings += _misspelt(kept, followed)
     passed_over = followed.plan.definition.written.passed_over
     warnings += [each.message for each in passed_over if each.message == FROM_BEFORE]
     if followed.way.classes and not (followed.subjects or followed.plan.definition.written.item_subjects):
@@ -62,6 +63,20 @@ def _unknown(marks: Marks, plan: Plan) -> list[Problem]:
             _lacks("input", name, inputs) for name in marks.inputs if name not in (*inputs, EVERY_INPUT)
         ]
     return problems
+
+
+def _misspelt(marks: Marks, followed: Followed) -> list[str]:
+    """Where no inputs are declared any name may be one, also one that no step reads."""
+    if followed.plan.definition.inputs:
+        return []
+    read = {name for flow in followed.spread.flows for name in flow.reads.inputs or ()}
+    unmarked = sorted(name for name in read - marks.inputs.keys() if name.isidentifier())[:200]
+    return [
+        f"no step reads the input {name!r}; did you mean {near!r}?"
+        for name in marks.inputs
+        if name not in read
+        for near in get_close_matches(name, unmarked, n=1, cutoff=0.75)
+    ]
 
 
 def _lacks(what: str, name: str, known: Collection[str]) -> Problem:

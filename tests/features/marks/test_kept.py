@@ -33,6 +33,30 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         yield running
 
 
+def test_a_misspelt_input_is_pointed_out_where_none_are_declared(served: NodeProcess) -> None:
+    nodes = [{"id": "a", "type": "expression", "data": {"expression": "context.iban + context.email"}}]
+    served.request("POST", "/v1/workflows", {"id": "original", "workflow": {"nodes": nodes, "edges": []}})
+    with served.client() as client:
+        marks = client.marks.put(
+            "original", subjects=["context.customer"], inputs={"ibn": "payment", "email": "personal"}
+        )
+    assert list(marks.warnings) == ["no step reads the input 'ibn'; did you mean 'iban'?"]
+
+
+def test_an_editors_class_is_no_mark_beside_kept_ones(served: NodeProcess) -> None:
+    steps = (
+        step("go", "wait_signal", "wide", name="go"),
+        step("a", "expression", "wide", expression="input.payload"),
+    )
+    register(served, "drawn", *steps, edges="go>a")
+    with served.client() as client:
+        client.marks.put("drawn", subjects=["inputs.who"])
+        id = client.start(workflow_id="drawn", inputs={"who": "ann"}).id
+        client.signal(id, "go", 5)
+        assert list(client.marks.way("drawn").classes) == ["personal"]
+    assert person(served, "operator")("GET", f"/v1/executions/{id}?wait_s=20")["final_output"] == 5
+
+
 def test_the_way_has_kept_marks_and_follows_sub_workflows(served: NodeProcess) -> None:
     marked = run_cli(
         "data", "mark", "refund", "--subject", "inputs.email", "--class", "iban=payment", node=served
