@@ -25,7 +25,7 @@ from node.api.replies import AnyReply
 from node.api.server import Call
 from node.api.short_ids import whole_id
 from node.beat import until_beat
-from node.caller import Caller, acting_as
+from node.caller import DRY_RUN, Caller, acting_as
 from node.cluster.background import Around, Part
 from node.cluster.questions import Ask
 from node.coordinator.coordinator import Coordinator
@@ -97,7 +97,7 @@ class Decisions(Part):
         if is_sent_again:
             node = str(call.node.facts().get("node_id", ""))
             headers = (("Node", node),) if route.is_of_node else ()
-            shown = kept._replace(body=b"" if route.has_secret_body else kept.body, headers=headers)
+            shown = kept._replace(body=await _shown_body(call, kept.body), headers=headers)
         said = sha256(repr(shown._replace(body=b"")).encode("utf-8", "replace") + shown.body).hexdigest()
         body, said, sealed, keys = await closed(call, shown, said)
         view = await self._ask(
@@ -278,6 +278,16 @@ async def _forget_keys(leader: Coordinator) -> None:
     over = [key for key, request in leader.state.requests.items() if request.sealed and request.is_over(now)]
     if over:
         await leader.propose(ForgetCallKeys(over[:_FORGOTTEN_AT_ONCE]))
+
+
+async def _shown_body(call: Call, body: bytes) -> bytes:
+    """Of a call that is sent again. Raises what refuses it whoever agrees."""
+    route = call.route
+    if route.stands_for is None:
+        return b"" if route.has_secret_body else body
+    caller = replace(call.caller, asks=route.asks, agreed=(DRY_RUN,))
+    with acting_as(caller):
+        return await route.stands_for(Call(call.request, route, call.parameters, call.server, caller), body)
 
 
 def _key_in(call: Call, body: bytes) -> str:

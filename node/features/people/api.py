@@ -16,8 +16,8 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from node.api.bodies import ShortText
-from node.api.problems import invalid_value, problem_object
+from node.api.bodies import ShortText, reader_of
+from node.api.problems import ApiError, invalid_value, problem_object
 from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, StreamReply, as_json
 from node.api.router import Route
@@ -121,7 +121,7 @@ async def find(call: Call) -> AnyReply:
         totals = Totals()
         async for traces in reading.traces(digest, page):
             totals.add(traces)
-        answer["totals"] = totals.as_object()
+        answer = {"totals": totals.as_object(), "fingerprint": _fingerprint(digest)}
     items = [trace_object(each) for each in page.items if not each.is_hidden]
     return Reply(as_json(answer | {"items": items, "cursor": page.after and page.after.hex()}))
 
@@ -165,6 +165,16 @@ async def check(call: Call) -> AnyReply:
         return Reply(as_json(await unmarked.check(await _reading(call), fields.workflow_id, fields.sample)))
 
 
+async def _asked_for(call: Call, body: bytes) -> bytes:
+    """What others agree to: an export for this person, of this extent, for this reason."""
+    fields, reading = reader_of(ExportPersonBody).decode(body), await _reading(call)
+    await _prepared(call, reading, fields)
+    said = asdict(fields) | {"why": call.caller.reason or None}
+    if fields.subject is not None:
+        said["subject"] = _fingerprint(reading.digest(fields.subject))
+    return as_json({name: each for name, each in said.items() if each is not None})
+
+
 @Route(
     "POST /v1/data/export",
     "exportPerson",
@@ -175,6 +185,7 @@ async def check(call: Call) -> AnyReply:
     content="application/zip",
     is_secret=True,
     has_secret_body=True,
+    stands_for=_asked_for,
     is_told=True,
 )
 async def export(call: Call) -> AnyReply:
@@ -183,24 +194,8 @@ async def export(call: Call) -> AnyReply:
     One that cannot be finished breaks off, and has no directory.
     """
     fields, reading = await call.read(ExportPersonBody), await _reading(call)
-    head: dict[str, Any] = {"made_at": time_text(time.time())}
-    write: Callable[[Document], Parts]
-    if fields.subject is not None and fields.login is None:
-        person = PersonExport(
-            reading, Wanted(reading.digest(fields.subject), fields.shared, fields.workflow_id)
-        )
-        await person.check()
-        head |= {"subject": fields.subject, "workflow_id": fields.workflow_id}
-        write = person.parts
-    elif fields.login is not None and fields == ExportPersonBody(login=fields.login):
-        await call.check(Permission.AUDIT, TENANT)
-        is_everywhere = call.caller.everywhere and permits(call.caller, Permission.AUDIT)
-        question = GetRecords(fields.login, None if is_everywhere else call.caller.tenant)
-        head["login"] = fields.login
-        write = partial(login_parts, reading, question, await call.ask(question))
-    else:
-        raise invalid_value("subject", "give a subject, or a login and nothing else")
-    parts = _stream(call, head, write)
+    head, write = await _prepared(call, reading, fields)
+    parts = _stream(call, {"made_at": time_text(time.time())} | head, write)
     await anext(parts)
     headers = b'Content-Disposition: attachment; filename="export.zip"\r\n'
     reply = StreamReply(parts, content_type="application/zip", headers=headers)
@@ -210,6 +205,31 @@ async def export(call: Call) -> AnyReply:
         stall_s = call.node.settings.stall_timeout_s
         reply.bound(lambda: asyncio.sleep(0, result=True), every_s=stall_s, stall_timeout_s=stall_s)
     return reply
+
+
+async def _prepared(
+    call: Call, reading: Reading, fields: ExportPersonBody
+) -> tuple[dict[str, Any], Callable[[Document], Parts]]:
+    """Whose export it is, and what writes it. Raises what refuses it."""
+    if fields.subject is not None and fields.login is None:
+        wanted = Wanted(reading.digest(fields.subject), fields.shared, fields.workflow_id)
+        if finder_of(fields.subject)(call.caller.reason):
+            text = "the reason is kept for good, so it must not name the person; give a date or a case number"
+            raise ApiError("invalid_value", text)
+        person = PersonExport(reading, wanted)
+        await person.check()
+        return {"subject": fields.subject, "workflow_id": fields.workflow_id}, person.parts
+    if fields.login is None or fields != ExportPersonBody(login=fields.login):
+        raise invalid_value("subject", "give a subject, or a login and nothing else")
+    await call.check(Permission.AUDIT, TENANT)
+    is_everywhere = call.caller.everywhere and permits(call.caller, Permission.AUDIT)
+    question = GetRecords(fields.login, None if is_everywhere else call.caller.tenant)
+    return {"login": fields.login}, partial(login_parts, reading, question, await call.ask(question))
+
+
+def _fingerprint(digest: bytes) -> str:
+    """The one that an erasure of the same person shows."""
+    return f"fingerprint:{digest.hex()}"
 
 
 async def _stream(

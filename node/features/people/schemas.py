@@ -78,8 +78,13 @@ SCHEMAS: Final[dict[str, Json]] = {
     "PersonTotals": _TOTALS,
     "PersonItem": object_of(_TRACE),
     "PersonFound": object_of(
-        {"totals": ref("PersonTotals"), "items": _list(ref("PersonItem")), "cursor": TEXT_OR_NULL},
-        optional=("totals",),
+        {
+            "totals": ref("PersonTotals"),
+            "fingerprint": _told(TEXT, "What those who agree to an export or erasure see in place of the name."),
+            "items": _list(ref("PersonItem")),
+            "cursor": TEXT_OR_NULL,
+        },
+        optional=("totals", "fingerprint"),
     ),
     "PersonSearched": object_of({"places": _list(object_of(_FOUND)), **_LOOKED, "cursor": TEXT_OR_NULL}),
     "DataChecked": object_of(
