@@ -134,8 +134,8 @@ def export_command(
         note(
             f"left out, since about other people too: {_some(counts['left_out'], 'value')}; --shared hands them out"
         )
-    elif shared and totals["shared"]:
-        note("it has data of other people: take that out before you pass it on")
+    elif shared:
+        note("it may have data of other people: take that out before you pass it on")
     _note_hidden(totals)
 
 
@@ -220,7 +220,7 @@ def _print_totals(totals: Answer, *, is_all: bool) -> None:
         if parts:
             _say(f"{name}: {', '.join(parts)}")
     _note_hidden(totals)
-    if not (totals["executions"] or totals["kept_values"] or is_all):
+    if not (totals["executions"] or totals["kept_values"] or totals["calls"] or is_all):
         note("--search also goes through the values that are not marked")
 
 
@@ -259,6 +259,7 @@ def _amounts(totals: Answer) -> str:
         totals["executions"]
         and f"{_some(totals['executions'], 'execution')} of {_some(len(totals['workflows']), 'workflow')}",
         totals["kept_values"] and _some(totals["kept_values"], "kept value"),
+        totals["calls"] and _some(totals["calls"], "waiting call"),
         totals["dead_letters"] and _some(totals["dead_letters"], "dead letter"),
     ]
     return ", ".join(filter(None, parts)) or "nothing marked"
@@ -277,7 +278,9 @@ def _looked_at(found: Answer) -> str:
 
 
 def _owner(item: Answer) -> str:
-    return "(kept value)" if item["kind"] == "kept_value" else str(item["workflow_id"])
+    return {"kept_value": "(kept value)", "call": "(waiting call)"}.get(item["kind"]) or str(
+        item["workflow_id"]
+    )
 
 
 def _note_hidden(found: Answer) -> None:

@@ -73,7 +73,7 @@ class Route:
     has_secret_body: bool = False
     """Then nothing of the body is kept, and nobody sees it."""
     stands_for: Callable[[Call, bytes], Awaitable[bytes]] | None = None
-    """Of a secret body: the JSON that is kept and shown in its place. An agreement is for the calls that give the same."""
+    """Of a secret body: the JSON that is kept and shown in its place. Others agree to calls that give the same."""
     is_of_node: bool = False
     """It is for the node that is asked: it is sent again, too."""
     is_dry_run: bool = False

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -18,7 +19,7 @@ from node.api.render import time_or_null
 from node.api.step_lines import KeepsLines
 from node.features.people.document import Document, Parts
 from node.features.people.holdings import Holding, Piece
-from node.features.people.questions import GetKept, GetRecords, GetWhose, MayExport, Records
+from node.features.people.questions import GetOfRow, GetRecords, GetWhose, MayExport, Records
 from node.features.people.reading import Reading, Totals, trace_object, worked
 from node.features.people.sifting import parts_under, without_others
 from node.features.people.traces import Trace, rows_at_once_max
@@ -105,13 +106,14 @@ class PersonExport:
         for trace in traces:
             if trace.kept:
                 self._begin(trace, Holding(""))
-                for piece in await self._node.ask(GetKept(trace.kept)) if trace.presence == "live" else []:
+                for piece in await self._node.ask(GetOfRow(trace.row)):
                     yield trace, piece
 
     def _begin(self, trace: Trace, holding: Holding) -> None:
         ending = {"status": holding.status or None, "finished_at": time_or_null(holding.finished_at or None)}
-        self._waiting.append(trace_object(trace) | ending)
-        self._rows = {trace.row: self._wanted.shared or not trace.is_shared}
+        is_shared = trace.is_shared or holding.has_unnamed
+        self._waiting.append(trace_object(trace) | ending | {"shared": is_shared})
+        self._rows = {trace.row: self._wanted.shared or not is_shared}
 
     async def _log(self, execution_id: str) -> list[Piece]:
         pieces = []
@@ -185,12 +187,23 @@ class PersonExport:
                 document.leave_out(*each)
                 continue
             if isinstance(each, Piece):
-                await document.add_value(replace(each, value=next(opened)))
+                value = await worked(_body_of, next(opened)) if each.place == "call" else next(opened)
+                await document.add_value(replace(each, value=value))
             else:
                 await document.begin_entry(each)
             async for part in document.files():
                 yield part
             await asyncio.sleep(0)
+
+
+def _body_of(kept: bytes) -> bytes:
+    """Of a call as it is kept: its JSON as a value, else its bytes; with the headers of an event's attributes."""
+    call: Any = codec.decode(kept)
+    body, headers = call if isinstance(call, list) else (call, [])
+    with suppress(TypeError, ValueError, OverflowError, RecursionError, codec.CodecError):
+        body = from_json(msgspec_json.decode(body))
+    attributes = {name: text for name, text in headers if name.lower().startswith("ce-")}
+    return codec.encode({"headers": attributes, "body": body} if attributes else body)
 
 
 async def login_parts(reading: Reading, question: GetRecords, page: Records, document: Document) -> Parts:

@@ -6,9 +6,11 @@ Errors and other texts are made values too, so that nothing is opened before som
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, Protocol, cast
+from functools import lru_cache
+from typing import Any, Final, Protocol, cast
 
 from msgspec import Struct
+from msgspec import json as msgspec_json
 
 from node.coordinator.state.asked import Asked
 from node.coordinator.state.deadletters import DeadLetter, letter_id
@@ -32,6 +34,7 @@ PLACES: Final = {
     "dead_letter": "dead letter",
     "log": "log of step",
     "kept": "kept value",
+    "call": "body of call",
 }
 """Each with how people call it, before its name."""
 _ITEMS_OF_PIECE: Final = 100
@@ -49,7 +52,7 @@ class Piece(Struct, frozen=True, array_like=True, gc=False):
 
 class Holding(Struct, frozen=True, array_like=True):
     """An execution with its values, or with some of them: those of a big one come in several. No `status`: it is gone,
-    or hidden from the caller."""
+    or hidden from the caller. `has_unnamed`: its items are to name people, and none has yet."""
 
     id: str
     is_hidden: bool = False
@@ -58,6 +61,7 @@ class Holding(Struct, frozen=True, array_like=True):
     status: str = ""
     finished_at: float = 0.0
     pieces: list[Piece] = []
+    has_unnamed: bool = False
 
 
 class KeptValue(Protocol):
@@ -82,6 +86,16 @@ class KeptValues(Protocol):
 def kept_values(state: State) -> KeptValues:
     """The table of /v1/kv."""
     return cast(KeptValues, state.more["kv"])
+
+
+@lru_cache(maxsize=32)
+def has_item_subjects(definition: bytes) -> bool:
+    """Does a loop of this canonical definition say whom its items are about?"""
+    steps: list[dict[str, Any]] = msgspec_json.decode(definition).get("nodes") or []
+    return any(
+        step.get("type") == "for_each" and (step.get("subject") or (step.get("data") or {}).get("subject"))
+        for step in steps
+    )
 
 
 def place_text(place: str, name: str) -> str:

@@ -55,7 +55,8 @@ def further(page: int, body: str, *, is_last: bool) -> str:
 
 def entry(said: Mapping[str, Any]) -> str:
     """The heading of an execution or a kept value."""
-    title = (said["workflow_id"] or "Process") if said["kind"] == "execution" else "Kept value"
+    titles = {"kept_value": "Kept value", "call": "Request that waits for an agreement"}
+    title = titles.get(said["kind"]) or said["workflow_id"] or "Process"
     notes = [
         said["id"],
         said["status"],
@@ -117,6 +118,7 @@ def _facts(summary: Mapping[str, Any]) -> dict[str, str]:
         "Limited to": summary["workflow_id"] or "",
         "Processes": ", ".join(runs) or "none",
         "Kept values": str(totals["kept_values"] or ""),
+        "Waiting requests": str(totals["calls"] or ""),
         "Since": (totals["since"] or "")[:10],
         "Kinds of data": "\n".join(kinds),
         "Sent to": ", ".join(totals["hosts"]),

@@ -17,14 +17,16 @@ from node.coordinator.leader.unlocking import Read, reads_of
 from node.coordinator.run.decisions import names_of_login
 from node.coordinator.state.audit_records import record_of
 from node.errors import Forbidden, NotFound, RequestInvalid
-from node.features.people.holdings import Holding, Piece, kept_values, pieces_of
-from node.features.people.traces import Trace, Whose, check_history, may_read, traces_of, whose
+from node.features.people.holdings import Holding, Piece, has_item_subjects, kept_values, pieces_of
+from node.features.people.traces import Trace, Whose, call_of, check_history, may_read, traces_of, whose
 from node.rights.judge import TENANT, Thing
 from node.rights.permissions import Permission
 from node.values.fields import Plain
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
+    from node.coordinator.state.state import Execution
+    from workflow.messages import ControlPlan
 
 answer_bytes_max: Final = 4 * 1024 * 1024
 """Of values in one answer, which has one at least."""
@@ -101,8 +103,9 @@ class GetHoldings(Question[Holdings], frozen=True, tag=3):
                 continue
             skip = 0 if found else self.skip
             pieces: list[Piece] = []
+            status, has_unnamed = x.status or "running", await _has_unnamed(leader, x, plan)
             found.append(
-                Holding(id, False, x.number, x.workflow_id, x.status or "running", x.finished_at, pieces)
+                Holding(id, False, x.number, x.workflow_id, status, x.finished_at, pieces, has_unnamed)
             )
             for piece in islice(pieces_of(x, plan, leader.state.deadletters.of_execution(id)), skip, None):
                 if size >= answer_bytes_max:
@@ -110,6 +113,11 @@ class GetHoldings(Question[Holdings], frozen=True, tag=3):
                 pieces.append(piece)
                 size += len(piece.value) + _PIECE_BYTES
         return Holdings(found)
+
+
+async def _has_unnamed(leader: Coordinator, x: Execution, plan: ControlPlan) -> bool:
+    row = leader.state.key_rows.get(x.key_rows[0]) if x.key_rows and "for_each" in plan.step_types else None
+    return row is not None and not row.inner and has_item_subjects(await leader.fetch_plan(x.plan))
 
 
 class ListIds(Question[tuple[list[tuple[str, str]], str | None]], frozen=True, tag=4):
@@ -130,22 +138,35 @@ class ListIds(Question[tuple[list[tuple[str, str]], str | None]], frozen=True, t
 
 
 class GetKept(Question[list[Piece]], frozen=True, tag=5):
-    """The kept value with this key, or some of those behind it. None for a caller who may read none."""
+    """Some kept values behind a key. None for a caller who may read none."""
 
     method = _METHOD
     asked_by = "any node"
-    key: str
-    is_behind: bool = False
+    after: str
 
     async def answer(self, leader: Coordinator) -> list[Piece]:
         if not may_read(leader, None):
             return []
-        values, tenant = kept_values(leader.state), callers_tenant()
-        if self.is_behind:
-            found = values.page(tenant, prefix="", after=self.key, limit=_KEPT_AT_ONCE)
-        else:
-            found = [(self.key, entry)] if (entry := values.get((tenant, self.key))) else []
+        values = kept_values(leader.state)
+        found = values.page(callers_tenant(), prefix="", after=self.after, limit=_KEPT_AT_ONCE)
         return [Piece("kept", key, entry.value, at=entry.changed_at) for key, entry in found]
+
+
+class GetOfRow(Question[list[Piece]], frozen=True, tag=9):
+    """The kept value or waiting call that a trace has led to. By its row: the key may be another person's by now."""
+
+    method = _METHOD
+    asked_by = "any node"
+    row: Plain
+
+    async def answer(self, leader: Coordinator) -> list[Piece]:
+        row = leader.state.key_rows.get(self.row)
+        if row is None or row.tenant != callers_tenant():
+            return []
+        if (request := call_of(leader.state, self.row, row)) is not None:
+            return [Piece("call", request.target, request.sealed, at=request.at)]
+        entry = kept_values(leader.state).get((row.tenant, row.kept)) if row.users else None
+        return [] if entry is None else [Piece("kept", row.kept, entry.value, at=entry.changed_at)]
 
 
 class Keeping(Struct, frozen=True, array_like=True):

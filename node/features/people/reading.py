@@ -133,6 +133,7 @@ class Reading:
 COUNTS: Final = {
     "executions": "Those in backups too.",
     "kept_values": "Of /v1/kv.",
+    "calls": "That wait for an agreement.",
     "dead_letters": "Of these executions.",
     "running": "Executions that have not ended.",
     "shared": "Also about other people.",
@@ -162,7 +163,7 @@ class Totals:
             if trace.execution:
                 self._workflows[trace.workflow] += 1
                 counts["running"] += trace.presence == "live"
-            counts["executions" if trace.execution else "kept_values"] += 1
+            counts[f"{trace.kind}s"] += 1
             counts["dead_letters"] += trace.letters
             counts["shared"] += trace.is_shared
             counts["barred"] += trace.is_barred
@@ -187,7 +188,7 @@ class Totals:
 def where_object(trace: Trace) -> dict[str, Any]:
     """What it is."""
     return {
-        "kind": "execution" if trace.execution else "kept_value",
+        "kind": trace.kind,
         "id": trace.execution or trace.kept,
         "workflow_id": trace.workflow,
     }

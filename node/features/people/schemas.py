@@ -45,8 +45,8 @@ _TOTALS: Final = object_of(
     }
 )
 _WHERE: Final = {
-    "kind": {"enum": ["execution", "kept_value"]},
-    "id": _told(TEXT, "Of the execution, or the key."),
+    "kind": {"enum": ["execution", "kept_value", "call"]},
+    "id": _told(TEXT, "Of the execution or the call, or the key."),
     "workflow_id": TEXT,
 }
 _TRACE: Final = {
@@ -80,7 +80,9 @@ SCHEMAS: Final[dict[str, Json]] = {
     "PersonFound": object_of(
         {
             "totals": ref("PersonTotals"),
-            "fingerprint": _told(TEXT, "What those who agree to an export or erasure see in place of the name."),
+            "fingerprint": _told(
+                TEXT, "What those who agree to an export or erasure see in place of the name."
+            ),
             "items": _list(ref("PersonItem")),
             "cursor": TEXT_OR_NULL,
         },

@@ -9,12 +9,15 @@ from msgspec import Struct
 
 from node.coordinator.leader.rights import workflow_of
 from node.coordinator.state.key_rows import LAST, KeyRow, KeyRows, execution_of
+from node.coordinator.state.requests import Request
+from node.coordinator.state.state import State
 from node.errors import Unavailable
-from node.features.people.holdings import kept_values
+from node.features.people.holdings import has_item_subjects, kept_values
 from node.rights.judge import TENANT
 from node.rights.permissions import Permission
+from node.tenants import key_of
 from node.values.fields import Plain
-from node.values.marked import ROW_BYTES
+from node.values.marked import ROW_BYTES, lock_of
 from node.values.subjects import digests_in
 
 if TYPE_CHECKING:
@@ -28,7 +31,7 @@ Presence = Literal["live", "ended", "in_backups"]
 
 
 class Trace(Struct, array_like=True, gc=False):
-    """An execution or a kept value with data of the person. Of a hidden one only the row is told."""
+    """An execution, a kept value or a waiting call with data of the person. Of a hidden one only the row is told."""
 
     row: Plain
     is_hidden: bool = False
@@ -43,6 +46,12 @@ class Trace(Struct, array_like=True, gc=False):
     letters: int = 0
     is_shared: bool = False
     is_barred: bool = False
+    is_call: bool = False  # `kept` is the id of a call that waits for an agreement
+
+    @property
+    def kind(self) -> str:
+        """As the API tells it."""
+        return "execution" if self.execution else "call" if self.is_call else "kept_value"
 
 
 def whose(rows: KeyRows, id: bytes, digest: bytes) -> Whose:
@@ -57,15 +66,46 @@ def whose(rows: KeyRows, id: bytes, digest: bytes) -> Whose:
     if digest not in digests_in(row.subjects):
         is_batch = len(id) == ROW_BYTES and bool(row.inner)  # which names only some of its people
         return "shared" if is_batch or digest in digests_in(row.inner) else "other"
-    around = [row]
-    for each in around:
+    around = [(id, row)]
+    for each_id, each in around:
         if digest in digests_in(each.subjects):
-            if each.is_shared:
+            if each.is_shared or _names_others(rows, each_id, each):
                 return "shared"
-            around += filter(None, map(rows.get, each.feeds))
+            around += [(fed, found) for fed in each.feeds if (found := rows.get(fed)) is not None]
         elif each.erased and not each.subjects and row.subjects != digest:
             return "shared"  # nobody can tell any more which of its subjects came from there
     return "own"
+
+
+def _names_others(rows: KeyRows, id: bytes, row: KeyRow) -> bool:
+    """Has an execution items with subjects that it has not? One recipient is no more the sender than two are. The row
+    is not shared, so it has few rows of items."""
+    return len(id) == ROW_BYTES and any(item.subjects != row.subjects for _, item in rows.items(id))
+
+
+def call_of(state: State, id: bytes, row: KeyRow) -> Request | None:
+    """The call whose body is sealed under this row."""
+    number = row.kept.removeprefix("rq-")
+    is_number = number.isascii() and number.isdigit()
+    request = state.requests.get((row.tenant, int(number))) if is_number else None
+    lock = lock_of(request.sealed) if request is not None else None
+    return request if lock is not None and lock.row == id else None
+
+
+def _workflow_of_call(request: Request) -> str:
+    kind, _, name = request.thing.partition(" ")
+    return name if kind == "workflow" else ""
+
+
+def _may_have_others(state: State, tenant: str, request: Request) -> bool:
+    """A call has the subjects of its inputs, and none of their items. Events and what is sent along may be anything."""
+    if request.operation == "putValue":
+        return False
+    workflow = state.workflows.get(key_of(tenant, _workflow_of_call(request)))
+    if workflow is None:
+        return True
+    known = [state.definitions[each.plan] for each in workflow.versions]
+    return any("for_each" in each.plan.step_types and has_item_subjects(each.payload) for each in known)
 
 
 def may_read(leader: Coordinator, workflow_id: str | None) -> bool:
@@ -109,21 +149,27 @@ def _behind(id: bytes) -> bytes:
 
 
 def _trace(leader: Coordinator, id: bytes, row: KeyRow, digest: bytes) -> Trace:
-    if not may_read(leader, None if row.kept else row.workflow):
-        return Trace(id, is_hidden=True)
     state = leader.state
+    request = call_of(state, id, row)
+    workflow = row.workflow if request is None else _workflow_of_call(request)
+    if not may_read(leader, None if row.kept and not workflow else workflow):
+        return Trace(id, is_hidden=True)
     trace = Trace(
         id,
         execution=execution_of(id, row),
         kept=row.kept,
-        workflow=row.workflow,
+        workflow=workflow,
         since=row.ended,
         classes=_times(leader, row, row.classes),
         erased=row.erased,
         hosts=row.hosts,
         is_shared=whose(state.key_rows, id, digest) != "own",
     )
-    if row.kept:
+    if request is not None:
+        trace.is_call, trace.presence, trace.since = True, "live", request.at
+        trace.classes = dict.fromkeys(row.classes, 0.0)
+        trace.is_shared |= _may_have_others(state, row.tenant, request)
+    elif row.kept:
         if row.users and (entry := kept_values(state).get((row.tenant, row.kept))) is not None:
             trace.presence, trace.since = "live", entry.changed_at
     elif (x := state.executions.get(trace.execution)) is not None:

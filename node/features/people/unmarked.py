@@ -67,7 +67,7 @@ class _Looking:
 
     async def kept(self, after: str) -> str | None:
         """Some kept values behind a key; the last key, None if there are none."""
-        pieces = await self._reading.node.ask(GetKept(after, is_behind=True))
+        pieces = await self._reading.node.ask(GetKept(after))
         for piece in pieces:
             with_key = replace(piece, value=array_of([text_element(piece.name), piece.value]))
             await self._piece(Place("", "kept", ""), piece.name, with_key)

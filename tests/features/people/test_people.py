@@ -255,6 +255,53 @@ def test_the_items_of_a_batch_are_not_its_senders_own(
     assert values_of(unpacked(tmp_path / "a.zip")[0], ids["letters"]) == {}
 
 
+@pytest.mark.parametrize("ran", ["one item", "no loop"])
+def test_a_batch_is_not_its_senders_own_however_few_of_its_people_are_known(
+    client: SyncClient, tmp_path: Path, ran: str
+) -> None:
+    batch = {"language": 2, **WORKFLOWS["letters"]}
+    if ran == "no loop":
+        batch["nodes"] = [step("gate", "wait_signal", name="go"), *batch["nodes"]]
+        batch["edges"] = [edge("gate", "each"), *batch["edges"]]
+    inputs = {"people": [{"email": "fay@example.org", "name": "Fay Fir"}], "sender": ran}
+    id = client.start(batch, inputs=inputs, wait_s=30 * (ran == "one item")).id
+    client.people.export(ran, tmp_path / "a.zip")
+    data, files = unpacked(tmp_path / "a.zip")
+    assert b"Fay" not in files["data.json"]
+    assert data["entries"][0]["shared"]
+    client.people.export(ran, tmp_path / "a.zip", shared=True)
+    assert values_of(unpacked(tmp_path / "a.zip")[0], id)["input", "people"] == inputs["people"]
+
+
+def test_calls_that_wait_for_an_agreement_are_found_and_handed_out(
+    running: NodeProcess,
+    command: Command,
+    clerk: Callable[[str], SyncClient],
+    client: SyncClient,
+    tmp_path: Path,
+) -> None:
+    gil, token = "gil@example.org", client.access.create_token("till", role="operator").text
+    clerk(
+        '@agree("1 of role:admin") forbid (principal, action == Action::"executions:start", resource) '
+        'unless { principal in Role::"admin" }'
+    )
+    calls = {"refund": {"email": gil, "iban": IBAN}, "letters": {"sender": gil, "people": PEOPLE}}
+    with SyncClient(running.address, token=token) as other:
+        for workflow, inputs in calls.items():
+            with pytest.raises(WaitsForAgreement) as held:
+                other.start(workflow_id=workflow, inputs=inputs)
+    assert command("data", "find", gil)[1].startswith("2 waiting calls; since 20")
+    client.people.export(gil, tmp_path / "a.zip")
+    data, files = unpacked(tmp_path / "a.zip")
+    own, batch = data["entries"]
+    assert data["totals"] == client.people.find(gil)["totals"]
+    assert (own["kind"], own["presence"], own["workflow_id"]) == ("call", "live", "refund")
+    assert values_of(data, own["id"])["call", "POST /v1/executions"]["inputs"] == calls["refund"]
+    assert (batch["id"], batch["values"], batch["left_out"][0]["place"]) == (held.value.request, [], "call")
+    assert b"Birch" not in b"".join(files.values())
+    assert client.people.reads(gil)["reads"][0]["id"] == own["id"]
+
+
 def test_reads_tell_who_has_looked_and_why(
     command: Command, client: SyncClient, ids: dict[str, str], tmp_path: Path
 ) -> None:
@@ -277,6 +324,11 @@ def test_calls_are_audited_without_the_name(running: NodeProcess, client: SyncCl
         timeout_s=30,
         what="records",
     )
+    with (
+        SyncClient(running.address, why=f"letter of {ANN}") as naming,
+        pytest.raises(ApiError, match="must not name the person"),
+    ):
+        naming.people.export(ANN, tmp_path / "b.zip")
     assert ANN not in b"".join(client.audit.export()).decode() + running.log_text()
 
 
@@ -326,9 +378,20 @@ def test_an_export_waits_where_others_have_to_agree(
     with SyncClient(running.address, token=token, why="case 11") as other:
         with pytest.raises(WaitsForAgreement) as held:
             other.people.export(ANN, tmp_path / "a.zip")
-        assert ANN not in str(client.decisions.get(held.value.request).raw)
+        shown, fingerprint = (
+            client.decisions.get(held.value.request).raw,
+            client.people.find(ANN)["fingerprint"],
+        )
+        assert ANN not in str(shown)
+        assert shown["request"]["body"] == {"subject": fingerprint, "shared": False, "why": "case 11"}
+        assert fingerprint == client.erasure.preview(ANN).fingerprint
         client.decisions.agree(held.value.request)
-        other.people.export(ANN, tmp_path / "a.zip")
+        for subject, more in ((BOB, {}), (ANN, {"shared": True}), (ANN, {"workflow_id": "claim"})):
+            with pytest.raises(WaitsForAgreement):
+                other.people.export(subject, tmp_path / "a.zip", **more)
+        with pytest.raises(ApiError, match="audit:read"):  # before anybody is asked
+            other.people.export_login("eve", tmp_path / "a.zip")
+        other.people.export(ANN.upper(), tmp_path / "a.zip")
     assert client.people.reads(ANN)["reads"][0]["why"] == "case 11"
     assert values_of(unpacked(tmp_path / "a.zip")[0], ids["refund"])["input", "iban"] == IBAN
 
