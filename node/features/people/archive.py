@@ -11,6 +11,7 @@ import time
 import zipfile
 import zlib
 from collections.abc import AsyncIterator, Iterable, Iterator
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,11 +25,18 @@ export_files_max: Final = 500_000
 """The directory is in memory: some 500 bytes for each."""
 _FREE_BYTES_MIN: Final = 512 * 1024 * 1024  # an export must not take the last room of a voter
 _CHUNK: Final = 256 * 1024
+_SAMPLE: Final = 32 * 1024
 
 
 def chunks_of(content: bytes) -> Iterator[bytes]:
     """In pieces that are packed in a moment."""
     return (content[at : at + _CHUNK] for at in range(0, len(content), _CHUNK))
+
+
+def _is_packed(beginning: bytes) -> bool:
+    """Scans and pictures are. Deflate gains nothing on them, and would take most of an export's time."""
+    sample = beginning[-_SAMPLE:]
+    return len(sample) == _SAMPLE and len(zlib.compress(sample, 1)) > 0.97 * _SAMPLE
 
 
 class _Outlet(io.RawIOBase):
@@ -78,8 +86,12 @@ class Archive:
     def _packed(self, name: str, chunks: Iterable[bytes], is_huge: bool) -> Iterator[bytes]:
         entry = zipfile.ZipInfo(name, time.gmtime()[:6])
         entry.compress_type = zipfile.ZIP_DEFLATED
+        rest = iter(chunks)
+        first = next(rest, b"")
+        if _is_packed(first):
+            entry._compresslevel = 0  # type: ignore[attr-defined]  # public from Python 3.13 on
         with self._zip.open(entry, "w", force_zip64=is_huge) as file:
-            for chunk in chunks:
+            for chunk in chain([first], rest):
                 self._count(len(chunk))
                 file.write(chunk)
                 yield self._outlet.take()

@@ -59,6 +59,15 @@ async def test_an_archive_may_be_bigger_than_the_plain_format_allows(
             assert whole.testzip() is None
 
 
+async def test_a_file_that_begins_packed_is_not_packed_again(tmp_path: Path) -> None:
+    files = {"scan": [os.urandom(50_000), bytes(50_000)], "text": [bytes(100_000)], "empty": []}
+    with closing(Archive(tmp_path)) as archive:
+        parts = [part for name, chunks in files.items() async for part in archive.add(name, chunks)]
+        with zipfile.ZipFile(io.BytesIO(b"".join([*parts, await archive.end()]))) as whole:
+            assert [whole.read(name) for name in files] == [b"".join(each) for each in files.values()]
+            assert [each.compress_size > 100_000 for each in whole.infolist()] == [True, False, False]
+
+
 async def test_a_stream_that_a_proxy_ends_early_replaces_no_file(tmp_path: Path) -> None:
     async def half(request: web.BaseRequest) -> web.Response:
         return web.Response(body=b"PK\x03\x04 and no more")
