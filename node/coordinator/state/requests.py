@@ -152,10 +152,10 @@ class Requests(Rows[RequestKey, Request]):
                 self[tenant, number] = known
             if known.is_same(request):
                 return number
-            if known.status in ENDS:
-                ended.append(number)
-            else:
+            if known.is_open:
                 waiting, size = waiting + 1, size + len(known.body) + len(known.sealed)
+            elif not known.sealed:  # else nothing would lead to its row of keys, which has to go first
+                ended.append(number)
         if waiting >= limits.waiting_max:
             text = f"{waiting} calls wait for an agreement (limit {limits.waiting_max})"
             raise Refusal("overloaded", text, limit="requests.waiting_max")

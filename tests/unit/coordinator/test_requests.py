@@ -48,6 +48,14 @@ def test_their_bodies_have_a_bound() -> None:
     assert refused.value.limit == "requests.waiting_bytes_max"
 
 
+def test_one_that_has_ended_stays_until_its_keys_are_forgotten() -> None:
+    requests, limits = Requests(), RequestLimits(ended_kept=1)
+    requests.add("acme", replace(request(0), sealed=b"names its row"), limits)
+    for number in (1, 2):
+        requests.add("acme", request(number, at=number * 100.0), limits)
+    assert [number for _, number in requests] == [1, 3]
+
+
 def test_the_oldest_that_have_ended_make_room() -> None:
     requests, limits = Requests(), RequestLimits(ended_kept=2)
     for number in range(5):
