@@ -185,7 +185,14 @@ class MayExport(Question[Keeping], frozen=True, tag=6):
     is_barred: bool = False
 
     async def answer(self, leader: Coordinator) -> Keeping:
-        caller, may = current_caller(), leader.rights.may
+        caller = current_caller()
+
+        def may(permission: Permission, thing: Thing) -> bool:
+            with acting_as(
+                caller and replace(caller, agreed=())
+            ):  # as `unlock` judges: no agreement opens a class
+                return leader.rights.may(permission, thing)
+
         if closed := [name for name in self.classes if not may(Permission.DATA_READ, Thing("Class", name))]:
             raise Forbidden(
                 f"the export would lack the class {', '.join(closed)}, which you may not see: that takes "

@@ -396,6 +396,28 @@ def test_an_export_waits_where_others_have_to_agree(
     assert values_of(unpacked(tmp_path / "a.zip")[0], ids["refund"])["input", "iban"] == IBAN
 
 
+def test_an_agreement_opens_no_class_so_such_an_export_is_refused(
+    running: NodeProcess,
+    clerk: Callable[[str], SyncClient],
+    client: SyncClient,
+    ids: dict[str, str],
+    tmp_path: Path,
+) -> None:
+    token, actions = (
+        client.access.create_token("post", role="viewer").text,
+        'Action::"data:manage", Action::"data:read"',
+    )
+    clerk(
+        f'@agree("1 of role:admin") forbid (principal, action in [{actions}], resource) '
+        f'unless {{ principal in Role::"admin" }}; @id("post") permit (principal, action in [{actions}], resource)'
+    )
+    with (
+        SyncClient(running.address, token=token) as other,
+        pytest.raises(ApiError, match="would lack the class"),
+    ):
+        other.people.export(ANN, tmp_path / "a.zip")
+
+
 def test_a_login_gets_its_own_audit_records(
     running: NodeProcess, client: SyncClient, clerk: Callable[[str], SyncClient], tmp_path: Path
 ) -> None:
