@@ -57,8 +57,8 @@ def press(page, name):
     page.get_by_role("button", name=name, exact=True).click()
 
 
-def show(page):
-    press(page, "Show…")
+def show(page, button="Show…"):
+    press(page, button)
     expect(page.get_by_label("Reason")).to_have_attribute("required", "")
     page.get_by_label("Reason").fill("Prüfung 7")
     press(page, "Show")
@@ -106,6 +106,58 @@ def test_only_show_leaves_records_and_no_mask_is_sent_back(page, admin):
     press(page, re.compile("^load"))
     expect(page.get_by_role("region", name="inputs").locator(".mask")).to_have_count(3)
     expect(output).to_have_text("[payment]")
+
+
+def test_lists_the_yellow_line_and_waiting_calls_are_opened_too(page, admin):
+    once = {"retry": {"max_attempts": 1}}
+    fails = {
+        "letter": once | {"on_exhausted": "dead_letter"},
+        "failed": once,
+        "later": {"retry": {"max_attempts": 2, "initial_interval_s": 3000, "max_interval_s": 3000}},
+    }
+    inputs = {"email": "xyzzy-di@example.org", "iban": IBAN}
+    started = {
+        name: admin.start(
+            flow(step("pay", "always_fails", {"policy": policy}, message="no {{ inputs.iban }}"), **MARKS),
+            inputs,
+        )
+        for name, policy in fails.items()
+    }
+    page.goto(f"/#/executions/{started['later']['id']}")
+    line = page.get_by_role("status", name="Why it waits")
+    expect(line.locator(".mask")).to_be_visible()
+    show(page)
+    expect(line).to_contain_text(re.compile(rf"{IBAN}.* UTC\s*$"))
+
+    page.goto("/#/dead-letters")
+    rows, groups = page.get_by_role("grid"), page.get_by_role("group", name="Alike failures")
+    rows.locator(".mask").click()
+    show(page)
+    expect(rows).to_contain_text(IBAN)
+    expect(groups).not_to_contain_text(IBAN)
+    press(page, "Hide")
+    expect(rows).not_to_contain_text(IBAN)
+    show(page, "Show values…")
+    for part in (rows, groups, page.get_by_role("complementary", name="Dead letter")):
+        expect(part).to_contain_text(IBAN)
+
+    page.goto("/#/executions")
+    expect(rows.locator(".mask")).to_be_visible()
+    assert reads_of(admin, started["failed"]) == []
+    show(page, "Show values…")
+    expect(rows).to_contain_text(IBAN)
+
+    till = admin.with_role("operator", "till")
+    rule = '@id("four") @agree("1 of role:admin") forbid (principal, action, resource == Workflow::"held")'
+    admin.register("held", flow(PAY, **MARKS))
+    only = ' when { action == Action::"executions:start" } unless { principal in Role::"admin" };'
+    admin.send("PUT", "/v1/access/rules", {"text": rule + only})
+    waiting = till.start("held", inputs)["request"]
+    unbound = Person(admin.node).post("/v1/access/tokens:recover")["text"]  # nobody has to agree to its calls
+    admin.but(Authorization=f"Bearer {unbound}").send("PUT", "/v1/access/rules", {"text": ""})
+    page.goto(f"/#/decisions/{waiting}")
+    show(page)
+    expect(page.get_by_role("region", name="body")).to_contain_text(IBAN)
 
 
 def test_a_person_is_found_exported_held_and_erased(page, admin):

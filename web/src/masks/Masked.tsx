@@ -14,7 +14,7 @@ const WHYS: Record<string, string> = {
 const titleOf = (mask: Mask) =>
   WHYS[mask.why.split(" ")[0]] ??
   (mayOpen(mask)
-    ? "Masked: Show opens it at its step, on the page of its execution"
+    ? "Masked: Show opens it, here or on the page of its execution"
     : "Masked: you may not see this class")
 
 interface MaskedProps {

@@ -1,4 +1,4 @@
-/** *Show*: opens the masks of one execution, until its page is left. */
+/** *Show*: opens the masks of one page, or of a part of it, until that is left. */
 
 import { Eye, EyeOff } from "lucide-react"
 import { createContext, type ReactNode, use, useCallback, useMemo, useState } from "react"
@@ -28,6 +28,7 @@ export function useHide() {
 
 export function Showing({ children }: { children: ReactNode }) {
   const { person } = useSession().who
+  const [outer, outerSeen] = [use(Current), use(Seen)]
   const [given, setGiven] = useState<{ person: string; reason: string | undefined }>()
   const [masks, setMasks] = useState<Mask[]>([])
   const note = useCallback((found: Mask[]) => {
@@ -43,14 +44,14 @@ export function Showing({ children }: { children: ReactNode }) {
     [masks, person],
   )
   return (
-    <Current value={reader}>
-      <Seen value={seen}>{children}</Seen>
+    <Current value={outer.isOpen ? outer : reader}>
+      <Seen value={outer.isOpen ? outerSeen : seen}>{children}</Seen>
     </Current>
   )
 }
 
-/** There only where it would open something. */
-export function ShowButton() {
+/** There only where it would open something. `all`: what a list is of, for a button that opens the whole list. */
+export function ShowButton({ all }: { all?: string }) {
   const { masks, show } = use(Seen)
   const { isOpen, reason } = useReader()
   const [isAsking, setAsking] = useState(false)
@@ -71,18 +72,22 @@ export function ShowButton() {
         title={`Values of the class ${classes.join(", ")}`}
         onClick={() => (isShown ? show(undefined) : ask())}
       >
-        <Icon size={14} aria-hidden="true" /> {isShown ? "Hide" : "Show…"}
+        <Icon size={14} aria-hidden="true" /> {isShown ? "Hide" : all ? "Show values…" : "Show…"}
       </button>
-      {isAsking && <ShowDialog classes={classes} isOwed={isOwed} onClose={() => setAsking(false)} />}
+      {isAsking && (
+        <ShowDialog all={all} classes={classes} isOwed={isOwed} onClose={() => setAsking(false)} />
+      )}
     </>
   )
 }
 
 function ShowDialog({
+  all,
   classes,
   isOwed,
   onClose,
 }: {
+  all: string | undefined
   classes: string[]
   isOwed: boolean
   onClose: () => void
@@ -98,7 +103,8 @@ function ShowDialog({
     <Dialog title="Show masked values" onClose={onClose}>
       <Form work={work} onDone={onClose}>
         <p>
-          You see <ClassTags classes={classes} /> here until you leave the page. It is recorded that you did.
+          You see <ClassTags classes={classes} /> here until you leave the page. It is recorded that you did
+          {all && `, for each of the ${all} in this list that has a mask`}.
         </p>
         <ReasonField classes={classes} isOwed={isOwed} reason={reason} onText={setReason} />
         <footer>

@@ -47,7 +47,18 @@ export function maskedParts(value: Json | undefined, isClass: IsClass, name = ""
 }
 
 /** Lines of a log move up, and a step fails anew: what is in such an object is the same while these fields are. */
-const STAMPS = ["id", "seq", "path", "attempt", "time", "at", "finished_at"]
+const STAMPS = [
+  "id",
+  "seq",
+  "path",
+  "attempt",
+  "time",
+  "at",
+  "finished_at",
+  "execution_id",
+  "step",
+  "fingerprint",
+]
 
 const stampOf = (value: Json) =>
   isBranch(value) && STAMPS.some((name) => name in value)

@@ -52,6 +52,24 @@ test("a line that takes the place of another does not get its text", async () =>
   }
 })
 
+test("rows that change places keep their own texts, and what only ticks is no new read", async () => {
+  const reader = new Reader("")
+  const groups = (order: string[], text: (name: string) => string, second: number) =>
+    order.map((fingerprint) => ({ fingerprint, message: `${text(fingerprint)}, in ${second}s` }))
+  for (const [second, order] of [
+    ["a", "b"],
+    ["b", "a"],
+  ].entries()) {
+    node = {
+      masked: groups(order, () => "[personal]", second),
+      opened: groups(order, (name) => name, second),
+    }
+    const shown = await reader.get(`/x?limit=9&since=${second}`, undefined, /, in \d+s/g)
+    expect(shown).toEqual(order.map((name) => ({ fingerprint: name, message: name })))
+  }
+  expect(records).toHaveLength(1)
+})
+
 test("nothing is opened before Show, nor what one may not see", async () => {
   node = { masked: "[personal]", opened: "Ann" }
   await new Reader().get("/x")

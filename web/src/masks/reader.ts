@@ -36,8 +36,9 @@ export class Reader {
     return (await this.answer(path, { signal })).value as T
   }
 
-  readonly get = async <T>(path: string, signal?: AbortSignal): Promise<T> => {
-    const { value, masks } = await this.answer(path, { signal })
+  /** `ticking`: what is left out of the JSON after *Show*, as it would make a text with a mask new at each poll. */
+  readonly get = async <T>(path: string, signal?: AbortSignal, ticking?: RegExp): Promise<T> => {
+    const { value, masks } = await this.answer(path, { signal }, ticking)
     if (!this.isOpen || !masks.some(mayOpen)) return value as T
     const wanted = new Map<string, string>()
     mapped(value, (part, place) => {
@@ -45,23 +46,25 @@ export class Reader {
       return undefined
     })
     const atOnce = path.replace(/&wait_s=[\d.]+/, "")
-    let opened: Opened = this.opened.get(atOnce) ?? new Map()
+    const key = atOnce.replace(/&since=[^&]+/, "") // of a list of the last hour, which moves on
+    let opened: Opened = this.opened.get(key) ?? new Map()
     if ([...wanted].some(([place, masked]) => opened.get(place)?.masked !== masked)) {
-      const whole = (await this.answer(atOnce, { signal, reason: this.reason })).value
+      const whole = (await this.answer(atOnce, { signal, reason: this.reason }, ticking)).value
       opened = new Map()
       mapped(whole, (part, place) => {
         if (!wanted.has(place)) return undefined
         opened.set(place, { masked: wanted.get(place)!, value: part })
         return null
       })
-      this.opened.set(atOnce, opened)
+      this.opened.set(key, opened)
       return whole as T
     }
     return mapped(value, (_, place) => (wanted.has(place) ? opened.get(place)!.value : undefined)) as T
   }
 
-  private async answer(path: string, asking: Asking) {
-    const text = await (await ask(path, asking)).text()
+  private async answer(path: string, asking: Asking, ticking?: RegExp) {
+    const whole = await (await ask(path, asking)).text()
+    const text = ticking && this.isOpen ? whole.replace(ticking, "") : whole
     return { value: fromJson(text), masks: await this.note(text) }
   }
 }

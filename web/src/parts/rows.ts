@@ -37,12 +37,14 @@ interface RowsOptions {
   /** Only what was accepted in the last seconds, counted anew each time. */
   age_s?: number
   gap_ms?: number
+  /** What asks for a page. */
+  by?: typeof get
 }
 
 export function useRows<T extends { id: string }>(
   path: string,
   rowsIn: RowsIn<T>,
-  { age_s, gap_ms = GAP_MS }: RowsOptions = {},
+  { age_s, gap_ms = GAP_MS, by = get }: RowsOptions = {},
 ): Rows<T> {
   const [known, setKnown] = useState<Known<T>>({ rows: [], marks: [], next: null })
   const [error, setError] = useState<Problem>()
@@ -63,7 +65,7 @@ export function useRows<T extends { id: string }>(
     }
     const ask = async (cursor: string | null, limit = PAGE) => {
       const since = age_s ? `&since=${new Date(Date.now() - age_s * 1000).toISOString()}` : ""
-      const answer = await get<Answer>(paged(path, limit, cursor) + since, stop.signal)
+      const answer = await by<Answer>(paged(path, limit, cursor) + since, stop.signal)
       return { rows: rowsIn(answer), cursor: answer.cursor }
     }
     const placeOf = (id: string) => latest.current.rows.findIndex((row) => row.id === id)
@@ -129,7 +131,7 @@ export function useRows<T extends { id: string }>(
       stop.abort()
       leave()
     }
-  }, [path, rowsIn, age_s, gap_ms])
+  }, [path, rowsIn, age_s, gap_ms, by])
 
   const onView = useCallback((first: number, last: number) => {
     view.current = { first, last }

@@ -82,7 +82,15 @@ const GROUPS = 8
 const LETTERS = listOf<Letter>("dead_letters")
 const idOf = ({ id }: Letter) => id
 
-export default function LettersPage() {
+export default () => (
+  <Showing>
+    <LettersPage />
+  </Showing>
+)
+
+function LettersPage() {
+  const by = useReader().get
+  const [opened, setOpened] = useState<Letter>()
   const { query } = useRoute()
   const chosen = query.get("letter")
   const filter = useMemo(
@@ -97,25 +105,30 @@ export default function LettersPage() {
     error,
     onView,
     reload,
-  } = useRows(`/v1/dead-letters${text && `?${text}`}`, LETTERS)
-  const { data: grouped } = useQuery<{ groups: Group[]; dead_letters: number }>("/v1/dead-letters:groups")
+  } = useRows(`/v1/dead-letters${text && `?${text}`}`, LETTERS, { by })
+  const { data: grouped } = useQuery<{ groups: Group[]; dead_letters: number }>("/v1/dead-letters:groups", {
+    by,
+  })
   const now = useNow(5000)
   const [asking, setAsking] = useState<"redrive" | "purge">()
+  /** What *Show* has opened in the panel is open in its row too. */
+  const messageOf = ({ id, error }: Letter) => (opened?.id === id ? opened.error : error).message
   const set = (name: string, value: string | undefined) => refine({ [name]: value })
   return (
     <div className="page fixed">
       <header className="top">
         <h1>Dead letters</h1>
-        <If may="executions:operate">
-          <div className="actions">
+        <div className="actions">
+          <ShowButton all="dead letters" />
+          <If may="executions:operate">
             <button disabled={!letters.length} onClick={() => setAsking("purge")}>
               Purge all shown…
             </button>
             <button className="primary" disabled={!letters.length} onClick={() => setAsking("redrive")}>
               Redrive all shown…
             </button>
-          </div>
-        </If>
+          </If>
+        </div>
       </header>
       <ProblemNote problem={error} />
       {!!grouped?.groups.length && (
@@ -193,15 +206,21 @@ export default function LettersPage() {
                 <span role="gridcell" className="figure">
                   {letter.attempts}
                 </span>
-                <span role="gridcell" className="bad" title={letter.error.message}>
-                  <Masked text={brief(letter.error.message, 200)} />
+                <span role="gridcell" className="bad" title={messageOf(letter)}>
+                  <Masked text={brief(messageOf(letter), 200)} />
                 </span>
               </>
             )}
           />
           {chosen && (
             <Showing key={chosen}>
-              <LetterPanel id={chosen} onDone={reload} onClose={() => set("letter", undefined)} now={now} />
+              <LetterPanel
+                id={chosen}
+                onLetter={setOpened}
+                onDone={reload}
+                onClose={() => set("letter", undefined)}
+                now={now}
+              />
             </Showing>
           )}
         </div>
@@ -217,16 +236,22 @@ export default function LettersPage() {
 function LetterPanel({
   id,
   now,
+  onLetter,
   onDone,
   onClose,
 }: {
   id: string
   now: number
+  onLetter: (letter: Letter | undefined) => void
   onDone: () => void
   onClose: () => void
 }) {
   const path = at("dead-letters", id)
   const { data: letter, error } = useQuery<Letter>(`${path}?inputs=1`, { live: false, by: useReader().get })
+  useEffect(() => {
+    onLetter(letter)
+    return () => onLetter(undefined)
+  }, [letter, onLetter])
   const [dialog, setDialog] = useState<keyof typeof DECISIONS>()
   const [value, setValue] = useState<Json>()
   const [filledWith, setFilledWith] = useState<Json>()

@@ -7,6 +7,7 @@ import { both } from "../../api"
 import { ago, moment, several } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
+import { ShowButton, Showing, useReader } from "../../masks/Showing"
 import { Empty, ProblemNote } from "../../parts/basics"
 import { Count, Table } from "../../parts/Table"
 import { go, href, refine, useRoute } from "../../route"
@@ -30,8 +31,8 @@ export const page: Page = {
 
 export default function Content({ id }: { id?: string }) {
   const step = useRoute().parts[2]
-  if (!id) return <Decisions />
-  return step ? <QuestionPage execution={id} step={step} /> : <RequestPage id={id} />
+  if (id && step) return <QuestionPage execution={id} step={step} />
+  return <Showing key={id}>{id ? <RequestPage id={id} /> : <Decisions />}</Showing>
 }
 
 const idOf = ({ id }: Row) => id
@@ -58,7 +59,10 @@ function Decisions() {
   const { query } = useRoute()
   const { who } = useSession()
   const [whose, isAll] = [query.get("whose") ?? "", query.get("all") === "1"]
-  const { data, error } = useQuery<Answer>(`/v1/decisions${isAll ? "?all=1" : ""}`, { gap_ms: 3000 })
+  const { data, error } = useQuery<Answer>(`/v1/decisions${isAll ? "?all=1" : ""}`, {
+    gap_ms: 3000,
+    by: useReader().get,
+  })
   const now = useNow(5000)
   const isNarrow = useSyncExternalStore(onResize, () => matchMedia(NARROW).matches)
   const rows = useMemo(() => {
@@ -75,6 +79,7 @@ function Decisions() {
     <div className="page fixed">
       <header className="top">
         <h1>Decisions</h1>
+        <ShowButton all="questions" />
       </header>
       <div className="filters">
         <div className="chips" role="group" aria-label="Which">

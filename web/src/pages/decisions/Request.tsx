@@ -7,6 +7,7 @@ import { brief, fullMoment, moment, several } from "../../format"
 import { Canvas } from "../../graph/Canvas"
 import { useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
+import { ShowButton, useReader } from "../../masks/Showing"
 import { askedIn } from "../../parts/again"
 import { Dialog, Empty, ExecutionId, Fact, Fold, ProblemNote } from "../../parts/basics"
 import { Changes, TextChanges } from "../../parts/Changes"
@@ -21,7 +22,7 @@ import { RequestMark } from "./Marks"
 import { contentOf, executionOf, isToSend, type Request, saidOf, titleOf, type Verb } from "./requests"
 
 export function RequestPage({ id }: { id: string }) {
-  const { data: request, error, reload } = useQuery<Request>(at("decisions", id))
+  const { data: request, error, reload } = useQuery<Request>(at("decisions", id), { by: useReader().get })
   const { who } = useSession()
   const [verb, setVerb] = useState<Verb>()
   if (!request)
@@ -48,6 +49,7 @@ export function RequestPage({ id }: { id: string }) {
         </div>
         {isWaiting && (
           <div className="actions">
+            <ShowButton />
             {isOwn && !request.urgent && <button onClick={() => setVerb("urgent")}>It is urgent…</button>}
             {isOwn && <button onClick={() => setVerb("withdraw")}>Withdraw…</button>}
             {request.may_agree && (

@@ -7,7 +7,7 @@ import { at, ENDED, post, type Problem, type Status, type Summary, Waiting } fro
 import { ago, brief, count, duration, fullMoment, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
-import { Showing } from "../../masks/Showing"
+import { ShowButton, Showing, useReader } from "../../masks/Showing"
 import { Bars, type Statistics, sum } from "../../parts/Bars"
 import { attempt, Empty, ExecutionId, ProblemNote, say, StatusMark } from "../../parts/basics"
 import { FilterField } from "../../parts/FilterField"
@@ -22,14 +22,9 @@ import "./page.css"
 
 export const page: Page = { place: 10, title: "Executions", key: "e", icon: Gauge, may: "executions:read" }
 
-export default ({ id }: { id?: string }) =>
-  id ? (
-    <Showing>
-      <ExecutionPage id={id} />
-    </Showing>
-  ) : (
-    <ExecutionsPage />
-  )
+export default ({ id }: { id?: string }) => (
+  <Showing key={id}>{id ? <ExecutionPage id={id} /> : <ExecutionsPage />}</Showing>
+)
 
 const STATUSES: Status[] = [
   "running",
@@ -64,7 +59,7 @@ function ExecutionsPage() {
   const { rows, isLoading, hasMore, error, onView } = useRows(
     (text && `/v1/executions?${text}`) || "/v1/executions",
     EXECUTIONS,
-    { age_s },
+    { age_s, by: useReader().get },
   )
   const isFiltered = !!text || !!age_s
   const [marked, setMarked] = useState<ReadonlySet<string>>(new Set())
@@ -89,11 +84,14 @@ function ExecutionsPage() {
       <header className="top">
         <h1>Executions</h1>
         <LastHour workflow={query.get("workflow")} />
-        <If may="executions:start">
-          <a className="button primary" href={href(["workflows"])}>
-            <Plus size={14} aria-hidden="true" /> Start
-          </a>
-        </If>
+        <div className="actions">
+          <ShowButton all="executions" />
+          <If may="executions:start">
+            <a className="button primary" href={href(["workflows"])}>
+              <Plus size={14} aria-hidden="true" /> Start
+            </a>
+          </If>
+        </div>
       </header>
       <div className="filters">
         <FilterField name="text" value={query.get("text")} hint="Find by id, error or tag" onSet={set} />

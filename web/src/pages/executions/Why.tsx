@@ -1,10 +1,11 @@
 /** Why an execution does not go on, in words, with the button that changes it. */
 
 import { CircleHelp } from "lucide-react"
-import { useState } from "react"
-import { at, ENDED, type Execution, type Json, post } from "../../api"
+import { useCallback, useState } from "react"
+import { at, ENDED, type Execution, get, type Json, post } from "../../api"
 import { useQuery } from "../../live"
 import { Masked } from "../../masks/Masked"
+import { useReader } from "../../masks/Showing"
 import { attempt, Linked } from "../../parts/basics"
 import { go, href } from "../../route"
 import { If, useSession } from "../../session"
@@ -30,9 +31,12 @@ interface WhyAnswer {
   refused?: Refusal[] // not of nodes of an earlier release
 }
 
-/** Also of one that has ended: its steps may have been refused something. It keeps its masks after *Show*: its texts
- * count seconds, so each poll would be a record. */
-export const useWhy = (id: string) => useQuery<WhyAnswer>(at("executions", id, "why"), { gap_ms: 1000 }).data
+/** Also of one that has ended: its steps may have been refused something. With masks, unless `by` opens them. */
+export const useWhy = (id: string, by = get) =>
+  useQuery<WhyAnswer>(at("executions", id, "why"), { gap_ms: 1000, by }).data
+
+/** The seconds until a retry: they stand in one text with its error. */
+const COUNTDOWN = /(?<=is due at [\d :-]{19} UTC), in [\w.]+(?=")/g
 
 const FOLLOWS = new Set(["steps_before", "join"]) // these wait for others, whose own reason says more
 const SHOWN = 4
@@ -54,7 +58,12 @@ export function Why({ execution, onChoose }: WhyProps) {
 
 function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (wanted: Wanted) => void }) {
   const isLive = !ENDED.has(execution.status)
-  const data = useWhy(execution.id)
+  const reader = useReader()
+  const opening = useCallback(
+    <T,>(path: string, signal?: AbortSignal) => reader.get<T>(path, signal, COUNTDOWN),
+    [reader],
+  )
+  const data = useWhy(execution.id, isLive ? opening : get)
   const [isOpen, setOpen] = useState(false)
   const untold = data?.refused?.filter(({ text }) => !execution.error?.message.includes(text)) ?? []
   const refusals = untold.slice(0, SHOWN).map((refusal) => (

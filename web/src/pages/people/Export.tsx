@@ -10,27 +10,34 @@ import { Form } from "../../parts/Form"
 import type { Totals } from "./Find"
 import { Check } from "./parts"
 
+/** An export that others have to agree to is sent again as it was. */
+let last: { subject: string; reason: string; shared: boolean } | undefined
+
 export function ExportDialog({
   subject,
   totals,
+  fingerprint,
   onClose,
 }: {
   subject: string
   totals: Totals
+  fingerprint: string | undefined
   onClose: () => void
 }) {
-  const [reason, setReason] = useState("")
-  const [shared, setShared] = useState(false)
+  const [reason, setReason] = useState(last?.subject === subject ? last.reason : "")
+  const [shared, setShared] = useState(last?.subject === subject && last.shared)
   const [isComing, setComing] = useState(false)
   const stop = useRef<AbortController>(undefined)
   useEffect(() => () => stop.current?.abort(), [])
   const work = async () => {
+    last = { subject, reason, shared }
     stop.current = new AbortController()
     const answer = await ask("/v1/data/export", {
       ...sent({ subject, shared }),
       reason: reason.trim(),
       signal: stop.current.signal,
     })
+    last = undefined
     setComing(true)
     const archive = await answer.blob().catch(() => undefined)
     setComing(false)
@@ -54,7 +61,7 @@ export function ExportDialog({
           <code>data.json</code> for machines. It is recorded as a read.
         </p>
         <ReasonField classes={totals.classes} reason={reason} onText={setReason} />
-        {totals.shared > 0 && (
+        {totals.executions + totals.shared > 0 && (
           <Check
             label="Also values that are about others too"
             hint="Read them before you hand it out."
@@ -62,6 +69,11 @@ export function ExportDialog({
             onChange={setShared}
           />
         )}
+        <p>
+          <small>
+            Where somebody has to agree, they see <code>{fingerprint}</code> in place of the name.
+          </small>
+        </p>
         <footer>
           {isComing && <em role="status">It is being made…</em>}
           <button className="primary">Export</button>

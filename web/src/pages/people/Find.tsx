@@ -5,6 +5,7 @@ import { useState } from "react"
 import { count, several } from "../../format"
 import { ClassTags } from "../../masks/Masked"
 import { Empty, Fact, Fold, ProblemNote } from "../../parts/basics"
+import { href } from "../../route"
 import { If, nameOf } from "../../session"
 import { EraseDialog } from "./Erase"
 import { ExportDialog } from "./Export"
@@ -15,6 +16,7 @@ import { usePages } from "./usePages"
 export interface Totals {
   executions: number
   kept_values: number
+  calls: number
   dead_letters: number
   running: number
   shared: number
@@ -27,7 +29,7 @@ export interface Totals {
 }
 
 interface Thing {
-  kind: "execution" | "kept_value"
+  kind: "execution" | "kept_value" | "call"
   id: string
   workflow_id: string
   classes: string[]
@@ -103,13 +105,17 @@ export function Find({ asker }: { asker: string }) {
 }
 
 function Person({ subject, onErased }: { subject: string; onErased: () => void }) {
-  const found = usePages<Paged<{ totals?: Totals; items: Trace[] }>>("find", subject, () => true)
+  const found = usePages<Paged<{ totals?: Totals; fingerprint?: string; items: Trace[] }>>(
+    "find",
+    subject,
+    () => true,
+  )
   const [dialog, setDialog] = useState<"export" | "hold" | "erase">()
   const close = () => setDialog(undefined)
   const totals = found.pages[0]?.totals
   if (!totals) return <Progress of={found} />
   const traces = new Map(found.pages.flatMap(({ items }) => items).map((one) => [one.kind + one.id, one]))
-  const isKnown = totals.executions + totals.kept_values > 0
+  const isKnown = totals.executions + totals.kept_values + totals.calls > 0
   return (
     <>
       <section className="card" aria-label="What is known">
@@ -155,7 +161,14 @@ function Person({ subject, onErased }: { subject: string; onErased: () => void }
           </>
         )}
       </div>
-      {dialog === "export" && <ExportDialog subject={subject} totals={totals} onClose={close} />}
+      {dialog === "export" && (
+        <ExportDialog
+          subject={subject}
+          totals={totals}
+          fingerprint={found.pages[0].fingerprint}
+          onClose={close}
+        />
+      )}
       {dialog === "hold" && <HoldDialog subject={subject} onClose={close} />}
       {dialog === "erase" && <EraseDialog subject={subject} onAsked={onErased} onClose={close} />}
     </>
@@ -166,6 +179,7 @@ const COUNTS = [
   ["executions", "Executions"],
   ["running", "Not ended"],
   ["kept_values", "Kept values"],
+  ["calls", "Waiting calls"],
   ["dead_letters", "Dead letters"],
   ["shared", "Also about others"],
   ["barred", "Kept only by a hold"],
@@ -191,14 +205,15 @@ function Sums({ totals }: { totals: Totals }) {
       <Fact name="Classes">
         <ClassTags classes={totals.classes} />
       </Fact>
-      <Fact name="Sent to">{totals.hosts.join(", ") || "–"}</Fact>
+      {totals.hosts.length > 0 && <Fact name="Sent to">{totals.hosts.join(", ")}</Fact>}
     </dl>
   )
 }
 
-const notesOf = ({ presence, dead_letters, shared, barred }: Trace) =>
+const notesOf = ({ kind, presence, dead_letters, shared, barred }: Trace) =>
   [
-    presence === "live" && "not ended",
+    kind === "execution" && presence === "live" && "not ended",
+    kind === "call" && "waits for an agreement",
     presence === "in_backups" && "in backups only",
     dead_letters && several(dead_letters, "dead letter"),
     shared && "also about others",
@@ -211,8 +226,10 @@ function Whereabouts({ kind, id, workflow_id }: Thing) {
   const isKept = kind === "kept_value"
   return (
     <td>
-      <span className="strong">{isKept ? "kept value" : workflow_id || "unnamed"}</span>{" "}
-      <Where id={id} isKept={isKept} />
+      <span className="strong">
+        {isKept ? "kept value" : workflow_id || (kind === "call" ? "call" : "unnamed")}
+      </span>{" "}
+      {kind === "call" ? <a href={href(["decisions", id])}>{id}</a> : <Where id={id} isKept={isKept} />}
     </td>
   )
 }
@@ -232,7 +249,7 @@ function Traces({ traces }: { traces: Trace[] }) {
                 <ClassTags classes={[name]} />
                 {Object.hasOwn(trace.kept_until, name) && (
                   <small>
-                    until <When time={trace.kept_until[name]} />{" "}
+                    (until <When time={trace.kept_until[name]} />){" "}
                   </small>
                 )}
               </span>
@@ -317,7 +334,7 @@ function Search({ subject }: { subject: string }) {
           <Listing label="Unmarked places" head={["Workflow", "Place", "Times", "Such as"]}>
             {[...places].map(([key, one]) => (
               <tr key={key}>
-                <td className="strong">{one.workflow_id || "–"}</td>
+                <td className="strong">{one.workflow_id || (one.place === "kept" ? "–" : "unnamed")}</td>
                 <td>{one.text}</td>
                 <td className="figure">{count(one.count)}</td>
                 <td className="line">
