@@ -8,6 +8,7 @@ They are part of the documentation, and no test: look at each before it is commi
 from __future__ import annotations
 
 import base64
+import os
 import sys
 import tempfile
 import time
@@ -15,9 +16,10 @@ from pathlib import Path
 
 from playwright.sync_api import Page, sync_playwright
 
+from node.identity.master_keys import new_key_text
 from tests.browser.asking import ask
 from tests.browser.conftest import CHROMIUM, WAIT_MS, login
-from tests.browser.scene import OPTIONS, fill, govern, plan, trade
+from tests.browser.scene import CUSTOMER, OPTIONS, fill, govern, plan, refund, trade
 from tests.cluster_process import running_cluster
 from tests.ledger import Behaviour, ledger
 
@@ -38,6 +40,8 @@ PAGES = {
     "queues": "queues",
     "dead-letters": "dead-letters?letter=dl-2",
     "cluster": "cluster",
+    "masks": "executions/{refund}?step=order",
+    "people": "people",
     "access": "access?tab=roles",
     "audit": "audit",
     "decisions": "decisions",  # from here on as somebody who is asked to agree
@@ -53,18 +57,27 @@ def take(page: Page, path: Path) -> None:
     path.write_bytes(base64.b64decode(picture["data"]))
 
 
+def master_key(folder: Path) -> tuple[str, str]:
+    """The option for a new one."""
+    (folder / "master.key").write_text(new_key_text(os.urandom(32)))
+    return "--master-key-file", str(folder / "master.key")
+
+
 def main() -> None:
     folder = Path(sys.argv[1] if len(sys.argv) > 1 else "docs/console")
     folder.mkdir(parents=True, exist_ok=True)
     with (
         tempfile.TemporaryDirectory() as data,
         ledger() as sink,
-        running_cluster(Path(data), voters=3, workers=1, options=OPTIONS) as cluster,
+        running_cluster(
+            Path(data), voters=3, workers=1, options=(*OPTIONS, *master_key(Path(data)))
+        ) as cluster,
     ):
         sink.behave = lambda _: Behaviour(status=503)
         with cluster.client() as client:
             ids = {code: execution.id for code, execution in fill(client, sink.url("parcels")).items()}
             plan(client)
+            ids["refund"] = refund(client, cluster.leader().address)
             for day in range(DAYS):
                 ids["done"] = trade(client, day)
                 time.sleep(1)
@@ -95,6 +108,11 @@ def main() -> None:
                     if name == "editor":
                         page.locator(".react-flow__node").nth(1).click()
                         page.wait_for_timeout(3000)
+                    if name == "people":
+                        page.get_by_label("Find a person").fill(CUSTOMER)
+                        page.keyboard.press("Enter")
+                        page.get_by_text("Who has read it").click()
+                        page.get_by_text("ticket 4711").wait_for()
                     take(page, folder / f"{name}-{theme}.webp")
                 page.goto(asking.link)
                 page.wait_for_load_state("networkidle")

@@ -257,6 +257,33 @@ unless { principal in Role::"admin" };
 """
 
 
+CUSTOMER = "mia.berg@example.org"
+REFUND: Json = {
+    "language": 2,
+    "name": "Refund",
+    "subject": ["inputs.email"],
+    "inputs": {"email": {"type": "string"}, "iban": {"type": "string", "class": "payment"}, "amount": {}},
+    "nodes": [
+        _step("order", "set", {"values": {"to": "{{ inputs.iban }}", "sum": "{{ inputs.amount }}"}}),
+        _step("tell", "send_mail", {"template": "refunded"}),
+    ],
+    "edges": _edges("order > tell"),
+}
+
+
+def refund(client: SyncClient, address: str) -> str:
+    """Marked data of a customer, which somebody has looked at: the id of that execution."""
+    client.erasure.put_class("payment", keep_s=90 * 86400)
+    client.register_workflow(REFUND, workflow_id="refund", name=REFUND["name"])
+    inputs = {"email": CUSTOMER, "iban": "DE89370400440532013000"}
+    ids = [client.run(workflow_id="refund", inputs=inputs | {"amount": each}).id for each in (40, 12.5, 89)]
+    client.erasure.hold("case-17", execution=ids[0], why="court, 2026/881")
+    token = client.access.create_token("bea", role="admin").text
+    with SyncClient(address, token=token, why="ticket 4711") as bea:
+        bea.get(ids[-1])
+    return ids[-1]
+
+
 def govern(client: SyncClient, address: str) -> tuple[str, str]:
     """People with roles for a time, and a change that one of two has agreed to: its request, and the other's token."""
     roles: dict[str, Role] = {"art": "author", "olga": "operator", "ann": "operator", "sue": "viewer"}
