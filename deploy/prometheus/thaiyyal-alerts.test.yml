@@ -215,3 +215,20 @@ tests:
             exp_annotations:
               summary: "thaiyyal-two: more requests fail than the objective of 99.9 % allows"
               runbook: docs/runbooks.md#thaiyyalerrorbudgetburnsslowly
+
+  - name: an erasure is overdue, as each voter says
+    interval: 1m
+    input_series:
+      - {series: 'thaiyyal_erasures_overdue{job="thaiyyal",instance="a"}', values: '0x9 1x20'}
+      - {series: 'thaiyyal_erasures_overdue{job="thaiyyal",instance="b"}', values: '0x9 1x20'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: ThaiyyalErasuresOverdue
+        exp_alerts: []
+      - eval_time: 25m
+        alertname: ThaiyyalErasuresOverdue
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: thaiyyal}
+            exp_annotations:
+              summary: "thaiyyal: erasures that should have been done a day ago: 1"
+              runbook: docs/runbooks.md#thaiyyalerasuresoverdue

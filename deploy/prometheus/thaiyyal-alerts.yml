@@ -69,6 +69,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of the executions fail"
           runbook: docs/runbooks.md#thaiyyalexecutionsfail
+      - alert: ThaiyyalErasuresOverdue
+        expr: max by (job) (thaiyyal_erasures_overdue) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job }}: erasures that should have been done a day ago: {{ $value }}"
+          runbook: docs/runbooks.md#thaiyyalerasuresoverdue
 
   - name: thaiyyal-node
     rules:
