@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from node.caller import ITSELF, Caller, acting_as
 from node.coordinator.state.holds import Hold, HoldKey
 from node.errors import NotFound
 from node.features.erasure.state import HoldPayloads
@@ -29,7 +30,7 @@ async def find_payloads(leader: Coordinator, key: HoldKey, hold: Hold) -> None:
         await leader.propose(HoldPayloads(*key, hold.at, some, is_last), size=HASH_BYTES * len(some))
 
     if key[0] in leader.state.payloads.bytes_of:
-        async for id in _executions(leader, hold):
+        async for id in _executions(leader, key[0], hold):
             with suppress(NotFound):  # its history was over before
                 x = await leader.execution(id)
                 found += x.payloads or () if x.tenant == key[0] else ()
@@ -39,7 +40,7 @@ async def find_payloads(leader: Coordinator, key: HoldKey, hold: Hold) -> None:
     await tell(is_last=True)
 
 
-async def _executions(leader: Coordinator, hold: Hold) -> AsyncIterator[str]:
+async def _executions(leader: Coordinator, tenant: str, hold: Hold) -> AsyncIterator[str]:
     if not hold.workflow:
         await know_holds(leader)
         for id in [hold.execution] if hold.execution else leader.state.holds.executions_about(hold.subject):
@@ -47,7 +48,8 @@ async def _executions(leader: Coordinator, hold: Hold) -> AsyncIterator[str]:
         return
     cursor: str | None = None
     while True:
-        page = await leader.list(workflow=hold.workflow, limit=500, cursor=cursor)
+        with acting_as(Caller(ITSELF, tenant, "", "")):  # else it is the workflow of the default tenant
+            page = await leader.list(workflow=hold.workflow, limit=500, cursor=cursor)
         for item in page.items:
             yield item.id
         if (cursor := page.cursor) is None:
