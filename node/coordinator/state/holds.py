@@ -80,6 +80,7 @@ class Holds(Rows[HoldKey, Hold]):
 
     __slots__ = (
         "_executions",
+        "_followed",
         "_keys",
         "_names",
         "_new_rows",
@@ -97,6 +98,7 @@ class Holds(Rows[HoldKey, Hold]):
         self._names: dict[tuple[str, str, str | bytes], set[str]] = {}  # (tenant, kind, what) -> holds
         self._reached: dict[bytes, tuple[bytes, ...]] = {}  # row -> the held subjects that reach it
         self._executions: dict[bytes, str] = {}  # of these rows
+        self._followed: set[tuple[bytes, bytes]] = set()  # (subject, row) whose followers were read
         self._new_subjects: set[bytes] = set()  # not looked up yet
         self._new_rows: list[tuple[bytes, bytes]] = []  # (subject, row) not followed yet
         self.payloads = HeldPayloads()
@@ -213,7 +215,9 @@ class Holds(Rows[HoldKey, Hold]):
         row = self._keys.get(id)
         if row is None:
             return
-        feeds = self._keys.fed_by(id, row)
+        feeds = row.feeds if (subject, id) in self._followed else self._keys.fed_by(id, row)
+        if row.inner:
+            self._followed.add((subject, id))
         self._new_rows += [(subject, fed) for fed in feeds if subject not in self._reached.get(fed, ())]
         if len(id) == ROW_BYTES and not row.kept and self._executions.get(id) != execution_of(id, row):
             self._executions[id] = execution_of(id, row)
@@ -222,12 +226,14 @@ class Holds(Rows[HoldKey, Hold]):
     def _row_has_come(self, id: bytes, row: KeyRow) -> None:
         named = [each for each in digests_in(row.subjects) if (row.tenant, "subject", each) in self._names]
         self._new_rows += [(subject, id) for subject in {*named, *self._reached.get(id, ())}]
-        self._new_rows += [(subject, row.follows) for subject in self._reached.get(row.follows, ())]
+        for subject in self._reached.get(row.follows, ()):
+            self._new_rows.append((subject, id if (subject, row.follows) in self._followed else row.follows))
 
     def _forget(self, subject: bytes) -> None:
         self._new_subjects.discard(subject)
         self._new_rows = [each for each in self._new_rows if each[0] != subject]
         for id in [id for id, by in self._reached.items() if subject in by]:
+            self._followed.discard((subject, id))
             self._reached[id] = tuple([each for each in self._reached[id] if each != subject])
             if not self._reached[id]:
                 del self._reached[id]
