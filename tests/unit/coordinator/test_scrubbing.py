@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import random
 import re
@@ -14,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from node.coordinator.state.key_rows import KeyRow
+from node.coordinator.state.store import scrubbing as store_scrubbing
 from node.coordinator.state.store.rebuilding import rebuild
 from node.coordinator.state.store.sqlite import open_database, open_reader
 from node.errors import StorageFull, Unavailable
@@ -118,3 +120,24 @@ def test_a_file_keeps_its_rows_and_settings_and_no_copy_stays(tmp_path, is_given
     with closing(open_reader(path)) as reader:
         assert [reader.execute(each).fetchone()[0] for each in asked] == [7, "wal", 2, 3]
     assert not list(tmp_path.glob("*rebuilt*"))
+
+
+async def test_a_disk_that_fills_says_so_and_none_is_rebuilt_without_room_for_both(tmp_path, monkeypatch):
+    def is_full_for_history(connection, path):
+        if path.name == "history.db":
+            raise StorageFull("no room")
+
+    def fills(connection, path, is_given_up):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    async with node(tmp_path, behave) as (rig, _):
+        kept = await with_erased_rows(rig, 50)
+        with monkeypatch.context() as patch:
+            patch.setattr(store_scrubbing, "rebuild", fills)
+            with pytest.raises(StorageFull, match="became full"):
+                await rig.engine.scrub()
+            patch.setattr(store_scrubbing, "check_room", is_full_for_history)
+            with pytest.raises(StorageFull, match="no room"):
+                await rig.engine.scrub()
+        await rig.engine.scrub()
+        assert secrets_in(tmp_path) == kept

@@ -35,7 +35,7 @@ def rebuild(connection: sqlite3.Connection, path: Path, is_given_up: Callable[[]
         if is_given_up():
             raise sqlite3.OperationalError("interrupted")
 
-    _check_room(connection, path)
+    check_room(connection, path)
     copy = rebuilt_path(path)
     try:
         os.close(os.open(copy, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600))
@@ -70,8 +70,8 @@ def empty_wal(connection: sqlite3.Connection, path: Path) -> bool:
     return True
 
 
-def _check_room(connection: sqlite3.Connection, path: Path) -> None:
-    """For the copy, and for the same once more in the WAL."""
+def check_room(connection: sqlite3.Connection, path: Path) -> None:
+    """For the copy, and for the same once more in the WAL. Raises StorageFull."""
     pages, unused, page_bytes = [
         connection.execute(f"PRAGMA {name}").fetchone()[0]
         for name in ("page_count", "freelist_count", "page_size")

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import sqlite3
 import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from node.coordinator.state.store.rebuilding import empty_wal, rebuild
+from node.coordinator.state.store.rebuilding import check_room, empty_wal, rebuild
 from node.coordinator.state.store.stores import Stores
-from node.errors import Unavailable
+from node.errors import StorageFull, Unavailable
 
 _LOOK_EVERY_S: Final = 0.25
 
@@ -23,12 +24,26 @@ async def scrub_stores(stores: Stores, *, wait_s: float) -> None:
     live, history = stores._live, stores._history
     try:
         await _until(stores, history.forget_replaced, wait_s, "a backup is being made of this node")
+        # Else each try would write the first file anew, and fail at the second.
+        await stores._write(
+            lambda: stores._exclusively(lambda: check_room(history._connection, history.path))
+        )
         await _scrub(stores, live._connection, live._path, wait_s)
         await _scrub(stores, history._connection, history.path, wait_s)
     except (sqlite3.Error, OSError) as error:
+        if _is_disk_full(error):
+            raise StorageFull(
+                "the disk became full while the stores were written anew; free some space"
+            ) from error
         raise Unavailable(f"the stores could not be written anew: {error}; look at the disk") from error
     live.shelf.close()
     await stores.read_history(lambda reader: reader.forget_pages())
+
+
+def _is_disk_full(error: sqlite3.Error | OSError) -> bool:
+    if isinstance(error, OSError):
+        return error.errno in (errno.ENOSPC, errno.EDQUOT)
+    return getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_FULL
 
 
 async def _scrub(stores: Stores, connection: sqlite3.Connection, path: Path, wait_s: float) -> None:
