@@ -15,7 +15,7 @@ import click
 from cli import exits
 from cli.authorities import ca_option, read_authorities
 from cli.data_keeping import class_command, counted, hold_command
-from cli.files import read_bytes
+from cli.files import read_text
 from cli.held import held_options, held_options_with, when_held
 from cli.hints import again
 from cli.options import Group, confirm, json_option, node_option, yes_option
@@ -26,10 +26,9 @@ from thaiyyal.erasure import Counts, Erasure, Preview, Scrub
 
 T = TypeVar("T", Erasure, Scrub)
 
-_receipt_bytes_max: Final = 1024 * 1024
 _QUIET_S: Final = 5.0
 """What takes no longer is not told of."""
-_FOR_PEOPLE: Final = frozenset({"holds", "shared", "away"})
+_FOR_PEOPLE: Final = frozenset({"holds", "shared", "disk", "away"})
 """Waits that end only when somebody acts."""
 
 
@@ -178,7 +177,7 @@ def verify_command(file: str, authorities: tuple[Path, ...]) -> None:
     from node.identity.seals import SealInvalid
 
     try:
-        found = verified(read_bytes(file, _receipt_bytes_max), read_authorities(authorities))
+        found = verified(read_text(file).encode(), read_authorities(authorities))
     except SealInvalid as error:
         raise exits.Stop(f"{file} is not sound: {one_line(str(error))}", exits.NOT_OK) from None
     receipt, head = found.receipt, found.seal.head
@@ -197,7 +196,7 @@ def verify_command(file: str, authorities: tuple[Path, ...]) -> None:
 def scrub_command(addresses: list[str], as_json: bool) -> None:
     """Take what is erased, expired or sealed anew off the voters' disks, without waiting for the daily scrub.
 
-    Exit status 7 when a voter is away: it scrubs its disk when it is back.
+    Exit status 7 when a voter is away or its disk is too full: it scrubs as soon as it can.
     """
     last = ask(addresses, scrubbed)
     tell(scrub_text(last), asdict(last), as_json=as_json)
@@ -254,7 +253,8 @@ def _show(erasure: Erasure, *, as_json: bool) -> None:
     _say(lines + _waits(erasure))
     if erasure.erased_at and not (erasure.erased.executions or erasure.erased.items or erasure.erased.values):
         note(
-            "nothing was marked with this subject; look for it with: thaiyyal-node data find SUBJECT --search"
+            "nothing is marked with this subject, or an earlier erasure took it; look for it with: "
+            "thaiyyal-node data find SUBJECT --search"
         )
     if erasure.receipt is not None:
         note(f"its receipt: thaiyyal-node data erasures receipt {erasure.id}")

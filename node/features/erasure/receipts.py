@@ -6,6 +6,7 @@ of `receipt` as JSON in UTF-8 with sorted keys and no spaces, so the document ma
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from hashlib import sha256
 from typing import Any, Final
@@ -77,12 +78,19 @@ def verified(document: bytes, authorities: Sequence[x509.Certificate]) -> Signed
     """What a node of a cluster with one of these CA certificates has signed. Raises SealInvalid."""
     try:
         found = msgspec.json.decode(document, type=Signed)
+        json.loads(document, object_pairs_hook=_check_once)
         check_seal(found.seal, authorities)
     except (msgspec.MsgspecError, ValueError, OverflowError, OSError, RecursionError) as error:
         raise SealInvalid(f"it is no receipt: {error}") from None
     if found.seal.head.chain != CHAIN or found.seal.head.hash != _hash(found.receipt).hex():
         raise SealInvalid("it was changed after it was signed")
     return found
+
+
+def _check_once(fields: list[tuple[str, object]]) -> None:
+    """Of two fields with one name the last would be checked, and the first be read."""
+    if len(dict(fields)) < len(fields):
+        raise SealInvalid("it was changed after it was signed: a field is there twice")
 
 
 def _hash(receipt: dict[str, Any]) -> bytes:

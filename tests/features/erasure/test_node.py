@@ -83,6 +83,9 @@ def test_erase_now_ends_children_forks_and_batches_and_leaves_a_receipt(admin, d
     for text, status in (record["receipt"], 0), (record["receipt"].replace('"items":1', '"items":2'), 1):
         (tmp_path / "r").write_text(text)
         data(verify, status)
+    for encoding in "utf-8-sig", "utf-16":  # as `>` of PowerShell writes it
+        (tmp_path / "r").write_text(record["receipt"], encoding)
+        data(verify)
 
 
 def test_held_executions_stay_in_the_history_masked_and_go_with_their_holds(admin, data):
