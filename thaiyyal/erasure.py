@@ -76,7 +76,7 @@ class Preview:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """`kind`: holds, executions, shared, scrub, voters or away. `names`: of holds, or of nodes."""
+    """`kind`: holds, executions, shared, scrub, voters, disk or away. `names`: of holds, or of nodes."""
 
     kind: str
     text: str
@@ -170,14 +170,15 @@ class ErasureCalls:
 
     async def preview(self, subject: str) -> Preview:
         """What `erase` would do."""
-        answer = await self._call("POST", "/v1/data/erasures", body={"subject": subject, "dry_run": True})
+        body = {"subject": subject, "dry_run": True}
+        answer = await self._call("POST", "/v1/data/erasures", body=body, answer_s=_COUNT_S)
         return _read(Preview, answer, found=_read(Counts, answer["found"]))
 
     async def erase(self, subject: str, *, why: str, now: bool = False, shared: bool = False) -> Erasure:
         """It goes on in the cluster. `now`: terminate live executions, and scrub the disks at once. Without `shared` it
         is refused as `data_shared` where other people's data would go along."""
         body = {"subject": subject, "why": why, "now": now, "shared": shared}
-        return _erasure(await self._call("POST", "/v1/data/erasures", body=body))
+        return _erasure(await self._call("POST", "/v1/data/erasures", body=body, answer_s=_COUNT_S))
 
     async def get(self, erasure_id: str) -> Erasure:
         """With its receipt, once it is done."""

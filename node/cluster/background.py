@@ -46,6 +46,7 @@ class Around:
     watch: LeaderWatch
     coordinator: Coordinator | None  # of a node that holds the log
     voters: Callable[[], frozenset[str]]
+    learners: Callable[[], frozenset[str]]
     level: Callable[[], int]  # of the cluster; 1 also on a worker that no leader has told yet
     door: Door  # by which the steps that run here reach what is outside
     vault: VaultKeeper

@@ -114,6 +114,7 @@ class Assembly:
             watch=watch,
             coordinator=coordinator,
             voters=voters,
+            learners=self.voter.learners if self.voter is not None else frozenset,
             level=self.cluster_level,
             door=self.door,
             vault=self.vault,

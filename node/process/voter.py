@@ -112,6 +112,10 @@ class Voter:
         """By the log here."""
         return frozenset() if self._log is None else frozenset(self._log.status().voters)
 
+    def learners(self) -> frozenset[str]:
+        """By the log here."""
+        return frozenset() if self._log is None else frozenset(self._log.status().learners)
+
     def _on_event(self, control: ClusterControl, event: Event) -> None:
         self.coordinator.on_raft_event(event)
         if isinstance(event, RoleChanged) and not self._knows_better(event):

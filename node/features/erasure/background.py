@@ -15,14 +15,16 @@ from node.cluster.background import Around, Part
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.holds import Holds
 from node.coordinator.state.store.spared import EVERYTHING, NOTHING, Spared
-from node.errors import NotFound, NotLeader, ThaiyyalError
+from node.errors import NotFound, NotLeader, StorageFull, ThaiyyalError
 from node.features.erasure import state as c
+from node.features.erasure.batches import ROWS_AT_ONCE
 from node.features.erasure.erasing import Erasing
 from node.features.erasure.held_payloads import find_payloads
-from node.features.erasure.questions import ConfirmScrub
+from node.features.erasure.questions import ConfirmScrub, TellTrouble
 from node.features.erasure.retention import Retention
 from node.features.erasure.rows import ERASURES, SCRUBS, is_scrubbed, keepers
-from node.features.erasure.survey import ROWS_AT_ONCE, know_holds
+from node.features.erasure.survey import know_holds
+from node.features.erasure.troubles import Trouble
 from node.features.erasure.views import is_overdue, status_of
 from node.tenants import key_of
 
@@ -31,6 +33,8 @@ log = logging.getLogger(__name__)
 HAS_KEYS: Final = "erasure.has_keys"
 _ASK_S: Final = 2.0
 _RETRY_S: Final = 3.0
+_SCRUB_RETRY_S_MAX: Final = 60.0
+"""A try that fails late has written a store anew, and flushes have waited for it."""
 
 
 class Eraser(Part):
@@ -46,6 +50,7 @@ class Eraser(Part):
         self._running: set[str] = set()
         self._office: tuple[Erasing, Retention] | None = None
         self._scrubbed = 0  # the last scrub that this process has done
+        self._failed = 0, 0.0, 0.0  # a scrub, the pause after its last try, and when that ends
         self._expired_total = 0
         self._spared: tuple[Holds | None, int, Spared] = None, 0, NOTHING  # of which holds, at which revision
         if node.coordinator is not None:
@@ -104,7 +109,9 @@ class Eraser(Part):
         state = coordinator.state
         due: dict[str, Callable[[], Awaitable[None]]] = {}
         scrub = SCRUBS.of(state).last
-        if not scrub.has(self._node.node_id, scrub.number):
+        failed, _, pause_end = self._failed
+        pauses = failed == scrub.number and coordinator.clock.monotonic() < pause_end
+        if not scrub.has(self._node.node_id, scrub.number) and not pauses:
             due["scrub"] = self._scrub
         if not state.holds.look(1):
             due["holds"] = lambda: know_holds(coordinator)
@@ -139,10 +146,23 @@ class Eraser(Part):
     async def _scrub(self) -> None:
         number = SCRUBS.of(self._coordinator.state).last.number
         if self._scrubbed < number:
-            await self._node.payloads.scrub()
-            await self._coordinator.scrub()
+            try:
+                await self._node.payloads.scrub()
+                await self._coordinator.scrub()
+            except NotLeader:
+                raise
+            except (ThaiyyalError, OSError, sqlite3.Error) as error:
+                await self._pause_and_tell(Trouble(number, str(error), isinstance(error, StorageFull)))
+                raise
             self._scrubbed = number
         await self._node.ask(ConfirmScrub(self._node.node_id, number))
+
+    async def _pause_and_tell(self, trouble: Trouble) -> None:
+        failed, pause_s, _ = self._failed
+        pause_s = min(2 * pause_s, _SCRUB_RETRY_S_MAX) if failed == trouble.number else _RETRY_S
+        self._failed = trouble.number, pause_s, self._coordinator.clock.monotonic() + pause_s
+        with suppress(ThaiyyalError):
+            await self._node.ask(TellTrouble(self._node.node_id, trouble))
 
     async def _sweep(self, retention: Retention) -> None:
         self._expired_total += await retention.sweep()
@@ -156,11 +176,13 @@ class Eraser(Part):
 
     async def _excuse_standby(self) -> None:
         """A member that could vote gets the log only once it is needed, so it hears of no scrub. It is asked after the
-        voters have confirmed: whatever it gets from them later is clean."""
+        voters have confirmed: whatever it gets from them later is clean. A learner is not asked: it may be
+        in the midst of a snapshot from before, and hears of the scrub itself."""
         state = self._coordinator.state
         scrub, members = SCRUBS.of(state).last, state.membership.members
         number = min(map(scrub.of, self._node.voters()), default=0)
-        for id in [id for id in keepers(state) if members[id].up and not scrub.has(id, number)]:
+        standby = sorted(set(keepers(state)) - self._node.learners())
+        for id in [id for id in standby if members[id].up and not scrub.has(id, number)]:
             if await self._has_no_keys(id):
                 await self._coordinator.propose(c.ConfirmScrub(id, number, has_no_keys=True))
 

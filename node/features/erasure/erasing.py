@@ -11,6 +11,7 @@ from node.caller import ITSELF, Caller
 from node.coordinator.state.state import Execution
 from node.errors import Conflict, NotFound
 from node.features.erasure import state as c
+from node.features.erasure.batches import ROWS_AT_ONCE
 from node.features.erasure.receipts import receipt_of, signed, summary_of
 from node.features.erasure.rows import (
     ERASURES,
@@ -23,7 +24,7 @@ from node.features.erasure.rows import (
     is_scrubbed,
     keepers,
 )
-from node.features.erasure.survey import ROWS_AT_ONCE, Survey, in_commands, survey_of
+from node.features.erasure.survey import Survey, survey_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -52,10 +53,16 @@ class Erasing:
     def __init__(self, leader: Coordinator) -> None:
         self._leader = leader
         self._looks: dict[ErasureKey, _Look] = {}
+        self._keepers: tuple[str, ...] = ()  # that all erasures know of
 
     async def step(self) -> None:
         """All that can be done now. Raises what proposing does."""
         leader = self._leader
+        if (nodes := keepers(leader.state)) != self._keepers:
+            erasures = ERASURES.of(leader.state)
+            if any(set(nodes).difference(erasures[key].nodes) for key in erasures.unfinished):
+                await leader.propose(c.NoteKeepers())
+            self._keepers = nodes
         pause_s = sum([look.rows + 1 for look in self._looks.values()]) / _ROWS_PER_S
         for key in list(ERASURES.of(leader.state).unfinished):
             erasure = ERASURES.of(leader.state).get(key)
@@ -77,7 +84,13 @@ class Erasing:
                 await self._finish(key, erasure)
 
     def _given(self, erasure: Erasure) -> tuple[object, ...]:
-        return erasure.status, erasure.now_at, erasure.takes_shared, self._leader.state.holds.changes
+        return (
+            erasure.status,
+            erasure.key,
+            erasure.now_at,
+            erasure.takes_shared,
+            self._leader.state.holds.changes,
+        )
 
     def _is_due(self, key: ErasureKey, erasure: Erasure, pause_s: float) -> bool:
         last = self._looks.get(key)
@@ -97,12 +110,12 @@ class Erasing:
             await leader.propose(c.EndExecutions(*key, some), size=64 * len(some))
         if late:
             survey = await survey_of(leader, erasure.subject, takes_shared=erasure.takes_shared)
-        await self._propose_rows(key, survey.to_bar + survey.free, survey.heavy)
+        await self._propose_rows(key, survey.to_bar + survey.free)
         if len(survey.free) == survey.found.rows:
             await leader.propose(c.ForgetSubject(*key, OPEN))
             return
         left = self._left(erasure, survey)
-        if left != erasure.left:
+        if left != ERASURES.of(leader.state).get(key, erasure).left:
             await leader.propose(c.NoteLeft(*key, left))
         self._looks[key] = _Look(given, index, now, survey.found.rows - len(survey.free))
 
@@ -114,12 +127,13 @@ class Erasing:
             if barred and tenant == key[0] and other.status == OPEN:
                 barred -= set((await survey_of(self._leader, other.subject, takes_shared=True)).barred)
                 await asyncio.sleep(0)
-        await self._propose_rows(key, sorted(barred), set())
+        await self._propose_rows(key, sorted(barred))
         await self._leader.propose(c.ForgetSubject(*key, erasure.status))
 
-    async def _propose_rows(self, key: ErasureKey, ids: list[bytes], heavy: set[bytes]) -> None:
-        for some in in_commands(ids, heavy):
-            await self._leader.propose(c.EraseRows(*key, some), size=24 * len(some))
+    async def _propose_rows(self, key: ErasureKey, ids: list[bytes]) -> None:
+        start = 0
+        while some := ids[start : start + ROWS_AT_ONCE]:
+            start += await self._leader.propose(c.EraseRows(*key, some), size=24 * len(some))
 
     def _deadline(self, erasure: Erasure, x: Execution) -> float:
         """One that starts long after the request, which a hold has kept open, has a wait of its own."""

@@ -7,44 +7,82 @@ in its way too.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from node.coordinator.state.key_rows import KeyRow, execution_of
 from node.coordinator.state.state import State
 from node.values.marked import ROW_BYTES
 
+_WIDE: Final = 16
+"""A row that feeds more is read once for all that feed it: each sub-workflow of a loop may reach all the others."""
+
 
 class Obstacles(NamedTuple):
-    """Of a row and all that it feeds, which are `rows`."""
+    """Of a row and all that it feeds, which are `rows` and those of `beyond`."""
 
     rows: dict[bytes, KeyRow]
+    beyond: dict[bytes, Obstacles]  # of rows that feed many
     holds: set[str]
-    used: list[bytes]  # those that live executions need
+    used: list[bytes]  # those of `rows` that live executions need
+    is_used: bool
     is_shared: bool
+    ended: int | None  # the last of them; None: one still has users
 
     def let_erase(self, *, takes_shared: bool) -> bool:
         """May an erasure take them all?"""
-        return not self.holds and not self.used and (takes_shared or not self.is_shared)
+        return not self.holds and not self.is_used and (takes_shared or not self.is_shared)
 
 
-def obstacles_of(state: State, id: bytes) -> Obstacles:
-    """Reads each of these rows."""
-    rows = state.key_rows.reached([id])
-    return Obstacles(
-        rows,
-        {name for each, row in rows.items() for name in state.holds.of_row(each, row)},
-        [each for each, row in rows.items() if _is_used(state, each, row)],
-        any(row.is_shared for row in rows.values()),
-    )
+class Looks:
+    """At one state, for one command or one survey: it remembers what rows reach that feed many."""
 
+    def __init__(self, state: State) -> None:
+        self.state = state
+        self._wide: dict[bytes, Obstacles] = {}
+        self._kept: tuple[bytes, int | None] = b"", None
 
-def kept_since(state: State, id: bytes) -> int | None:
-    """From when the times of its classes count: the last end of all that it feeds. None: not yet, or it is held."""
-    found = obstacles_of(state, id)
-    if found.holds or found.used or state.holds.reach(id[:ROW_BYTES]):
-        return None
-    rows = found.rows.values()
-    return None if any(row.users for row in rows) else max((row.ended for row in rows), default=None)
+    def obstacles_of(self, id: bytes) -> Obstacles:
+        """Reads each of these rows."""
+        keys, left = self.state.key_rows, [id]
+        rows: dict[bytes, KeyRow] = {}
+        beyond: dict[bytes, Obstacles] = {}
+        while left:
+            id = left.pop()
+            if id in self._wide:
+                beyond[id] = self._wide[id]
+            elif id not in rows and (row := keys.get(id)) is not None:
+                fed = keys.fed_by(id, row)
+                if len(fed) > _WIDE:
+                    beyond[id] = self._wide[id] = self._summed(keys.reached([id]), {})
+                else:
+                    rows[id] = row
+                    left += fed
+        return self._summed(rows, beyond)
+
+    def kept_since(self, id: bytes) -> int | None:
+        """From when the times of its classes count: the last end of all that its execution feeds. None: not yet, or
+        it is held."""
+        id = id[:ROW_BYTES]
+        if self._kept[0] != id:
+            found = self.obstacles_of(id)
+            stays = found.holds or found.is_used or self.state.holds.reach(id)
+            self._kept = id, None if stays else found.ended
+        return self._kept[1]
+
+    def _summed(self, rows: dict[bytes, KeyRow], beyond: dict[bytes, Obstacles]) -> Obstacles:
+        state, far = self.state, beyond.values()
+        holds = {name for id, row in rows.items() for name in state.holds.of_row(id, row)}
+        used = [id for id, row in rows.items() if _is_used(state, id, row)]
+        ends = [None if row.users else row.ended for row in rows.values()] + [each.ended for each in far]
+        return Obstacles(
+            rows,
+            beyond,
+            holds.union(*[each.holds for each in far]),
+            used,
+            bool(used) or any(each.is_used for each in far),
+            any(row.is_shared for row in rows.values()) or any(each.is_shared for each in far),
+            None if None in ends else max([end or 0 for end in ends], default=None),
+        )
 
 
 def keep_s_of(state: State, tenant: str, name: str, history_keep_s: float) -> float:

@@ -21,7 +21,7 @@ def _told(schema: Json, description: str) -> Json:
 _WAITS: Final = _array(
     object_of(
         {
-            "kind": {"enum": ["holds", "executions", "shared", "scrub", "voters", "away"]},
+            "kind": {"enum": ["holds", "executions", "shared", "scrub", "voters", "disk", "away"]},
             "text": _told(TEXT, "For people, after the words `waits for`."),
             "names": _told(_array(TEXT), "Of holds, or of nodes."),
             "until": TIME_OR_NULL,

@@ -14,9 +14,11 @@ from node.coordinator.state.data_classes import DataClass
 from node.coordinator.state.holds import Hold
 from node.errors import NotFound, Overloaded
 from node.features.erasure import state as c
+from node.features.erasure.obstacles import Looks
 from node.features.erasure.retention import SLICE, would_go
 from node.features.erasure.rows import ERASURES, SCRUBS
 from node.features.erasure.survey import know_holds, survey_of
+from node.features.erasure.troubles import Trouble, troubles_of
 from node.features.erasure.views import Shown, erasure_object, hold_object, preview_object, scrub_object
 from node.rights.judge import Thing
 from node.rights.permissions import Permission
@@ -81,11 +83,9 @@ class CountOver(Question[Counted], frozen=True, tag=2):
         found: dict[bytes, bool] = {}  # whether it is a kept value
         for _ in range(_SLICES_AT_ONCE):
             await know_holds(leader)
-            page = leader.state.key_rows.page(after, limit=SLICE)
+            page, looks = leader.state.key_rows.page(after, limit=SLICE), Looks(leader.state)
             for id, row in page:
-                if row.tenant == self.tenant and would_go(
-                    leader.state, id, row, self.name, ended_by=ended_by
-                ):
+                if row.tenant == self.tenant and would_go(looks, id, row, self.name, ended_by=ended_by):
                     found[id[:ROW_BYTES]] = bool(row.kept)
             after = page[-1][0] if len(page) == SLICE else b""
             if not after:
@@ -287,7 +287,8 @@ def _erasure(leader: Coordinator, tenant: str, number: int, *, whole: bool = Tru
     erasure = ERASURES.of(leader.state).get((tenant, number))
     if erasure is None:
         raise NotFound(f"there is no erasure er-{number}; the audit log has the receipts of old ones")
-    return erasure_object(leader.state, number, erasure, leader.cluster_clock.now(), whole=whole)
+    now = leader.cluster_clock.now()
+    return erasure_object(leader.state, number, erasure, now, troubles_of(leader), whole=whole)
 
 
 # ---- scrubs ---------------------------------------------------------------------------------------------------
@@ -300,7 +301,7 @@ class GetScrub(Question[Shown], frozen=True, tag=7):
     asked_by = "any node"
 
     async def answer(self, leader: Coordinator) -> Shown:
-        return scrub_object(leader.state, leader.cluster_clock.now())
+        return scrub_object(leader.state, leader.cluster_clock.now(), troubles_of(leader))
 
 
 class BeginScrub(Change[Shown], frozen=True, tag=193):
@@ -310,7 +311,19 @@ class BeginScrub(Change[Shown], frozen=True, tag=193):
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> Shown:
         await leader.propose(c.BeginScrub())
-        return scrub_object(leader.state, leader.cluster_clock.now())
+        return scrub_object(leader.state, leader.cluster_clock.now(), troubles_of(leader))
+
+
+class TellTrouble(Question[None], frozen=True, tag=1):
+    """The scrub of the node that asks has failed."""
+
+    method = "engine.scrub_trouble"
+    node: str
+    trouble: Trouble
+
+    async def answer(self, leader: Coordinator) -> None:
+        if self.node in leader.state.membership.members:
+            troubles_of(leader)[self.node] = self.trouble
 
 
 class ConfirmScrub(Change[None], frozen=True, tag=194):

@@ -10,11 +10,12 @@ import asyncio
 import math
 from typing import TYPE_CHECKING, Final
 
+from node.coordinator.state.holds import has_keys
 from node.coordinator.state.key_rows import KeyRow
-from node.coordinator.state.state import State
-from node.features.erasure.obstacles import keep_s_of, kept_since
+from node.features.erasure.batches import LOOK_COST, ROWS_AT_ONCE
+from node.features.erasure.obstacles import Looks, keep_s_of
 from node.features.erasure.state import ExpireRows
-from node.features.erasure.survey import in_commands, know_holds
+from node.features.erasure.survey import know_holds
 from node.values.marked import ROW_BYTES
 
 if TYPE_CHECKING:
@@ -55,19 +56,26 @@ class Retention:
         classes, changes = dict(leader.state.classes), leader.state.holds.changes
         index, begun_at = leader.replica.applied_index, leader.cluster_clock.now()
         next_due, after, seen, expired = math.inf, b"", 0, 0
+        emptied: dict[bytes, None] = {}  # executions that have lost items: forgotten after the last of them
         while page := leader.state.key_rows.page(after, limit=SLICE):
             await know_holds(leader)
-            now, over = leader.cluster_clock.now(), dict[bytes, None]()
+            now, over, looks = leader.cluster_clock.now(), dict[bytes, int](), Looks(leader.state)
+            owner_id, owner = page[0][0][:ROW_BYTES], leader.state.key_rows.owner(page[0][0])
             for id, row in page:
-                for due in _dues(leader.state, id, row, now=now, history_keep_s=history_keep_s):
+                if not id.startswith(owner_id):
+                    owner_id, owner = id[:ROW_BYTES], row
+                for due in _dues(looks, id, row, owner or row, now=now, history_keep_s=history_keep_s):
                     if due <= now:
-                        over[id[:ROW_BYTES]] = None
+                        over[id] = 1
                     elif due < next_due:
                         next_due = due
-            for some in in_commands(list(over), set()):  # only the last can have more items than a page
-                expired += await leader.propose(ExpireRows(some, history_keep_s), size=16 * len(some))
+            emptied |= {id[:ROW_BYTES]: None for id in over if len(id) > ROW_BYTES}
+            expired += await self._expire(over)
+            expired += await self._expire({id: LOOK_COST for id in emptied if id != owner_id})
+            emptied = {owner_id: None} if owner_id in emptied else {}
             after, seen = page[-1][0], seen + len(page)
             await asyncio.sleep(_BETWEEN_SLICES_S)
+        expired += await self._expire(dict.fromkeys(emptied, LOOK_COST))
         shortest_s = min(
             [history_keep_s, *(each.keep_s for each in classes.values() if each.keep_s is not None)]
         )
@@ -77,26 +85,45 @@ class Retention:
         self._not_before = leader.cluster_clock.now() + pause_s
         return expired
 
+    async def _expire(self, costs: dict[bytes, int]) -> int:
+        leader, expired, cost = self._leader, 0, 0
+        some: list[bytes] = []
+        for place, id in enumerate(costs, start=1):
+            some.append(id)
+            cost += costs[id]
+            if cost >= ROWS_AT_ONCE or place == len(costs):
+                command = ExpireRows(some, leader.settings.history_keep_s)
+                expired += await leader.propose(command, size=24 * len(some))
+                some, cost = [], 0
+        return expired
 
-def would_go(state: State, id: bytes, row: KeyRow, name: str, *, ended_by: float) -> bool:
+
+def would_go(looks: Looks, id: bytes, row: KeyRow, name: str, *, ended_by: float) -> bool:
     """Would the row lose this class, if it went for all that have ended by then?"""
     if name not in (row.parts or row.classes) or row.ended > ended_by:
         return False
-    ended = _ended(state, id, row)
+    ended = _ended(looks, id, row)
     return ended is not None and ended <= ended_by
 
 
-def _dues(state: State, id: bytes, row: KeyRow, *, now: float, history_keep_s: float) -> list[float]:
-    """When its classes go, and when it is forgotten. An item counts only once it has keys of its own."""
-    if row.users or (len(id) > ROW_BYTES and not row.parts):
+def _dues(
+    looks: Looks, id: bytes, row: KeyRow, owner: KeyRow, *, now: float, history_keep_s: float
+) -> list[float]:
+    """When its classes go, and when it is forgotten. An item without keys of its own goes with the last class of its
+    execution."""
+    if owner.users:
         return []
-    times = [keep_s_of(state, row.tenant, name, history_keep_s) for name in row.parts or row.classes]
-    times.append(max([history_keep_s, *times]))
-    ended = row.ended if len(id) == ROW_BYTES and row.ended + min(times) > now else _ended(state, id, row)
+    names = row.parts or owner.classes
+    times = [keep_s_of(looks.state, row.tenant, name, history_keep_s) for name in names]
+    last_s = max([history_keep_s, *times])
+    if len(id) > ROW_BYTES and not row.parts:
+        times = [max(times, default=history_keep_s if has_keys(owner) else 0.0)] if row.subjects else []
+    times.append(last_s)
+    ended = owner.ended if owner.ended + min(times) > now else _ended(looks, id, row)
     return [] if ended is None else [ended + keep_s for keep_s in times]
 
 
-def _ended(state: State, id: bytes, row: KeyRow) -> int | None:
-    if row.feeds or row.inner or state.holds:
-        return kept_since(state, id)
+def _ended(looks: Looks, id: bytes, row: KeyRow) -> int | None:
+    if row.feeds or row.inner or looks.state.holds:
+        return looks.kept_since(id)
     return None if row.users else row.ended

@@ -91,6 +91,9 @@ class Erasure(Struct, array_like=True, frozen=True):
     ended_at: float = 0.0
     was_restored: bool = False  # the cluster began again meanwhile: more may have gone than it has counted
     receipt: str = ""
+    parted: dict[
+        bytes, tuple[str, bytes]
+    ] = {}  # batch -> (its classes, up to which item have their own keys)
 
 
 class Erasures(Rows[ErasureKey, Erasure]):

@@ -17,10 +17,19 @@ from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.data_classes import DataClass
 from node.coordinator.state.holds import Hold, has_keys
 from node.coordinator.state.journal import operation_entry
+from node.coordinator.state.key_rows import LAST, KeyRow
 from node.coordinator.state.moment import Moment
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
-from node.features.erasure.obstacles import classes_over, kept_since, obstacles_of
+from node.features.erasure.batches import (
+    LOOK_COST,
+    ROWS_AT_ONCE,
+    give_own_keys,
+    items_of,
+    may_have_items,
+    without_items,
+)
+from node.features.erasure.obstacles import Looks, classes_over
 from node.features.erasure.rows import (
     DONE,
     ERASURES,
@@ -34,7 +43,7 @@ from node.features.erasure.rows import (
     keepers,
 )
 from node.tenants import name_of
-from node.values.marked import joined
+from node.values.marked import ROW_BYTES, joined
 from workflow.messages import BUILT_IN_CLASSES, StepError
 
 LEVEL: Final = 8
@@ -86,35 +95,44 @@ class DeleteClass(Command, frozen=True, tag=181):
 
 
 class ExpireRows(Own, frozen=True, tag=182):
-    """Classes of these executions and kept values go if they have had their time; a row that has none left is forgotten
-    with its history. `history_keep_s` is the leader's. The answer is how many have lost keys."""
+    """Classes of these executions, items and kept values go if they have had their time; a row that has none left is
+    forgotten with its history. An item loses its keys after its execution, and is forgotten before it.
+
+    `history_keep_s` is the leader's. The answer is how many executions and kept values have lost keys."""
 
     feature_level = LEVEL
     ids: list[bytes]
     history_keep_s: float
 
     def apply(self, at: Moment) -> int:
-        count = sum([self._expire(at, id) for id in self.ids])
-        if count:
+        looks = Looks(at.state)
+        lost = [id for id in self.ids if self._expire(at, looks, id)]
+        if lost:
             SCRUBS.of(at.state).want(at.now + at.state.limits.data.scrub_after_s)
-        return count
+        return sum([len(id) == ROW_BYTES for id in lost])
 
-    def _expire(self, at: Moment, id: bytes) -> bool:
+    def _expire(self, at: Moment, looks: Looks, id: bytes) -> bool:
         keys = at.state.key_rows
-        row, ended = keys.get(id), kept_since(at.state, id)
-        if row is None or ended is None:
+        row, owner, ended = keys.get(id), keys.owner(id), looks.kept_since(id)
+        if row is None or owner is None or ended is None or _may_be_held(at.state, row):
             return False
-        items, age_s = [item for _, item in keys.items(id)], at.now - ended
-        names = joined(row.classes, *(item.parts for item in items))
+        is_item, age_s = len(id) > ROW_BYTES, at.now - ended
+        names = tuple(row.parts) if is_item else row.classes
         over = classes_over(at.state, row.tenant, names, age_s=age_s, history_keep_s=self.history_keep_s)
-        if len(over) == len(names) and age_s >= self.history_keep_s:
-            keys.forget(id)
-        elif over:
-            keys.expire(id, over, at.now)
+        is_spent = len(over) == len(names)
+        if is_item and is_spent and has_keys(owner):
+            return False  # by its subjects an erasure finds the execution
+        is_old = is_spent and age_s >= self.history_keep_s
+        if is_old and not (may_have_items(id, row) and items_of(keys, id, limit=1)):
+            with without_items(keys, id):
+                keys.forget(id)
+        elif has_keys(row) and (over or is_old or (is_item and is_spent)):
+            with without_items(keys, id):
+                keys.expire(id, over, at.now)
         else:
             return False
         _drop_uploads(at, row.uploads)
-        return any(map(has_keys, [row, *items]))
+        return has_keys(row)
 
 
 def class_names(state: State, tenant: str) -> tuple[str, ...]:
@@ -136,6 +154,11 @@ def _workflows_with(state: State, tenant: str, name: str) -> list[str]:
             if owner == tenant and name in joined(*marks.inputs.values(), *marks.steps.values())
         }
     )
+
+
+def _may_be_held(state: State, row: KeyRow) -> bool:
+    """Has it uploads, while a new hold has yet to learn which payloads it keeps?"""
+    return bool(row.uploads) and row.tenant in state.holds.unsearched
 
 
 def _drop_uploads(at: Moment, names: Iterable[bytes]) -> None:
@@ -245,7 +268,11 @@ class AskErasure(Command, frozen=True, tag=186):
                 key=self.key,
                 now_at=at.now if self.is_now else erasure.now_at,
                 takes_shared=erasure.takes_shared or self.takes_shared,
+                left=Left(),  # whoever asks is not told of an obstacle that has gone
             )
+            scrubs = SCRUBS.of(at.state)
+            if self.is_now and erasure.gone.rows and scrubs.last.due:
+                scrubs.want(at.now)
         return self.number
 
     def _make_room(self, state: State) -> None:
@@ -301,29 +328,84 @@ class WithdrawErasure(_OfErasure, frozen=True, tag=187):
 
 class EraseRows(_OfErasure, Own, frozen=True, tag=188):
     """Each of these goes with all that it feeds, if nothing is in the way; one that is held is barred. For an erasure
-    that is withdrawn they open again."""
+    that is withdrawn they open again.
+
+    The answer is how many it is through with. It stops at a batch whose items do not all have their own keys yet."""
 
     ids: list[bytes]
 
-    def apply(self, at: Moment) -> None:
-        keys, erasure = at.state.key_rows, self._erasure(at.state, OPEN, WITHDRAWN)
-        gone = erasure.gone
-        for id in self.ids:
-            found = obstacles_of(at.state, id)
-            row = found.rows.get(id)
-            if row is None or not has_keys(row):
-                continue
-            if erasure.status == WITHDRAWN or found.holds:
-                keys.put(id, replace(row, is_barred=erasure.status == OPEN))
-            elif found.let_erase(takes_shared=erasure.takes_shared):
-                for each, fed in found.rows.items():
-                    if has_keys(fed):
-                        gone = gone.plus(each, fed, keys.owner(each) or fed)
-                        keys.erase(each, at.now)
-                        _drop_uploads(at, fed.uploads)
-        if gone != erasure.gone:
-            self._keep(at.state, replace(erasure, gone=gone, begun_at=erasure.begun_at or at.now))
+    def apply(self, at: Moment) -> int:
+        before = self._erasure(at.state, OPEN, WITHDRAWN)
+        work = _Erasing(at, before)
+        count = next((place for place, id in enumerate(self.ids) if not work.take(id)), len(self.ids))
+        if (work.gone, work.parted) != (before.gone, before.parted):
+            begun_at = before.begun_at or at.now
+            self._keep(at.state, replace(before, gone=work.gone, parted=work.parted, begun_at=begun_at))
+        if work.gone != before.gone:
             SCRUBS.of(at.state).want(at.now + at.state.limits.data.scrub_after_s)
+        return count
+
+
+class _Erasing:
+    """The work of one `EraseRows`."""
+
+    def __init__(self, at: Moment, erasure: Erasure) -> None:
+        self.gone, self.parted = erasure.gone, dict(erasure.parted)
+        self._at, self._erasure, self._keys = at, erasure, at.state.key_rows
+        self._looks = Looks(at.state)
+        self._erased: set[bytes] = set()  # of `Obstacles.beyond`
+        self._items_left = ROWS_AT_ONCE
+
+    def take(self, id: bytes) -> bool:
+        """False: the next command has to go on with it."""
+        keys, erasure = self._keys, self._erasure
+        row = keys.get(id)
+        if row is None or not has_keys(row):
+            return True
+        found = self._looks.obstacles_of(id)
+        if erasure.status == WITHDRAWN or found.holds:
+            keys.put(id, replace(row, is_barred=erasure.status == OPEN))
+        elif found.let_erase(takes_shared=erasure.takes_shared):
+            rows = dict(found.rows)
+            for wide, far in found.beyond.items():
+                rows |= {} if wide in self._erased else far.rows
+            if any(_may_be_held(self._at.state, each) for each in rows.values()):
+                return True
+            if not all(self._part(each) for each, fed in rows.items() if may_have_items(each, fed)):
+                return False
+            for each in rows:
+                self._erase(each)
+            self._erased.update(found.beyond)
+        return True
+
+    def _part(self, id: bytes) -> bool:
+        """Do its items open without it?"""
+        keys, row = self._keys, self._keys.get(id)
+        if row is None or not row.classes:
+            return True
+        names, after = self.parted.get(id, ("", b""))
+        if (names, after) == (row.names, LAST):
+            return True
+        if (limit := self._items_left) <= 0:
+            return False
+        items = give_own_keys(keys, id, after=after if names == row.names else b"", limit=limit)
+        if not items and not after:
+            return True
+        self._items_left -= LOOK_COST + len(items)
+        if row.seed:
+            with without_items(keys, id):  # without its seed it is not retried, which could bring more items
+                keys.expire(id, (), self._at.now)
+        self.parted[id] = row.names, items[-1] if len(items) == limit else LAST
+        return len(items) < limit
+
+    def _erase(self, id: bytes) -> None:
+        keys, row = self._keys, self._keys.get(id)
+        self.parted.pop(id, None)
+        if row is not None and has_keys(row):
+            self.gone = self.gone.plus(id, row, keys.owner(id) or row)
+            with without_items(keys, id):
+                keys.erase(id, self._at.now)
+            _drop_uploads(self._at, row.uploads)
 
 
 class EndExecutions(_OfErasure, Own, frozen=True, tag=189):
@@ -333,9 +415,9 @@ class EndExecutions(_OfErasure, Own, frozen=True, tag=189):
 
     def apply(self, t: Transition) -> None:
         erasure, ended_before = self._erasure(t.state, OPEN), len(t.fx.finished)
-        reason = f"its data is erased (er-{self.number})"
+        reason, looks = f"its data is erased (er-{self.number})", Looks(t.state)
         for id, row in self.executions:
-            x, found = t.state.executions.get(id), obstacles_of(t.state, row)
+            x, found = t.state.executions.get(id), looks.obstacles_of(row)
             if x is None or t.state.holds.of_execution(x):
                 continue
             if found.holds or (found.is_shared and not erasure.takes_shared):
@@ -356,7 +438,7 @@ class NoteLeft(_OfErasure, Own, frozen=True, tag=190):
 
     def apply(self, at: Moment) -> None:
         erasure, scrubs = self._erasure(at.state, OPEN), SCRUBS.of(at.state)
-        self._keep(at.state, replace(erasure, left=self.left))
+        self._keep(at.state, replace(erasure, left=self.left, parted={}))
         if erasure.now_at and erasure.begun_at > scrubs.last.begun_at:
             scrubs.want(at.now)
 
@@ -383,7 +465,7 @@ class ForgetSubject(_OfErasure, Own, frozen=True, tag=191):
                 erased_at=at.now,
                 scrub=scrub,
             )
-        self._keep(state, replace(erasure, subject=b"", left=Left()))
+        self._keep(state, replace(erasure, subject=b"", left=Left(), parted={}))
 
 
 class FinishErasure(_OfErasure, frozen=True, tag=192):
@@ -400,6 +482,17 @@ class FinishErasure(_OfErasure, frozen=True, tag=192):
 
     def told(self) -> Told:
         return Told("finishErasure", f"er-{self.number}", self.summary, receipt=self.receipt)
+
+
+class NoteKeepers(Own, frozen=True, tag=195):
+    """A node has come that may get keys. Should it be removed before its scrub, the receipts have to name it."""
+
+    feature_level = LEVEL
+
+    def apply(self, at: Moment) -> None:
+        erasures, nodes = ERASURES.of(at.state), keepers(at.state)
+        for key in list(erasures.unfinished):
+            erasures[key] = replace(erasures[key], nodes=joined(erasures[key].nodes, nodes))
 
 
 # ---- scrubs ---------------------------------------------------------------------------------------------------

@@ -7,17 +7,16 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from node.coordinator.state.holds import has_keys
-from node.coordinator.state.key_rows import execution_of
+from node.coordinator.state.key_rows import KeyRow, execution_of
 from node.coordinator.state.state import Execution, State
-from node.features.erasure.obstacles import Obstacles, obstacles_of
+from node.features.erasure.batches import ROWS_AT_ONCE
+from node.features.erasure.obstacles import Looks, Obstacles
 from node.features.erasure.rows import Tally
 from node.values.marked import ROW_BYTES
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-ROWS_AT_ONCE: Final = 200
-"""In one turn of the loop, and in one command: some milliseconds."""
 _LIVE_AT_ONCE: Final = 10_000
 named_max: Final = 100
 """Of the executions and values that are about others too."""
@@ -25,11 +24,10 @@ named_max: Final = 100
 
 @dataclass(slots=True)
 class Survey:
-    """`free` and `to_bar` are work for `EraseRows`; `heavy`: those of them that bring a whole batch along."""
+    """`free` and `to_bar` are work for `EraseRows`."""
 
     found: Tally = field(default_factory=Tally)
     free: list[bytes] = field(default_factory=list)
-    heavy: set[bytes] = field(default_factory=set)
     to_bar: list[bytes] = field(default_factory=list)
     barred: list[bytes] = field(default_factory=list)
     held: set[bytes] = field(default_factory=set)  # rows of executions and kept values
@@ -39,11 +37,10 @@ class Survey:
     shared: dict[tuple[str, str, str], None] = field(
         default_factory=dict
     )  # (execution, workflow, kept value)
-    _batches: set[bytes] = field(default_factory=set)
+    _waited_for: set[bytes] = field(default_factory=set)  # of `Obstacles.beyond`
 
-    def note(self, state: State, id: bytes, found: Obstacles, *, takes_shared: bool) -> None:
+    def note(self, state: State, id: bytes, row: KeyRow, found: Obstacles, *, takes_shared: bool) -> None:
         """One more row that has keys."""
-        row = found.rows[id]
         owner = found.rows.get(id[:ROW_BYTES]) or state.key_rows.owner(id) or row
         self.found = self.found.plus(id, row, owner)
         if row.is_barred:
@@ -57,12 +54,11 @@ class Survey:
                 self.to_bar.append(id)
         elif found.let_erase(takes_shared=takes_shared):
             self.free.append(id)
-            batches = {each for each, fed in found.rows.items() if fed.inner and fed.is_shared}
-            if not batches <= self._batches:
-                self._batches |= batches
-                self.heavy.add(id)
         elif takes_shared or not found.is_shared:
             self.used.update(found.used)
+            for wide in found.beyond.keys() - self._waited_for:
+                self.used.update(found.beyond[wide].used)
+            self._waited_for.update(found.beyond)
 
 
 async def survey_of(leader: Coordinator, subject: bytes, *, takes_shared: bool) -> Survey:
@@ -70,13 +66,17 @@ async def survey_of(leader: Coordinator, subject: bytes, *, takes_shared: bool) 
     survey = Survey()
     await know_holds(leader)
     ids = leader.state.key_rows.about(subject)
-    seen = set(ids)
+    seen, seen_wide, looks = set(ids), set[bytes](), Looks(leader.state)
     for place, id in enumerate(ids, start=1):  # it grows
-        found = obstacles_of(leader.state, id)
-        ids += [each for each in found.rows if each not in seen]
-        seen.update(found.rows)
-        if id in found.rows and has_keys(found.rows[id]):
-            survey.note(leader.state, id, found, takes_shared=takes_shared)
+        if looks.state is not leader.state:
+            looks = Looks(leader.state)
+        found, row = looks.obstacles_of(id), leader.state.key_rows.get(id)
+        for rows in found.rows, *[each.rows for wide, each in found.beyond.items() if wide not in seen_wide]:
+            ids += [each for each in rows if each not in seen]
+            seen.update(rows)
+        seen_wide.update(found.beyond)
+        if row is not None and has_keys(row):
+            survey.note(leader.state, id, row, found, takes_shared=takes_shared)
         if place % ROWS_AT_ONCE == 0:
             await asyncio.sleep(0)
     survey.live = await _users_of(leader, survey.used)
@@ -108,13 +108,3 @@ async def _users_of(leader: Coordinator, rows: set[bytes]) -> list[tuple[Executi
         if place % _LIVE_AT_ONCE == 0:
             await asyncio.sleep(0)
     return sorted(users.values(), key=lambda each: each[0].number)
-
-
-def in_commands(ids: list[bytes], heavy: set[bytes]) -> list[list[bytes]]:
-    """Cut so that none has more than ROWS_AT_ONCE, nor two that are heavy."""
-    pieces: list[list[bytes]] = []
-    for id in ids:
-        if not pieces or len(pieces[-1]) >= ROWS_AT_ONCE or id in heavy:
-            pieces.append([])
-        pieces[-1].append(id)
-    return pieces

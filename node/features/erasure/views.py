@@ -12,8 +12,10 @@ from node.coordinator.state.state import State
 from node.features.erasure.receipts import tally_object
 from node.features.erasure.rows import OPEN, SCRUBBING, SCRUBS, Erasure, keepers
 from node.features.erasure.survey import Survey, named_max
+from node.features.erasure.troubles import Trouble
 
 Shown = dict[str, Any]
+Troubles = dict[str, Trouble]
 
 STATUSES: Final = ("erasing", "waiting", "held", "scrubbing", "done", "withdrawn")
 _GRACE_S: Final = 86_400.0
@@ -38,7 +40,9 @@ def is_overdue(state: State, erasure: Erasure, now: float) -> bool:
     return erasure.status == OPEN and not erasure.left.held and now > due + _GRACE_S
 
 
-def erasure_object(state: State, number: int, erasure: Erasure, now: float, *, whole: bool = True) -> Shown:
+def erasure_object(
+    state: State, number: int, erasure: Erasure, now: float, troubles: Troubles, *, whole: bool = True
+) -> Shown:
     """`whole`: with its receipt."""
     shown = {
         "id": f"er-{number}",
@@ -52,7 +56,7 @@ def erasure_object(state: State, number: int, erasure: Erasure, now: float, *, w
         "ended_at": time_or_null(erasure.ended_at or None),
         "erased": tally_object(erasure.gone),
         "terminated": erasure.terminated,
-        "waits_for": _scrub_waits(state, erasure.scrub, now)
+        "waits_for": _scrub_waits(state, erasure.scrub, now, troubles)
         if erasure.status == SCRUBBING
         else _waits(erasure),
         "overdue": is_overdue(state, erasure, now),
@@ -88,14 +92,14 @@ def hold_object(name: str, hold: Hold) -> Shown:
     }
 
 
-def scrub_object(state: State, now: float) -> Shown:
+def scrub_object(state: State, now: float, troubles: Troubles) -> Shown:
     """The last one."""
     scrub = SCRUBS.of(state).last
     return {
         "number": scrub.number,
         "begun_at": time_or_null(scrub.begun_at or None),
         "next_at": time_or_null(scrub.due or None),
-        "waits_for": _scrub_waits(state, scrub.number, now),
+        "waits_for": _scrub_waits(state, scrub.number, now, troubles),
     }
 
 
@@ -112,14 +116,19 @@ def _waits(erasure: Erasure) -> list[Shown]:
     return waits
 
 
-def _scrub_waits(state: State, number: int, now: float) -> list[Shown]:
+def _scrub_waits(state: State, number: int, now: float, troubles: Troubles) -> list[Shown]:
     scrub = SCRUBS.of(state).last
     if scrub.number < number:
         return [_wait("scrub", f"the scrub of the disks at {_minute(scrub.due)}", until=scrub.due)]
     missing = [id for id in keepers(state) if not scrub.has(id, number)]
     away = tuple([id for id in missing if not state.membership.members[id].up])
-    waits = []
-    if busy := tuple([id for id in missing if id not in away]):
+    told = [id for id in missing if id not in away and id in troubles]
+    failed = {id: troubles[id] for id in told if troubles[id].number == scrub.number}
+    waits = [
+        _wait("disk" if each.is_full else "voters", f"the scrub on {id}: {each.text}", (id,))
+        for id, each in failed.items()
+    ]
+    if busy := tuple([id for id in missing if id not in away and id not in failed]):
         hint = "; the log there says why it takes so long" * (now > scrub.begun_at + _SLOW_S)
         waits.append(_wait("voters", f"the scrub on {', '.join(busy)}{hint}", busy))
     if away:

@@ -4,20 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import json
+from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from node.coordinator.run import commands as core
 from node.coordinator.state.limits import DataLimits, Limits
 from node.coordinator.state.tables import encode
-from node.errors import Conflict, NotLeader
+from node.errors import Conflict, NotLeader, StorageFull
 from node.features.audit.verify import read_authorities
 from node.features.backup.state import BeginAgain
+from node.features.erasure import questions as q
 from node.features.erasure import state as c
+from node.features.erasure.background import Eraser
+from node.features.erasure.batches import ROWS_AT_ONCE
 from node.features.erasure.naming import is_named
 from node.features.erasure.receipts import verified
 from node.features.erasure.rows import ERASURES, OPEN, SCRUBS
-from node.features.erasure.survey import ROWS_AT_ONCE
 from node.identity.identity import found_cluster
 from node.identity.seals import SealInvalid
 from tests.features.erasure.rig import ANN, BOB, CEM, DAY, TENANT, waits
@@ -150,7 +154,8 @@ async def test_a_receipt_verifies_in_any_layout_but_not_changed_or_by_another_ca
     ours = read_authorities(founder.ca_cert)
     theirs = read_authorities(found_cluster(tmp_path_factory.mktemp("other"), node_id="n1").ca_cert)
     assert verified(text, ours).receipt["id"] == "er-1"
-    for document, trusted in (text.replace(b"er-1", b"er-2"), ours), (text, theirs), (b"[\xff", ours):
+    changed = text.replace(b"er-1", b"er-2"), text.replace(b'"id": "er-1"', b'"id": "er-2", "id": "er-1"')
+    for document, trusted in *[(each, ours) for each in changed], (text, theirs), (b"[\xff", ours):
         with pytest.raises(SealInvalid):
             verified(document, trusted)
 
@@ -167,3 +172,68 @@ async def test_a_receipt_verifies_in_any_layout_but_not_changed_or_by_another_ca
 )
 def test_a_subject_is_found_in_a_reason_however_it_is_written(subject, text, expected):
     assert is_named(subject, text) == expected
+
+
+async def test_the_receipt_names_a_voter_that_came_and_was_removed_before_the_scrub(office):
+    office.ended(ANN)
+    await office.erase(ANN)
+    await office.join("brief")
+    await office.step()
+    await office.leader.remove_member("brief")
+    office.wait(DAY)
+    await office.step()
+    await office.confirm("n1")
+    assert (await office.step())["receipt"]["receipt"]["removed"] == ["brief"]
+
+
+async def test_asked_again_with_now_what_has_gone_is_scrubbed_and_no_old_obstacle_is_told(office):
+    office.ended(ANN)
+    await office.hold("case", execution=office.ended(ANN).hex())
+    await office.erase(ANN)
+    await office.ask(ANN, now=True)
+    assert (await q.GetErasure(TENANT, 1).answer(office.leader))["status"] == "erasing"
+    assert waits(await office.step()) == {"holds": ["case"]}
+    assert SCRUBS.of(office.state).last.number == 1
+
+
+async def test_a_scrub_that_fails_is_told_of_and_tried_less_often(office, monkeypatch):
+    async def refuse():
+        raise StorageFull("free some space")
+
+    await office.erase(ANN, now=True)
+    eraser = eraser_of(office)
+    monkeypatch.setattr(office.leader, "scrub", refuse)
+    for pause_s in 3, 6, 12:
+        with pytest.raises(StorageFull):
+            await eraser._due()["scrub"]()
+        office.wait(pause_s - 2)
+        assert "scrub" not in eraser._due()
+        office.wait(2)
+    [wait] = (await office.step())["waits_for"]
+    assert (wait["kind"], wait["text"]) == ("disk", "the scrub on n1: free some space")
+
+
+async def test_a_learner_is_not_taken_for_a_node_without_keys(office):
+    for node in "learner", "standby":
+        await office.join(node)
+        members = office.state.membership.members
+        members[node] = replace(members[node], up=True)
+    await office.ask(ANN, now=True)
+    await office.erasing.step()
+    await office.confirm("n1")
+    await eraser_of(office)._excuse_standby()
+    assert sorted(SCRUBS.of(office.state).last.confirmed) == ["n1", "standby"]
+
+
+def eraser_of(office):
+    """Of the leader. Whomever it asks has no keys."""
+    node = SimpleNamespace(
+        node_id="n1",
+        coordinator=office.leader,
+        calls=SimpleNamespace(serve=lambda *_: None, call=lambda *_, **__: asyncio.sleep(0, b"no")),
+        payloads=SimpleNamespace(scrub=lambda: asyncio.sleep(0)),
+        ask=lambda question: question.answer(office.leader),
+        voters=lambda: frozenset({"n1"}),
+        learners=lambda: frozenset({"learner"}),
+    )
+    return Eraser(node)

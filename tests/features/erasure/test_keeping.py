@@ -217,3 +217,33 @@ async def test_holds_and_classes_are_bounded_and_of_their_tenant(office):
         await keep(office, "more", 1)
     office.ended(CEM)
     assert (await office.erase(CEM))["status"] == "scrubbing"
+
+
+async def stored(office, tenant=TENANT):
+    view = await office.leader.pin_payload(Manifest(9, 0, (b"1" * 32,), tenant), 60)
+    await office.leader.payload_stored(view.hash, 60)
+    return view
+
+
+async def test_a_hold_for_a_workflow_finds_the_big_values_of_its_own_tenant(office):
+    view = await stored(office, "shop")
+    await office.end(await office.start(ANN, tenant="shop", context=view.reference.encoded()))
+    await office.leader.flush()
+    made = await office.do(c.PutHold("shop", "case", Hold("court", "lea", workflow="w")))
+    await find_payloads(office.leader, ("shop", "case"), made)
+    office.wait(8 * DAY)
+    assert await office.do(core.DropPayloads([view.hash])) == 0
+
+
+@pytest.mark.parametrize("how", ["erased", "expired"])
+async def test_an_upload_that_a_new_hold_has_yet_to_find_goes_with_no_other_execution(office, how):
+    view = await stored(office)
+    held = await office.start(BOB, context=view.reference.encoded())
+    await office.end(held)
+    row = office.ended(ANN, uploads=(view.hash,))
+    made = await hold(office, "execution", held)
+    for is_found in False, True:
+        if is_found:
+            await find_payloads(office.leader, (TENANT, "case"), made)
+        await (office.erase(ANN) if how == "erased" else office.do(c.ExpireRows([row], 0.0)))
+        assert (view.hash in office.state.payloads.rows, office.opens(row)) == (True, [not is_found])
