@@ -8,6 +8,7 @@ import logging
 import random
 import shutil
 import sqlite3
+import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
 from node.coordinator.state.store import history_copy
+from node.coordinator.state.store.audit import AuditStore
 from node.coordinator.state.store.history import NUMBER_MAX, Gap, HistoryPage, Wanted
 from node.coordinator.state.store.history_copy import HistoryCopier, answer_page
 from node.coordinator.state.store.stores import Stores
@@ -576,7 +578,15 @@ async def wait_until(condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.001)
 
 
-async def test_a_new_voter_becomes_whole_from_the_leader_over_streams(tmp_path):
+async def test_a_new_voter_becomes_whole_from_the_leader_over_streams(tmp_path, monkeypatch):
+    copy_in = AuditStore.copy_in
+
+    def before_a_slow_commit(self, found):
+        added = copy_in(self, found)
+        time.sleep(0.2)
+        return added
+
+    monkeypatch.setattr(AuditStore, "copy_in", before_a_slow_commit)
     async with leader(tmp_path / "1") as rig:
         ended = [await rig.run(by=Caller("ann", "default", "admin", "local")) for _ in range(3)]
 

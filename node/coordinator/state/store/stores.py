@@ -93,6 +93,7 @@ class Stores:
         self._accepted_at_flush = 0
         self._job: FlushJob | None = None
         self._files = threading.Lock()
+        self._is_copying_audit = False  # its gap closes in memory before that is committed
         """Held by whoever writes: the writer's thread, or raft's that installs a snapshot."""
         self._flushed = asyncio.Event()  # replaced by each flush that ends
         self.problem: str | None = None
@@ -178,7 +179,7 @@ class Stores:
     @property
     def is_whole(self) -> bool:
         """Neither is missing anything."""
-        return self._history.gap is None and self._history.audit.gap is None
+        return self._history.gap is None and self._history.audit.gap is None and not self._is_copying_audit
 
     @property
     def history_index(self) -> int:
@@ -194,7 +195,11 @@ class Stores:
 
     async def copy_audit(self, found: AuditRange) -> int:
         """Write records that were copied. Raises Unavailable when they do not fit the chain."""
-        return await self._write(lambda: self._exclusively(lambda: self._history.copy_audit(found)))
+        self._is_copying_audit = True
+        try:
+            return await self._write(lambda: self._exclusively(lambda: self._history.copy_audit(found)))
+        finally:
+            self._is_copying_audit = False
 
     async def close_gap(self) -> None:
         """Take history as whole, for good."""
