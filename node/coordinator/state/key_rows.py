@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
+from node.caller import DEFAULT_TENANT
 from node.coordinator.state.tables import Columns, Rows, Table, encode
 from node.values.class_keys import part_of, part_of_item
 from node.values.marked import ITEM_BYTES, ROW_BYTES, Classes, classes_from, classes_text
@@ -85,18 +86,26 @@ class Shelf(Protocol):
         ...
 
 
-decode_row: Final = msgspec.msgpack.Decoder(KeyRow).decode
 LAST: Final = b"\xff" * (ROW_BYTES + ITEM_BYTES)
 
-
-_USUAL_FIELDS: Final = KeyRow.__struct_fields__.index("hosts") + 1
-_UNUSED: Final = astuple(KeyRow(""))[_USUAL_FIELDS:]
+_decode: Final = msgspec.msgpack.Decoder(KeyRow).decode
+_AT_REST: Final = KeyRow.__struct_fields__.index("users")
+_USUAL: Final = KeyRow.__struct_fields__.index("hosts") + 1
+_UNUSED: Final = astuple(KeyRow(""))
 
 
 def encode_row(row: KeyRow) -> bytes:
-    """Most are without the fields behind `hosts`, and a fifth shorter."""
+    """Without the default tenant's name, and without the fields at its end that most rows do not use."""
     fields = astuple(row)
-    return encode(fields[:_USUAL_FIELDS] if fields[_USUAL_FIELDS:] == _UNUSED else fields)
+    if fields[_USUAL:] == _UNUSED[_USUAL:]:
+        fields = fields[: _USUAL if row.users or row.hosts else _AT_REST]
+    return encode(("", *fields[1:]) if row.tenant == DEFAULT_TENANT else fields)
+
+
+def decode_row(encoded: bytes) -> KeyRow:
+    """Raises msgspec.DecodeError."""
+    row = _decode(encoded)
+    return row if row.tenant else replace(row, tenant=DEFAULT_TENANT)
 
 
 class KeyRows:
