@@ -53,7 +53,8 @@ def workload(*, is_marked: bool) -> Workload:
 
 
 def _start(person: int) -> dict[str, Any]:
-    return {"workflow_id": "w1", "inputs": {"email": f"customer{person}@example.org"}}
+    """Names differ in length: rows of one size would all waste the same part of a page."""
+    return {"workflow_id": "w1", "inputs": {"email": f"{'c' * (1 + person * 7 % 41)}{person}@example.org"}}
 
 
 def _post(path: str, **body: Any) -> bytes:

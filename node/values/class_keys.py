@@ -1,10 +1,11 @@
 """Sealing marked values: AES-256-GCM under a key that needs the tenant's key of classes, and a row (marked.py).
 
-    part of a class   HMAC(the row's seed, class); of an item: HMAC(that, the item's row)
-    key of a value    HMAC(the tenant's key of classes, its lock and the part of each of its classes)
+    part of a class   KDF(the row's seed, class); of an item: KDF(that, the item's row)
+    key of a value    KDF(the tenant's key of classes and the part of each of its classes, its lock)
 
 So a row opens nothing by itself, and nothing opens without it. A key seals the few values of one execution: its nonces
-are random.
+are random. KDF is the one-step derivation of NIST SP 800-56C with SHA-256. Every start and task needs several keys, and
+an HMAC under a new key takes four times as long.
 """
 
 from __future__ import annotations
@@ -12,10 +13,11 @@ from __future__ import annotations
 import hmac
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache
+from functools import cache, lru_cache
+from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
-from node.values.marked import HEAD_BYTES, ITEM_BYTES, ROW_BYTES, Lock, lock_at, token_bytes
+from node.values.marked import HEAD_BYTES, ITEM_BYTES, LOCK_AT, ROW_BYTES, Lock, lock_at, token_bytes
 from node.values.references import text_element
 from node.values.sealed import body_of, extension, rewritten, rewritten_texts
 from node.values.sealing import SealBroken, Seals
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
 
 SEED_BYTES: Final = 16
 _NONCE_BYTES: Final = 12
+_FIRST_BLOCK: Final = b"\0\0\0\1"  # the counter of the KDF
 
 Parts = Mapping[bytes, Mapping[str, bytes]]
 """Row -> class -> its part."""
@@ -44,12 +47,12 @@ def new_seed() -> bytes:
 
 def part_of(seed: bytes, name: str) -> bytes:
     """What a row gives to the keys of this class."""
-    return hmac.digest(seed, b"class " + name.encode(), "sha256")[:SEED_BYTES]
+    return sha256(b"%b%bclass %b" % (_FIRST_BLOCK, seed, name.encode())).digest()[:SEED_BYTES]
 
 
 def part_of_item(part: bytes, row: bytes) -> bytes:
     """The same of an item's row, by that of its execution."""
-    return hmac.digest(part, row, "sha256")[:SEED_BYTES]
+    return sha256(b"%b%bitem %b" % (_FIRST_BLOCK, part, row)).digest()[:SEED_BYTES]
 
 
 def item_row(within: bytes, seed: bytes, subjects: bytes) -> bytes:
@@ -61,8 +64,9 @@ def digests_of(tenant_key: bytes, subjects: Iterable[str]) -> bytes:
     """What is kept of these subjects, joined. Raises SubjectInvalid."""
     found = set()
     for kind, text in map(normal_form, subjects):
-        said = b"thaiyyal subject\0" + text.encode("utf-8", "surrogatepass")
-        found.add(kind + hmac.digest(tenant_key, said, "sha256")[: DIGEST_BYTES - 1])
+        digest = _of_subjects(tenant_key).copy()
+        digest.update(text.encode("utf-8", "surrogatepass"))
+        found.add(kind + digest.digest()[: DIGEST_BYTES - 1])
     if len(found) > subjects_max:
         raise SubjectInvalid(
             f"there are {len(found)} subjects (limit {subjects_max}): give a loop's items their own, by `subject` at "
@@ -71,15 +75,26 @@ def digests_of(tenant_key: bytes, subjects: Iterable[str]) -> bytes:
     return b"".join(sorted(found))
 
 
+@lru_cache(maxsize=256)
+def _of_subjects(tenant_key: bytes) -> hmac.HMAC:
+    """To be copied: setting the key is most of the work."""
+    return hmac.new(tenant_key, b"thaiyyal subject\0", "sha256")
+
+
 def refuse(lock: Lock) -> str:
     """The Mask of those who cannot do without the value."""
     raise Erased(f"data of the class {', '.join(lock.classes)} is erased")
 
 
+def sealer_of(tenant_key: bytes, lock: Lock, seed: bytes) -> ClassSealer:
+    """For the row of an execution or a kept value, which has this seed."""
+    return ClassSealer(tenant_key, lock.encoded(), b"".join([part_of(seed, name) for name in lock.classes]))
+
+
 class ClassKeys:
     """What one task or request can seal and open: by the seeds of rows, or by single parts."""
 
-    __slots__ = ("_ciphers", "_parts", "seeds", "tenant_key")
+    __slots__ = ("_parts", "_sealers", "seeds", "tenant_key")
 
     def __init__(
         self, tenant_key: bytes, *, seeds: Mapping[bytes, bytes] | None = None, parts: Parts | None = None
@@ -87,18 +102,18 @@ class ClassKeys:
         self.tenant_key: Final = tenant_key
         self.seeds: Final = seeds or {}
         self._parts = parts or {}
-        self._ciphers: dict[Lock, AESGCM] = {}
+        self._sealers: dict[Lock, ClassSealer] = {}
 
     def sealer(self, lock: Lock) -> ClassSealer:
         """Raises Erased."""
-        cipher = self._cipher(lock)
-        if cipher is None:
+        sealer = self._sealer(lock)
+        if sealer is None:
             raise Erased(refuse(lock))
-        return ClassSealer(self.tenant_key, lock, cipher)
+        return sealer
 
     def can_open(self, lock: Lock) -> bool:
         """Are all its keys here?"""
-        return self._cipher(lock) is not None
+        return self._sealer(lock) is not None
 
     def open(self, value: bytes, mask: Mask = refuse, seen: set[Lock] | None = None) -> bytes:
         """The encoded value with what is marked in it opened, or masked; `seen` gets the locks. Raises SealBroken,
@@ -140,23 +155,19 @@ class ClassKeys:
         return rewritten_texts(text, opened, key=lambda token: lock_at(token_bytes(token)))
 
     def _opened(self, lock: Lock, sealed: bytes, head: bytes) -> bytes | None:
-        cipher = self._cipher(lock)
-        if cipher is None:
-            return None
-        try:
-            return cipher.decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], head)
-        except (_aes()[1], ValueError):
-            raise SealBroken("a marked value was changed, or is not of this tenant") from None
+        sealer = self._sealer(lock)
+        return None if sealer is None else sealer.opened(sealed, head)
 
-    def _cipher(self, lock: Lock) -> AESGCM | None:
-        cipher = self._ciphers.get(lock)
-        if cipher is None:
-            parts = [self._part(lock.row, name) for name in lock.classes]
-            if not all(parts):
-                return None
-            said = b"".join([b"thaiyyal marked", lock.encoded(), *parts])
-            cipher = self._ciphers[lock] = _aes()[0](hmac.digest(self.tenant_key, said, "sha256"))
-        return cipher
+    def _sealer(self, lock: Lock) -> ClassSealer | None:
+        sealer = self._sealers.get(lock)
+        if sealer is None:
+            parts = b""
+            for name in lock.classes:
+                if not (part := self._part(lock.row, name)):
+                    return None
+                parts += part
+            sealer = self._sealers[lock] = ClassSealer(self.tenant_key, lock.encoded(), parts)
+        return sealer
 
     def _part(self, row: bytes, name: str) -> bytes:
         seed = self.seeds.get(row[:ROW_BYTES])
@@ -167,14 +178,27 @@ class ClassKeys:
 
 
 class ClassSealer(Seals):
-    """Seals under one lock."""
+    """Seals and opens under one lock."""
 
     text_piece_bytes = 180  # the lock takes room, too
 
-    def __init__(self, tenant_key: bytes, lock: Lock, cipher: AESGCM) -> None:
+    def __init__(self, tenant_key: bytes, lock: bytes, parts: bytes) -> None:
+        """`lock`: encoded; `parts`: of its classes, joined."""
         self._first = tenant_key
-        self._prefix = lock.encoded()
-        self._cipher = cipher
+        self._prefix = lock
+        key = sha256(b"%b%b%bthaiyyal marked%b" % (_FIRST_BLOCK, tenant_key, parts, lock)).digest()
+        self._cipher: AESGCM = _aes()[0](key)
+
+    def open_whole(self, value: bytes) -> bytes:
+        """A value that is marked as a whole, by this lock. Raises SealBroken."""
+        return self.opened(value[LOCK_AT + len(self._prefix) :], value[LOCK_AT - HEAD_BYTES : LOCK_AT])
+
+    def opened(self, sealed: bytes, head: bytes) -> bytes:
+        """What stands behind the lock. Raises SealBroken."""
+        try:
+            return self._cipher.decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], head)
+        except (_aes()[1], ValueError):
+            raise SealBroken("a marked value was changed, or is not of this tenant") from None
 
     def _sealed(self, plain: bytes, head: bytes) -> bytes:
         nonce = os.urandom(_NONCE_BYTES)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from node.values.class_keys import ClassKeys, digests_of, new_seed
+from node.values.class_keys import digests_of, new_seed, sealer_of
 from node.values.marked import Classes, Lock, joined
 from node.values.policy_keys import keys_or_shared
 from node.values.references import fields_of, object_of, text_of_element
@@ -48,21 +48,23 @@ def marked_inputs(
     """(the inputs with the marked ones sealed, the new row that they are sealed under). Those name no payloads. Raises
     SubjectInvalid, ReferenceInvalid."""
     fields = (fields_of(inputs) if inputs is not None else None) or []
-    keys = ClassKeys(tenant_key, seeds={row: new_seed()})
-    said = " ".join(marks.subjects)
-    used: set[str] = set()
+    seed, said, of_all = new_seed(), " ".join(marks.subjects), marks.inputs.get("*")
+    sealers: dict[Classes, Seals] = {}
+    used: Classes = ()
     read = {}
     for place, (name, value) in enumerate(fields):
         text = text_of_element(name) or ""
-        if said and (text in said or "*" in marks.inputs):
+        if said and (text in said or of_all is not None):
             read[text] = codec.decode(blanked(value) if is_opaque(value) else value)
-        if classes := classes_of_input(marks, name):
-            used.update(classes)
-            fields[place] = name, keys.sealer(Lock(row, classes)).seal(value)
+        classes = marks.inputs.get(text, ()) if of_all is None else classes_of_input(marks, name)
+        if not classes:
+            continue
+        if classes not in sealers:
+            sealers[classes] = sealer_of(tenant_key, Lock(row, classes), seed)
+            used = joined(used, classes) if used else classes
+        fields[place] = name, sealers[classes].seal(value)
     subjects = digests_of(tenant_key, subjects_in(marks.subjects, {"inputs": read, "context": read}))
-    return object_of(fields) if fields else inputs, NewKey(
-        row, keys.seeds[row], subjects, tuple(sorted(used))
-    )
+    return object_of(fields) if fields else inputs, NewKey(row, seed, subjects, used)
 
 
 def masked_input(marks: Marks, inputs: bytes | None) -> str:

@@ -463,7 +463,7 @@ class PayloadEngine(ClusterEngine):
             values = await self._filled_values(closed, view.tenant)
         else:
             values = closed = list(dict.fromkeys(closed))
-        _, values = await self._opening.answer(None, values, view.tenant, is_own=is_own)
+        values = await (self._opening.own_values if is_own else self._opening.values)(values, view.tenant)
         opened = dict(zip(closed, values, strict=True))
         results = {step: opened.get(value, value) for step, value in results.items()}
         return msgspec.structs.replace(

@@ -14,11 +14,25 @@ from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT, current_caller
 from node.cluster.payloads.masking import keys_for_reader
+from node.cluster.payloads.questions import Unlock
 from node.cluster.questions import Ask
 from node.cluster.vault_keeper import VaultKeeper
+from node.coordinator.leader.unlocking import NO_KEY
 from node.coordinator.state.levels import LEVEL
 from node.errors import Forbidden, RequestInvalid, Unavailable
-from node.values.marked import HEAD_BYTES, TOKEN_MARK, Lock, is_marked, lock_at, locks_in, locks_in_text
+from node.values.class_keys import ClassSealer
+from node.values.marked import (
+    HEAD_BYTES,
+    TOKEN_MARK,
+    Lock,
+    is_marked,
+    lock_at,
+    locks_in,
+    locks_in_text,
+    mask,
+    one_lock_of,
+)
+from node.values.references import text_element
 from node.values.sealed import SEAL_MARK, TEXT_MARK, TEXT_MARK_BYTES, extension, rewritten, tokens_in
 from node.values.sealing import SealBroken, Sealer
 from workflow.codec import CodecError, rewritten_for_older
@@ -100,15 +114,31 @@ class Opening:
             tenant_key = self._keeper.class_key(tenant)
         if tenant_key is None or self.ask is None:  # nothing is marked, whatever it looks like
             return found, opened
-        keys, mask = await keys_for_reader(self.ask, tenant, tenant_key, locks, is_own=is_own)
+        keys, masked = await keys_for_reader(self.ask, tenant, tenant_key, locks, is_own=is_own)
         if is_whole and (closed := [lock for lock in locks if not keys.can_open(lock)]):
-            raise Forbidden(f"this needs a value of which you see only the mask, {mask(min(closed))}")
+            raise Forbidden(f"this needs a value of which you see only the mask, {masked(min(closed))}")
         try:
-            return _mapped(found, lambda text: keys.open_text(text, mask)), [
-                keys.open(each, mask) for each in opened
+            return _mapped(found, lambda text: keys.open_text(text, masked)), [
+                keys.open(each, masked) for each in opened
             ]
         except SealBroken as error:
             raise Unavailable(f"a value cannot be opened: {error}") from None
+
+    async def own_values(self, values: Sequence[bytes], tenant: str) -> list[bytes]:
+        """`answer` for whoever has started their execution and waits, by a short way where they have one lock."""
+        lock = one_lock_of(values)
+        tenant_key = self._keeper.class_key(tenant) if lock and lock.classes else None
+        if lock and tenant_key and self.ask is not None:
+            answer = await self.ask(Unlock(tenant, [lock], [lock]), stale=True)
+            if answer.whys[0] is None:
+                parts = b"".join(map(answer.parts[lock.row].__getitem__, lock.classes))
+                try:
+                    return list(map(ClassSealer(tenant_key, lock.encoded(), parts).open_whole, values))
+                except SealBroken as error:
+                    raise Unavailable(f"a value cannot be opened: {error}") from None
+            if answer.whys[0] != NO_KEY:
+                return [text_element(mask(lock.classes, answer.whys[0]))] * len(values)
+        return (await self.answer(None, values, tenant, is_own=True))[1]
 
     async def _values(self, values: Sequence[bytes], tenant: str) -> list[bytes]:
         """Opened as far as they are under keys of the tenant."""

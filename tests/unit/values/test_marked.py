@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import hmac
+
 import pytest
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.concatkdf import ConcatKDFHash
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.coordinator.state.key_rows import KeyRow, decode_row, encode_row
 from node.values.class_keys import ClassKeys, Erased, digests_of, part_of
 from node.values.marked import VALUE_MARK, Lock, locks_in, mask
 from node.values.references import array_of
 from node.values.sealing import DataKey, SealBroken, Sealer
-from node.values.subjects import SubjectInvalid, people_in, subjects_in
+from node.values.subjects import DIGEST_BYTES, SubjectInvalid, people_in, subjects_in
 from workflow import codec
 
 TENANT, ROW, SEED = b"t" * 32, b"r" * 13, b"s" * 16
@@ -34,6 +40,36 @@ def masked(lock):
 def test_a_name_is_the_same_however_it_is_typed(typed):
     assert {digests_of(TENANT, [each]) for each in typed} == {digests_of(TENANT, typed[:1])}
     assert digests_of(b"u" * 32, typed) != digests_of(TENANT, typed)
+
+
+def test_a_value_opens_by_the_standards_alone():
+    """What is stored depends on each of these bytes."""
+
+    def derived(secret, about):
+        return ConcatKDFHash(SHA256(), 32, about).derive(secret)
+
+    item = ROW + b"i" * 8
+    parts = [
+        derived(derived(SEED, b"class " + name)[:16], b"item " + item)[:16]
+        for name in (b"hr-file", b"personal")
+    ]
+    lock = b"\xff\xff\xff\xff\x15" + item + b"hr-file,1\0"
+    key = derived(TENANT + b"".join(parts), b"thaiyyal marked" + lock)
+
+    value = KEYS.sealer(Lock(item, BOTH.classes)).seal(codec.encode("Ann"))
+
+    head, _, sealed = value[6:].partition(lock)
+    assert AESGCM(key).decrypt(sealed[:12], sealed[12:], head) == codec.encode("Ann")
+    subject = hmac.digest(TENANT, b"thaiyyal subject\0ann@example.org", "sha256")
+    assert digests_of(TENANT, ["Ann@example.org"])[1:] == subject[: DIGEST_BYTES - 1]
+
+
+@pytest.mark.parametrize("tenant", ["default", "acme"])
+@pytest.mark.parametrize("more", [{}, {"users": 1}, {"hosts": ("a.example",)}, {"is_barred": True}])
+def test_a_row_of_keys_is_read_as_it_was_written(tenant, more):
+    row = KeyRow(tenant, "1", SEED, b"s" * DIGEST_BYTES, "refund", 1_800_000_000, **more)
+
+    assert decode_row(encode_row(row)) == row
 
 
 def test_names_of_one_kind_are_several_people():
