@@ -48,6 +48,12 @@ def marked_inputs(
     """(the inputs with the marked ones sealed, the new row that they are sealed under). Those name no payloads. Raises
     SubjectInvalid, ReferenceInvalid."""
     fields = (fields_of(inputs) if inputs is not None else None) or []
+    key = mark_fields(tenant_key, marks, row, fields)
+    return object_of(fields) if fields else inputs, key
+
+
+def mark_fields(tenant_key: bytes, marks: Marks, row: bytes, fields: list[tuple[bytes, bytes]]) -> NewKey:
+    """The same of encoded names and values, in place."""
     seed, said, of_all = new_seed(), " ".join(marks.subjects), marks.inputs.get("*")
     sealers: dict[Classes, Seals] = {}
     used: Classes = ()
@@ -64,13 +70,13 @@ def marked_inputs(
             used = joined(used, classes) if used else classes
         fields[place] = name, sealers[classes].seal(value)
     subjects = digests_of(tenant_key, subjects_in(marks.subjects, {"inputs": read, "context": read}))
-    return object_of(fields) if fields else inputs, NewKey(row, seed, subjects, used)
+    return NewKey(row, seed, subjects, used)
 
 
-def masked_input(marks: Marks, inputs: bytes | None) -> str:
+def masked_input(marks: Marks, fields: Sequence[tuple[bytes, bytes]]) -> str:
     """The name of a marked input that is its own mask, as somebody has copied it from an answer; "": there is none."""
-    for name, value in (fields_of(inputs) if inputs is not None and b"[" in inputs else None) or ():
-        if is_mask(value, classes_of_input(marks, name)):
+    for name, value in fields:
+        if b"[" in value[:6] and is_mask(value, classes_of_input(marks, name)):
             return text_of_element(name) or ""
     return ""
 

@@ -151,6 +151,19 @@ def test_classes_go_down_to_a_sub_workflow_and_come_up_from_one(admin, support):
     assert support.ended(top)["node_results"] == {"s": "[health]", "t": "[health]"}
 
 
+def test_a_big_upload_is_sealed_and_the_payload_of_a_marked_result_starts_nothing(admin, support):
+    text = "x" * 9_000_000
+    admin.register("scan", flow(step("a", "expression", expression="inputs.big"), **MARKS))
+    upload = {"$payload": admin.send("PUT", "/v1/payloads", text)["payload"]}
+
+    result = {"$payload": admin.run("scan", OF_ANN | {"big": upload})["final_output"]["$payload"]}
+
+    assert admin.get(f"/v1/payloads/{result['$payload']}") == text
+    assert support.get(f"/v1/payloads/{result['$payload']}") == "[personal]"
+    with pytest.raises(Refused, match="download it"):
+        admin.run("scan", OF_ANN | {"big": result})
+
+
 def test_a_cached_value_is_found_only_for_the_same_person(admin, support):
     keeps = (
         step("a", "expression", expression="inputs.iban"),

@@ -9,12 +9,14 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
 from node.caller import ITSELF, Caller, acting_as, current_caller
 from node.cluster.forward import ClusterEngine
+from node.cluster.payloads.aside import aside
 from node.cluster.payloads.marking import Marking
 from node.cluster.payloads.masking import on_record
 from node.cluster.payloads.opening import Opening, callers_tenant
@@ -317,7 +319,7 @@ class PayloadEngine(ClusterEngine):
         """The biggest fields become references until the rest fits."""
         if len(inputs) <= VALUE_INLINE_MAX:
             return inputs
-        fields = fields_of(inputs)
+        fields = await aside(len(inputs), partial(fields_of, inputs))
         if fields is None:
             return await self._cut(inputs, tenant)
         left = len(inputs)
@@ -331,7 +333,7 @@ class PayloadEngine(ClusterEngine):
         return object_of(fields)
 
     async def _cut(self, value: bytes, tenant: str) -> bytes:
-        value = for_store(value)
+        value = await aside(len(value), partial(for_store, value))
         if MARK in value:
             raise TooLarge(
                 f"a value that names payloads may have up to {VALUE_INLINE_MAX} bytes besides, not {len(value)}"
@@ -353,12 +355,18 @@ class PayloadEngine(ClusterEngine):
         if may_name and not _is_plain(value):
             value = await self._named(value, tenant)
         if marked is not None and MARK in value and may_name:  # the files of a link's form come sealed
-            value = await self._marking.filled(value, tenant)
-        fields = fields_of(value) if len(value) > VALUE_INLINE_MAX else None
+            async with self._marking.room:
+                return await self._sealed_and_cut(await self._marking.filled(value, tenant), marked, tenant)
+        return await self._sealed_and_cut(value, sealer, tenant)
+
+    async def _sealed_and_cut(self, value: bytes, sealer: Seals | None, tenant: str) -> bytes:
+        size = len(value)
+        fields = await aside(size, partial(fields_of, value)) if size > VALUE_INLINE_MAX else None
         if fields is not None and _is_decision([name for name, _ in fields]):
-            return await self._cut_fields(value if sealer is None else sealer.seal_fields(fields), tenant)
+            value = value if sealer is None else await aside(size, partial(sealer.seal_fields, fields))
+            return await self._cut_fields(value, tenant)
         if sealer is not None:
-            value = sealer.seal(value)
+            value = await aside(size, partial(sealer.seal, value))
         return await self._cut(value, tenant) if len(value) > VALUE_INLINE_MAX else value
 
     async def _fork(self, question: Change[A], fork: Fork, tenant: str) -> A:

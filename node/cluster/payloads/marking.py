@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
+from contextlib import aclosing
+from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from node.caller import acting_as, current_caller
+from node.cluster.payloads.aside import aside
 from node.cluster.payloads.opening import Opening
 from node.cluster.payloads.questions import GetEntry, GetMarks, NoteUploads
 from node.cluster.payloads.service import PayloadService
@@ -16,24 +20,30 @@ from node.coordinator.engine import StartRequest
 from node.coordinator.leader.marking import Entry
 from node.errors import NotFound, RequestInvalid, TooLarge
 from node.values.class_keys import ClassKeys
-from node.values.marked import Lock, has_marks
-from node.values.marking import classes_of_input, is_mask, marked_inputs, masked_input
+from node.values.marked import VALUE_MARK, Lock, has_marks, is_marked
+from node.values.marking import classes_of_input, is_mask, mark_fields, masked_input
 from node.values.references import (
+    CHUNK_BYTES,
     MARK,
     PAYLOAD_BYTES_MAX,
+    VALUE_INLINE_MAX,
+    Reference,
     ReferenceInvalid,
     fields_of,
     find,
     named_in_json,
     object_of,
+    reference_of,
     replaced,
 )
-from node.values.sealed import from_store
+from node.values.sealed import SEAL_MARK, for_store, from_store
 from node.values.sealing import Seals
 from node.values.subjects import SubjectInvalid
+from workflow.codec import BYTES, code_of
 from workflow.messages import Marks, NewKey
 
-_KNOWN_MAX: Final = 10_000  # workflows whose marks are remembered
+_KNOWN_MAX: Final = 10_000  # workflows whose marks are remembered, and payloads that have none
+_BIG_AT_ONCE_MAX: Final = 2  # each is in memory several times
 
 
 class Marking:
@@ -45,6 +55,9 @@ class Marking:
         self._payloads = payloads
         self._markers: dict[str, Seals] = {}
         self._known: dict[tuple[object, ...], Marks | None] = {}
+        self._unmarked: set[bytes] = set()
+        self.room: Final = asyncio.Semaphore(_BIG_AT_ONCE_MAX)
+        """Held while uploads are in memory to be sealed."""
 
     async def marks_for(
         self, request: StartRequest, *, is_big: bool = False, is_told: bool = False
@@ -96,57 +109,88 @@ class Marking:
     async def inputs(
         self, inputs: bytes | None, marks: Marks, tenant: str, execution_id: str
     ) -> tuple[bytes | None, NewKey]:
-        """See `marked_inputs`. Raises RequestInvalid, TooLarge."""
-        tenant_key = await self._opening.class_key(tenant)
-        uploads: dict[bytes, None] = {}
+        """See `marked_inputs`. Raises RequestInvalid, TooLarge, and what storing a payload does."""
+        tenant_key, row = await self._opening.class_key(tenant), bytes.fromhex(execution_id)
         try:
-            if inputs is not None and MARK in inputs:
-                inputs = await self._with_uploads(inputs, marks, tenant, uploads)
-            if name := masked_input(marks, inputs):
-                raise RequestInvalid(f"input {name!r} is the mask of a value: give the value itself")
-            sealed, key = marked_inputs(tenant_key, marks, bytes.fromhex(execution_id), inputs)
+            if inputs is not None and (len(inputs) > CHUNK_BYTES or MARK in inputs):
+                async with self.room:
+                    return await self._big_inputs(inputs, marks, tenant, tenant_key, row)
+            fields = (fields_of(inputs) if inputs is not None else None) or []
+            key = _mark(tenant_key, marks, row, fields)
         except SubjectInvalid as error:
             raise RequestInvalid(str(error), code="subject_invalid") from None
         except ReferenceInvalid as error:
             raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
-        return sealed, replace(key, uploads=tuple(uploads)) if uploads else key
+        return object_of(fields) if fields else inputs, key
 
-    async def _with_uploads(
-        self, inputs: bytes, marks: Marks, tenant: str, uploads: dict[bytes, None]
-    ) -> bytes:
-        """With what marked inputs name in their places; `uploads` gets the names."""
-        fields = fields_of(inputs)
+    async def _big_inputs(
+        self, inputs: bytes, marks: Marks, tenant: str, tenant_key: bytes, row: bytes
+    ) -> tuple[bytes, NewKey]:
+        """What marked inputs name is sealed with them, and the big ones are payloads afterwards."""
+        uploads: list[Reference] = []
+        fields = await aside(len(inputs), partial(fields_of, inputs))
         if fields is None:
-            uploads.update(dict.fromkeys([each.hash for each in find(inputs)]))
-            return await self.filled(inputs, tenant)
+            uploads = find(inputs)
+            inputs = await self.filled(inputs, tenant)
+            fields = await aside(len(inputs), partial(fields_of, inputs)) or []
+        else:
+            for place, (name, value) in enumerate(fields):
+                if classes_of_input(marks, name) and (named := find(value)):
+                    uploads += named
+                    fields[place] = name, await self.filled(value, tenant)
+        size = sum([len(value) for _, value in fields])
+        key = await aside(size, partial(_mark, tenant_key, marks, row, fields))
         for place, (name, value) in enumerate(fields):
-            if classes_of_input(marks, name):
-                uploads.update(dict.fromkeys([each.hash for each in find(value)]))
-                fields[place] = name, await self.filled(value, tenant)
-        return object_of(fields)
+            if len(value) > VALUE_INLINE_MAX and is_marked(value):
+                stored = await aside(len(value), partial(for_store, value))
+                fields[place] = name, (await self._payloads.keep(stored, tenant=tenant)).encoded()
+        names = tuple(dict.fromkeys([each.hash for each in uploads]))
+        return object_of(fields) if fields else inputs, replace(key, uploads=names) if names else key
 
     async def filled(self, value: bytes, tenant: str) -> bytes:
-        """With the uploads that it names in it, to be sealed with them. Raises TooLarge."""
+        """With the uploads that it names in it, to be sealed with them. The caller has the `room`. Raises TooLarge."""
         named = find(value)
         size = len(value) + sum([each.size * value.count(each.encoded()) for each in named])
         if size > PAYLOAD_BYTES_MAX:
             raise TooLarge(
                 f"a marked value has {size} bytes with the payloads that it names (limit {PAYLOAD_BYTES_MAX})"
             )
-        stored = [
-            from_store(b"".join([chunk async for chunk in self._payloads.read(each.hash, tenant)]))
-            for each in named
-        ]
-        opened = await self._opening.values(stored, tenant)
-        return replaced(value, dict(zip(named, opened, strict=True)).__getitem__)
+        opened = await self._opening.values([await self._upload(each, tenant) for each in named], tenant)
+        if reference_of(value) is not None:
+            return opened[0]
+        return await aside(size, partial(replaced, value, dict(zip(named, opened, strict=True)).__getitem__))
+
+    async def _upload(self, reference: Reference, tenant: str) -> bytes:
+        chunks = [chunk async for chunk in self._payloads.read(reference.hash, tenant)]
+        return await aside(reference.size, lambda: from_store(b"".join(chunks)))
 
     async def check_upload(self, name: bytes, tenant: str) -> None:
-        """Raises RequestInvalid for a payload that is a marked value of an execution: no other one has its keys."""
-        if not self._opening.may_have_marks(tenant):
+        """Raises RequestInvalid for a payload with marked values of an execution: no other one has their keys."""
+        if name in self._unmarked or not self._opening.may_have_marks(tenant):
             return
-        last = b""
-        async for chunk in self._payloads.read(name, tenant):
-            if has_marks(last + chunk):
-                text = f"payload {name.hex()} has marked data of an execution: download it, and send what you get"
-                raise RequestInvalid(text, code="payload_unknown")
-            last = chunk[-64:]
+        if await self._has_marks(name, tenant):
+            text = f"payload {name.hex()} has marked data of an execution: download it, and send what you get"
+            raise RequestInvalid(text, code="payload_unknown")
+        if len(self._unmarked) >= _KNOWN_MAX:
+            self._unmarked.clear()
+        self._unmarked.add(name)
+
+    async def _has_marks(self, name: bytes, tenant: str) -> bool:
+        """Of a file, and of a value that is sealed as a whole, its beginning tells."""
+        chunks = self._payloads.read(name, tenant)
+        async with aclosing(chunks):
+            last = await anext(chunks)
+            if last.startswith(SEAL_MARK, 1) or code_of(last) == BYTES:
+                return last.startswith(VALUE_MARK, 1)
+            if has_marks(last):
+                return True
+            async for chunk in chunks:
+                if has_marks(last := last[-64:] + chunk):
+                    return True
+        return False
+
+
+def _mark(tenant_key: bytes, marks: Marks, row: bytes, fields: list[tuple[bytes, bytes]]) -> NewKey:
+    if name := masked_input(marks, fields):
+        raise RequestInvalid(f"input {name!r} is the mask of a value: give the value itself")
+    return mark_fields(tenant_key, marks, row, fields)

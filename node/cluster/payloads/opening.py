@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.caller import DEFAULT_TENANT, current_caller
+from node.cluster.payloads.aside import aside
 from node.cluster.payloads.masking import keys_for_reader
 from node.cluster.payloads.questions import Unlock
 from node.cluster.questions import Ask
@@ -105,9 +106,10 @@ class Opening:
         Forbidden."""
         tenant = callers_tenant() if tenant is None else tenant
         found, locks = (found, set()) if found is None else await self._texts(found, tenant)
-        opened = list(values) if all(map(is_marked, values)) else await self._values(values, tenant)
-        for value in opened:
-            locks |= locks_in(value)
+        size = sum(map(len, values))
+        opened = list(values) if all(map(is_marked, values)) else await self._values(values, size, tenant)
+        if opened:
+            locks.update(*await aside(size, lambda: list(map(locks_in, opened))))
         tenant_key = self._keeper.class_key(tenant) if locks else None
         if locks and tenant_key is None:
             await self._keeper.catch_up(tenant)
@@ -118,9 +120,8 @@ class Opening:
         if is_whole and (closed := [lock for lock in locks if not keys.can_open(lock)]):
             raise Forbidden(f"this needs a value of which you see only the mask, {masked(min(closed))}")
         try:
-            return _mapped(found, lambda text: keys.open_text(text, masked)), [
-                keys.open(each, masked) for each in opened
-            ]
+            readable = await aside(size, lambda: [keys.open(each, masked) for each in opened])
+            return _mapped(found, lambda text: keys.open_text(text, masked)), readable
         except SealBroken as error:
             raise Unavailable(f"a value cannot be opened: {error}") from None
 
@@ -140,24 +141,20 @@ class Opening:
                 return [text_element(mask(lock.classes, answer.whys[0]))] * len(values)
         return (await self.answer(None, values, tenant, is_own=True))[1]
 
-    async def _values(self, values: Sequence[bytes], tenant: str) -> list[bytes]:
+    async def _values(self, values: Sequence[bytes], size: int, tenant: str) -> list[bytes]:
         """Opened as far as they are under keys of the tenant."""
-        if not any(SEAL_MARK in value or TEXT_MARK_BYTES in value for value in values):
+        if not await aside(
+            size, lambda: any(SEAL_MARK in each or TEXT_MARK_BYTES in each for each in values)
+        ):
             return list(values)
         sealer = self._keeper.sealer(tenant)
-        try:
-            if sealer is not None:
-                return [sealer.open(value) for value in values]
-            if not any(TEXT_MARK_BYTES in value for value in values):
-                return [rewritten(value, _unknown) for value in values]
-        except SealBroken:
-            pass
+        opened = await aside(size, lambda: _opened_by_what_is_known(values, sealer))
+        if opened is not None:
+            return opened
         await self._keeper.catch_up(tenant)
         sealer = self._keeper.sealer(tenant)
         try:
-            if sealer is None:  # nothing of the tenant is sealed: a step has written what looks so
-                return [rewritten(value, _unknown) for value in values]
-            return [sealer.open(value) for value in values]
+            return await aside(size, lambda: _opened_by(values, sealer))
         except SealBroken as error:
             raise Unavailable(f"a value cannot be opened: {error}") from None
 
@@ -184,6 +181,23 @@ class Opening:
             return found, locks
         opened: T = _mapped(found, sealer.open_text)
         return opened, locks
+
+
+def _opened_by_what_is_known(values: Sequence[bytes], sealer: Sealer | None) -> list[bytes] | None:
+    """None: it may take a key that is younger than what this node knows."""
+    if sealer is None and any(TEXT_MARK_BYTES in value for value in values):
+        return None
+    try:
+        return _opened_by(values, sealer)
+    except SealBroken:
+        return None
+
+
+def _opened_by(values: Sequence[bytes], sealer: Sealer | None) -> list[bytes]:
+    """`sealer` None: nothing of the tenant is sealed, and a step has written what looks so. Raises SealBroken."""
+    if sealer is None:
+        return [rewritten(value, _unknown) for value in values]
+    return [sealer.open(value) for value in values]
 
 
 def _unknown(body: bytes) -> bytes:

@@ -27,7 +27,7 @@ import hashlib
 import logging
 import os
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -335,7 +335,7 @@ class PayloadService:
             raise _not_stored(name)
         return found
 
-    async def read(self, name: bytes, tenant: str) -> AsyncIterator[bytes]:
+    async def read(self, name: bytes, tenant: str) -> AsyncGenerator[bytes, None]:
         """The chunks of a payload of this tenant, from this disk or from others. Raises NotFound, Unavailable."""
         looked = await self.look(name, tenant)
         for digest in manifest_from(looked.manifest).chunks:
