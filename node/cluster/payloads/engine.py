@@ -355,7 +355,7 @@ class PayloadEngine(ClusterEngine):
         if may_name and not _is_plain(value):
             value = await self._named(value, tenant)
         if marked is not None and MARK in value and may_name:  # the files of a link's form come sealed
-            async with self._marking.room:
+            async with self._marking.room_for(value):
                 return await self._sealed_and_cut(await self._marking.filled(value, tenant), marked, tenant)
         return await self._sealed_and_cut(value, sealer, tenant)
 
@@ -471,7 +471,7 @@ class PayloadEngine(ClusterEngine):
             values = await self._filled_values(closed, view.tenant)
         else:
             values = closed = list(dict.fromkeys(closed))
-        values = await (self._opening.own_values if is_own else self._opening.values)(values, view.tenant)
+        values = await self._opening.results(values, view.tenant, is_own=is_own)
         opened = dict(zip(closed, values, strict=True))
         results = {step: opened.get(value, value) for step, value in results.items()}
         return msgspec.structs.replace(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from contextlib import aclosing
+from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
 from functools import partial
 from typing import Any, Final
 
@@ -56,8 +56,7 @@ class Marking:
         self._markers: dict[str, Seals] = {}
         self._known: dict[tuple[object, ...], Marks | None] = {}
         self._unmarked: set[bytes] = set()
-        self.room: Final = asyncio.Semaphore(_BIG_AT_ONCE_MAX)
-        """Held while uploads are in memory to be sealed."""
+        self._room = asyncio.Semaphore(_BIG_AT_ONCE_MAX)
 
     async def marks_for(
         self, request: StartRequest, *, is_big: bool = False, is_told: bool = False
@@ -113,7 +112,7 @@ class Marking:
         tenant_key, row = await self._opening.class_key(tenant), bytes.fromhex(execution_id)
         try:
             if inputs is not None and (len(inputs) > CHUNK_BYTES or MARK in inputs):
-                async with self.room:
+                async with self.room_for(*_to_be_sealed(inputs, marks)):
                     return await self._big_inputs(inputs, marks, tenant, tenant_key, row)
             fields = (fields_of(inputs) if inputs is not None else None) or []
             key = _mark(tenant_key, marks, row, fields)
@@ -147,8 +146,13 @@ class Marking:
         names = tuple(dict.fromkeys([each.hash for each in uploads]))
         return object_of(fields) if fields else inputs, replace(key, uploads=names) if names else key
 
+    def room_for(self, *values: bytes) -> AbstractAsyncContextManager[None]:
+        """To be held while these values are in memory with the uploads that they name. Small ones wait for nobody."""
+        size = sum([len(value) + sum([each.size for each in find(value)]) for value in values])
+        return self._room if size > CHUNK_BYTES else nullcontext()
+
     async def filled(self, value: bytes, tenant: str) -> bytes:
-        """With the uploads that it names in it, to be sealed with them. The caller has the `room`. Raises TooLarge."""
+        """With the uploads that it names in it, to be sealed with them. See `room_for`. Raises TooLarge."""
         named = find(value)
         size = len(value) + sum([each.size * value.count(each.encoded()) for each in named])
         if size > PAYLOAD_BYTES_MAX:
@@ -188,6 +192,11 @@ class Marking:
                 if has_marks(last := last[-64:] + chunk):
                     return True
         return False
+
+
+def _to_be_sealed(inputs: bytes, marks: Marks) -> list[bytes]:
+    fields = fields_of(inputs) if len(inputs) <= CHUNK_BYTES else None
+    return [inputs] if fields is None else [value for name, value in fields if classes_of_input(marks, name)]
 
 
 def _mark(tenant_key: bytes, marks: Marks, row: bytes, fields: list[tuple[bytes, bytes]]) -> NewKey:

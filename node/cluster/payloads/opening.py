@@ -125,9 +125,9 @@ class Opening:
         except SealBroken as error:
             raise Unavailable(f"a value cannot be opened: {error}") from None
 
-    async def own_values(self, values: Sequence[bytes], tenant: str) -> list[bytes]:
-        """`answer` for whoever has started their execution and waits, by a short way where they have one lock."""
-        lock = one_lock_of(values)
+    async def results(self, values: Sequence[bytes], tenant: str, *, is_own: bool) -> list[bytes]:
+        """`answer` for the results of an execution: by a short way for its starter, where they have one lock."""
+        lock = one_lock_of(values) if is_own else None
         tenant_key = self._keeper.class_key(tenant) if lock and lock.classes else None
         if lock and tenant_key and self.ask is not None:
             answer = await self.ask(Unlock(tenant, [lock], [lock]), stale=True)
@@ -139,7 +139,7 @@ class Opening:
                     raise Unavailable(f"a value cannot be opened: {error}") from None
             if answer.whys[0] != NO_KEY:
                 return [text_element(mask(lock.classes, answer.whys[0]))] * len(values)
-        return (await self.answer(None, values, tenant, is_own=True))[1]
+        return (await self.answer(None, values, tenant, is_own=is_own))[1]
 
     async def _values(self, values: Sequence[bytes], size: int, tenant: str) -> list[bytes]:
         """Opened as far as they are under keys of the tenant."""
