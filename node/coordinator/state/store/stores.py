@@ -93,8 +93,8 @@ class Stores:
         self._accepted_at_flush = 0
         self._job: FlushJob | None = None
         self._files = threading.Lock()
-        self._is_copying_audit = False  # its gap closes in memory before that is committed
         """Held by whoever writes: the writer's thread, or raft's that installs a snapshot."""
+        self._is_copying_audit = False  # its gap closes in memory before that is committed
         self._flushed = asyncio.Event()  # replaced by each flush that ends
         self.problem: str | None = None
         """Why the last write failed; None when it succeeded."""
