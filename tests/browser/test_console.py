@@ -334,6 +334,7 @@ def test_where_several_decide_it_says_who_has_agreed_and_how_many_are_missing(
     why = stranger.get_by_label("Why it waits")
     for token, missing in zip(tokens, (2, 1), strict=True):
         stranger.goto(f"/#/login?token={token.text}")
+        stranger.get_by_role("heading", name="Executions").wait_for()
         stranger.goto(f"/#/executions/{asked.id}")
         stranger.get_by_role("button", name="Decide…").click()
         stranger.get_by_role("button", name="Approve").click()

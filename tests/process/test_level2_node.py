@@ -253,7 +253,8 @@ def test_ten_thousand_items_share_one_definition(client: SyncClient, process: No
         edges="each.item > square",
     )
     before = _bytes_under(process.data_dir)
-    execution = finished(client, payload, inputs={"items": list(range(10_000))})
+    started = client.start(payload, inputs={"items": list(range(10_000))})
+    execution = client.wait(started.id, timeout_s=100)
     assert execution.error is None
     assert execution.node_results["each"]["results"] == [n * n for n in range(10_000)]
     assert _bytes_under(process.data_dir) - before < 50_000_000
