@@ -645,11 +645,12 @@ async def test_refusals_that_are_for_good_are_told(founded: tuple[Path, Identity
     assert told == [("127.0.0.1", "token_unknown")]
 
 
-async def test_refused_attempts_of_one_address_are_limited(founded: tuple[Path, Identity]):
-    async with listening(Founder(*founded), attempts_per_s=0.01) as founder:
-        answers = [await post(founder, call()) for _ in range(8)]
-    assert answers[0][0] == 403
-    assert {(status, p.code, p.again) for status, p in answers[1:]} == {(429, "overloaded", True)}
+async def test_refused_attempts_of_one_address_are_limited(founder: Founder, monkeypatch):
+    take = AttemptLimit.take  # with a clock that stands still
+    monkeypatch.setattr(AttemptLimit, "take", lambda self, address, now: take(self, address, 0.0))
+    answers = [await post(founder, call()) for _ in range(8)]
+    assert [status for status, _ in answers[:5]] == [403] * 5
+    assert {(status, p.code, p.again) for status, p in answers[5:]} == {(429, "overloaded", True)}
     assert len(founder.admissions) < 8
 
 
