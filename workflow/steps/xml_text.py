@@ -14,10 +14,13 @@ _NO_MAP = (
 )
 _BEFORE_ROOT = re.compile(r"<\?(?P<pi>.*?)\?>|<!--(?P<comment>.*?)-->|<!(?P<directive>)|<", re.DOTALL)
 _DIRECTIVE_PART = re.compile(r"""<!--.*?-->|"[^"]*"|'[^']*'|[<>]""", re.DOTALL)
-_NAME = re.compile(r"[A-Za-z0-9_:.\-\x80-\U0010ffff]*")
-_WELL_NAMED = re.compile(r"[A-Za-z_:\x80-\U0010ffff][A-Za-z0-9_:.\-\x80-\U0010ffff]*")
+# Named by what they are not: a class that lists everything beyond ASCII takes 7 ms to compile, at each start.
+_FIRST_OF_NAME = r"[^\x00-9;-@\[-^`{-\x7f]"  # A-Z a-z _ : and everything beyond ASCII
+_OF_NAME = r"[^\x00-,/;-@\[-^`{-\x7f]"  # also 0-9 . -
+_NAME = re.compile(rf"{_OF_NAME}*")
+_WELL_NAMED = re.compile(rf"{_FIRST_OF_NAME}{_OF_NAME}*")
 _BLANK = re.compile(r"[ \r\n\t]*")
-_ENTITY = re.compile(r"&(?:#[0-9]*|#x[0-9A-Fa-f]*|[A-Za-z0-9_:.\-\x80-\U0010ffff]*);?")
+_ENTITY = re.compile(rf"&(?:#[0-9]*|#x[0-9A-Fa-f]*|{_OF_NAME}*);?")
 _KNOWN_ENTITY = re.compile(r"&(?:#[0-9]+|#x[0-9A-Fa-f]+|lt|gt|amp|apos|quot);")
 _NO_CHARACTER = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 _ENCODING = re.compile(r"""\bencoding\s*=\s*["']([^"']*)["']""")

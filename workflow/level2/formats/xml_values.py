@@ -25,7 +25,7 @@ ARRAY: Final = "array"
 
 _TEXT: Final = "#text"
 _NAME: Final = re.compile(r"[^\W\d][\w.\-]*")
-_NO_CHARACTER: Final = re.compile("[^\t\n\r -\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+_NO_CHARACTER: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 
 _Fields = dict[str, list[Any]]
 """Of an element while it is read: by name, each a text or again such an object."""
