@@ -250,8 +250,8 @@ _REQUEST_ID: Final = re.compile(r"[A-Za-z0-9._:-]{1,100}", re.ASCII)
 class ApiServer:
     """Owns the listening socket, the connections and the figures about requests."""
 
-    def __init__(self, node: ApiParts, routes: Sequence[Route], document: bytes) -> None:
-        """`document`: what OpenAPI says of the routes."""
+    def __init__(self, node: ApiParts, routes: Sequence[Route], document: Callable[[], bytes]) -> None:
+        """`document`: what OpenAPI says of the routes; the first call takes a tenth of a second."""
         self.node = node
         self.router = Router(routes)
         self.document = document

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import cache, partial
 
 from msgspec import json as msgspec_json
 
@@ -20,8 +21,8 @@ class Api(ApiServer):
 
     def __init__(self, node: ApiParts) -> None:
         table = routes()
-        described = document(table, schemas(), tags(), version=str(node.facts()["version"]))
-        super().__init__(node, table, msgspec_json.encode(described) + b"\n")
+        describe = partial(document, table, schemas(), tags(), version=str(node.facts()["version"]))
+        super().__init__(node, table, cache(lambda: msgspec_json.encode(describe()) + b"\n"))
 
 
 def routes_of(feature: Feature) -> list[Route]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, Final
@@ -96,7 +97,7 @@ async def step_types(call: Call) -> AnyReply:
 @Route("GET /v1/openapi.json", "getOpenApi", Permission.LOOK, {200: ""})
 async def openapi(call: Call) -> AnyReply:
     """This document."""
-    return Reply(call.server.document)
+    return Reply(await asyncio.to_thread(call.server.document))
 
 
 @Route(
