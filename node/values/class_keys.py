@@ -17,7 +17,7 @@ from functools import cache, lru_cache
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
-from node.values.marked import HEAD_BYTES, ITEM_BYTES, LOCK_AT, ROW_BYTES, Lock, lock_at, token_bytes
+from node.values.marked import HEAD_BYTES, ITEM_BYTES, ROW_BYTES, Lock, lock_at, token_bytes
 from node.values.references import text_element
 from node.values.sealed import body_of, extension, rewritten, rewritten_texts
 from node.values.sealing import SealBroken, Seals
@@ -188,10 +188,6 @@ class ClassSealer(Seals):
         self._prefix = lock
         key = sha256(b"%b%b%bthaiyyal marked%b" % (_FIRST_BLOCK, tenant_key, parts, lock)).digest()
         self._cipher: AESGCM = _aes()[0](key)
-
-    def open_whole(self, value: bytes) -> bytes:
-        """A value that is marked as a whole, by this lock. Raises SealBroken."""
-        return self.opened(value[LOCK_AT + len(self._prefix) :], value[LOCK_AT - HEAD_BYTES : LOCK_AT])
 
     def opened(self, sealed: bytes, head: bytes) -> bytes:
         """What stands behind the lock. Raises SealBroken."""

@@ -92,18 +92,6 @@ def lock_of(value: bytes) -> Lock | None:
     return None if found is None else found[0]
 
 
-def one_lock_of(values: Sequence[bytes]) -> Lock | None:
-    """The lock by which each of these encoded values is marked as a whole, if there is one."""
-    found = _LOCK.match(values[0], LOCK_AT) if values else None
-    if found is None:
-        return None
-    begin = SEAL_MARK + found[0]
-    for value in values:
-        if value[0] != 0xC9 or not value.startswith(begin, LOCK_AT - len(SEAL_MARK)):
-            return None
-    return _decoded(found[0])
-
-
 def token_bytes(token: str) -> bytes:
     """What a sealed text holds; nothing if it only looks like one."""
     try:

@@ -471,7 +471,7 @@ class PayloadEngine(ClusterEngine):
             values = await self._filled_values(closed, view.tenant)
         else:
             values = closed = list(dict.fromkeys(closed))
-        values = await self._opening.results(values, view.tenant, is_own=is_own)
+        _, values = await self._opening.answer(None, values, view.tenant, is_own=is_own)
         opened = dict(zip(closed, values, strict=True))
         results = {step: opened.get(value, value) for step, value in results.items()}
         return msgspec.structs.replace(

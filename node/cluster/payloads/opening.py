@@ -15,13 +15,10 @@ from msgspec.structs import replace
 from node.caller import DEFAULT_TENANT, current_caller
 from node.cluster.payloads.aside import aside
 from node.cluster.payloads.masking import keys_for_reader
-from node.cluster.payloads.questions import Unlock
 from node.cluster.questions import Ask
 from node.cluster.vault_keeper import VaultKeeper
-from node.coordinator.leader.unlocking import NO_KEY
 from node.coordinator.state.levels import LEVEL
 from node.errors import Forbidden, RequestInvalid, Unavailable
-from node.values.class_keys import ClassSealer
 from node.values.marked import (
     HEAD_BYTES,
     TOKEN_MARK,
@@ -30,10 +27,7 @@ from node.values.marked import (
     lock_at,
     locks_in,
     locks_in_text,
-    mask,
-    one_lock_of,
 )
-from node.values.references import text_element
 from node.values.sealed import SEAL_MARK, TEXT_MARK, TEXT_MARK_BYTES, extension, rewritten, tokens_in
 from node.values.sealing import SealBroken, Sealer
 from workflow.codec import CodecError, rewritten_for_older
@@ -124,22 +118,6 @@ class Opening:
             return _mapped(found, lambda text: keys.open_text(text, masked)), readable
         except SealBroken as error:
             raise Unavailable(f"a value cannot be opened: {error}") from None
-
-    async def results(self, values: Sequence[bytes], tenant: str, *, is_own: bool) -> list[bytes]:
-        """`answer` for the results of an execution: by a short way for its starter, where they have one lock."""
-        lock = one_lock_of(values) if is_own else None
-        tenant_key = self._keeper.class_key(tenant) if lock and lock.classes else None
-        if lock and tenant_key and self.ask is not None:
-            answer = await self.ask(Unlock(tenant, [lock], [lock]), stale=True)
-            if answer.whys[0] is None:
-                parts = b"".join(map(answer.parts[lock.row].__getitem__, lock.classes))
-                try:
-                    return list(map(ClassSealer(tenant_key, lock.encoded(), parts).open_whole, values))
-                except SealBroken as error:
-                    raise Unavailable(f"a value cannot be opened: {error}") from None
-            if answer.whys[0] != NO_KEY:
-                return [text_element(mask(lock.classes, answer.whys[0]))] * len(values)
-        return (await self.answer(None, values, tenant, is_own=is_own))[1]
 
     async def _values(self, values: Sequence[bytes], size: int, tenant: str) -> list[bytes]:
         """Opened as far as they are under keys of the tenant."""
