@@ -81,6 +81,8 @@ async def history_after(leader: Coordinator, after: int) -> list[tuple[int, byte
 
 def lacks_steps(recipe: Recipe, row: KeyRow) -> bool:
     """Have steps more classes today than the runners of this row's execution knew?"""
+    if set(joined(*recipe.marks.steps.values())).difference(row.classes, row.erased):
+        return True  # a row names from its start what steps bring in
     return any(not set(classes) <= set(row.steps.get(id, ())) for id, classes in recipe.beside.items())
 
 

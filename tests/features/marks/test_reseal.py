@@ -120,6 +120,34 @@ def test_a_retry_goes_on_at_the_item_that_has_failed(served: NodeProcess, tmp_pa
     assert (tmp_path / "0").read_bytes() == once
 
 
+def test_a_class_in_a_loop_that_was_made_after_the_execution_is_sealed(served: NodeProcess) -> None:
+    each, body = (
+        step("each", "for_each", items="{{ [1] }}"),
+        step("pay", "expression", "wages", expression="7"),
+    )
+    register(served, "wages", each, body, edges="each>pay>item")
+    with served.client() as client:
+        client.marks.put("wages", subjects=["inputs.who"])
+        path, viewer = f"/v1/executions/{run(served, 'wages', who='eve')['id']}", person(served, "viewer")
+        assert viewer("GET", path)["final_output"]["results"] == [7]
+        client.erasure.put_class("wages")
+        assert client.marks.reseal("wages").sealed == 1
+        assert viewer("GET", path)["final_output"] == "[wages]"
+        assert client.marks.reseal("wages").unchanged == 1
+
+
+def test_a_version_adds_its_classes_to_the_eight_that_are_kept(served: NodeProcess) -> None:
+    names = [f"c{number}" for number in range(8)]
+    with served.client() as client:
+        for name in names:
+            client.erasure.put_class(name)
+        client.marks.put("nine", inputs={"who": names})
+    register(served, "nine", step("echo", "expression", "health", expression="inputs.who"))
+    view = run(served, "nine", who="eve")
+    seen = person(served, "viewer")("GET", f"/v1/executions/{view['id']}")
+    assert (view["final_output"], seen["final_output"]) == ("eve", f"[{', '.join(names)}, health]")
+
+
 def test_items_and_their_sub_workflows_get_their_subjects(served: NodeProcess) -> None:
     register(served, "letter", ECHO)
     each = step("each", "for_each", items="{{ inputs.people }}")
