@@ -6,7 +6,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -17,6 +16,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 from benchmarks.nodes_from import program_and_folder
+from tests import forks
 from tests import login as login  # urlopen is logged in from here on
 from thaiyyal.client import RetrySettings, SyncClient
 
@@ -48,7 +48,9 @@ class NodeProcess:
         command += ["--log-format", "json", *self.options]
         with self.log_path.open("ab") as log:
             self._log_from = log.tell()
-            self.process = subprocess.Popen(command, cwd=self.cwd, stdout=log, stderr=log, env=self.env)
+            self.process = forks.start(
+                command, cwd=self.cwd, env=self.env, streams=(0, log.fileno(), log.fileno())
+            )
 
     def start(self) -> NodeProcess:
         """Start the process and wait until it is ready."""
@@ -139,5 +141,4 @@ def run_cli(*arguments: str, node: NodeProcess | None = None, timeout_s: float =
     env = {**os.environ, "COLUMNS": "160"}
     if node is not None:
         env["THAIYYAL_NODE"] = node.address
-    command: Sequence[str] = [str(Path(sys.executable).with_name("thaiyyal-node")), *arguments]
-    return subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, timeout=timeout_s)
+    return forks.run([*forks.AS_SCRIPT, *arguments], env=env, timeout_s=timeout_s)

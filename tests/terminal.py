@@ -9,13 +9,14 @@ import pty
 import re
 import select
 import struct
-import subprocess
 import termios
 import threading
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
+
+from tests import forks
 
 _CONTROL: Final = re.compile(r"\x1b(?:\[[0-9;?]*[A-Za-z]|\][^\x07]*\x07|[=>])")
 
@@ -39,7 +40,7 @@ def on_terminal(
     ours, theirs = open_terminal(columns)
     environment = {name: value for name, value in os.environ.items() if name not in ("COLUMNS", "LINES")}
     environment |= {"TERM": "xterm-256color", **(env or {})}
-    process = subprocess.Popen(command, cwd=cwd, env=environment, stdin=theirs, stdout=theirs, stderr=theirs)
+    process = forks.start(command, cwd=cwd, env=environment, streams=[theirs] * 3)
     os.close(theirs)
     screen = b""
     deadline = time.monotonic() + timeout_s

@@ -1,0 +1,180 @@
+"""`thaiyyal-node` as a copy of a process that has imported its modules, which is nine tenths of the cost of a start.
+
+The copy is a child of the test like any other, runs `cli.main.main()`, and ends as Python does. Whatever differs from
+the usual start in its program, folder or environment is started anew, since modules may read those when they are
+imported, and /proc shows the environment of the original.
+"""
+
+from __future__ import annotations
+
+import atexit
+import ctypes
+import gc
+import importlib
+import io
+import itertools
+import json
+import os
+import pkgutil
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Mapping, Sequence
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).resolve().parent.parent
+AS_MODULE: Final = (sys.executable, "-m", "cli.main")
+AS_SCRIPT: Final = (str(Path(sys.executable).with_name("thaiyyal-node")),)
+ORIGINALS: Final = 2
+"""Nodes take turns, so that those of a cluster do not all hash alike: an order that depends on it must show."""
+_READ_LATE: Final = frozenset(
+    {"COLUMNS", "LINES", "PYTEST_CURRENT_TEST", "TERM", "THAIYYAL_CONFIG", "THAIYYAL_NODE"}
+)
+_ENVIRONMENT: Final = {name: value for name, value in os.environ.items() if name not in _READ_LATE}
+_MESSAGE_BYTES_MAX: Final = 128 << 10
+_PR_SET_CHILD_SUBREAPER: Final = 36
+
+_turns = itertools.cycle(range(ORIGINALS))
+_one_at_a_time = threading.Lock()
+
+
+def start(
+    command: Sequence[str | Path], *, cwd: Path | None, env: Mapping[str, str], streams: Sequence[int]
+) -> subprocess.Popen[bytes]:
+    """As `subprocess.Popen`; a copy where that is the same. `streams`: its descriptors 0, 1 and 2."""
+    words = [str(word) for word in command]
+    early = {name: value for name, value in env.items() if name not in _READ_LATE}
+    if sys.platform == "linux" and cwd == ROOT and early == _ENVIRONMENT:
+        for program, called, first_path in (
+            (AS_MODULE, ROOT / "cli" / "main.py", ROOT),
+            (AS_SCRIPT, AS_SCRIPT[0], Path(sys.executable).parent),
+        ):
+            if tuple(words[: len(program)]) == program:
+                arguments = words[len(program) :]
+                wish = json.dumps([[str(called), *arguments], str(first_path), dict(env)]).encode()
+                if len(wish) <= _MESSAGE_BYTES_MAX:
+                    return _Copy(words, _fork(wish, streams, is_node=arguments[:1] == ["start"]))
+    stdin, stdout, stderr = streams
+    return subprocess.Popen(words, cwd=cwd, env=env, stdin=stdin, stdout=stdout, stderr=stderr)
+
+
+def run(
+    command: Sequence[str], *, env: Mapping[str, str] = os.environ, timeout_s: float = 60.0
+) -> subprocess.CompletedProcess[str]:
+    """As `subprocess.run` in the checkout, with both outputs as text."""
+    with tempfile.TemporaryFile("w+") as stdout, tempfile.TemporaryFile("w+") as stderr:
+        process = start(command, cwd=ROOT, env=env, streams=(0, stdout.fileno(), stderr.fileno()))
+        try:
+            status = process.wait(timeout_s)
+        finally:
+            process.kill()
+            process.wait()
+        stdout.seek(0)
+        stderr.seek(0)
+        return subprocess.CompletedProcess(command, status, stdout.read(), stderr.read())
+
+
+class _Copy(subprocess.Popen[bytes]):
+    """A child that is there already."""
+
+    def __init__(self, command: Sequence[str], pid: int) -> None:
+        self._adopted = pid
+        super().__init__(command)
+
+    def _execute_child(self, *unused: object) -> None:
+        self.pid, self._child_created = self._adopted, True
+
+
+def _fork(wish: bytes, streams: Sequence[int], *, is_node: bool) -> int:
+    """The copy loses its parent at once, and for that moment this process is the one that takes orphans."""
+    with _one_at_a_time:
+        line = _original(next(_turns) if is_node else 0)
+        _take_orphans(True)
+        try:
+            socket.send_fds(line, [wish], streams)
+            return int(line.recv(32))
+        finally:
+            _take_orphans(False)
+
+
+def _take_orphans(wanted: bool) -> None:
+    arguments = map(ctypes.c_ulong, (wanted, 0, 0, 0))
+    if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_CHILD_SUBREAPER, *arguments):
+        raise OSError(ctypes.get_errno(), "this process cannot take orphans")
+
+
+@cache
+def _original(number: int) -> socket.socket:
+    """The line to it; it ends when that is closed."""
+    line, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with theirs:
+        process = subprocess.Popen(
+            [sys.executable, "-m", __name__, str(theirs.fileno())],
+            cwd=ROOT,
+            env=_ENVIRONMENT,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            pass_fds=[theirs.fileno()],
+        )
+    atexit.register(process.wait)
+    atexit.register(line.close)
+    assert line.recv(32) == b"ready", "the modules of a node cannot be imported: see standard error"
+    return line
+
+
+def _import_all() -> None:
+    from cli.commands import load
+    from node import features
+    from node.cluster.questions import by_method
+
+    gc.disable()
+    load("start")
+    for name in ("cli.main", "cli.output", "node.process.main", "thaiyyal.client"):
+        importlib.import_module(name)
+    for module in pkgutil.walk_packages(features.__path__, f"{features.__name__}."):
+        if module.name.rpartition(".")[2] in ("state", "questions", "api", "background", "metrics"):
+            importlib.import_module(module.name)
+    by_method(features.questions())
+    gc.freeze()
+    gc.enable()
+    assert threading.active_count() == 1, "a copy would lack the other threads"
+
+
+def _serve(line: socket.socket) -> None:
+    """Returns in each copy, which then has its arguments, environment and streams."""
+    line.send(b"ready")
+    while True:
+        wish, streams, _, _ = socket.recv_fds(line, _MESSAGE_BYTES_MAX, 3)
+        if not wish:
+            os._exit(0)
+        told, tell = os.pipe()
+        between = os.fork()
+        if between == 0:
+            if copy := os.fork():
+                os.write(tell, b"%d" % copy)
+                os._exit(0)
+            break
+        os.close(tell)
+        os.waitpid(between, 0)
+        line.send(os.read(told, 32))
+        for descriptor in (told, *streams):
+            os.close(descriptor)
+    line.close()
+    for number, stream in enumerate(streams):
+        os.dup2(stream, number)
+    for descriptor in (told, tell, *streams):
+        os.close(descriptor)
+    sys.argv[:], sys.path[0], environment = json.loads(wish)
+    os.environ.update(environment)
+    if sys.stdout.isatty() and isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)  # as Python begins on a terminal
+
+
+if __name__ == "__main__":
+    _import_all()
+    _serve(socket.socket(fileno=int(sys.argv[1])))
+    sys.modules["cli.main"].main()
