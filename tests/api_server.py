@@ -25,6 +25,7 @@ from tests.api_cluster import MemoryCluster
 from tests.api_engine import MemoryEngine
 from tests.api_insight import MemoryInsight
 from tests.api_leader import MemoryLeader
+from thaiyyal.credentials import directories, file_name
 
 
 @dataclass
@@ -118,6 +119,10 @@ async def serve(
         )
     )
     host, port = await api.start(tls=tls)
+    for (
+        directory
+    ) in directories():  # a killed node that had this port has left a token, which would be refused
+        (directory / file_name(host, port)).unlink(missing_ok=True)
     address = f"{'http' if tls is None else 'https'}://{host}:{port}"
     async with aiohttp.ClientSession(base_url=address) as http:
         yield Served(engine, api, http, address, not_ready, cluster, audit)
