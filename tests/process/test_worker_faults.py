@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from node.worker.messages import Lost, TaskKey
+from node.worker.runner import RESULTS_HELD_MAX
 from node.worker.supervisor import WorkerStartFailed
 from tests.process.worker_pool import PoolUnderTest, is_alive, running_pool, until
 
@@ -125,7 +126,7 @@ async def test_results_that_a_runner_sent_before_it_died_are_kept():
         under_test.pool.submit([*frames, under_test.frame("end_process", data={"how": "kill"})])
         await under_test.until(lambda: len(under_test.outcomes) == 61)
         results = [outcome for outcome in under_test.outcomes.values() if outcome.result is not None]
-        assert len(results) >= 32, "what was sent counts; what was held back with the runner is lost"
+        assert 60 - len(results) < RESULTS_HELD_MAX, "only what the runner still held back is lost"
 
 
 async def test_what_a_step_has_started_dies_with_its_runner(tmp_path: Path):
