@@ -17,7 +17,7 @@ from workflow.steps.arithmetic import Arithmetic
 from workflow.steps.array_shapes import run_range, run_zip
 from workflow.steps.base import RunFunction, RunState, Services, Step, StepFailed
 from workflow.steps.operations import run_operation
-from workflow.steps.schema_validator import run_schema_validator_level2
+from workflow.steps.schema import run_schema_validator_level2
 from workflow.steps.state import run_accumulator, run_context_constant, run_context_variable, run_counter
 from workflow.values import Value
 

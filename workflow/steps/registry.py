@@ -20,7 +20,7 @@ from workflow.steps import (
     inputs_outputs,
     operations,
     resilience,
-    schema_validator,
+    schema,
     state,
 )
 from workflow.steps.base import Field, RunState, Services, Step, StepFailed, StepType
@@ -75,6 +75,6 @@ LEVEL1: Final[Mapping[str, StepType]] = _gather(
     state.STEP_TYPES,
     resilience.STEP_TYPES,
     http.STEP_TYPES,
-    schema_validator.STEP_TYPES,
+    schema.STEP_TYPES,
     (_PAGINATOR,),
 )

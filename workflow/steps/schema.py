@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from jsonschema import Draft7Validator, FormatChecker
 
-from workflow.steps.base import Step, StepFailed
+from workflow.steps.base import Field, RunState, Services, Step, StepFailed, StepType
 from workflow.steps.json_text import decode_numbers
 from workflow.steps.schema_compile import (
     Node,
@@ -25,7 +25,7 @@ from workflow.steps.schema_compile import (
     normal_text,
     rational,
 )
-from workflow.steps.schema_formats import FORMATS
+from workflow.steps.schema_formats import FORMATS, FORMATS_LEVEL2
 from workflow.values import JsonNumber, MapSlice, Value, json_form, text_form
 
 depth_max: Final = (
@@ -33,8 +33,19 @@ depth_max: Final = (
 )
 
 
-def validated(step: Step, inputs: Sequence[Value], formats: FormatChecker) -> Value:
-    """The result of the step."""
+def run_schema_validator(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    """Whether the first input is valid and, if not, why."""
+    return _validated(step, inputs, FORMATS)
+
+
+def run_schema_validator_level2(
+    step: Step, inputs: Sequence[Value], state: RunState, services: Services
+) -> Value:
+    """The same with the dates of level 2."""
+    return _validated(step, inputs, FORMATS_LEVEL2)
+
+
+def _validated(step: Step, inputs: Sequence[Value], formats: FormatChecker) -> Value:
     assert step.data is not None
     if not inputs or inputs[0] is None:
         raise StepFailed("no input provided for validation")
@@ -354,3 +365,14 @@ def _check_limit(
     kind, text = _LIMITS[keyword]
     shown = text_form(float(limit)) if isinstance(limit, Fraction) else str(limit)
     outcome.add(kind, place, value, text.format(shown))
+
+
+STEP_TYPES = (
+    StepType(
+        "schema_validator",
+        (Field("schema", "any", required=True), Field("strict", "bool")),
+        "pure",
+        run_schema_validator,
+        "SchemaValidatorData",
+    ),
+)
