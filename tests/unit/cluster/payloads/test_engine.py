@@ -454,9 +454,6 @@ class Unreadable:
     def for_members(self, value: bytes) -> bytes:
         return value
 
-    async def results(self, values, tenant, *, is_own):
-        return (await self.answer(None, values, tenant, is_own=is_own))[1]
-
     async def read(self, name: bytes, tenant: str) -> AsyncIterator[bytes]:
         raise Unavailable("no voter gave a piece of a value")
         yield b""
