@@ -137,7 +137,8 @@ def test_watch_joins_an_execution_under_way_and_tells_its_whole_story(running: N
 def test_watch_goes_on_when_the_node_is_killed_and_comes_back(tmp_path: Path) -> None:
     with node(tmp_path / "data", "--slots", "1") as process:
         workflow = tmp_path / "slow.json"
-        workflow.write_text('{"nodes": [{"id": "a", "type": "delay", "data": {"duration": "3s"}}]}')
+        waits = {"id": "a", "type": "wait_signal", "data": {"name": "go"}}
+        workflow.write_text(json.dumps({"language": 2, "nodes": [waits]}))
         started = run_cli("run", str(workflow), "--no-wait", node=process).stdout.strip()
         environment = {**os.environ, "THAIYYAL_NODE": process.address}
         with subprocess.Popen(
@@ -159,6 +160,7 @@ def test_watch_goes_on_when_the_node_is_killed_and_comes_back(tmp_path: Path) ->
             )
             process.launch(api=process.address.removeprefix("http://"))
             process.wait_event("node.ready")
+            assert run_cli("signal", started, "go", node=process).returncode == 0
             seen += [json.loads(line) for line in watching.stdout]
             assert watching.wait(30) == 0
     assert [event["seq"] for event in seen] == list(range(1, len(seen) + 1))

@@ -45,6 +45,7 @@ from node.links.mesh import Mesh
 from node.links.settings import LinkClass
 from tests.unit.identity.certificates import authority_of, member
 
+ONE_ANSWER_S = 3.0  # a join that is given up has heard the founder by then, also on a busy machine
 SECRET = b"the secret of the only token...."
 
 
@@ -321,7 +322,7 @@ async def test_the_secret_is_not_sent_to_who_only_repeats_the_right_ca(founder: 
 
     async with serving(founder.server().handle_ca, listen_in, server_context(other)) as address:
         with pytest.raises(JoinRefused, match="another cluster") as refused:
-            await join(tmp_path / "new", founder, addresses=[address], timeout_s=0.3)
+            await join(tmp_path / "new", founder, addresses=[address], timeout_s=ONE_ANSWER_S)
         assert refused.value.reason == "tls"
     assert heard == []
 
@@ -373,7 +374,7 @@ async def test_a_cluster_without_a_leader_is_waited_for(founder: Founder, tmp_pa
 async def test_a_cluster_that_never_has_a_leader_is_given_up(founder: Founder, tmp_path: Path):
     founder.trouble = [Unavailable("the cluster has no leader")] * 1000
     with pytest.raises(JoinRefused, match=r"no leader.*same token") as refused:
-        await join(tmp_path, founder, timeout_s=0.3)
+        await join(tmp_path, founder, timeout_s=ONE_ANSWER_S)
     assert refused.value.reason == "unavailable"
 
 
@@ -427,7 +428,7 @@ async def test_a_founder_whose_certificate_has_expired_is_named_as_the_cause(
     server = founder.server()
     async with serving(server.handle_ca, server.handle_join, server_context(expired)) as address:
         with pytest.raises(JoinRefused, match=f"certificate of the node at {address} has expired"):
-            await join(tmp_path, founder, addresses=[address], timeout_s=0.3)
+            await join(tmp_path, founder, addresses=[address], timeout_s=ONE_ANSWER_S)
 
 
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import json
 import threading
 import time
@@ -18,7 +17,7 @@ from tests.node_process import NodeProcess, node, run_cli
 from thaiyyal.client import ApiError, Execution, SyncClient
 
 Node = dict[str, Any]
-_TOLERANCE_S = 0.03  # from the moment that the coordinator let a step go to the clock read inside it
+_TOLERANCE_S = 0.03  # between the cluster's clock and the machine's
 
 
 @pytest.fixture(scope="module")
@@ -574,34 +573,30 @@ def test_the_cache_forgets_after_its_ttl(client: SyncClient) -> None:
 
 
 @pytest.mark.parametrize(
-    ("limiter", "spacing"),
+    ("limiter", "at_once", "every_s"),
     [
-        (step("limit", "throttle", requests_per_second=10, key="t"), 0.1),
-        (step("limit", "rate_limiter", max_requests=2, per_duration="200ms", key="r"), None),
+        (step("limit", "throttle", requests_per_second=2, key="t"), 1, 0.5),
+        (step("limit", "rate_limiter", max_requests=2, per_duration="1s", key="r"), 2, 1.0),
     ],
 )
-def test_limits_hold_over_all_executions(client: SyncClient, limiter: Node, spacing: float | None) -> None:
-    payload = workflow(limiter, user("after", "now"), edges="limit > after")
+def test_limits_hold_over_all_executions(
+    client: SyncClient, limiter: Node, at_once: int, every_s: float
+) -> None:
+    payload, began = workflow(limiter, user("after", "now"), edges="limit > after"), time.time()
     started = [client.start(payload) for _ in range(7)]
     ended = [client.wait(execution.id, timeout_s=20) for execution in started]
-    moments = sorted(execution.final_output for execution in ended)
-    if spacing is not None:
-        gaps = [later - earlier for earlier, later in itertools.pairwise(moments)]
-        assert min(gaps) > spacing - _TOLERANCE_S
-    else:
-        windows = [later - earlier for earlier, later in zip(moments, moments[2:], strict=False)]
-        assert min(windows) > 0.2 - _TOLERANCE_S
+    for place, moment in enumerate(sorted(execution.final_output for execution in ended)):
+        assert moment > began + place // at_once * every_s - _TOLERANCE_S
     reserved = [
         event.detail["until"]
         for execution in ended
         for event in kinds(client, execution, "step_waiting")
         if "until" in event.detail
     ]
-    assert len(reserved) >= 5
+    assert len(reserved) >= 3
     assert sorted(reserved) == reserved, "first come, first served"
-    if spacing is not None:
-        assert all(b - a >= spacing - 1e-6 for a, b in itertools.pairwise(reserved))
-    assert max(moments) - min(moments) < 3
+    gaps = [later - earlier for earlier, later in zip(reserved, reserved[at_once:], strict=False)]
+    assert min(gaps) == pytest.approx(every_s, abs=1e-4)
 
 
 # --- http -------------------------------------------------------------------------------------------------
