@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 
+import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
@@ -225,6 +226,7 @@ story = st.lists(
 )
 
 
+pytestmark = pytest.mark.no_cover  # traced, the long version takes hours
 EXAMPLES = 200 if os.environ.get("THAIYYAL_SOAK") else 15  # each takes a second or more
 
 

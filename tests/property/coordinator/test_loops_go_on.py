@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 
+import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -19,6 +20,7 @@ from node.coordinator.state.state import Attempt, Execution, Scope, Stage, encod
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, handled, make_plan, retrying, spawns
 from workflow.messages import ControlPlan, RetryPolicy, StepPolicy
 
+pytestmark = pytest.mark.no_cover  # traced, the long version takes hours
 EXAMPLES = 20_000 if os.environ.get("THAIYYAL_SOAK") else 500
 ITEMS = 4
 WRITE = Seg(effect="write", scope=1)
