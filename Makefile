@@ -14,7 +14,7 @@ TEST_STAMP := $(VENV)/.ready-to-test
 help:
 	@sed -n '2,3p' Makefile | cut -c3-
 	@echo "  make check   ruff, mypy --strict, import rules        make format  rewrite in the house style"
-	@echo "  make unit    unit and conformance tests only          make soak    the long versions (about two hours)"
+	@echo "  make unit    unit and conformance tests only          make soak    the long versions (over three hours on two cores)"
 	@echo "  make dist    single file, wheel, source archive, .pyz and bills of materials, in dist/"
 	@echo "  make docs    the documentation site, in build/site"
 	@echo "  make bench   W1-W5 on one node, table and JSON        make clean   remove what these commands made"

@@ -9,8 +9,8 @@ Exit status 0 when every stage passed. A skipped test is never silent: its reaso
 failed is run once more, alone and with the same seeds: if it passes then, the stage goes on, and the summary names it
 as unsteady.
 
-Stages that mostly wait run beside the one before them, so that two cores have something to do. What such a stage prints
-comes when it has ended.
+Stages that mostly wait run beside the one before them, so that two cores have something to do; not with --soak. What
+such a stage prints comes when it has ended.
 """
 
 from __future__ import annotations
@@ -183,6 +183,11 @@ def without_coverage(stage: Stage) -> Stage:
     return replace(
         stage, commands=tuple(tuple(w for w in each if not w.startswith("--cov")) for each in tests)
     )
+
+
+def alone(stage: Stage) -> Stage:
+    """For the long run, where no stage mostly waits: beside another one, its workers lose their leases."""
+    return replace(stage, beside=False)
 
 
 def run_stages(stages: Iterable[Stage], environment: dict[str, str]) -> Totals:
@@ -359,7 +364,7 @@ def main() -> int:
             f"{free_disk()}: perhaps too little for nodes that preallocate their logs; TMPDIR may name another place"
         )
     chosen = [stage for stage in STAGES if not arguments.stages or stage.name in arguments.stages]
-    totals = run_stages(chosen if arguments.soak else map(without_coverage, chosen), environment)
+    totals = run_stages(map(alone if arguments.soak else without_coverage, chosen), environment)
     print("\n=== summary")
     print("\n".join(totals.lines))
     if totals.skipped:
