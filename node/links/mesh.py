@@ -43,7 +43,7 @@ from node.links.hello import (
 )
 from node.links.link import CONNECTION_ERRORS, Link, Socket
 from node.links.port import ClusterPort, Handler
-from node.links.port_client import PortClient, explain
+from node.links.port_client import PortClient, dial_timeout, explain
 from node.links.settings import LinkClass, LinkSettings
 from node.links.status import LinkStatus, MeshStats
 
@@ -591,8 +591,9 @@ class Mesh:
         address = self._addresses[pair.peer]
         socket: Socket | None = None
         link: Link | None = None
+        busy_s = self.settings.dial_busy_timeout_s if pair.failures else 0.0
         try:
-            async with asyncio.timeout(self.settings.dial_timeout_s):
+            async with dial_timeout(self.settings.dial_timeout_s, busy_s):
                 socket = await self.client.connect(address, LINK_PATH)
                 link = await self._introduce(pair, socket, address, instead_of)
         except TimeoutError:

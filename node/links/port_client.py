@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+import socket
 import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
 from typing import Final
 
 import aiohttp
@@ -15,6 +20,8 @@ _ASKS_MAX: Final = 64
 """Requests to other nodes' routes at a time; more wait."""
 _WORD_BYTES_MAX: Final = 400
 """Of an answer that is none, for people."""
+_opened: Final[ContextVar[list[socket.socket] | None]] = ContextVar("thaiyyal_dialled", default=None)
+"""Sockets of the running dial: aiohttp tells of a connection only when TLS is through, too."""
 
 
 class Refused(Unavailable):
@@ -43,7 +50,7 @@ class PortClient:
     async def connect(self, address: str, path: str) -> Socket:
         """A websocket. Raises one of CONNECTION_ERRORS. The caller holds the timeout."""
         if self._dials is None:
-            self._dials = self._session(limit=0)
+            self._dials = self._session(limit=0, sockets=_noted_socket)
         websocket = await self._dials.ws_connect(
             self._url(address, path),
             ssl=self._tls or False,
@@ -79,10 +86,15 @@ class PortClient:
             if session is not None:
                 await session.close()
 
-    def _session(self, *, limit: int) -> aiohttp.ClientSession:
+    def _session(
+        self, *, limit: int, sockets: aiohttp.SocketFactoryType | None = None
+    ) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(
-                limit=limit, limit_per_host=8 if limit else 0, keepalive_timeout=KEPT_S
+                limit=limit,
+                limit_per_host=8 if limit else 0,
+                keepalive_timeout=KEPT_S,
+                socket_factory=sockets,
             ),
             cookie_jar=aiohttp.DummyCookieJar(),
             timeout=aiohttp.ClientTimeout(total=None),
@@ -92,6 +104,40 @@ class PortClient:
 
     def _url(self, address: str, path: str) -> str:
         return f"{self._scheme}://{address}{path}"
+
+
+@asynccontextmanager
+async def dial_timeout(unheard_s: float, taken_s: float) -> AsyncIterator[None]:
+    """Around `connect`. Raises TimeoutError: after `taken_s` if the other machine has taken the connection by
+    `unheard_s`, else then."""
+    loop, opened = asyncio.get_running_loop(), list[socket.socket]()
+
+    def look() -> None:
+        if not timeout.expired() and not any(map(_is_connected, opened)):
+            timeout.reschedule(loop.time())
+
+    async with asyncio.timeout(max(unheard_s, taken_s)) as timeout:
+        before, timer = _opened.set(opened), loop.call_later(unheard_s, look)
+        try:
+            yield
+        finally:
+            timer.cancel()
+            _opened.reset(before)
+
+
+def _noted_socket(address: aiohttp.AddrInfoType) -> socket.socket:
+    made = socket.socket(*address[:3])
+    if (opened := _opened.get()) is not None:
+        opened.append(made)
+    return made
+
+
+def _is_connected(opened: socket.socket) -> bool:
+    try:
+        opened.getpeername()
+    except OSError:
+        return False
+    return True
 
 
 def explain(address: str, error: Exception) -> str:

@@ -50,8 +50,11 @@ class LinkSettings(Struct, frozen=True, kw_only=True):
     """Frames of one turn share a message up to this; a longer frame goes in pieces, with pings between them."""
     dial_timeout_s: float = 2.0
     """TCP, TLS and hello together."""
+    dial_busy_timeout_s: float = 7.0
+    """The same after a failed dial, if TCP has connected: a leader that many dial at once is slow with each, and would
+    end no handshake if all began anew."""
     hello_timeout_s: float = 2.0
-    """For who has connected to say who it is: as long as a whole dial may take."""
+    """For who has connected to say who it is: as long as a first dial may take."""
     handshake_timeout_s: float = 5.0
     """An incoming connection that has not ended its TLS handshake by then is closed; joiners may be slow machines."""
     redial_s: float = 0.05

@@ -1,0 +1,45 @@
+"""Dials to a node that is there and slow, and to one that is not there."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from contextlib import ExitStack
+
+import pytest
+import uvloop
+
+from node.links import LinkClass
+from tests.unit.links.rig import ends, quick, until
+
+TASK = LinkClass.TASK
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_a_node_that_takes_longer_than_a_first_dial_gets_its_link(run) -> None:
+    async def work() -> None:
+        async with ends("a", "b", tls=True, settings=quick(dial_timeout_s=0.2)) as (a, b):
+            greet = b.mesh._greet
+
+            async def slowly(*arguments):
+                await asyncio.sleep(0.5)
+                return await greet(*arguments)
+
+            b.mesh._greet = slowly
+            a.mesh.want("b", TASK)
+            await until(lambda: a.heard)
+            assert a.heard[0] == ("up", "b")
+
+    run(work())
+
+
+async def test_a_machine_that_takes_no_connection_is_dialled_as_often_as_ever() -> None:
+    """So a link is back soon after a partition."""
+    with ExitStack() as stack:
+        full = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=0))
+        stack.enter_context(socket.create_connection(full.getsockname()))
+        async with ends("a", settings=quick(dial_timeout_s=0.1, dial_busy_timeout_s=60.0)) as (a,):
+            a.mesh.set_address("b", f"127.0.0.1:{full.getsockname()[1]}")
+            a.mesh.want("b", TASK)
+            await until(lambda: a.status("b").dials >= 4)
+            assert "does not answer" in a.status("b").last_error
