@@ -304,7 +304,7 @@ async def test_no_route_tells_a_tenant_a_word_of_another_or_changes_what_it_has(
         ("viewer", "shop", ["--phases=fuzzing", "--max-examples=1"]),
     ],
 )
-@pytest.mark.timeout(630)
+@pytest.mark.timeout(330)
 def test_schemathesis_finds_no_answer_outside_the_document(
     served: NodeProcess, tmp_path: Path, role: Any, tenant: str, phases: list[str]
 ) -> None:
@@ -329,7 +329,7 @@ def test_schemathesis_finds_no_answer_outside_the_document(
         "--no-color",
         "--warnings=off",
     ]
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=600, cwd=tmp_path)
+    ran = subprocess.run(command, capture_output=True, text=True, timeout=300, cwd=tmp_path)
     assert ran.returncode == 0, ran.stdout[-6000:] + ran.stderr[-2000:]
 
 
