@@ -141,19 +141,21 @@ def applied_twice() -> None:
 
 
 def early_acknowledgement() -> None:
-    """The log says that it is on the disk, and is written half a second later."""
+    """The log says that it is on the disk, and is written with the state, once a second. Not later than that: a node
+    whose state is ahead of its log refuses to start."""
+    from node.coordinator.state.store.stores import Stores
     from raft.journal import FileJournal
 
-    whole = FileJournal.sync
-    synced_at = 0.0
+    whole_sync, whole_write = FileJournal.sync, Stores._write_job
+    journals: set[FileJournal] = set()
 
-    def sync(self: Any) -> None:
-        nonlocal synced_at
-        if time.monotonic() - synced_at > 0.5:
-            whole(self)
-            synced_at = time.monotonic()
+    def write_job(self: Any, job: Any) -> None:
+        for journal in journals:
+            whole_sync(journal)
+        whole_write(self, job)
 
-    FileJournal.sync = sync  # type: ignore[method-assign]
+    FileJournal.sync = lambda self: journals.add(self)  # type: ignore[method-assign]
+    Stores._write_job = write_job  # type: ignore[method-assign]
 
 
 def wall_clock_lease() -> None:
