@@ -43,7 +43,7 @@ from node.links.hello import (
 )
 from node.links.link import CONNECTION_ERRORS, Link, Socket
 from node.links.port import ClusterPort, Handler
-from node.links.port_client import PortClient, dial_timeout, explain
+from node.links.port_client import DialTimedOut, PortClient, dial_timeout, explain
 from node.links.settings import LinkClass, LinkSettings
 from node.links.status import LinkStatus, MeshStats
 
@@ -596,10 +596,8 @@ class Mesh:
             async with dial_timeout(self.settings.dial_timeout_s, busy_s):
                 socket = await self.client.connect(address, LINK_PATH)
                 link = await self._introduce(pair, socket, address, instead_of)
-        except TimeoutError:
-            raise _DialFailed(
-                f"{address} does not answer within {self.settings.dial_timeout_s:g} s"
-            ) from None
+        except DialTimedOut as error:
+            raise _DialFailed(f"{address} does not answer within {error.after_s:g} s") from None
         except CONNECTION_ERRORS as error:
             raise _DialFailed(explain(address, error)) from error
         finally:

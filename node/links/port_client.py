@@ -106,23 +106,36 @@ class PortClient:
         return f"{self._scheme}://{address}{path}"
 
 
+class DialTimedOut(TimeoutError):
+    """`after_s`: the time that this dial had."""
+
+    def __init__(self, after_s: float) -> None:
+        super().__init__(after_s)
+        self.after_s = after_s
+
+
 @asynccontextmanager
 async def dial_timeout(unheard_s: float, taken_s: float) -> AsyncIterator[None]:
-    """Around `connect`. Raises TimeoutError: after `taken_s` if the other machine has taken the connection by
+    """Around `connect`. Raises DialTimedOut: after `taken_s` if the other machine has taken the connection by
     `unheard_s`, else then."""
     loop, opened = asyncio.get_running_loop(), list[socket.socket]()
+    limit_s = max(unheard_s, taken_s)
 
     def look() -> None:
+        nonlocal limit_s
         if not timeout.expired() and not any(map(_is_connected, opened)):
+            limit_s = unheard_s
             timeout.reschedule(loop.time())
 
-    async with asyncio.timeout(max(unheard_s, taken_s)) as timeout:
-        before, timer = _opened.set(opened), loop.call_later(unheard_s, look)
-        try:
+    before, timer = _opened.set(opened), loop.call_later(unheard_s, look)
+    try:
+        async with asyncio.timeout(limit_s) as timeout:
             yield
-        finally:
-            timer.cancel()
-            _opened.reset(before)
+    except TimeoutError:
+        raise DialTimedOut(limit_s) from None
+    finally:
+        timer.cancel()
+        _opened.reset(before)
 
 
 def _noted_socket(address: aiohttp.AddrInfoType) -> socket.socket:

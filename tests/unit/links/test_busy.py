@@ -42,4 +42,13 @@ async def test_a_machine_that_takes_no_connection_is_dialled_as_often_as_ever() 
             a.mesh.set_address("b", f"127.0.0.1:{full.getsockname()[1]}")
             a.mesh.want("b", TASK)
             await until(lambda: a.status("b").dials >= 4)
-            assert "does not answer" in a.status("b").last_error
+            assert a.status("b").last_error.endswith("does not answer within 0.1 s")
+
+
+async def test_a_machine_that_takes_the_connection_and_says_nothing_is_named_with_the_longer_time() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        async with ends("a", settings=quick(dial_timeout_s=0.1, dial_busy_timeout_s=0.3)) as (a,):
+            a.mesh.set_address("b", f"127.0.0.1:{silent.getsockname()[1]}")
+            a.mesh.want("b", TASK)
+            await until(lambda: a.status("b").dials >= 3)
+            assert a.status("b").last_error.endswith("does not answer within 0.3 s")
