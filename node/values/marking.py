@@ -36,6 +36,13 @@ def both(own: Marks | None, more: Marks | None) -> Marks | None:
     )
 
 
+def classes_in(*marks: Marks | None) -> Classes:
+    """All that inputs and steps have by any of these."""
+    return joined(
+        *[named for each in marks if each for named in (*each.inputs.values(), *each.steps.values())]
+    )
+
+
 def classes_of_input(marks: Marks, name: bytes) -> Classes:
     """By its encoded name."""
     own = marks.inputs.get(text_of_element(name) or "", ())

@@ -14,7 +14,7 @@ from node.errors import Conflict, RequestInvalid
 from node.values.class_keys import ClassKeys, ClassSealer
 from node.values.fields import Plain
 from node.values.marked import Classes, Lock, joined, lent_by, locks_in
-from node.values.marking import MARKS_NEEDED
+from node.values.marking import MARKS_NEEDED, classes_in
 from node.values.references import MARK, fields_of, text_of_element
 from node.values.subjects import together
 from node.worker.messages import TaskKeys
@@ -58,7 +58,7 @@ class Entry(Struct, frozen=True, array_like=True):
 
 async def check_marks(coordinator: Coordinator, tenant: str, marks: Marks) -> None:
     """Raises RequestInvalid where a workflow with these could not run: without their classes, or a master key."""
-    for name in joined(*marks.inputs.values(), *marks.steps.values()):
+    for name in classes_in(marks):
         if coordinator.state.classes.named(tenant, name) is None:
             raise RequestInvalid(
                 f"there is no class {name!r}: take personal, payment or health, or make it by `thaiyyal-node data "

@@ -18,6 +18,9 @@ from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, Problem, RequestInvalid, Unavailable
 from node.tenants import key_of, name_of, own_tenant
 from node.values.binding import bind_beside_references
+from node.values.marking import classes_in
+from workflow.classes.written import workflow_classes_max
+from workflow.messages import Marks
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -46,6 +49,7 @@ async def register_workflow(
     check_written(coordinator, own_tenant(), workflow_id if coordinator.state.level < 8 else "", compiled)
     if (marks := marks_of(coordinator.state, own_tenant(), "", compiled.control)) is not None:
         await check_marks(coordinator, own_tenant(), marks)
+        _check_few_classes(workflow_id, marks, coordinator.state.marks.get((own_tenant(), workflow_id)))
     if caller is not None and caller.asks:
         coordinator.rights.check_started_by(caller, workflow_id, compiled)
     first = definition_to_put(coordinator, compiled)
@@ -65,6 +69,16 @@ async def register_workflow(
     return workflow_view(
         workflow_id, version, coordinator.replica.state.definitions[version.plan], payload=True
     )
+
+
+def _check_few_classes(workflow_id: str, own: Marks, kept: Marks | None) -> None:
+    count = len(classes_in(own, kept))
+    if count > workflow_classes_max:
+        text = (
+            f"with its kept marks the workflow has {count} classes (limit: {workflow_classes_max}); let some values "
+            f"share one, or change the marks: thaiyyal-node data mark {workflow_id}"
+        )
+        raise RequestInvalid(text, code="workflow_invalid", status=422, problems=[Problem("", text)])
 
 
 def check_needs(coordinator: Coordinator, compiled: Compiled) -> None:

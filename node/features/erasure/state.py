@@ -44,6 +44,7 @@ from node.features.erasure.rows import (
 )
 from node.tenants import name_of
 from node.values.marked import ROW_BYTES, joined
+from node.values.marking import classes_in
 from workflow.messages import BUILT_IN_CLASSES, StepError
 
 LEVEL: Final = 8
@@ -151,7 +152,7 @@ def _workflows_with(state: State, tenant: str, name: str) -> list[str]:
         {
             id
             for (owner, id), marks in [*own, *state.marks.items()]
-            if owner == tenant and name in joined(*marks.inputs.values(), *marks.steps.values())
+            if owner == tenant and name in classes_in(marks)
         }
     )
 

@@ -9,7 +9,7 @@ from node.coordinator.state.data_classes import DataClasses
 from node.errors import Problem, RequestInvalid
 from node.features.marks.views import written_in
 from node.features.marks.ways import FROM_BEFORE, Followed
-from node.values.marked import joined
+from node.values.marking import classes_in
 from workflow.classes.written import EVERY_INPUT, workflow_classes_max
 from workflow.messages import Marks
 from workflow.plan import Plan
@@ -23,10 +23,7 @@ def check_classes(known: DataClasses, tenant: str, marks: Marks, plan: Plan | No
                 if known.named(tenant, name) is None:
                     text = f"there is no class {name}; make it with: thaiyyal-node data class put {name}"
                     raise _invalid([Problem(f"{field}.{place}", text)])
-    both = (marks, (plan and plan.marks) or Marks())
-    count = len(
-        joined(*[classes for each in both for classes in (*each.inputs.values(), *each.steps.values())])
-    )
+    count = len(classes_in(marks, plan.marks if plan else None))
     if count > workflow_classes_max:
         text = f"with its own the workflow has {count} classes (limit: {workflow_classes_max}); use fewer"
         raise _invalid([Problem("inputs", text)])

@@ -16,7 +16,8 @@ from node.coordinator.state.moment import Moment
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import Execution, decode_execution, values_of
 from node.coordinator.state.tables import Rows, Table, encode
-from node.values.marked import joined, lock_of
+from node.values.marked import lock_of
+from node.values.marking import classes_in
 from node.values.subjects import together
 from workflow.messages import Marks
 
@@ -34,7 +35,7 @@ class PutMarks(Command, frozen=True, tag=210):
 
     def apply(self, at: Moment) -> None:
         state, key = at.state, (self.tenant, self.workflow)
-        for name in joined(*self.marks.inputs.values(), *self.marks.steps.values()):
+        for name in classes_in(self.marks):
             if state.classes.named(self.tenant, name) is None:
                 raise Refusal("conflict", f"the class {name} was removed meanwhile; make it again")
         if (
@@ -46,7 +47,7 @@ class PutMarks(Command, frozen=True, tag=210):
         state.marks[key] = self.marks
 
     def told(self) -> Told:
-        classes = joined(*self.marks.inputs.values(), *self.marks.steps.values())
+        classes = classes_in(self.marks)
         return Told("putMarks", self.workflow, ", ".join(classes))
 
 

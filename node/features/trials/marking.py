@@ -12,8 +12,7 @@ from node.api.server import Call
 from node.cluster.payloads.questions import GetMarks
 from node.errors import RequestInvalid
 from node.features.trials.messages import Derived, RunOutline
-from node.values.marked import joined
-from node.values.marking import both
+from node.values.marking import both, classes_in
 from node.values.references import fields_of, text_of_element
 from workflow.messages import Marks
 from workflow.trials.given import PREFIX
@@ -35,6 +34,6 @@ async def marks_of_trial(
         marks = both(marks, run.marks)
     if marks is None:
         return None
-    every = joined(*marks.inputs.values(), *marks.steps.values())
+    every = classes_in(marks)
     names = [text_of_element(name) or "" for name, _ in fields_of(trial.inputs) or ()]
     return Marks(marks.subjects, marks.inputs | {name: every for name in names if name.startswith(PREFIX)})

@@ -170,3 +170,20 @@ def test_kept_marks_count_for_a_file_that_is_sent_along_under_their_id(served: N
         assert served.request("GET", path)["node_results"] == before["node_results"]
         assert author("GET", path)["node_results"] == {"z": 11, "zc": "[payment]"}
     assert author("POST", "/api/v1/workflow/execute", file)["results"]["final_output"] == "[health]"
+
+
+def test_a_version_may_not_add_a_ninth_class_to_those_that_are_kept(served: NodeProcess) -> None:
+    names = [f"c{number}" for number in range(8)]
+    with served.client() as client:
+        for name in names:
+            client.erasure.put_class(name)
+        client.marks.put("nine", inputs={"who": names})
+
+        def version(name: str) -> dict[str, Any]:
+            nodes = [step("echo", "expression", name, expression="1")]
+            return {"language": 2, "workflow_id": "nine", "nodes": nodes, "edges": []}
+
+        with pytest.raises(ApiError, match=r"with its kept marks the workflow has 9 classes \(limit: 8\)"):
+            client.register_workflow(version("health"))
+        client.register_workflow(version("c7"))
+    assert served.request("GET", "/v1/workflows/nine")["version"] == 1

@@ -136,18 +136,6 @@ def test_a_class_in_a_loop_that_was_made_after_the_execution_is_sealed(served: N
         assert client.marks.reseal("wages").unchanged == 1
 
 
-def test_a_version_adds_its_classes_to_the_eight_that_are_kept(served: NodeProcess) -> None:
-    names = [f"c{number}" for number in range(8)]
-    with served.client() as client:
-        for name in names:
-            client.erasure.put_class(name)
-        client.marks.put("nine", inputs={"who": names})
-    register(served, "nine", step("echo", "expression", "health", expression="inputs.who"))
-    view = run(served, "nine", who="eve")
-    seen = person(served, "viewer")("GET", f"/v1/executions/{view['id']}")
-    assert (view["final_output"], seen["final_output"]) == ("eve", f"[{', '.join(names)}, health]")
-
-
 def test_items_and_their_sub_workflows_get_their_subjects(served: NodeProcess) -> None:
     register(served, "letter", ECHO)
     each = step("each", "for_each", items="{{ inputs.people }}")
