@@ -591,9 +591,11 @@ class Mesh:
         address = self._addresses[pair.peer]
         socket: Socket | None = None
         link: Link | None = None
-        busy_s = self.settings.dial_busy_timeout_s if pair.failures else 0.0
+        busy_s = self.settings.dial_busy_timeout_s if pair.failures and instead_of is None else 0.0
         try:
-            async with dial_timeout(self.settings.dial_timeout_s, busy_s):
+            async with dial_timeout(
+                self.settings.dial_timeout_s, busy_s, lambda: self.address_of(pair.peer) == address
+            ):
                 socket = await self.client.connect(address, LINK_PATH)
                 link = await self._introduce(pair, socket, address, instead_of)
         except DialTimedOut as error:

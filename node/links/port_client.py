@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from typing import Final
@@ -115,19 +115,26 @@ class DialTimedOut(TimeoutError):
 
 
 @asynccontextmanager
-async def dial_timeout(unheard_s: float, taken_s: float) -> AsyncIterator[None]:
-    """Around `connect`. Raises DialTimedOut: after `taken_s` if the other machine has taken the connection by
-    `unheard_s`, else then."""
+async def dial_timeout(
+    unheard_s: float, taken_s: float, is_wanted: Callable[[], bool]
+) -> AsyncIterator[None]:
+    """Around `connect`. Raises DialTimedOut after `unheard_s`. It gets that time again and again, up to `taken_s`,
+    while the other machine has taken the connection and the dial `is_wanted`."""
     loop, opened = asyncio.get_running_loop(), list[socket.socket]()
     limit_s = max(unheard_s, taken_s)
+    timer: asyncio.TimerHandle
 
-    def look() -> None:
-        nonlocal limit_s
-        if not timeout.expired() and not any(map(_is_connected, opened)):
-            limit_s = unheard_s
+    def look(waited_s: float) -> None:
+        nonlocal limit_s, timer
+        if timeout.expired():
+            return
+        if is_wanted() and any(map(_is_connected, opened)):
+            timer = loop.call_later(unheard_s, look, waited_s + unheard_s)
+        else:
+            limit_s = min(limit_s, waited_s)
             timeout.reschedule(loop.time())
 
-    before, timer = _opened.set(opened), loop.call_later(unheard_s, look)
+    before, timer = _opened.set(opened), loop.call_later(unheard_s, look, unheard_s)
     try:
         async with asyncio.timeout(limit_s) as timeout:
             yield

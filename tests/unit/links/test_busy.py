@@ -52,3 +52,15 @@ async def test_a_machine_that_takes_the_connection_and_says_nothing_is_named_wit
             a.mesh.want("b", TASK)
             await until(lambda: a.status("b").dials >= 3)
             assert a.status("b").last_error.endswith("does not answer within 0.3 s")
+
+
+async def test_a_new_address_does_not_wait_for_the_long_dial_of_the_old_one() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        async with ends("a", "b", settings=quick(dial_timeout_s=0.3, dial_busy_timeout_s=600.0)) as (a, _):
+            moved_to = a.mesh.address_of("b")
+            a.mesh.set_address("b", f"127.0.0.1:{silent.getsockname()[1]}")
+            a.mesh.want("b", TASK)
+            await until(lambda: a.status("b").dials >= 2)
+            a.mesh.set_address("b", moved_to)
+            await until(lambda: a.heard)
+            assert a.heard[0] == ("up", "b")
