@@ -13,7 +13,7 @@ from node.coordinator.leader.marking import check_marks, marks_of
 from node.coordinator.leader.views import workflow_view
 from node.coordinator.run import commands as c
 from node.coordinator.run.marking import is_from_before
-from node.coordinator.state.state import Version
+from node.coordinator.state.state import State, Version
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, Problem, RequestInvalid, Unavailable
 from node.tenants import key_of, name_of, own_tenant
@@ -49,7 +49,7 @@ async def register_workflow(
     check_written(coordinator, own_tenant(), workflow_id if coordinator.state.level < 8 else "", compiled)
     if (marks := marks_of(coordinator.state, own_tenant(), "", compiled.control)) is not None:
         await check_marks(coordinator, own_tenant(), marks)
-        _check_few_classes(workflow_id, marks, coordinator.state.marks.get((own_tenant(), workflow_id)))
+        _check_few_classes(coordinator.state, workflow_id, compiled.plan, marks)
     if caller is not None and caller.asks:
         coordinator.rights.check_started_by(caller, workflow_id, compiled)
     first = definition_to_put(coordinator, compiled)
@@ -71,8 +71,12 @@ async def register_workflow(
     )
 
 
-def _check_few_classes(workflow_id: str, own: Marks, kept: Marks | None) -> None:
-    count = len(classes_in(own, kept))
+def _check_few_classes(state: State, workflow_id: str, plan: bytes, own: Marks) -> None:
+    """Of a new version; one that is there may be registered again."""
+    workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
+    if workflow is not None and any(each.plan == plan for each in workflow.versions):
+        return
+    count = len(classes_in(own, state.marks.get((own_tenant(), workflow_id))))
     if count > workflow_classes_max:
         text = (
             f"with its kept marks the workflow has {count} classes (limit: {workflow_classes_max}); let some values "

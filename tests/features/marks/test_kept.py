@@ -187,3 +187,19 @@ def test_a_version_may_not_add_a_ninth_class_to_those_that_are_kept(served: Node
             client.register_workflow(version("health"))
         client.register_workflow(version("c7"))
     assert served.request("GET", "/v1/workflows/nine")["version"] == 1
+
+
+def test_an_older_version_runs_with_its_class_beside_eight_that_are_kept(served: NodeProcess) -> None:
+    names = [f"c{number}" for number in range(8)]
+    old, new = (step("echo", "expression", *name, expression="inputs.who") for name in (["health"], []))
+    register(served, "older", old)
+    register(served, "older", new)
+    with served.client() as client:
+        for name in names:
+            client.erasure.put_class(name)
+        client.marks.put("older", inputs={"who": names})
+    register(served, "older", old)
+    start = {"workflow_id": "older", "version": 1, "inputs": {"who": "eve"}, "wait_s": 20}
+    view = served.request("POST", "/v1/executions", start)
+    seen = person(served, "viewer")("GET", f"/v1/executions/{view['id']}")
+    assert (view["final_output"], seen["final_output"]) == ("eve", f"[{', '.join(names)}, health]")
