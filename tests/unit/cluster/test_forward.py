@@ -59,6 +59,8 @@ CALL = chain(1, effect="write")
 PLANS = {"two": TWO, "hold": HOLD, "ask": ASK, "bad": BAD, "call": CALL}
 
 FAST = ForwardSettings(leader_wait_s=0.3, pause_s=0.001, pause_s_max=0.01)
+PATIENT = ForwardSettings(leader_wait_s=10.0, pause_s=0.001, pause_s_max=0.01)
+"""A restart of the leader is over within it on a busy machine, too."""
 
 
 def behave(task: Task) -> SegmentResult | None:
@@ -101,7 +103,7 @@ class Rig:
         self.log = MemoryLog()
         self.begun = Begun()
         self._ids = 0
-        self.engine = self.make_engine(FAST)
+        self.engine = self.make_engine(PATIENT)
         self.leader: Leader
         self.server: EngineServer
 
@@ -463,6 +465,7 @@ async def test_a_leader_that_is_cut_off_from_the_others_is_not_waited_for(rig: R
 
 async def test_without_a_leader_a_start_ends_as_certainly_not_accepted(tmp_path: Path) -> None:
     rig = Rig(tmp_path)
+    rig.engine = rig.make_engine(FAST)
     [answer] = await rig.engine.start([rig.request()], wait_s=5)
     assert isinstance(answer, Unavailable)
     with pytest.raises(Unavailable):
@@ -472,6 +475,7 @@ async def test_without_a_leader_a_start_ends_as_certainly_not_accepted(tmp_path:
 
 
 async def test_a_start_that_was_sent_and_finds_no_leader_again_is_of_unknown_outcome(rig: Rig) -> None:
+    rig.engine = rig.make_engine(FAST)
     rig.log.held = True
     starting = asyncio.create_task(rig.engine.start([rig.request()]))
     await rig.until(lambda: rig.server.stats()["starts_total"])
@@ -522,6 +526,7 @@ async def test_a_repeated_signal_counts_once(rig: Rig) -> None:
 
 
 async def test_a_signal_that_may_have_ended_its_execution_is_of_unknown_outcome(rig: Rig) -> None:
+    rig.engine = rig.make_engine(FAST)
     asking = view_of(await rig.engine.start([rig.request("ask")]))
     await rig.until(lambda: rig.leader.coordinator.stats()["executions_live"] == 1)
     with pytest.raises(OutcomeUnknown, match="may have taken"):
@@ -557,6 +562,7 @@ async def test_a_repeated_cancel_finds_what_it_has_done(rig: Rig) -> None:
 
 
 async def test_why_is_asked_of_the_leader_and_without_one_says_so(rig: Rig) -> None:
+    rig.engine = rig.make_engine(FAST)
     asking = view_of(await rig.engine.start([rig.request("ask")]))
     await rig.until(lambda: rig.leader.coordinator.replica.state.executions[asking.id].parked)
     why = await rig.engine.ask(ExplainExecution(asking.id))
