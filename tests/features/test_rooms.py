@@ -20,8 +20,9 @@ PACKAGES = ("cli", "node", "raft", "gossip", "workflow", "thaiyyal", "examples")
 
 
 def copy_of_the_tree(to: Path) -> Path:
+    """With its compiled modules, which stay valid: files keep their times."""
     for package in PACKAGES:
-        shutil.copytree(ROOT / package, to / package, ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copytree(ROOT / package, to / package)
     return to
 
 
