@@ -335,6 +335,7 @@ def main() -> int:
     parser.add_argument("--crash", choices=("none", "kill", "power"), default="none")
     parser.add_argument("--faults", choices=("all", "none"), default="all")
     parser.add_argument("--snapshots", action="store_true")
+    parser.add_argument("--until-unsafe", action="store_true", help="end at the first seed that convicts")
     options = parser.parse_args()
     unsafe: dict[int, str] = {}
     stuck = acknowledged = 0
@@ -347,6 +348,8 @@ def main() -> int:
             except Violation as violation:
                 unsafe[seed] = str(violation)
             acknowledged += len(world.acknowledged)
+        if unsafe and options.until_unsafe:
+            break
     print(
         json.dumps({"seeds": options.seeds, "acknowledged": acknowledged, "stuck": stuck, "unsafe": unsafe})
     )

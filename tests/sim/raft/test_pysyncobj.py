@@ -38,7 +38,7 @@ def verdict(*arguments: str) -> dict[str, Any]:
     ],
 )
 def test_it_is_convicted_under_faults(name: str, arguments: list[str]) -> None:
-    result = verdict("--seeds", "30", *arguments)
+    result = verdict("--seeds", "30", "--until-unsafe", *arguments)
     assert result["unsafe"], f"30 seeds acquit what is known to be unsafe: {name}"
 
 
