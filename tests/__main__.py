@@ -9,8 +9,8 @@ Exit status 0 when every stage passed. A skipped test is never silent: its reaso
 failed is run once more, alone and with the same seeds: if it passes then, the stage goes on, and the summary names it
 as unsteady.
 
-Stages that mostly wait run beside the one before them, so that two cores have something to do; not with --soak. What
-such a stage prints comes when it has ended.
+Stages that mostly wait, and simulations, run beside the one before them, so that two cores have something to do; not
+with --soak. What such a stage prints comes when it has ended.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ SECOND_LOOKS_MAX = 5  # more failures than that are no accident
 class Stage:
     """Commands that belong together. `budget_s` is what CI grants it on two cores; over it is reported, not failed.
 
-    `beside`: it waits more than it computes, and runs at the same time as the stage before it.
+    `beside`: it waits more than it computes, or gives way, and runs at the same time as the stage before it.
     """
 
     name: str
@@ -68,6 +68,16 @@ def pytest_command(*arguments: str, workers: int = 0, dist: str = "loadfile") ->
     """`dist`: "loadfile" where tests of a file share a node, else "worksteal", which leaves no worker idle."""
     parallel = ("-n", str(workers), "--dist", dist) if workers else ("-p", "no:xdist")
     return (sys.executable, "-m", "pytest", "-q", "--no-header", "--durations=8", *parallel, *arguments)
+
+
+def simulation(folder: str) -> tuple[str, ...]:
+    """It has a clock of its own, and gets the processor only when the stage beside it waits."""
+    return (
+        "nice",
+        "-n",
+        "19",
+        *pytest_command(folder, f"--timeout={SOAK_TEST_S}", workers=2, dist="worksteal"),
+    )
 
 
 ON_CLUSTERS = sorted(
@@ -107,7 +117,7 @@ STAGES = (
     Stage(
         "unit",
         "unit, property, scenario and conformance tests; with --soak their coverage too",
-        240,
+        660,
         (
             pytest_command(
                 "tests/unit",
@@ -127,51 +137,54 @@ STAGES = (
     Stage(
         "sim-raft",
         "raft simulation and mutants",
-        120,
-        (pytest_command("tests/sim/raft", workers=2, dist="worksteal"),),
-    ),
-    Stage(
-        "sim-coordinator",
-        "coordinator simulation",
-        120,
-        (pytest_command("tests/sim/coordinator", workers=2, dist="worksteal"),),
-    ),
-    Stage(
-        "sim-gossip",
-        "gossip simulation",
-        60,
-        (pytest_command("tests/sim/gossip", workers=2, dist="worksteal"),),
+        660,
+        (simulation("tests/sim/raft"),),
+        beside=True,
     ),
     Stage(
         "editor",
         "drawing in a real browser",
-        240,
+        270,
         (pytest_command(*IN_THE_EDITOR, workers=2, dist="worksteal"),),
+    ),
+    Stage(
+        "sim-gossip",
+        "gossip simulation",
+        270,
+        (simulation("tests/sim/gossip"),),
+        beside=True,
     ),
     Stage(
         "process",
         "real processes on loopback",
-        240,
+        900,
         (pytest_command("tests/process", *(f"--ignore={path}" for path in ON_CLUSTERS), workers=3),),
     ),
     Stage(
         "browser",
         "the web console in a real browser",
-        240,
+        900,
         (pytest_command("tests/browser", *(f"--ignore={path}" for path in IN_THE_EDITOR)),),
         beside=True,
     ),
     Stage(
         "cluster",
         "clusters of real processes, and what breaks them",
-        300,
+        690,
         (pytest_command(*ON_CLUSTERS, workers=2),),
     ),
     Stage(
         "faults",
         "clusters on hosts of their own, broken on purpose (root, network namespaces)",
-        240,
+        300,
         (pytest_command("tests/faults"),),
+        beside=True,
+    ),
+    Stage(
+        "sim-coordinator",
+        "coordinator simulation",
+        390,
+        (simulation("tests/sim/coordinator"),),
         beside=True,
     ),
 )
