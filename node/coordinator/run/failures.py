@@ -154,9 +154,10 @@ def fail_for_good(
     """No further attempt follows: an error port takes it, or a dead letter, or its scope fails."""
     error = located(t, program, scope, error, error.node or program.last_steps[attempt.segment])
     plan = program.segments[attempt.segment]
-    # only the last step of a segment has error edges
+    # only the last step of a segment has error edges; a loop is the first of its segment
     blamed = program.last_steps[attempt.segment]
-    is_handled = bool(plan.error_edges) and (is_loop or error.node in (None, blamed))
+    is_its_own = (len(plan.steps) == 1 or t.state.level < 8) if is_loop else error.node in (None, blamed)
+    is_handled = bool(plan.error_edges) and is_its_own
     t.keep_outcome(x, scope, attempt)
     if not is_handled and t.set_aside(x, program, scope, attempt, error, result):
         return

@@ -26,7 +26,7 @@ are longer than the history (run/loops.py, run/rounds.py, run/doubts.py). 4: exe
 (run/starters.py). 5: approvals that several decide, and calls that wait for somebody's agreement. 6:
 approvals that ask with a form, remind and are handed on (run/asking.py), drafts and trials. 7: rules about steps, their
 names, linked secrets and signed workflows; variables behind an error port (run/results.py). 8: classes of data and the
-rows of their keys (key_rows.py)."""
+rows of their keys (key_rows.py); the failure of a loop is not that of the step behind it (run/failures.py)."""
 
 
 class LevelUnknown(ThaiyyalError):

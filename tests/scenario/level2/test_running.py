@@ -536,3 +536,37 @@ async def test_an_id_of_64_bits_comes_back_to_the_service_as_it_was():
     assert view.status == "completed"
     assert server.asked[1].url == "https://shop.example/orders/1234567890123456789"
     assert b"1234567890123456789" in (server.asked[1].body or b"")
+
+
+@pytest.mark.parametrize(
+    ("loop", "port"),
+    [
+        (node("loop", "for_each", items="{{ [1] }}"), "item"),
+        (node("loop", "while_loop", condition="true"), "body"),
+    ],
+    ids=["for_each", "while_loop"],
+)
+@pytest.mark.parametrize(
+    ("catcher", "edge"),
+    [
+        (node("catch", "expression", expression="1"), "after.error>catch"),
+        (node("catch", "try_catch"), "after>catch"),
+    ],
+    ids=["port", "guard"],
+)
+async def test_what_catches_for_the_step_behind_a_loop_does_not_take_the_loops_failure(
+    loop, port, catcher, edge
+):
+    payload = {
+        "nodes": [
+            loop,
+            node("pay", "fail", code="refused"),
+            node("after", "expression", expression="input"),
+            catcher,
+        ],
+        "edges": edges(f"loop.{port}>pay", "loop.done>after", edge),
+    }
+    async with level2() as node_:
+        view = await node_.run(payload)
+    assert view.error is not None
+    assert (view.status, view.error.code, view.error.node) == ("failed", "refused", "pay")
