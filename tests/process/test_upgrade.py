@@ -138,13 +138,13 @@ def hand_over(cluster: Cluster, name: str) -> None:
     eventually(leads, timeout_s=30, what=f"{name} leads", every_s=0.3)
 
 
-def drawn(name: str) -> dict[str, Any]:
+def drawn(name: str, last: str) -> dict[str, Any]:
     """With keys of an editor that look like marks."""
     nodes = [
         {"id": each, "type": "expression", "class": each, "data": {"expression": "1"}}
-        for each in ("wide", "Health", "payment")
+        for each in ("wide", "Health", last)
     ]
-    edges = [{"source": "wide", "target": "Health"}, {"source": "Health", "target": "payment"}]
+    edges = [{"source": "wide", "target": "Health"}, {"source": "Health", "target": last}]
     return {"language": 2, "name": name, "subject": "Weekly report", "nodes": nodes, "edges": edges}
 
 
@@ -153,9 +153,16 @@ def check_drawn_runs(node: NodeProcess, *starts: dict[str, Any]) -> None:
         assert node.request("POST", "/v1/executions", {**start, "wait_s": 20})["final_output"] == 1
 
 
+@pytest.mark.parametrize(
+    ("release", "key"),
+    [(WHEELS[VERSIONS.index("0.9.0")], "payment"), (WHEELS[-1], "narrow")],
+    ids=["0.9.0", "newest"],
+    indirect=["release"],
+)
 def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load(
-    tmp_path: Path, release: Release
+    tmp_path: Path, release: Release, key: str
 ) -> None:
+    """0.9.0 is the last release in which `"class": "payment"` is an editor's key."""
     cluster = Cluster(tmp_path, options=OPTIONS)
     try:
         for name in ("v0", "v1", "v2"):
@@ -167,8 +174,8 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
         with Load(cluster, order, executions=1_000_000, clients=2, pause_s=RATE_PAUSE_S) as load:
             for leader in ("v0", "v2", "v1"):  # each version leads the other
                 hand_over(cluster, leader)
-                new.request("POST", "/v1/workflows", {"id": leader, "workflow": drawn(leader)})
-                check_drawn_runs(new, {"workflow_id": "v0"}, {"workflow": drawn("inline")})
+                new.request("POST", "/v1/workflows", {"id": leader, "workflow": drawn(leader, key)})
+                check_drawn_runs(new, {"workflow_id": "v0"}, {"workflow": drawn("inline", key)})
                 load.wait_started(len(load.acknowledged) + 60)
             for name in ("v1", "v0"):
                 node = cluster.nodes[name]
