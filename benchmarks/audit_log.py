@@ -13,6 +13,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import os
 import random
 import subprocess
 import sys
@@ -28,6 +29,7 @@ import uvloop
 from benchmarks.report import machine, print_table
 from node.caller import Caller
 from node.coordinator.audit_log.index import BLOCK_RECORDS
+from node.coordinator.audit_log.packing import packed
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run import commands as c
 from node.coordinator.state.audit_records import Reported
@@ -93,7 +95,7 @@ async def pack(coordinator: Coordinator, records: int) -> None:
 
     while (count := min(RECORDS_MAX, records - coordinator.state.audit.number)) > 0:
         before = await custody.seal()
-        async with custody.disk.packer.packed(before, count, blocks(before.last + 1, count)) as segment:
+        async with packed(log.files, before, count, blocks(before.last + 1, count)) as segment:
             assert coordinator.state.audit.number == before.last, "a record came between"
         chore = custody.chores["cutting"]
         chore.is_running = True
@@ -116,11 +118,12 @@ async def sealing(coordinator: Coordinator) -> list[tuple[str, Any]]:
 
     await seal()
     await write(coordinator, coordinator.state.audit.number + SEALED)
-    began = process_time(), thread_time()
+    began = process_time(), thread_time(), sum(os.times()[2:4])
     count = await seal()
-    whole, loop = process_time() - began[0], thread_time() - began[1]
+    node, loop, apart = process_time() - began[0], thread_time() - began[1], sum(os.times()[2:4]) - began[2]
     return [
-        ("processor µs to seal and archive one", whole / count * 1e6),
+        ("processor µs to seal and archive one", (node + apart) / count * 1e6),
+        ("of that in the node's process", node / count * 1e6),
         ("of that on the loop", loop / count * 1e6),
     ]
 

@@ -1,6 +1,6 @@
 """What streams of the audit log cost the node that leads: processor time for each record, beside that of W1.
 
-    python -m benchmarks.audit_streams [--records 50000] [--rounds 12]
+    python -m benchmarks.audit_streams [--records 50000] [--rounds 12] [--burst 50000]
 
 W1 fills the log of a real node, one record an execution: that is the baseline. Then each kind of stream sends all of it
 over TLS, reading included, to a receiver in this process. With `--rounds`, two nodes get bursts of W1 at once; one of
@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import os
 import ssl
 import subprocess
 import tempfile
@@ -40,7 +41,7 @@ KINDS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
 }
 SENT_S: Final = 2.5
 """A flush of the store, and a look of the streams."""
-BURST: Final = 10_000
+PARTS: Final = ("the loop", "the node's process", "with the process that packs")
 W1: Final = one_task(2)
 
 
@@ -120,39 +121,49 @@ async def each_kind(sinks: Sinks, records: int) -> dict[str, str]:
         return found
 
 
-async def side_by_side(sinks: Sinks, rounds: int) -> dict[str, str]:
+async def side_by_side(sinks: Sinks, rounds: int, burst: int) -> dict[str, str]:
     """W1 with two streams, archive and time stamps, and without. Each burst is a segment: small ones cost more."""
+    without, with_all = ({part: Variant(Path.cwd()) for part in PARTS} for _ in range(2))
     with tempfile.TemporaryDirectory() as folder, TimeAuthority(Path(folder, "tsa")) as authority:
         options = ("--audit-archive", f"{folder}/archive", "--audit-tsa", authority.url)
         async with _node() as (plain, _), _node(*options) as (sending, client):
             await sinks.put(client, "siem", "syslog+tls")
             await sinks.put(client, "lake", "https")
             await client.audit.seal()
-            without, with_all = Variant(Path.cwd()), Variant(Path.cwd())
             for _ in range(rounds):
-                await asyncio.gather(_until_sent(without, plain), _until_sent(with_all, sending, client))
+                both = _until_sent(plain, burst), _until_sent(sending, burst, client)
+                for variants, costs in zip((without, with_all), await asyncio.gather(*both), strict=True):
+                    for part, cost in zip(PARTS, costs, strict=True):
+                        variants[part].costs.append([cost])
             behind = median(each["behind_records"] for each in await client.audit.streams.list())
             behind += (await client.audit.status())["archive"]["behind"]
     return {
-        "side by side, without": str(without),
-        "side by side, with all": f"{with_all}, {behind:.0f} records behind at the end",
-        "with / without": with_all.ratio_to(without),
+        "side by side, without": str(without[PARTS[-1]]),
+        "side by side, with all": f"{with_all[PARTS[-1]]}, {behind:.0f} records behind at the end",
+        **{f"with / without, {part}": with_all[part].ratio_to(without[part]) for part in PARTS},
     }
 
 
-async def _until_sent(variant: Variant, node: Node, sealing: Client | None = None) -> None:
-    before = cpu_us(node.pids[0])
-    await variant.burst(node, W1, BURST)
+async def _until_sent(node: Node, burst: int, sealing: Client | None = None) -> list[float]:
+    """Microseconds for an execution, by `PARTS`."""
+    before = _spent_us(node.pids[0])
+    await Variant(Path.cwd()).burst(node, W1, burst)
     if sealing is not None:
         await sealing.audit.seal()
     await asyncio.sleep(SENT_S)
-    variant.costs[-1] = [(cpu_us(node.pids[0]) - before) / BURST]
+    return [(now - then) / burst for then, now in zip(before, _spent_us(node.pids[0]), strict=True)]
+
+
+def _spent_us(pid: int) -> tuple[float, float, float]:
+    loop = int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) / 1000
+    ended = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]  # cutime, cstime
+    return loop, cpu_us(pid), cpu_us(pid) + sum(map(int, ended)) * 1e6 / os.sysconf("SC_CLK_TCK")
 
 
 async def _measure(chosen: argparse.Namespace) -> dict[str, Any]:
     async with _sinks() as sinks:
         kinds = await each_kind(sinks, chosen.records) if chosen.records else {}
-        turns = await side_by_side(sinks, chosen.rounds) if chosen.rounds else {}
+        turns = await side_by_side(sinks, chosen.rounds, chosen.burst) if chosen.rounds else {}
     return {**kinds, **turns, "machine": machine()}
 
 
@@ -160,4 +171,7 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--records", type=int, default=50_000)
     parser.add_argument("--rounds", type=int, default=12)
+    parser.add_argument(
+        "--burst", type=int, default=50_000, help="executions of a round; all of them below a million"
+    )
     print_table("streams of the audit log", list(uvloop.run(_measure(parser.parse_args())).items()))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path, PurePath
@@ -89,6 +90,12 @@ class WorkerSettings:
         kept["PYTHONPATH"] = os.pathsep.join(import_path)
         kept["MALLOC_ARENA_MAX"] = "2"  # glibc reserves 64 MiB of address space per arena
         return kept | dict(self.environment)
+
+
+def environment_of_ours() -> dict[str, str]:
+    """That of another process of our own code: none of the node's secrets, and how to import us."""
+    kept = {name: os.environ[name] for name in ENVIRONMENT_KEPT if name in os.environ}
+    return kept | {"PYTHONPATH": os.pathsep.join(path or os.getcwd() for path in sys.path)}
 
 
 def slots_auto() -> int:

@@ -11,12 +11,11 @@ from node.coordinator.audit_log.copies import Copy
 from node.coordinator.audit_log.damage import changed
 from node.coordinator.audit_log.files import SegmentFiles
 from node.coordinator.audit_log.index import BLOCK_RECORDS
-from node.coordinator.audit_log.packing import SLICE, chained
 from node.coordinator.audit_log.sealed import Sealed
 from node.coordinator.audit_log.searching import Found, Search
 from node.coordinator.audit_log.wanted import Wanted
 from node.coordinator.leader.history import wait_history
-from node.coordinator.state.audit_chain import digest, link
+from node.coordinator.state.audit_chain import chained, digest, link
 from node.coordinator.state.audit_records import record_of
 from node.coordinator.state.audit_segments import SEGMENTS, Segment, Segments
 from node.coordinator.state.store.audit import Place
@@ -28,6 +27,7 @@ if TYPE_CHECKING:
 __all__ = ["AuditLog", "Found", "Stretch"]
 
 _FOLLOWED_MAX: Final = 20_000
+_SLICE: Final = 512  # records that are hashed between two turns of the loop: about 1 ms
 
 
 class Stretch(NamedTuple):
@@ -242,7 +242,7 @@ class AuditLog:
 
 
 async def _chained(hash: bytes, texts: list[bytes]) -> bytes:
-    for at in range(0, len(texts), 2 * SLICE):
-        hash = chained(hash, texts[at : at + 2 * SLICE])
+    for at in range(0, len(texts), _SLICE):
+        hash = chained(hash, texts[at : at + _SLICE])
         await asyncio.sleep(0)
     return hash

@@ -5,6 +5,7 @@ Two steps, so that the chain can be followed by somebody who sees only the inner
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from hashlib import sha256
 from typing import Final
 
@@ -25,6 +26,13 @@ def digest(text: bytes) -> bytes:
 def link(previous: bytes, record_digest: bytes) -> bytes:
     """The hash of the chain up to this record."""
     return sha256(previous + record_digest).digest()
+
+
+def chained(hash: bytes, texts: Iterable[bytes]) -> bytes:
+    """The chain behind these records: `link`, without a call for each."""
+    for text in texts:
+        hash = sha256(hash + sha256(text).digest()).digest()
+    return hash
 
 
 class AuditRow(Struct, array_like=True, frozen=True, gc=False):

@@ -103,7 +103,6 @@ class Custody:
     def close(self) -> None:
         """After `run` has ended."""
         _of.pop(self.coordinator, None)
-        self.disk.packer.close()
         self._archives.close()
 
     def _elsewhere(self, segment: Segment) -> list[Source]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from node.caller import Caller
 from node.coordinator.audit_log.damage import changed, record_in
 from node.coordinator.audit_log.index import INDEX, RECORDS, Damaged
+from node.coordinator.audit_log.packing import packed
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit_segments import BEFORE_ALL, Segment
 from node.coordinator.state.store.audit import Place
@@ -88,7 +89,7 @@ class Cutting:
         )
         rows = blocks_of(coordinator, before.last, last)
         try:
-            async with self._disk.packer.packed(before, last - before.last, rows) as segment:
+            async with packed(self._log.files, before, last - before.last, rows) as segment:
                 await self._log.follow(Place(segment.last, segment.hash), head)
         except Damaged as error:
             raise changed(f"the audit log cannot be sealed: {error}") from None

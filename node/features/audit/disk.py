@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from node.coordinator.audit_log.copies import Copy
 from node.coordinator.audit_log.index import BLOCK_RECORDS, STAMP, Damaged
-from node.coordinator.audit_log.packing import Packer
+from node.coordinator.audit_log.packing import packed
 from node.coordinator.audit_log.sealed import Nowhere
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit_segments import BEFORE_ALL, Segment
@@ -41,7 +41,6 @@ class Disk:
         self._coordinator = coordinator
         self._log = coordinator.audit_log
         self._files = coordinator.audit_log.files
-        self.packer = Packer(self._files)
         self.unfit: set[int] = set()
         """Segments that the rows here do not give."""
         self.nowhere: set[int] = set()
@@ -174,7 +173,7 @@ class Disk:
         before = replace(BEFORE_ALL, number=segment.number - 1, last=segment.first - 1, hash=segment.previous)
         try:
             rows = blocks_of(self._coordinator, before.last, segment.last)
-            async with self.packer.packed(before, segment.count, rows) as made:
+            async with packed(self._files, before, segment.count, rows) as made:
                 if (made.hash, made.root, made.digest) != (segment.hash, segment.root, segment.digest):
                     raise Damaged("they give another segment than the leader has cut")
         except CutOff:

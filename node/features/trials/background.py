@@ -25,7 +25,7 @@ from node.features.trials.messages import (
     message_bytes_max,
 )
 from node.features.trials.questions import Values
-from node.worker.settings import ENVIRONMENT_KEPT
+from node.worker.settings import environment_of_ours
 
 log = logging.getLogger(__name__)
 
@@ -132,14 +132,12 @@ class Computers(Part):
 
 
 async def _started() -> asyncio.subprocess.Process:
-    environment = {name: os.environ[name] for name in ENVIRONMENT_KEPT if name in os.environ}
-    environment["PYTHONPATH"] = os.pathsep.join(path or os.getcwd() for path in sys.path)
     try:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", "node.features.trials.computing", str(os.getpid())),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
-            env=environment,
+            env=environment_of_ours(),
             start_new_session=True,
         )
     except OSError as error:

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.coordinator.audit_log import packing
+from node.coordinator.audit_log import segmenting
 from node.coordinator.audit_log.wanted import Wanted
 from node.errors import NotFound, Unavailable
 from node.features.audit import state
@@ -99,7 +99,7 @@ async def test_the_next_leader_goes_on_behind_any_file_also_with_another_zlib(
         for end in ends[ends.index(left) + 1 :]:
             written(archive, f"*{end}")[0].unlink()
         before = {path: path.stat().st_ino for path in written(archive, "*")}
-        monkeypatch.setattr(packing, "_LEVEL", 1)
+        monkeypatch.setattr(segmenting, "_LEVEL", 1)
         rig.away = {"a"}
         await rig.lead("b")
         await rig.work()

@@ -19,10 +19,9 @@ from cli.audit_health import findings
 from node.caller import Caller
 from node.coordinator.audit_log import index, searching
 from node.coordinator.audit_log.merkle import leaves_of, root_of
-from node.coordinator.audit_log.packing import chained
 from node.coordinator.audit_log.wanted import Wanted
 from node.coordinator.state import audit_segments
-from node.coordinator.state.audit_chain import START
+from node.coordinator.state.audit_chain import START, chained
 from node.coordinator.state.audit_records import AuditRecord, Reported
 from node.errors import Conflict, NotFound, RequestInvalid, Unavailable
 from node.features.audit import questions

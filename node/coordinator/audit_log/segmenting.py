@@ -1,0 +1,162 @@
+"""What a segment is made of its records: chain, Merkle tree, index, and compressed blocks. `Segmenter` is pure.
+
+As a program it answers `Asked` on its standard input with `Answer`, until that ends; `packing.py` starts it.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import zlib
+from collections.abc import Sequence
+from hashlib import sha256
+from typing import IO, Final, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from node.coordinator.audit_log import index
+from node.coordinator.audit_log.index import BLOCK_RECORDS, GZIP, Block, Damaged
+from node.coordinator.audit_log.merkle import leaves_of, root_of
+from node.coordinator.state.audit_chain import chained
+from node.coordinator.state.audit_records import DONE, REPEATED
+from node.coordinator.state.audit_segments import Segment
+
+T = TypeVar("T")
+
+_LEVEL: Final = 3  # of zlib: a tenth bigger than 6, in half the time
+_NICE: Final = 5
+"""On a busy core it still gets a third of what the node does: ten times what the records of its starts need."""
+_HEAD_BYTES: Final = 4
+
+
+class Asked(Struct, array_like=True):
+    """Of the segment behind `before`, with `count` records: the lines of its next block, or without any its end."""
+
+    before: Segment
+    count: int
+    lines: bytes = b""
+
+
+class Answer(Struct, array_like=True):
+    """`data`: the block as it is written; at the end, with `segment`, the index."""
+
+    data: bytes = b""
+    segment: Segment | None = None
+    damage: str = ""
+
+
+class _Seen(Struct, gc=False):
+    """What the index wants of a record."""
+
+    number: int
+    at: int
+    tenant: str
+    who: str
+    action: str
+    target: str = ""
+    outcome: str = DONE
+
+
+_seen_of: Final = msgspec.json.Decoder(_Seen).decode
+
+
+class Segmenter:
+    """Of one segment: what is known of its records so far."""
+
+    def __init__(self) -> None:
+        self._blocks: list[Block] = []
+        self._offsets = [0]
+        self._names: tuple[dict[str, int], ...] = ({}, {}, {})
+        self._refused = 0
+        self._buckets: list[bytearray] = []
+        self._last, self._hash = 0, b""
+
+    def answer(self, asked: Asked) -> Answer:
+        """After one with `damage` there are no more."""
+        if not self._blocks:
+            self._last, self._hash = asked.before.last, asked.before.hash
+            self._buckets = [bytearray() for _ in range(min(256, 1 + asked.count // BLOCK_RECORDS))]
+        try:
+            return Answer(self._add(asked.lines)) if asked.lines else self._end(asked.before)
+        except Damaged as error:
+            return Answer(damage=str(error))
+
+    def _add(self, lines: bytes) -> bytes:
+        texts, at = lines.split(b"\n")[:-1], len(self._blocks)
+        seen = _read(texts, self._last + 1)
+        callers, actions, tenants = self._names
+        index.note_names(callers, {each.who for each in seen}, at)
+        index.note_names(actions, {each.action for each in seen}, at)
+        index.note_names(tenants, {each.tenant for each in seen}, at)
+        if not {each.outcome for each in seen} <= {DONE, REPEATED}:
+            self._refused |= 1 << at
+        buckets, end = self._buckets, bytes([at])
+        for target in dict.fromkeys([each.target for each in seen if each.target]):
+            mark = index.mark_of(target)
+            buckets[mark[0] % len(buckets)] += mark[1:] + end
+        root, digest = root_of(leaves_of(texts)), sha256(lines).digest()
+        self._blocks.append(Block(seen[0].at, seen[-1].at, self._hash, root, len(lines), digest))
+        self._last, self._hash = self._last + len(seen), chained(self._hash, texts)
+        packed = zlib.compress(lines, _LEVEL, GZIP)
+        self._offsets.append(self._offsets[-1] + len(packed))
+        return packed
+
+    def _end(self, before: Segment) -> Answer:
+        blocks, buckets = self._blocks, list(map(bytes, self._buckets))
+        file, digest = index.written(blocks, self._offsets, self._names, self._refused, buckets)
+        segment = Segment(
+            number=before.number + 1,
+            first=before.last + 1,
+            last=self._last,
+            since=blocks[0].since,
+            until=blocks[-1].until,
+            previous=before.hash,
+            hash=self._hash,
+            root=root_of([block.root for block in blocks]),
+            digest=digest,
+            size=self._offsets[-1] + len(file),
+        )
+        return Answer(file, segment)
+
+
+def _read(texts: Sequence[bytes], first: int) -> list[_Seen]:
+    try:
+        seen = list(map(_seen_of, texts))
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise Damaged(f"a record from {first} on cannot be read") from error
+    if [each.number for each in seen] != list(range(first, first + len(seen))):
+        raise Damaged(f"the records from {first} on have other numbers")
+    return seen
+
+
+def send(pipe: IO[bytes], message: Asked | Answer) -> None:
+    """Blocks. Raises OSError."""
+    data = msgspec.msgpack.encode(message)
+    pipe.write(len(data).to_bytes(_HEAD_BYTES, "big"))
+    pipe.write(data)
+    pipe.flush()
+
+
+def receive(pipe: IO[bytes], kind: type[T]) -> T:
+    """Blocks. Raises BrokenPipeError when the other side has ended."""
+    head = pipe.read(_HEAD_BYTES)
+    data = pipe.read(size := int.from_bytes(head, "big"))
+    if len(head) < _HEAD_BYTES or len(data) < size:
+        raise BrokenPipeError
+    return msgspec.msgpack.decode(data, type=kind)
+
+
+def main() -> None:
+    """Ends with its pipes, and so with its node."""
+    os.nice(_NICE)
+    segmenter = Segmenter()
+    try:
+        while True:
+            send(sys.stdout.buffer, segmenter.answer(receive(sys.stdin.buffer, Asked)))
+    except BrokenPipeError:
+        os._exit(0)  # nothing is left to flush to
+
+
+if __name__ == "__main__":
+    main()

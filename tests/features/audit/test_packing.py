@@ -1,0 +1,136 @@
+"""Big segments are packed by a process of their own: it makes the same, and nothing is lost or left when it fails."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gzip
+import os
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+
+from node.coordinator.audit_log import packing
+from node.coordinator.audit_log.files import SegmentFiles
+from node.coordinator.audit_log.index import BLOCK_RECORDS, Damaged
+from node.coordinator.audit_log.merkle import leaves_of, root_of
+from node.coordinator.state.audit_chain import START, chained
+from node.coordinator.state.audit_segments import BEFORE_ALL
+from node.errors import Unavailable
+from tests.features.audit.voters_rig import HOUR_S, voters
+
+COUNT = packing.HERE_MAX + 5
+TEXTS = [
+    b'{"number":%d,"at":%d,"tenant":"t","who":"w%d","action":"a","target":"k%d"}' % (n, n, n % 7, n % 5000)
+    for n in range(1, COUNT + 1)
+]
+
+
+def packers() -> list[int]:
+    """Among the children of this process."""
+    found = []
+    for thread in Path("/proc/self/task").iterdir():
+        with contextlib.suppress(OSError):
+            found += map(int, (thread / "children").read_text().split())
+    return [pid for pid in found if Path(f"/proc/{pid}/cmdline").read_bytes().endswith(b"segmenting\0")]
+
+
+async def pack(folder: Path, texts=TEXTS, *, meanwhile=None):
+    """`meanwhile` is awaited behind the first block."""
+
+    async def blocks():
+        for at in range(0, len(texts), BLOCK_RECORDS):
+            yield texts[at : at + BLOCK_RECORDS]
+            if meanwhile is not None and not at:
+                await meanwhile()
+
+    folder.mkdir(exist_ok=True)
+    async with packing.packed(SegmentFiles(folder), BEFORE_ALL, len(texts), blocks()) as segment:
+        return segment
+
+
+def files_in(folder: Path) -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in (folder / "audit").iterdir()}
+
+
+async def test_a_process_of_low_priority_makes_what_a_thread_makes(tmp_path, monkeypatch):
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "of the archive")
+    seen = {}
+
+    async def look():
+        for pid in packers():
+            seen[pid] = os.getpriority(os.PRIO_PROCESS, pid), Path(f"/proc/{pid}/environ").read_bytes()
+
+    apart = await pack(tmp_path / "apart", meanwhile=look)
+    monkeypatch.setattr(packing, "HERE_MAX", COUNT)
+    assert await pack(tmp_path / "here", meanwhile=look) == apart
+    [(pid, (nice, environment))] = seen.items()
+    assert nice == min(19, os.nice(0) + 5)
+    assert b"of the archive" not in environment
+    assert not Path(f"/proc/{pid}").exists()
+    assert files_in(tmp_path / "here") == files_in(tmp_path / "apart")
+    assert (apart.last, apart.hash, apart.root) == (COUNT, chained(START, TEXTS), root_of(leaves_of(TEXTS)))
+    assert gzip.decompress(files_in(tmp_path / "apart")[apart.name + ".jsonl.gz"]).splitlines() == TEXTS
+
+
+async def test_a_package_of_our_name_in_the_working_directory_is_not_run(tmp_path, monkeypatch):
+    (tmp_path / "node").mkdir()
+    (tmp_path / "node" / "__init__.py").write_text("raise SystemExit(9)")
+    monkeypatch.setattr(sys, "path", [os.path.abspath(path) for path in sys.path])
+    monkeypatch.chdir(tmp_path)
+    assert (await pack(tmp_path)).last == COUNT
+
+
+@pytest.mark.parametrize(("text", "said"), [(b"\xff{", "cannot be read"), (TEXTS[0], "have other numbers")])
+async def test_what_the_process_finds_wrong_is_damage(tmp_path, text, said):
+    with pytest.raises(Damaged, match=f"from {BLOCK_RECORDS + 1} on {said}"):
+        await pack(tmp_path, [*TEXTS[:5000], text, *TEXTS[5001:]])
+    assert (files_in(tmp_path), packers()) == ({}, [])
+
+
+@pytest.mark.parametrize(
+    ("sent", "said"), [(signal.SIGKILL, "has ended with status -9"), (signal.SIGSTOP, "not packed within")]
+)
+async def test_a_process_that_dies_or_stands_still_leaves_nothing(tmp_path, monkeypatch, sent, said):
+    pids = []
+
+    async def hit():
+        pids.extend(packers())
+        os.kill(pids[0], sent)
+        if sent == signal.SIGSTOP:
+            monkeypatch.setattr(packing, "ANSWER_S_MAX", 0.2)
+
+    with pytest.raises(Unavailable, match=said):
+        await pack(tmp_path, meanwhile=hit)
+    assert files_in(tmp_path) == {}
+    assert not Path(f"/proc/{pids[0]}").exists()
+
+
+async def test_a_node_that_stops_in_the_middle_of_a_block_leaves_nothing(tmp_path):
+    pids = []
+
+    async def stop():
+        pids.extend(packers())
+        os.kill(pids[0], signal.SIGSTOP)
+        asyncio.get_running_loop().call_later(0.1, task.cancel)
+
+    task = asyncio.create_task(pack(tmp_path, meanwhile=stop))
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    assert files_in(tmp_path) == {}
+    assert not Path(f"/proc/{pids[0]}").exists()
+
+
+async def test_rows_wait_while_no_process_can_be_started(tmp_path, identity, monkeypatch):
+    async with voters(tmp_path, identity, "ab") as rig:
+        await rig.write(COUNT)
+        with monkeypatch.context() as patched:
+            patched.setattr(sys, "executable", str(tmp_path / "gone"))
+            await rig.work(HOUR_S)
+        assert "no process can be started" in rig.all["a"].chores["cutting"].problem
+        assert not rig.leader.audit_log.segments
+        await rig.work()
+        assert (rig.on_disk("a"), rig.on_disk("b"), rig.pieces) == ([1], [1], 0)
+        assert await rig.numbers() == list(range(1, COUNT + 1))
