@@ -37,6 +37,7 @@ class Kind(NamedTuple):
     what_to_do: str
 
 
+_CHECK_NAME = "Check the id or the name, and the tenant"
 _SAME_KEY = "Repeat the request under the same idempotency key; if it did take effect you get that execution."
 
 CATALOGUE: Final[Mapping[str, Kind]] = {
@@ -119,7 +120,7 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
     "not_found": Kind(
         404,
         "Not found",
-        "Check the id or the name, and the tenant; `thaiyyal-node list`, `workflows list` and `kv list` show what "
+        f"{_CHECK_NAME}; `thaiyyal-node list`, `workflows list` and `kv list` show what "
         "there is (`GET /v1/executions`, `/v1/workflows`, `/v1/kv`).",
     ),
     "no_such_route": Kind(404, "No such route", "`GET /v1/openapi.json` lists the routes."),
@@ -281,6 +282,8 @@ def problem_object(error: ThaiyyalError) -> dict[str, Any]:
 def _document(error: ThaiyyalError) -> tuple[dict[str, Any], Mapping[str, str]]:
     code, status, problems, headers = _facts(error)
     kind = CATALOGUE.get(code) or CATALOGUE["request_invalid" if status < 500 else "internal"]
+    if code == "not_found" and "`thaiyyal-node " in error.message:  # it names the list of its own kind
+        kind = kind._replace(what_to_do=f"{_CHECK_NAME}.")
     document: dict[str, Any] = {
         "type": f"urn:thaiyyal-node:problem:{code}",
         "title": kind.title,
