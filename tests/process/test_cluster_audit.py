@@ -19,6 +19,7 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 
+from node.coordinator.audit_log.packing import HERE_MAX
 from node.features.audit.shelves import shelf_at
 from tests import s3_store
 from tests.cluster_process import Cluster, eventually, running_cluster
@@ -199,6 +200,32 @@ def test_a_backup_names_segments_and_has_them_when_asked(tmp_path: Path) -> None
             lambda: client.audit.status()["gone"] == [[1, sealed]], timeout_s=20, what="it says what is gone"
         )
         assert all_records(client, action="dropAuditRecords")[0]["target"] == f"1-{sealed}"
+
+
+def test_a_record_of_a_big_segment_is_proven_by_commands_and_checked_without_the_node(tmp_path: Path) -> None:
+    archive, proof = tmp_path / "archive", tmp_path / "proof.json"
+    with (
+        TimeAuthority(tmp_path / "tsa") as authority,
+        node(
+            tmp_path / "n", "--slots", "1", "--audit-archive", str(archive), "--audit-tsa", authority.url
+        ) as one,
+        SyncClient(one.address) as client,
+    ):
+        started = [id for _ in range(HERE_MAX // 500 + 1) for id in start_some(client, 500)]
+        assert "segment" in run_cli("audit", "seal", node=one).stdout
+        settled(client)
+        [record] = all_records(client, target=started[-1])
+        proof.write_text(run_cli("audit", "prove", str(record["number"]), node=one).stdout)
+        missing = run_cli("audit", "prove", "99999999", node=one)
+    assert missing.returncode != 0
+    assert "audit list" in missing.stderr
+    assert "workflows list" not in missing.stderr
+    trusted = ("--ca", str(one.data_dir / "security" / "ca.crt"), "--tsa-ca", str(authority.ca_file))
+    ours = run_cli("audit", "verify", str(proof), *trusted)
+    assert (ours.returncode, started[-1] in ours.stdout) == (0, True), ours.stdout + ours.stderr
+    subprocess.run([sys.executable, "-I", archive / "verify.py", proof, *trusted], check=True)
+    [cluster] = judged(archive, *trusted)
+    assert cluster["records"][1] >= record["number"]
 
 
 def rows_in(node: NodeProcess) -> int:
