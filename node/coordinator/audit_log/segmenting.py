@@ -1,14 +1,17 @@
 """What a segment is made of its records: chain, Merkle tree, index, and compressed blocks. `Segmenter` is pure.
 
-As a program it answers `Asked` on its standard input with `Answer`, until that ends; `packing.py` starts it.
+As a program, which `packing.py` starts, it says by an empty `Answer` that it is ready, and then answers each `Asked` on
+its standard input. Its argument is the descriptor for answers: what a `sitecustomize` prints is none.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 import zlib
 from collections.abc import Sequence
+from functools import partial
 from hashlib import sha256
 from typing import IO, Final, TypeVar
 
@@ -21,6 +24,7 @@ from node.coordinator.audit_log.merkle import leaves_of, root_of
 from node.coordinator.state.audit_chain import chained
 from node.coordinator.state.audit_records import DONE, REPEATED
 from node.coordinator.state.audit_segments import Segment
+from node.worker.limits import keep_memory_private
 
 T = TypeVar("T")
 
@@ -149,13 +153,14 @@ def receive(pipe: IO[bytes], kind: type[T]) -> T:
 
 def main() -> None:
     """Ends with its pipes, and so with its node."""
-    os.nice(_NICE)
+    for wish in (keep_memory_private, partial(os.nice, _NICE)):
+        with contextlib.suppress(OSError):
+            wish()
     segmenter = Segmenter()
-    try:
+    with contextlib.suppress(BrokenPipeError), open(int(sys.argv[1]), "wb") as answers:
+        send(answers, Answer())
         while True:
-            send(sys.stdout.buffer, segmenter.answer(receive(sys.stdin.buffer, Asked)))
-    except BrokenPipeError:
-        os._exit(0)  # nothing is left to flush to
+            send(answers, segmenter.answer(receive(sys.stdin.buffer, Asked)))
 
 
 if __name__ == "__main__":

@@ -7,12 +7,13 @@ import contextlib
 import gzip
 import os
 import signal
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from node.coordinator.audit_log import packing
+from node.coordinator.audit_log import packing, segmenting
 from node.coordinator.audit_log.files import SegmentFiles
 from node.coordinator.audit_log.index import BLOCK_RECORDS, Damaged
 from node.coordinator.audit_log.merkle import leaves_of, root_of
@@ -34,7 +35,7 @@ def packers() -> list[int]:
     for thread in Path("/proc/self/task").iterdir():
         with contextlib.suppress(OSError):
             found += map(int, (thread / "children").read_text().split())
-    return [pid for pid in found if Path(f"/proc/{pid}/cmdline").read_bytes().endswith(b"segmenting\0")]
+    return [pid for pid in found if b".segmenting\0" in Path(f"/proc/{pid}/cmdline").read_bytes()]
 
 
 async def pack(folder: Path, texts=TEXTS, *, meanwhile=None):
@@ -61,7 +62,9 @@ async def test_a_process_of_low_priority_makes_what_a_thread_makes(tmp_path, mon
 
     async def look():
         for pid in packers():
-            seen[pid] = os.getpriority(os.PRIO_PROCESS, pid), Path(f"/proc/{pid}/environ").read_bytes()
+            assert (os.getpgid(pid), os.getsid(pid)) == (pid, os.getsid(0))
+            environment = Path(f"/proc/{pid}/environ").read_bytes() if os.geteuid() == 0 else b""
+            seen[pid] = os.getpriority(os.PRIO_PROCESS, pid), environment
 
     apart = await pack(tmp_path / "apart", meanwhile=look)
     monkeypatch.setattr(packing, "HERE_MAX", COUNT)
@@ -91,7 +94,7 @@ async def test_what_the_process_finds_wrong_is_damage(tmp_path, text, said):
 
 
 @pytest.mark.parametrize(
-    ("sent", "said"), [(signal.SIGKILL, "has ended with status -9"), (signal.SIGSTOP, "not packed within")]
+    ("sent", "said"), [(signal.SIGKILL, "has ended with status -9"), (signal.SIGSTOP, "has not answered")]
 )
 async def test_a_process_that_dies_or_stands_still_leaves_nothing(tmp_path, monkeypatch, sent, said):
     pids = []
@@ -123,14 +126,43 @@ async def test_a_node_that_stops_in_the_middle_of_a_block_leaves_nothing(tmp_pat
     assert not Path(f"/proc/{pids[0]}").exists()
 
 
-async def test_rows_wait_while_no_process_can_be_started(tmp_path, identity, monkeypatch):
+def test_the_process_ends_when_its_node_has() -> None:
+    command = [sys.executable, "-m", segmenting.__name__, "1"]
+    done = subprocess.run(command, input=b"\0\0\1\0half", capture_output=True, timeout=30, check=False)
+    assert (done.returncode, done.stderr) == (0, b"")
+
+
+@pytest.mark.parametrize("program", [None, "exit 3", "exec sleep 60"], ids=["gone", "fails", "hangs"])
+async def test_where_no_process_starts_the_node_packs_and_says_so(tmp_path, monkeypatch, caplog, program):
+    apart, python = await pack(tmp_path / "apart"), tmp_path / "python"
+    if program is not None:
+        python.write_text(f"#!/bin/sh\n{program}\n")
+        python.chmod(0o700)
+    monkeypatch.setattr(sys, "executable", str(python))
+    monkeypatch.setattr(packing, "START_S_MAX", 0.5)
+    assert not caplog.records
+    assert await pack(tmp_path / "here") == apart
+    assert [record.event for record in caplog.records] == ["audit.packed_here"]
+
+
+async def test_what_python_prints_at_its_start_is_no_answer(tmp_path, monkeypatch, caplog):
+    (tmp_path / "sitecustomize.py").write_text("print('welcome', flush=True)")
+    monkeypatch.syspath_prepend(tmp_path)
+    assert (await pack(tmp_path)).last == COUNT
+    assert not caplog.records
+
+
+async def test_a_follower_whose_process_has_died_packs_again_from_its_own_rows(
+    tmp_path, identity, monkeypatch
+):
     async with voters(tmp_path, identity, "ab") as rig:
         await rig.write(COUNT)
+        await rig.work(HOUR_S, but=["disk"])
         with monkeypatch.context() as patched:
-            patched.setattr(sys, "executable", str(tmp_path / "gone"))
-            await rig.work(HOUR_S)
-        assert "no process can be started" in rig.all["a"].chores["cutting"].problem
-        assert not rig.leader.audit_log.segments
+            patched.setattr(segmenting, "send", lambda *_: os.kill(packers()[0], signal.SIGKILL))
+            await rig.all["b"]._do("disk", rig.all["b"].chores["disk"])
+        assert "status -9" in rig.all["b"].chores["disk"].problem
         await rig.work()
         assert (rig.on_disk("a"), rig.on_disk("b"), rig.pieces) == ([1], [1], 0)
+        assert not rig.all["b"].disk.unfit
         assert await rig.numbers() == list(range(1, COUNT + 1))
