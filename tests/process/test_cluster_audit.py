@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import random
+import re
 import sqlite3
 import subprocess
 import sys
@@ -264,7 +265,8 @@ def test_with_a_full_archive_and_no_room_the_node_works_on_and_says_what_is_miss
             assert (warned["audit log"]["verdict"], warned["audit archive"]["verdict"]) == ("warn", "warn")
             assert "No space left" in warned["audit archive"]["text"]
             assert client.start(NUMBER, wait_s=60).status == "completed"
-            assert f"records 1 to {gone[0][1]}" in run_cli("audit", "status", node=one).stdout
+            said = re.search(r"gone +records 1 to (\d+)\n", run_cli("audit", "status", node=one).stdout)
+            assert gone[0][1] <= int(said[1]) <= client.audit.status()["gone"][0][1]  # more may go meanwhile
             ballast.unlink()
             client.audit.seal()
             status = settled(client)
