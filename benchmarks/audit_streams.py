@@ -1,6 +1,6 @@
 """What streams of the audit log cost the node that leads: processor time for each record, beside that of W1.
 
-    python -m benchmarks.audit_streams [--records 50000] [--rounds 12] [--burst 50000]
+    python -m benchmarks.audit_streams [--records 50000] [--rounds 30] [--burst 20000]
 
 W1 fills the log of a real node, one record an execution: that is the baseline. Then each kind of stream sends all of it
 over TLS, reading included, to a receiver in this process. With `--rounds`, two nodes get bursts of W1 at once; one of
@@ -170,8 +170,8 @@ async def _measure(chosen: argparse.Namespace) -> dict[str, Any]:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--records", type=int, default=50_000)
-    parser.add_argument("--rounds", type=int, default=12)
+    parser.add_argument("--rounds", type=int, default=30)
     parser.add_argument(
-        "--burst", type=int, default=50_000, help="executions of a round; all of them below a million"
+        "--burst", type=int, default=20_000, help="executions of a round; all of them below a million"
     )
     print_table("streams of the audit log", list(uvloop.run(_measure(parser.parse_args())).items()))
