@@ -13,6 +13,7 @@ import itertools
 import json
 import os
 import shutil
+import sqlite3
 import subprocess
 import sys
 import urllib.error
@@ -24,6 +25,7 @@ from typing import Any
 import pytest
 
 from node.coordinator.state.levels import LEVEL
+from node.features.audit.state import LEVEL as SEGMENTS_LEVEL
 from tests.cluster_load import Load, check_engines, check_logs
 from tests.cluster_process import Cluster, eventually
 from tests.node_process import ROOT, NodeProcess, run_cli
@@ -361,6 +363,11 @@ def test_files_long_numbers_and_plain_approvals_pass_older_nodes_and_what_is_new
         cluster.close()
 
 
+def rows_up_to(node: NodeProcess, number: int) -> int:
+    with contextlib.closing(sqlite3.connect(node.data_dir / "history.db")) as connection:
+        return connection.execute("SELECT count(*) FROM audit WHERE number <= ?", (number,)).fetchone()[0]
+
+
 @pytest.mark.parametrize("release", WHEELS, ids=version, indirect=True)
 def test_the_data_of_a_release_are_opened_what_was_under_way_goes_on_and_there_is_a_way_back(
     tmp_path: Path, release: Release
@@ -403,8 +410,14 @@ def test_the_data_of_a_release_are_opened_what_was_under_way_goes_on_and_there_i
             keyed = client.start(order(2).workflow, inputs={"n": 2}, idempotency_key="once", wait_s=20)
         before = node.request("GET", "/v1/cluster")
         audited = node.request("GET", "/v1/audit?limit=500")["records"]
+        if before["feature_level"] >= SEGMENTS_LEVEL:
+            node.request("POST", "/v1/audit:seal")
+            eventually(
+                lambda: rows_up_to(node, audited[0]["number"]) == 0, timeout_s=20, what="rows have gone"
+            )
         node.kill()
         upgrade(node).start()
+        assert node.request("GET", "/v1/audit?limit=500")["records"][-len(audited) :] == audited
         with node.client() as client:
             assert client.get(done.id).final_output == done.final_output == 3
             assert client.start(order(2).workflow, inputs={"n": 2}, idempotency_key="once").id == keyed.id
