@@ -23,6 +23,7 @@ from thaiyyal.client import RetrySettings, SyncClient
 ROOT = Path(__file__).resolve().parent.parent
 READY_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 30.0
+PORT_LOST = "a port that was free a moment ago"
 
 
 class NodeProcess:
@@ -55,7 +56,13 @@ class NodeProcess:
     def start(self) -> NodeProcess:
         """Start the process and wait until it is ready."""
         self.launch()
-        ready = self.wait_event("node.ready")
+        try:
+            ready = self.wait_event("node.ready")
+        except AssertionError:
+            if "--cluster" in self.options or PORT_LOST not in self.log_text():
+                raise
+            self.launch()  # another test has taken the port that the node had chosen
+            ready = self.wait_event("node.ready")
         self.address = ready["api"]
         return self
 
