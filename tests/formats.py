@@ -229,6 +229,8 @@ ELSEWHERE: Final = {
     "node.features.queues.questions.GetDemand",
     "node.features.original.questions.NamedClients",
     "node.api.questions.Permitted",
+    "node.coordinator.audit_log.segmenting.Asked",  # between a node and its own process
+    "node.coordinator.audit_log.segmenting.Answer",
     "node.coordinator.state.state._Run",  # what Execution and Body begin with
     "node.coordinator.state.commands.Command",  # and what commands do
     "node.coordinator.state.commands.Own",
