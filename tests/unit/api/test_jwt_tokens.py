@@ -81,7 +81,7 @@ def token(key: Any = KEY, id: str | None = "k1", algorithm: str = "RS256", **cla
         "iss": ISSUER,
         "aud": "thaiyyal",
         "sub": "anna",
-        "exp": time.time() + 600,
+        "exp": time.time() + 86_400,  # those of `BAD` are made long before their test runs
         "groups": ["shop", "all"],
     }
     said = {name: value for name, value in (usual | claims).items() if value is not None}
@@ -130,7 +130,7 @@ BAD: dict[str, str] = {
     "another issuer": token(iss="https://evil.example.org"),
     "expired": token(exp=time.time() - 60),
     "no end": token(exp=None),
-    "not yet": token(nbf=time.time() + 600),
+    "not yet": token(nbf=time.time() + 43_200),
     "wrong key": token(OTHER),
     "unknown key": token(OTHER, "k9"),
     "changed": token()[:-6] + "AAAAAA",
