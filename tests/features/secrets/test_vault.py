@@ -248,6 +248,7 @@ def test_a_worker_follows_links_tells_each_leader_of_its_wait_and_gives_back_at_
             read = start(voter, "reader", hurried("backwards", text="{{ secrets.mail }}"))
             waits(voter, read, "is sealed")
             voter.kill()
+            worker.wait_event("worker.alone")  # a leader that is back within the lease was not lost
             voter.start()
             waits(voter, read, "is sealed")
         assert ended(voter, read)["final_output"][::-1] == "of-version-one"
