@@ -74,7 +74,8 @@ def _queues(text: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(names))
 
 
-def _labels(values: tuple[str, ...]) -> dict[str, str]:
+def read_labels(values: tuple[str, ...]) -> dict[str, str]:
+    """Of options such as `zone=b,disk=ssd`. Raises ValueError."""
     labels: dict[str, str] = {}
     for pair in [pair for value in values for pair in value.split(",")]:
         name, equals, value = (part.strip() for part in pair.partition("="))
@@ -150,7 +151,7 @@ _OPTIONS: Final = (
         "--labels",
         metavar="NAME=VALUE,…",
         multiple=True,
-        callback=_checked(_labels),
+        callback=_checked(read_labels),
         help="What steps may require of or prefer in a node, such as zone=b.",
     ),
     click.option(

@@ -23,6 +23,7 @@ from node.coordinator.definitions import Compiled
 from node.coordinator.inprocess import InProcess
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.tables import encode
 from node.errors import RequestInvalid
 from node.worker.http_client import AiohttpClient
 from node.worker.proxies import Proxies
@@ -74,8 +75,11 @@ def run_here(
         return asyncio.run(_run(definition, inputs, settings, user_types, client))
     try:
         compiled = language_compiler({**LEVEL1, **user_types}, settings)(text.encode())
+        plan = compile_plan(definition, settings)
         values = None if not inputs else codec.encode(from_json(dict(inputs)))
         bound = compiled.bind(values) if compiled.bind is not None else values
+    except LoadError as error:
+        raise _refused(error.text, [(found.path, found.message) for found in error.problems]) from None
     except RequestInvalid as error:
         hint = (
             how_to_give((found.path for found in error.problems), text)
@@ -84,9 +88,9 @@ def run_here(
         )
         problems = [(found.path, found.message) for found in error.problems]
         raise _refused(error.message, problems, hint) from None
-    return asyncio.run(
-        _run_level2(compiled, compile_plan(definition, settings), bound, settings, user_types, client)
-    )
+    if compiled.python_steps:  # whatever nodes it names, they are those of this process
+        compiled = replace(compiled, control=plan.control(), control_bytes=encode(plan.control()))
+    return asyncio.run(_run_level2(compiled, plan, bound, settings, user_types, client))
 
 
 async def _run_level2(

@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import Final
 
 from workflow.errors import WorkflowError
-from workflow.policy import NO_POLICY, WorkflowPolicy
+from workflow.policy import NO_POLICY, WorkflowPolicy, required_labels
 from workflow.steps.base import Parameters, Step, StepType
 from workflow.values import Value
 
@@ -96,6 +96,11 @@ class Definition:
         name = str((step.data or {}).get("step")) if self.level == 2 and step.type == "task" else step.type
         step_type = self.step_types.get(name)
         return None if step_type is None or step_type.parameters is None else (name, step_type.parameters)
+
+    @cached_property
+    def required_labels(self) -> Mapping[str, str]:
+        """What a node must have to get any of its steps."""
+        return required_labels(self.limits.labels)
 
     @cached_property
     def hash(self) -> bytes:

@@ -8,6 +8,7 @@ Nothing here runs anything. Every finding has its place, as problems have.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, Final
@@ -28,6 +29,7 @@ from workflow.level2.findings import (
 )
 from workflow.level2.formats.findings import odd_formats
 from workflow.level2.types import SHAPES
+from workflow.node_labels import written_labels
 from workflow.plan import Plan
 from workflow.references import ReferenceFinder
 from workflow.steps.base import Step
@@ -68,7 +70,7 @@ def findings(plan: Plan) -> list[Problem]:
         *odd_marks(plan),
     ]
     if plan.level == 1:
-        found += [*_late_references(plan), *_ignored_fields(definition)]
+        found += [*_late_references(plan), *_ignored_fields(definition), *_ignored_labels(definition)]
     else:
         found += [
             *fields_of_nothing(plan),
@@ -237,6 +239,19 @@ def _late_references(plan: Plan) -> Iterable[Problem]:
             if places[name] >= step.index:
                 text = f"reads node.{name}, which runs after this step: there is no result yet"
                 yield Problem(f"nodes[{step.step.index}].data", text)
+
+
+def _ignored_labels(definition: Definition) -> Iterable[Problem]:
+    if definition.limits.labels or b'"labels"' not in definition.canonical:
+        return
+    tree = json.loads(definition.canonical, parse_int=float)
+    if isinstance(tree.get("policy"), dict) and tree["policy"].get("labels"):
+        advice = (
+            'write "language": 1 beside `policy`'
+            if written_labels(tree)
+            else "they must be an object of texts"
+        )
+        yield Problem("policy.labels", f"they are passed over, and any node runs the steps: {advice}")
 
 
 def _ignored_fields(definition: Definition) -> Iterable[Problem]:

@@ -2,7 +2,7 @@
 
 What it checks is what the original checks at load: JSON, field types, required fields. Cycles, duplicate ids and
 edges to nowhere are graph.py's. Two things of our own sit beside the original's keys: `language` (which level of
-the language), and `inputs` (declared inputs), plus `policy` on nodes.
+the language), and `inputs` (declared inputs), plus `policy` on nodes and `policy.labels` beside them.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ from workflow.definition import Definition, FlowEdge, InputSpec, LoadError, Prob
 from workflow.graph import repeated_ids, unknown_targets
 from workflow.infer import infer_type
 from workflow.level2 import load as level2
-from workflow.policy import LEVEL2_FIELDS, PolicyInvalid, parse_policy
+from workflow.node_labels import contradictions, labels_in, stand_ins
+from workflow.policy import LEVEL2_FIELDS, PolicyInvalid, WorkflowPolicy, parse_policy, required_labels
 from workflow.steps.base import Step, StepType
 from workflow.steps.json_text import error_text
 from workflow.steps.registry import LEVEL1
@@ -56,21 +57,23 @@ _CUSTOM_TABLE = FieldTable("CustomExecutorData", ())
 
 
 def load(
-    payload: bytes | str | Mapping[str, Any], *, registry: Mapping[str, StepType] | None = None
+    payload: bytes | str | Mapping[str, Any],
+    *,
+    registry: Mapping[str, StepType] | None = None,
+    for_others: bool = False,
 ) -> Definition:
     """The definition that a payload describes.
 
     `registry` has the step types (default: the built-in ones of level 1). Raises LoadError with the original's
-    text and every problem found. Accepts parsed JSON too, for callers that have it.
+    text and every problem found. Accepts parsed JSON too, for callers that have it. `for_others`: it is not to run in
+    this process, whose Python steps then do not count for a workflow that requires node labels.
     """
     text = _text(payload)
     step_types = LEVEL1 if registry is None else registry
-    if _needs_exact_numbers(text):
-        return _Loader(text, step_types, exact=True).load()
     try:
-        return _Loader(text, step_types, exact=False).load()
+        return _Loader(text, step_types, exact=_needs_exact_numbers(text)).load(for_others=for_others)
     except ExactNeeded:
-        return _Loader(text, step_types, exact=True).load()
+        return _Loader(text, step_types, exact=True).load(for_others=for_others)
 
 
 def _text(payload: bytes | str | Mapping[str, Any]) -> str:
@@ -203,7 +206,7 @@ class _Loader:
         self._fatal: str | None = None  # what ends the original's decoder at once
         self._payload = Struct("Payload")
 
-    def load(self) -> Definition:
+    def load(self, *, for_others: bool) -> Definition:
         tree = _parse(self._text, exact=self._exact)
         if tree is None:
             tree = {}
@@ -212,6 +215,10 @@ class _Loader:
                 f"{_PREFIX}json: cannot unmarshal {kind_of(tree)} into Go value of type types.Payload"
             )
         _check_depth(self._text, tree)
+        labels = labels_in(tree)
+        if for_others and required_labels(labels):
+            self._check_sizes(tree)
+            self._step_types = stand_ins(tree)
         if TRIAL in tree:
             self._step_types = {**self._step_types, **TRIAL_TYPES}
         if self._level(tree.get("language")) == 2:
@@ -229,6 +236,7 @@ class _Loader:
                 case "edges":
                     edges = self._edges(self._payload.array(value, "edges", "[]types.Edge") or [])
         inputs = self._inputs(tree.get("inputs"))
+        self._problems += contradictions(labels, steps)
         self._add_graph_problems(edges)
         self._raise_problems()
         return Definition(
@@ -239,6 +247,7 @@ class _Loader:
             inputs,
             self._step_types,
             self._canonical(tree),
+            WorkflowPolicy(labels=labels),
         )
 
     def _canonical(self, tree: Mapping[str, Any]) -> bytes:

@@ -23,6 +23,7 @@ from workflow.level2 import plan as level2
 from workflow.level2.decisions import deciders_of
 from workflow.level2.types import SHAPES
 from workflow.messages import BodyPlan, ControlPlan, Deciders, Edge, Marks, SegmentPlan, StepPolicy
+from workflow.node_labels import effect_to_cut_by, with_labels
 from workflow.references import ReferenceFinder
 from workflow.state_uses import StateUse
 from workflow.steps.base import Settings, Step, StepType
@@ -131,13 +132,13 @@ def compile_plan(definition: Definition, settings: Settings | None = None) -> Pl
 
 def _compile_level1(definition: Definition, seconds: float) -> Plan:
     steps = _plan_steps(definition, execution_order(definition))
-    segments, edges = _chain(steps)
+    segments, edges = _chain(definition, steps)
     return Plan(
         hash=definition.hash,
         level=1,
         workflow_id=definition.workflow_id,
         steps=steps,
-        segments=segments,
+        segments=with_labels(segments, definition.limits.labels),
         edges=edges,
         bodies=(),
         terminals=_terminals(definition, steps),
@@ -170,7 +171,7 @@ def _compile_level2(definition: Definition) -> Plan:
         level=2,
         workflow_id=definition.workflow_id,
         steps=tuple(steps),
-        segments=layout.segments,
+        segments=with_labels(layout.segments, definition.limits.labels),
         edges=layout.edges,
         bodies=layout.bodies,
         terminals=layout.terminals,
@@ -220,8 +221,10 @@ def _terminals(definition: Definition, steps: Sequence[StepPlan]) -> tuple[int, 
 # --- level 1: a chain -----------------------------------------------------------------------------------------
 
 
-def _chain(steps: Sequence[StepPlan]) -> tuple[tuple[SegmentPlan, ...], tuple[Edge, ...]]:
-    groups = _cut(steps)
+def _chain(
+    definition: Definition, steps: Sequence[StepPlan]
+) -> tuple[tuple[SegmentPlan, ...], tuple[Edge, ...]]:
+    groups = _cut(definition, steps)
     last = len(groups) - 1
     indices = {step.id: step.index for step in steps}
     finder = ReferenceFinder(indices)
@@ -250,7 +253,7 @@ def _chain(steps: Sequence[StepPlan]) -> tuple[tuple[SegmentPlan, ...], tuple[Ed
     return tuple(segments), edges
 
 
-def _cut(steps: Sequence[StepPlan]) -> list[list[int]]:
+def _cut(definition: Definition, steps: Sequence[StepPlan]) -> list[list[int]]:
     """Steps in groups, cut behind effects, before waits, and between a wait and an effect.
 
     A pure step with a policy of its own stands alone: the policy is about it.
@@ -259,12 +262,13 @@ def _cut(steps: Sequence[StepPlan]) -> list[list[int]]:
     is_open = False
     waits = False
     for step in steps:
-        alone = step.effect == "pure" and step.step.policy is not None
-        if not is_open or alone or step.effect == "wait" or (waits and step.effect != "pure"):
+        effect = effect_to_cut_by(definition, step.step, step.effect)
+        alone = effect == "pure" and step.step.policy is not None
+        if not is_open or alone or effect == "wait" or (waits and effect != "pure"):
             groups.append([])
-            waits = step.effect == "wait"
+            waits = effect == "wait"
         groups[-1].append(step.index)
-        is_open = step.effect in ("pure", "wait") and not alone
+        is_open = effect in ("pure", "wait") and not alone
     return groups
 
 

@@ -17,6 +17,8 @@ burst_max: Final = 10_000
 weight_min: Final = 0.001
 weight_max: Final = 1000.0
 key_chars_max: Final = 1000
+PREFER: Final = "prefer:"
+"""Before the name of a label that is a wish."""
 FLOW_FIELDS: Final = ("fairness", "concurrency", "rate")
 """Of language level 2 only: their keys are its expressions."""
 LEVEL2_FIELDS: Final = (*FLOW_FIELDS, "hedge")
@@ -80,7 +82,7 @@ def parse_policy(data: Any) -> StepPolicy:
         schedule_to_start_s=_seconds(data, "schedule_to_start_s"),
         heartbeat_s=_seconds(data, "heartbeat_s"),
         queue=queue,
-        labels=_labels(data.get("labels")),
+        labels=parse_labels(data.get("labels")),
         priority=_integer(data, "priority", 0, 9),
         effect=effect,
         on_exhausted=on_exhausted,
@@ -92,10 +94,11 @@ def parse_policy(data: Any) -> StepPolicy:
 
 
 class WorkflowPolicy(NamedTuple):
-    """The `policy` of a whole workflow: how many of its executions run at once, and how often one begins."""
+    """The `policy` of a whole workflow: how many of its executions run at once, how often one begins, and where."""
 
     concurrency: Concurrency | None = None
     rate: RateLimit | None = None
+    labels: Mapping[str, str] = {}
 
 
 NO_POLICY: Final = WorkflowPolicy()
@@ -109,6 +112,7 @@ def parse_workflow_policy(data: Any) -> WorkflowPolicy:
     return WorkflowPolicy(
         _parse_concurrency(data["concurrency"]) if data.get("concurrency") is not None else None,
         _parse_rate(data["rate"]) if data.get("rate") is not None else None,
+        parse_labels(data.get("labels")),
     )
 
 
@@ -222,7 +226,18 @@ def _integer(data: Mapping[str, Any], path: str, low: int, high: int) -> int | N
     return value
 
 
-def _labels(data: Any) -> dict[str, str]:
+def required_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Without those that are only wished."""
+    return {name: value for name, value in labels.items() if not name.startswith(PREFER)}
+
+
+def labels_text(labels: Mapping[str, str]) -> str:
+    """As `--labels` takes them."""
+    return ",".join(f"{name}={value}" for name, value in sorted(labels.items()))
+
+
+def parse_labels(data: Any) -> dict[str, str]:
+    """The `labels` of a policy. Raises PolicyInvalid."""
     if data is None:
         return {}
     if not isinstance(data, dict) or any(type(value) is not str for value in data.values()):

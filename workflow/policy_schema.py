@@ -48,11 +48,7 @@ def policy_schema() -> Json:
             "schedule_to_start_s": seconds,
             "heartbeat_s": seconds,
             "queue": {"type": ["string", "null"], "minLength": 1, "maxLength": 200},
-            "labels": {
-                "type": ["object", "null"],
-                "additionalProperties": {"type": "string"},
-                "maxProperties": policy.labels_max,
-            },
+            "labels": _labels(),
             "priority": {"type": ["integer", "null"], "minimum": 0, "maximum": 9},
             "effect": {"enum": ["pure", "read", "write", None]},
             "on_exhausted": {"enum": ["fail", "pause", "dead_letter"], "default": "fail"},
@@ -75,13 +71,21 @@ def _described(record: Json, notes: Mapping[str, Note], above: str = "") -> Json
 
 def limits_schema() -> Json:
     """Of a whole workflow."""
-    flow = _flow()
+    fields = {**_flow(), "labels": _labels()}
     schema = {
         "type": ["object", "null"],
-        "properties": {name: flow[name] for name in WorkflowPolicy._fields},
+        "properties": {name: fields[name] for name in WorkflowPolicy._fields},
         "additionalProperties": False,
     }
     return _described(schema, WORKFLOW_POLICY)
+
+
+def _labels() -> Json:
+    return {
+        "type": ["object", "null"],
+        "additionalProperties": {"type": "string"},
+        "maxProperties": policy.labels_max,
+    }
 
 
 def _flow() -> Json:

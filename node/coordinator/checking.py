@@ -52,10 +52,11 @@ def check_payload(
 ) -> CheckReport:
     """Check a payload against the built-in step types and `user_types`. Never raises for what is in it.
 
-    `elsewhere`: stand-ins for types that only other nodes have."""
+    `elsewhere`: stand-ins for types that only other nodes have. With it, the Python steps of a workflow that
+    requires node labels are left to the caller."""
     registry = {**(elsewhere or {}), **LEVEL1, **(user_types or {})}
     try:
-        definition = payload.load(raw, registry=registry)
+        definition = payload.load(raw, registry=registry, for_others=elsewhere is not None)
     except LoadError as error:
         return CheckReport(False, error.text, _problems(error), loads=False)
     problems = [Problem(each.path, each.message) for each in definition.written.wrong]

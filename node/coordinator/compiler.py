@@ -8,6 +8,7 @@ from functools import partial
 import msgspec
 
 from node.coordinator.definitions import Compile, Compiled, Need
+from node.coordinator.other_code import python_steps
 from node.coordinator.state.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
 from node.values.binding import Bind
@@ -28,11 +29,11 @@ def language_compiler(
     """The compiler of the language with these step types (None: the built-in ones) and settings."""
 
     def whole(raw: bytes) -> Plan:
-        return compile_plan(payload.load(raw, registry=registry), settings)
+        return compile_plan(payload.load(raw, registry=registry, for_others=True), settings)
 
     def compile_payload(raw: bytes) -> Compiled:
         try:
-            definition = payload.load(raw, registry=registry)
+            definition = payload.load(raw, registry=registry, for_others=True)
             plan = compile_plan(definition, settings)
         except LoadError as error:
             raise _refusal(error) from error
@@ -50,6 +51,8 @@ def language_compiler(
             plan.state_uses,
             partial(whole, definition.canonical),
             definition.written,
+            definition.required_labels,
+            python_steps(plan),
         )
 
     return compile_payload
@@ -90,6 +93,8 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         needs.append(Need(8, definition.written.new_place, "it has `class` or `subject`"))
     if GIVEN in definition.step_types:
         needs.append(Need(6, TRIAL, "it is a trial"))
+    if definition.limits.labels:
+        needs.append(Need(10, "policy.labels", "it has `labels` for all its steps"))
     return tuple(needs)
 
 

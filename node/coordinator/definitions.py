@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from node.coordinator.other_code import PythonStep
 from node.values.binding import Bind
 from workflow.definition import UNMARKED, Written
 from workflow.messages import ControlPlan
@@ -43,6 +44,8 @@ class Compiled:
     state_uses: tuple[StateUse, ...] = ()
     whole: Callable[[], Plan] | None = None  # compiles it again, with the data of its steps; it blocks
     written: Written = UNMARKED
+    node_labels: Mapping[str, str] = field(default_factory=dict)  # that all its steps require
+    python_steps: tuple[PythonStep, ...] = ()  # whose effects `control` does not know: leader/fitting.py
 
 
 Compile = Callable[[bytes], Compiled]

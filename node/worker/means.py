@@ -1,7 +1,7 @@
 """What the steps on a node can reach and use, as it tells each leader: for checks of a workflow before its start.
 
 It holds for as long as the node's process lives, is no part of the replicated state, and decides only
-where steps go that need walls.
+where steps go that need walls, and what the Python steps of a workflow with node labels are taken for.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ class Means(Struct, frozen=True, array_like=True, kw_only=True):
     has_walls: bool = False  # it can put steps behind them
     why_no_walls: str = ""  # what is missing for that; "" of a release that knows none
     stores: dict[str, tuple[str, ...]] = {}  # of secrets, each with its tenants
+    fields_required: dict[str, tuple[str, ...]] = {}  # by step type
 
     def address_rules(self) -> Settings:
         """As `http` steps there have them."""
@@ -67,4 +68,9 @@ def means_of(
         has_walls=not why_no_walls,
         why_no_walls=why_no_walls,
         stores={name: store.tenants for name, store in settings.secret_stores.items()},
+        fields_required={
+            name: each.parameters.required
+            for name, each in user_types.items()
+            if each.parameters is not None and each.parameters.required
+        },
     )

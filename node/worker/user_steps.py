@@ -173,6 +173,7 @@ def _parameters(declared: UserStepType) -> Parameters:
         input_optional=declared.input_optional or declared.takes_input != "first",
         fields=declared.fields_named,
         others=declared.takes_fields or declared.takes_context,
+        required=declared.fields_required,
     )
 
 

@@ -56,4 +56,5 @@ WORKFLOW_POLICY: Final[Mapping[str, Note]] = {
     **POLICY,
     "concurrency": Note("Bounds how many executions are under way at once."),
     "rate": Note("Bounds how often an execution begins."),
+    "labels": Note("Only nodes that have all of these labels run its steps.", rare=True),
 }

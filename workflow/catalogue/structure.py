@@ -9,7 +9,7 @@ WORKFLOW: Final[Mapping[str, str]] = {
     "language": "The level of the language. Write new workflows at level 2.",
     "workflow_id": "A name of your own, which its executions carry.",
     "inputs": "What a start is asked for, by name. Steps read it as `inputs.NAME`.",
-    "policy": "How many executions run at once, and how often one begins.",
+    "policy": "How many executions run at once, how often one begins, and on which nodes.",
     "subject": "Whom an execution is about: an expression of `inputs`, or several. Their data is found by it.",
     "nodes": "The steps.",
     "edges": "What leads from one step to the next.",

@@ -21,6 +21,7 @@ from workflow.level2.shapes import Shape, has_template, problems_of
 from workflow.level2.templates import Data, Template, compile_template, with_fields
 from workflow.level2.types import LEVEL2, SHAPES
 from workflow.messages import StepPolicy
+from workflow.node_labels import contradictions
 from workflow.policy import (
     KEY_NAMES,
     NO_POLICY,
@@ -95,6 +96,7 @@ class _Loader:
             edge for index, item in enumerate(edges) if (edge := self.edge(index, item, seen)) is not None
         )
         inputs, limits = self.inputs(tree.get("inputs")), self.limits(tree.get("policy"))
+        self.problems += contradictions(limits.labels, steps)
         written = read_marks(tree, steps, self.problems)
         return Definition(2, workflow_id or "", steps, flows, inputs, self.types, canonical, limits, written)
 

@@ -31,6 +31,7 @@ from workflow.level2.shapes import Shape, duration_s
 from workflow.level2.templates import Data
 from workflow.level2.types import SHAPES, with_templates
 from workflow.messages import BodyPlan, Edge, RetryPolicy, SegmentPlan, StepPolicy
+from workflow.node_labels import effect_to_cut_by
 from workflow.state_uses import StateUse
 from workflow.steps.base import Step, StepType
 from workflow.values import Value
@@ -620,7 +621,8 @@ class _Compiler:
             (number[source], number[target]) for source, target in [*self.references, *self.state_orders]
         ]
         breaks = {source for source, _, _, is_error in flows if is_error}
-        groups, group_of = self._fuse(order, effects, policies, flows, orders, breaks)
+        cut_by = [effect_to_cut_by(self.definition, *each) for each in zip(steps, effects, strict=True)]
+        groups, group_of = self._fuse(order, cut_by, policies, flows, orders, breaks)
         return self._assemble(order, types, effects, policies, flows, orders, groups, group_of)
 
     def _fuse(

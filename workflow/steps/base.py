@@ -123,6 +123,7 @@ class Parameters:
     input_optional: bool
     fields: tuple[str, ...]  # the other parameters
     others: bool  # it may look at fields of any name
+    required: tuple[str, ...] = ()  # of `fields`
 
 
 @dataclass(frozen=True)

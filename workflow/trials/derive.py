@@ -365,8 +365,11 @@ class _Deriving:
     def _trial(self, corrects: str | None) -> Trial:
         drawing, tree = self.drawing, self.drawing.tree
         definition: dict[str, Any] = {"language": drawing.level}
+        if drawing.labels:
+            definition["policy"] = {"labels": drawing.labels}
         if self.is_whole:
-            own = {name: drawing.field(tree, name) for name in ("workflow_id", "policy")}
+            names = ("workflow_id", "policy") if drawing.level == 2 else ("workflow_id",)
+            own = {name: drawing.field(tree, name) for name in names}
             definition |= {name: value for name, value in own.items() if value is not None}
         definition["nodes"] = list(self.nodes.values())
         definition["edges"] = [

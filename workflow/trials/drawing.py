@@ -19,6 +19,8 @@ from workflow.infer import infer_type
 from workflow.inputs import looks_declared, parse_inputs
 from workflow.level2.plan import LOOP_DEPTH_MAX, compile_layout, gather, gather_guarded
 from workflow.level2.types import LEVEL2, SHAPES
+from workflow.node_labels import labels_in
+from workflow.policy import required_labels
 from workflow.references import ReferenceFinder
 from workflow.steps.base import Step, StepType
 from workflow.steps.registry import LEVEL1
@@ -107,7 +109,8 @@ class Drawing:
         if language is not None and (type(language) is not int or language not in (1, 2)):
             raise LoadError("language: must be 1 or 2", [Problem("language", "must be 1 or 2")])
         self.level = language or 1
-        self.own = own
+        self.labels = labels_in(tree)
+        self.own = {} if required_labels(self.labels) else own  # those nodes may have other code
         self.steps: dict[str, Drawn] = {}
         self.into: dict[str, list[Link]] = {}
         self.out_of: dict[str, list[Link]] = {}

@@ -12,7 +12,6 @@ from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import AttemptKey
 
 PRIORITIES: Final = 10
-PREFER: Final = "prefer:"
 WEIGHT_MIN: Final = 0.001
 WEIGHT_MAX: Final = 1000.0
 IDLE_LANES_MAX: Final = 256

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from node.caller import acting_as, current_caller
 from node.coordinator.definitions import Compiled, Need
 from node.coordinator.engine import WorkflowView
+from node.coordinator.leader.fitting import for_its_nodes
 from node.coordinator.leader.marking import check_marks, marks_of
 from node.coordinator.leader.views import workflow_view
 from node.coordinator.run import commands as c
@@ -124,7 +125,7 @@ def definition_to_put(
     is_there = not anyway and coordinator._leader.has_definition(compiled.plan)
     if is_there and (marks is None or state.level < 8 or state.definitions[compiled.plan].plan.marks):
         return None
-    control = compiled.control_bytes
+    control = for_its_nodes(coordinator, compiled).control_bytes
     if marks is not None and state.level < 8:
         control = encode(replace(compiled.control, marks=None))
     return c.PutDefinition(compiled.plan, compiled.payload, control)

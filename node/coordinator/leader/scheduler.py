@@ -27,7 +27,6 @@ from msgspec import Struct
 
 from node.coordinator.leader.lanes import (
     IDLE_LANES_MAX,
-    PREFER,
     PRIORITIES,
     WALLS,
     Labels,
@@ -40,6 +39,7 @@ from node.coordinator.leader.lanes import (
 from node.coordinator.leader.workers import Candidates, Worker
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import AttemptKey, Stage
+from workflow.policy import PREFER
 
 
 class WaitingReason(Struct, frozen=True, kw_only=True):

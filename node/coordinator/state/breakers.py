@@ -24,6 +24,8 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 from node.values.error_texts import BAD_ANSWER, NO_ANSWER
 from workflow.messages import ControlPlan, SegmentResult, StepError
+from workflow.node_labels import labels_in
+from workflow.policy import labels_text, required_labels
 
 OPEN: Final = "open"
 HALF_OPEN: Final = "half_open"
@@ -288,13 +290,14 @@ def destinations(payload: bytes, plan: ControlPlan) -> tuple[tuple[str, str] | N
     """(type, destination) of each segment's last step, None where nothing outside is asked."""
     data: dict[str, Any] | None = None
     found: list[tuple[str, str] | None] = []
+    nodes = _nodes_of(payload) if all(each.policy and each.policy.labels for each in plan.segments) else ""
     for segment in plan.segments:
         step = segment.steps[-1]
         kind = plan.step_types[step]
         if segment.effect not in ("read", "write") or segment.body is not None:
             found.append(None)
         elif kind != "http":
-            found.append((kind, ""))
+            found.append((kind, nodes))
         else:
             if data is None:
                 data = _data_of_steps(payload)
@@ -302,6 +305,15 @@ def destinations(payload: bytes, plan: ControlPlan) -> tuple[tuple[str, str] | N
             host = _host(data.get(id))
             found.append((kind, host or f"{plan.hash.hex()[:12]}/{id}"[:DESTINATION_CHARS_MAX]))
     return tuple(found)
+
+
+def _nodes_of(payload: bytes) -> str:
+    """The node labels of a workflow: new code that hangs must not hold the steps of the old."""
+    try:
+        labels = labels_in(json.loads(payload))
+    except (ValueError, AttributeError):
+        return ""
+    return labels_text(required_labels(labels))[:DESTINATION_CHARS_MAX]
 
 
 def _data_of_steps(payload: bytes) -> dict[str, Any]:

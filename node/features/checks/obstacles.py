@@ -6,11 +6,13 @@ import re
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from node.coordinator.compiler import needs_of
 from node.coordinator.leader.scheduler import labels_of
 from node.coordinator.leader.walled import is_python
+from node.coordinator.other_code import PythonStep, python_steps
 from node.features.checks.places import Finding, at_name
 from node.features.checks.questions import Situation, Taker
 from node.worker.means import Means
@@ -60,6 +62,8 @@ class Obstacles:
         self._check_nodes(everybody)
         for step, takers in sorted(of_steps, key=lambda each: each[0].index):
             self._check_step(step, takers, everybody)
+        for python in python_steps(plan):
+            self._ask(everybody, partial(_of_fields, python))
 
     def _check_level(self) -> None:
         for need in needs_of(self._plan.definition, self._plan.control()):
@@ -78,11 +82,11 @@ class Obstacles:
         policy = segment.policy
         queue = (policy.queue if policy else None) or "default"
         labels = labels_of(policy.labels)[0] if policy else ()
-        is_plain = queue == "default" and not labels
+        is_plain = queue == "default" and dict(labels) == self._plan.definition.required_labels
         if is_plain and (queue, labels) in self._takers:  # said once, of the workflow
             return self._takers[queue, labels]
         steps = [self._plan.steps[index].step for index in segment.steps]
-        owner = next((step for step in reversed(steps) if step.policy is policy), steps[-1])
+        owner = next((step for step in reversed(steps) if step.policy is not None), steps[-1])
         path = "" if is_plain else f"nodes[{owner.index}].policy"
         of_queue = [
             taker for taker in self._situation.takers if taker.queues is None or queue in taker.queues
@@ -99,6 +103,8 @@ class Obstacles:
                 Finding(path and f"{path}.queue", f"the queue {queue} is paused", "queue_paused", advice)
             )
         place = path and f"{path}.{'labels' if labels and of_queue else 'queue'}"
+        if is_plain and labels:
+            place = "policy.labels"
         if fitting and not takers:
             text = f"every worker that takes {asked} is paused or draining"
             self.found.append(Finding(place, text, "workers_paused", "Let one go on, or start another."))
@@ -187,11 +193,12 @@ class Obstacles:
         leader, is_whole = self._situation.leader, self._plan.level == 2
         is_pure = any(means.step_types.get(name) == "pure" for means in self._situation.means)
         nodes = {taker.id: taker for taker in takers}
-        if leader is not None and (is_whole or is_pure):
+        is_labelled = bool(self._plan.definition.required_labels)  # then the leader plans without modules
+        if leader is not None and (is_whole or is_pure) and not is_labelled:
             nodes[leader.id] = leader
         whose = (
             "the leader and every node that gets a step of this workflow need it"
-            if is_whole
+            if is_whole and not is_labelled
             else "it is needed there"
         )
         advice = f"Start with `--load MODULE`: {whose}."
@@ -258,6 +265,12 @@ class Obstacles:
 
 
 _GIVE_KEY: Final = "Start with the `--master-key-file` that the other nodes have."
+
+
+def _of_fields(step: PythonStep, means: Means) -> Iterator[Finding]:
+    if lacks := step.lacks(means):
+        text = f"on {{where}}, step type {step.name} needs {', '.join(lacks)}"
+        yield Finding(f"{step.path}.data", text, "fields_missing", "Give it in the step's data.")
 
 
 def _to_let_through(url: str, rules: Settings) -> str:

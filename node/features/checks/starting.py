@@ -6,7 +6,7 @@ import asyncio
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from node.api.bodies import without_lone_surrogates
 from node.api.questions import GetWorkflow
@@ -29,6 +29,7 @@ from node.rights.permissions import Permission
 from workflow.definition import Definition
 from workflow.inputs import refusal_of
 from workflow.level2.shapes import has_template
+from workflow.node_labels import stand_in
 from workflow.plan import Plan
 from workflow.steps.base import Step, StepType
 
@@ -80,7 +81,7 @@ class _Check:
         self._situation = situation
         self._names_nodes = names_nodes
         self._elsewhere = {
-            name: StepType(name, (), effect, _not_here, needs_data=False)
+            name: stand_in(name, effect)
             for means in situation.means
             for name, effect in means.step_types.items()
         }
@@ -224,7 +225,3 @@ def _of_refusal(path: str, error: Forbidden) -> Finding:
     elif isinstance(error, LoginTooOld):
         advice = "Log in afresh."
     return Finding(path, error.message, error.code, advice)
-
-
-def _not_here(*_: object) -> NoReturn:
-    raise AssertionError("a check runs no step")
