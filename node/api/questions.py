@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING
 
 from node.caller import current_caller
 from node.cluster.questions import Change, OnceKey, Question
-from node.coordinator.engine import ExecutionView, Page, WorkflowView
+from node.coordinator.engine import ExecutionView, Page, Wishes, WorkflowView
 from node.coordinator.leader.asking import QuestionView, question_view
 from node.coordinator.leader.signals import At
 from node.errors import Conflict, NotFound, OutcomeUnknown
 from node.rights.permissions import Permission
 from node.values.fields import BigValue, Plain
+from thaiyyal.names import Pin
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -62,14 +63,15 @@ class GetWorkflow(Question[WorkflowView], frozen=True):
     method = "engine.workflow"
     asked_by = "any node"
     workflow_id: str
-    version: int | None = None
+    version: Pin = None  # a label from feature level 10 on
+    or_lower: bool = False
 
     async def answer(self, leader: Coordinator) -> WorkflowView:
-        return leader.get_workflow(self.workflow_id, self.version)
+        return leader.get_workflow(self.workflow_id, self.version, or_lower=self.or_lower)
 
 
 class ListWorkflows(Question[tuple[list[WorkflowView], str | None]], frozen=True):
-    """The newest version of each, by id, and where to go on."""
+    """The current version of each, by id, and where to go on."""
 
     method = "engine.workflows"
     asked_by = "any node"
@@ -81,7 +83,7 @@ class ListWorkflows(Question[tuple[list[WorkflowView], str | None]], frozen=True
 
 
 class RegisterWorkflow(Change[WorkflowView], frozen=True, tag=3):
-    """Equal content gives the same version again. `if_version`, `if_hash`: see the command; raises Conflict."""
+    """The same meaning gives the same version. `if_version`, `if_hash`: see the command; raises Conflict."""
 
     asked_by = "any node"
     workflow_id: str
@@ -90,6 +92,8 @@ class RegisterWorkflow(Change[WorkflowView], frozen=True, tag=3):
     description: str = ""
     if_version: int | None = None
     if_hash: str | None = None
+    wishes: Wishes | None = None
+    key: OnceKey = ""
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> WorkflowView:
         return await leader.register_workflow(
@@ -99,6 +103,8 @@ class RegisterWorkflow(Change[WorkflowView], frozen=True, tag=3):
             description=self.description,
             if_version=self.if_version,
             if_hash=self.if_hash,
+            wishes=self.wishes,
+            key=self.key,
         )
 
 

@@ -12,6 +12,8 @@ from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
+from typing import TypeVar
 
 from node.coordinator.other_code import PythonStep
 from node.values.binding import Bind
@@ -48,6 +50,7 @@ class Compiled:
     python_steps: tuple[PythonStep, ...] = ()  # whose effects `control` does not know: leader/fitting.py
 
 
+T = TypeVar("T")
 Compile = Callable[[bytes], Compiled]
 
 
@@ -92,12 +95,15 @@ class Definitions:
         found = self.known(raw, name)
         if found is not None:
             return found
-        if len(raw) <= self._inline_bytes_max or self._executor is None:
-            compiled = self._compile(raw)
-        else:
-            compiled = await asyncio.get_running_loop().run_in_executor(self._executor, self._compile, raw)
+        compiled = await self.aside(len(raw), partial(self._compile, raw))
         self._remember(name, compiled)
         return compiled
+
+    async def aside(self, size: int, work: Callable[[], T]) -> T:
+        """Work on so many bytes of payloads: off the loop, if they are many."""
+        if size <= self._inline_bytes_max or self._executor is None:
+            return work()
+        return await asyncio.get_running_loop().run_in_executor(self._executor, work)
 
     def _remember(self, name: bytes, compiled: Compiled) -> None:
         if name in self._by_name:

@@ -19,6 +19,7 @@ from node.coordinator.operations import Status as Status
 from node.coordinator.state.starter import Starter
 from node.errors import ThaiyyalError
 from node.values.fields import BigValue, Plain
+from thaiyyal.names import Pin
 from workflow.messages import Marks, NewKey, StepError, Usage
 
 TERMINAL: frozenset[str] = frozenset({"completed", "failed", "cancelled", "terminated"})
@@ -63,7 +64,7 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     execution_id: str
     workflow: bytes | None = None
     workflow_id: str | None = None
-    version: int | None = None
+    version: Pin = None  # a label from feature level 10 on
     inputs: bytes | None = None
     priority: int = 5
     tags: dict[str, str] = {}
@@ -148,6 +149,7 @@ class ExecutionView(Struct, frozen=True, kw_only=True, array_like=True):
     usage: Usage | None = None  # of all attempts, with `steps`
     signal: SignalView | None = None  # in the answer to a signal
     starter: Starter | None = None  # what has started it by itself
+    label: str = ""  # by which it was started
 
 
 class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):
@@ -194,8 +196,48 @@ class ExecutionEvent(Struct, frozen=True, kw_only=True, array_like=True):
     detail: dict[str, Any] = {}
 
 
+class Broken(Struct, frozen=True, array_like=True):
+    """A call that another version breaks. `workflow_id`: the caller's own, "" for a row such as a schedule."""
+
+    caller: str
+    workflow_id: str
+    step: str
+    why: str
+    is_certain: bool = True
+
+
+class Compatibility(Struct, frozen=True, array_like=True):
+    """What another version asks of those who start a workflow. `hidden`: broken calls that are not named."""
+
+    required: tuple[str, ...] = ()
+    gone: tuple[str, ...] = ()
+    callers: tuple[Broken, ...] = ()
+    hidden: int = 0
+
+
+class Standing(Struct, frozen=True, array_like=True):
+    """A version among the others of its workflow; 0 for none."""
+
+    labels: tuple[str, ...]
+    is_turned_back: bool
+    live: int
+    oldest: int
+    newest: int
+    releasing: int
+    applied: int
+
+
+class Wishes(Struct, frozen=True, array_like=True):
+    """What a registration says of `live`."""
+
+    hold: bool = False
+    reason: str = ""
+    from_file: bool = False
+    check_callers: bool = False
+
+
 class WorkflowView(Struct, frozen=True, kw_only=True, array_like=True):
-    """A registered definition; versions count from 1, equal content gives the same version again."""
+    """A registered definition; versions count from 1, the same meaning gives the same version again."""
 
     id: str
     version: int
@@ -206,6 +248,13 @@ class WorkflowView(Struct, frozen=True, kw_only=True, array_like=True):
     payload: Plain | None = None
     steps_total: int = 0
     signers: tuple[str, ...] = ()
+    standing: Standing | None = None  # None: the leader knows no labels
+    compatibility: Compatibility | None = None  # in the answer to a registration
+
+    @property
+    def newest(self) -> int:
+        """The highest number of its workflow, if it was asked for without one."""
+        return self.version if self.standing is None else self.standing.newest
 
 
 class Freshness(Struct, frozen=True, kw_only=True):

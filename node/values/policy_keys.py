@@ -20,6 +20,9 @@ from workflow.level2.scope import ExpressionError, Scope, as_before, as_in_0_2
 KEYS_WORK_MAX: Final = 100_000
 """`Scope.work_left` for all keys of an execution: some 0.1 s, and three times what inputs in the log can hold."""
 KEY_CHARS_MAX = 200
+DRAW: Final = "#"
+"""Before the expression that a release draws by; none of a policy begins so. Where it gives no key that is "": a
+release refuses no start."""
 
 
 class KeyInvalid(ValueError):
@@ -35,6 +38,11 @@ def keys_of(expressions: Sequence[str], context: bytes | None, tenant: str, exec
 
 
 def _key_of(text: str, scope: Scope) -> str:
+    if text.startswith(DRAW):
+        try:
+            return _key_of(text.removeprefix(DRAW), scope)
+        except KeyInvalid:
+            return ""
     try:
         compiled = compile_expression(text)
         if any(call.has_zone() or (as_before.get() and call.is_newer()) for call in compiled.calls):

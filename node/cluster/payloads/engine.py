@@ -28,7 +28,7 @@ from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError,
 from node.values.fields import mapper_of, values_in
 from node.values.marking import MARKS_NEEDED, both, hidden_keys
 from node.values.names import name_of
-from node.values.policy_keys import KeyInvalid, defaults_needed, keys_of, missing_keys
+from node.values.policy_keys import DRAW, KeyInvalid, defaults_needed, keys_of, missing_keys
 from node.values.references import (
     MARK,
     VALUE_INLINE_MAX,
@@ -201,19 +201,28 @@ class PayloadEngine(ClusterEngine):
         views = [each if isinstance(each, ThaiyyalError) else next(started) for each in cut]
         for place, (request, view) in enumerate(zip(requests, views, strict=True)):
             sealer = sealers[request.tenant]
-            if (sealer is None and request.marks is None) or not isinstance(view, RequestInvalid):
-                continue
-            missing = missing_keys(view)
-            if missing is not None:
-                self._remember_keys(request, missing)
-                again = await self._cut_request(request, sealer, defaults_needed(view))
-                started_again = (
-                    await super().start([again], wait_s=wait_s)
-                    if isinstance(again, StartRequest)
-                    else [again]
-                )
-                views[place] = started_again[0]
+            if (sealer is not None or request.marks is not None) and isinstance(view, RequestInvalid):
+                views[place] = await self._start_with_keys(request, sealer, view, wait_s)
         return views
+
+    async def _start_with_keys(
+        self,
+        request: StartRequest,
+        sealer: Sealer | None,
+        answer: ExecutionView | ThaiyyalError,
+        wait_s: float,
+    ) -> ExecutionView | ThaiyyalError:
+        """Again, while the leader asks for keys: that of a release, those of the version that it draws, and those of
+        another one if the label has moved meanwhile."""
+        for _ in range(3):
+            if not isinstance(answer, RequestInvalid) or (missing := missing_keys(answer)) is None:
+                break
+            self._remember_keys(request, missing)
+            again = await self._cut_request(request, sealer, defaults_needed(answer))
+            [answer] = (
+                await super().start([again], wait_s=wait_s) if isinstance(again, StartRequest) else [again]
+            )
+        return answer
 
     def _sealed_request(
         self, request: StartRequest, sealer: Sealer | None
@@ -290,9 +299,12 @@ class PayloadEngine(ClusterEngine):
         found: dict[str, str] = {}
         inputs = _merged(defaults, request.inputs)
         for text in self._keyed.get(_workflow_of(request), ()):
+            seen = (
+                request.inputs if text.startswith(DRAW) else inputs
+            )  # defaults are those of the version drawn
             try:
                 found |= _marked_keys(
-                    [text], inputs, request.tenant, request.execution_id, sealer, request.marks
+                    [text], seen, request.tenant, request.execution_id, sealer, request.marks
                 )
             except RequestInvalid:
                 if defaults is not None:
@@ -570,7 +582,10 @@ def _marked_keys(
     if marks is not None and not isinstance(sealer, Sealer):
         found = dict(zip(expressions, keys, strict=True))
         return hidden_keys(found, inputs, marks, sealer, tenant=tenant, execution_id=execution_id)
-    return {text: sealer.mark("key", key) for text, key in zip(expressions, keys, strict=True)}
+    return {
+        text: sealer.mark("key", key) if key or not text.startswith(DRAW) else ""
+        for text, key in zip(expressions, keys, strict=True)
+    }
 
 
 def _merged(defaults: bytes | None, inputs: bytes | None) -> bytes | None:

@@ -8,8 +8,10 @@ from node.cluster.questions import Change, Question
 from node.coordinator.leader.marking import Entry, check_marks, entry_of, marks_of
 from node.coordinator.leader.unlocking import Unlocked, unlock
 from node.coordinator.run import commands
+from node.coordinator.run.marking import marks_of_name
 from node.values.fields import Plain
 from node.values.marked import Lock
+from thaiyyal.names import Pin
 from workflow.messages import Marks
 
 if TYPE_CHECKING:
@@ -24,18 +26,19 @@ class GetMarks(Question[Marks | None], frozen=True, tag=1):
     tenant: str
     workflow: Plain | None
     workflow_id: str
-    version: int | None
+    version: Pin
 
     async def answer(self, leader: Coordinator) -> Marks | None:
         if self.workflow is not None:
             compiled = await leader._definitions.compiled(self.workflow)
+            marks = marks_of(
+                leader.state, self.tenant, self.workflow_id or compiled.workflow_id, compiled.control
+            )
         else:
             compiled = await leader._compiled_version(
                 leader._version(self.tenant, self.workflow_id, self.version)
             )
-        marks = marks_of(
-            leader.state, self.tenant, self.workflow_id or compiled.workflow_id, compiled.control
-        )
+            marks = marks_of_name(leader.state, self.tenant, self.workflow_id, self.version, compiled.control)
         if marks is not None:
             await check_marks(leader, self.tenant, marks)
         return marks

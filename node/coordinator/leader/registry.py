@@ -2,26 +2,32 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from node.caller import acting_as, current_caller
 from node.coordinator.definitions import Compiled, Need
-from node.coordinator.engine import WorkflowView
+from node.coordinator.engine import Compatibility, Standing, Wishes, WorkflowView
+from node.coordinator.leader.callers import check_unbroken, compatibility, versions_in_use
 from node.coordinator.leader.fitting import for_its_nodes
 from node.coordinator.leader.marking import check_marks, marks_of
-from node.coordinator.leader.views import workflow_view
 from node.coordinator.run import commands as c
+from node.coordinator.run.commands.workflows import Registering
 from node.coordinator.run.marking import is_from_before
-from node.coordinator.state.state import State, Version
+from node.coordinator.state.releases import DRAWS
+from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
-from node.errors import Conflict, NotFound, Problem, RequestInvalid, Unavailable
+from node.coordinator.state.workflows import LABELS_LEVEL, Mover, Version, Workflow, resolve, versions_max
+from node.errors import Conflict, NotFound, Problem, RequestInvalid, ThaiyyalError, Unavailable
 from node.tenants import key_of, name_of, own_tenant
 from node.values.binding import bind_beside_references
 from node.values.marking import classes_in
+from thaiyyal.names import LIVE, Pin
 from workflow.classes.written import workflow_classes_max
 from workflow.messages import Marks
+from workflow.versions.meaning import meaning_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -37,12 +43,17 @@ async def register_workflow(
     if_version: int | None = None,
     if_hash: str | None = None,
     signers: tuple[str, ...] = (),
+    wishes: Wishes | None = None,
+    key: str = "",
 ) -> WorkflowView:
-    """Equal content gives the same version again. `signers`: whose signatures of id and payload the leader has checked;
+    """The same meaning gives the same version. `signers`: whose signatures of id and payload the leader has checked;
     what a caller says of that counts for nothing."""
     caller = current_caller()
     with acting_as(caller and replace(caller, signers=signers)):
         coordinator.rights.check_workflow(workflow_id)
+    wishes = wishes or Wishes()
+    if wishes.hold or wishes.from_file:
+        coordinator.check_level(LABELS_LEVEL)
     if signers:
         coordinator.check_level(7)
     compiled = await coordinator._definitions.compiled(payload)
@@ -53,22 +64,99 @@ async def register_workflow(
         _check_few_classes(coordinator.state, workflow_id, compiled.plan, marks)
     if caller is not None and caller.asks:
         coordinator.rights.check_started_by(caller, workflow_id, compiled)
-    first = definition_to_put(coordinator, compiled)
-    size = 0 if first is None else len(first.payload) + len(first.control)
-    command = c.RegisterWorkflow(
-        key_of(own_tenant(), workflow_id), compiled.plan, name, description, if_version, if_hash, signers
+    row = key_of(own_tenant(), workflow_id)
+    how = (
+        await _how(coordinator, row, compiled, wishes, key)
+        if coordinator.state.level >= LABELS_LEVEL
+        else None
     )
-    if why := command.why_late(coordinator.replica.state.workflows.get(command.workflow_id)):
+    command = c.RegisterWorkflow(row, compiled.plan, name, description, if_version, if_hash, signers, how)
+    if why := command.why_not(coordinator.state.workflows.get(row)):
         raise Conflict(why)
+    found = await _beside_live(coordinator, command, compiled, wishes)
     if coordinator.cluster_level() < 6:  # other replicas would not read the fields
         command = replace(command, if_version=None, if_hash=None)
-    version: Version = await coordinator.propose(
-        command,
-        size=size + len(name) + len(description),
-        first=first,
+    first = definition_to_put(coordinator, compiled)
+    size = 0 if first is None else len(first.payload) + len(first.control)
+    version: Version = await coordinator.propose(command, size=size + len(encode(command)), first=first)
+    workflow = coordinator.state.workflows.get(row) or Workflow(
+        [version], {}
+    )  # it may be deleted in the same entry
+    view = _view(coordinator.state, workflow_id, workflow, version, payload=True)
+    if len(workflow.versions) > versions_max and how is not None:
+        await _drop_oldest(coordinator, row, workflow, version)
+    return replace(view, compatibility=found)
+
+
+async def _how(
+    coordinator: Coordinator, row: str, compiled: Compiled, wishes: Wishes, key: str
+) -> Registering:
+    state, workflow = coordinator.state, coordinator.state.workflows.get(row)
+    versions = workflow.versions if workflow is not None else []
+    older = {each.plan: state.definitions[each.plan].payload for each in versions if not each.meaning}
+    meaning, meanings = await coordinator._definitions.aside(
+        len(compiled.payload) + sum(map(len, older.values())),
+        lambda: (
+            meaning_of(compiled.payload),
+            {plan: meaning_of(payload) for plan, payload in older.items()},
+        ),
     )
-    return workflow_view(
-        workflow_id, version, coordinator.replica.state.definitions[version.plan], payload=True
+    return Registering(
+        meaning, meanings, wishes.hold, wishes.from_file, Mover(coordinator.asker("")[0], wishes.reason, key)
+    )
+
+
+async def _beside_live(
+    coordinator: Coordinator, command: c.RegisterWorkflow, compiled: Compiled, wishes: Wishes
+) -> Compatibility:
+    """Raises RequestInvalid where `live` would move, callers break, and that is to be checked."""
+    workflow = coordinator.state.workflows.get(command.workflow_id)
+    known = command.known_in(workflow)
+    if workflow is None or LIVE not in workflow.pointers or known is workflow.current:
+        return Compatibility()
+    before = coordinator.state.definitions[workflow.current.plan].payload
+    found = await compatibility(
+        coordinator, *name_of(command.workflow_id), LIVE, before=before, after=compiled.payload
+    )
+    if wishes.check_callers and not wishes.hold and not (known is not None and known.is_turned_back):
+        check_unbroken(found)
+    return found
+
+
+async def _drop_oldest(coordinator: Coordinator, row: str, workflow: Workflow, registered: Version) -> None:
+    needed = await versions_in_use(coordinator, *name_of(row)) | workflow.needed() | {registered.version}
+    free = [each.version for each in workflow.versions if each.version not in needed]
+    if going := free[: max(len(workflow.versions) - versions_max, 0)]:
+        with (
+            acting_as(None),
+            suppress(ThaiyyalError),
+        ):  # it is registered all the same, and the next one tries again
+            await coordinator.propose(c.DropVersions(row, going), size=9 * len(going))
+
+
+def _view(
+    state: State, workflow_id: str, workflow: Workflow, version: Version, *, payload: bool
+) -> WorkflowView:
+    definition, labels, release = state.definitions[version.plan], workflow.pointers, workflow.running
+    return WorkflowView(
+        id=workflow_id,
+        version=version.version,
+        name=version.name,
+        description=version.description,
+        hash=version.plan.hex(),
+        created_at=version.created_at,
+        payload=definition.payload if payload else None,
+        signers=version.signers,
+        steps_total=len(definition.plan.step_ids),
+        standing=Standing(
+            tuple(sorted(name for name, label in labels.items() if label.version == version.version)),
+            version.is_turned_back,
+            labels[LIVE].version if LIVE in labels else 0,
+            workflow.versions[0].version,
+            workflow.versions[-1].version,
+            release.new if release is not None else 0,
+            workflow.applied,
+        ),
     )
 
 
@@ -131,17 +219,46 @@ def definition_to_put(
     return c.PutDefinition(compiled.plan, compiled.payload, control)
 
 
-def get_workflow(coordinator: Coordinator, workflow_id: str, version: int | None = None) -> WorkflowView:
-    """`version` None: the newest. Raises NotFound."""
+def get_workflow(
+    coordinator: Coordinator, workflow_id: str, version: Pin = None, *, or_lower: bool = False
+) -> WorkflowView:
+    """`version` None: the current one; a label in a release: its old one. `or_lower`: in the place of a number that is
+    gone, the next below. Raises NotFound."""
     coordinator.rights.check_workflow(workflow_id)
-    found = coordinator._version(own_tenant(), workflow_id, version)
-    return workflow_view(workflow_id, found, coordinator.replica.state.definitions[found.plan], payload=True)
+    workflow = registered(coordinator.state, own_tenant(), workflow_id)
+    if or_lower and isinstance(version, int):
+        version = max(
+            (each.version for each in workflow.versions if each.version <= version), default=version
+        )
+    return _view(
+        coordinator.state, workflow_id, workflow, shown(workflow, workflow_id, version), payload=True
+    )
+
+
+def registered(state: State, tenant: str, workflow_id: str) -> Workflow:
+    """Raises NotFound."""
+    workflow = state.workflows.get(key_of(tenant, workflow_id))
+    if workflow is None:
+        raise NotFound(f"no workflow {workflow_id!r} is registered")
+    return workflow
+
+
+def shown(workflow: Workflow, workflow_id: str, pin: Pin) -> Version:
+    """What somebody means who looks at this name. Raises NotFound."""
+    return workflow.current if pin is None else _drawn(workflow, workflow_id, pin, DRAWS)
+
+
+def _drawn(workflow: Workflow, workflow_id: str, pin: Pin, draw: int) -> Version:
+    found = resolve(workflow, workflow_id, pin, draw)
+    if isinstance(found, str):
+        raise NotFound(found)
+    return found.version
 
 
 def list_workflows(
     coordinator: Coordinator, *, limit: int = 100, cursor: str | None = None
 ) -> tuple[list[WorkflowView], str | None]:
-    """The newest version of each, by id, and where to go on."""
+    """The current version of each, by id, and where to go on."""
     state = coordinator.replica.state
     limit = max(1, min(limit, coordinator.settings.list_limit_max))
     own = own_tenant()
@@ -153,8 +270,8 @@ def list_workflows(
     page = names[:limit]
     views = []
     for name in page:
-        newest = state.workflows[key_of(own, name)].versions[-1]
-        views.append(workflow_view(name, newest, state.definitions[newest.plan], payload=False))
+        workflow = state.workflows[key_of(own, name)]
+        views.append(_view(state, name, workflow, workflow.current, payload=False))
     return views, page[-1] if len(names) > limit else None
 
 
@@ -164,21 +281,13 @@ async def delete_workflow(coordinator: Coordinator, workflow_id: str) -> None:
     await coordinator.propose(c.DeleteWorkflow(key_of(own_tenant(), workflow_id)))
 
 
-def version(coordinator: Coordinator, tenant: str, workflow_id: str, version: int | None) -> Version:
-    """Of a registered workflow; None for the newest. Raises NotFound."""
-    workflow = coordinator.replica.state.workflows.get(key_of(tenant, workflow_id))
-    if workflow is None:
-        raise NotFound(f"no workflow {workflow_id!r} is registered")
-    if version is None:
-        return workflow.versions[-1]
-    for found in workflow.versions:
-        if found.version == version:
-            return found
-    raise NotFound(f"workflow {workflow_id!r} has no version {version}")
+def version(coordinator: Coordinator, tenant: str, workflow_id: str, version: Pin) -> Version:
+    """What a start by this name gets; during a release the old version, while that gets any. Raises NotFound."""
+    return _drawn(registered(coordinator.state, tenant, workflow_id), workflow_id, version, DRAWS - 1)
 
 
 async def check_inputs(
-    coordinator: Coordinator, tenant: str, workflow_id: str, number: int | None, inputs: bytes | None
+    coordinator: Coordinator, tenant: str, workflow_id: str, number: Pin, inputs: bytes | None
 ) -> None:
     """Raises what a start with these inputs would: NotFound, RequestInvalid."""
     compiled = await compiled_version(coordinator, version(coordinator, tenant, workflow_id, number))

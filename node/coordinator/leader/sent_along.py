@@ -63,4 +63,4 @@ def _may(coordinator: Coordinator, request: StartRequest, permission: Permission
 def _version_of(coordinator: Coordinator, tenant: str, id: str, plan: bytes) -> int | None:
     workflow = coordinator.replica.state.workflows.get(key_of(tenant, id)) if id else None
     versions = workflow.versions if workflow is not None else ()
-    return next((each.version for each in versions if each.plan == plan), None)
+    return next((each.version for each in versions if each.has_plan(plan)), None)

@@ -18,9 +18,12 @@ from node.coordinator.leader.marking import check_marks, check_sealed, marks_of,
 from node.coordinator.leader.registry import check_needs, check_written, definition_to_put
 from node.coordinator.leader.sent_along import taken_for
 from node.coordinator.run import commands as c
+from node.coordinator.run.marking import marks_of_name
 from node.coordinator.run.request_keys import place_of
 from node.coordinator.state.effects import Accepted, Refused
 from node.coordinator.state.program import key_expressions
+from node.coordinator.state.state import State
+from node.coordinator.state.workflows import LABELS_LEVEL, NO_DRAW, Chosen, draw_of, resolve
 from node.errors import NotFound, Overloaded, RequestInvalid, ThaiyyalError, without_frames
 from node.rights.judge import TENANT
 from node.rights.permissions import Permission, permits
@@ -28,7 +31,7 @@ from node.telemetry.trace_ids import from_outside
 from node.tenants import key_of
 from node.values.binding import bind_beside_references
 from node.values.marking import both
-from node.values.policy_keys import KeyInvalid, given_keys, keys_of
+from node.values.policy_keys import DRAW, KeyInvalid, given_keys, keys_of, keys_or_shared
 from node.values.references import ReferenceInvalid
 from node.values.sealed import blanked
 
@@ -73,7 +76,7 @@ def _known_plan(coordinator: Coordinator, request: StartRequest) -> bytes | None
         compiled = coordinator._definitions.known(request.workflow)
         return compiled.plan if compiled is not None else None
     workflow = coordinator.replica.state.workflows.get(key_of(request.tenant, request.workflow_id or ""))
-    return workflow.versions[-1].plan if workflow is not None else None
+    return workflow.current.plan if workflow is not None else None
 
 
 async def _start_all(
@@ -146,6 +149,7 @@ async def _submit_start(
         await _check_repeated(coordinator, request, request.workflow_id)
         _submit_repeated(coordinator, call, slot, request)
         return
+    label, draw, drawn_by = "", NO_DRAW, ""
     if request.workflow is not None:
         compiled = coordinator._definitions.known(request.workflow)
         if compiled is None:
@@ -156,7 +160,7 @@ async def _submit_start(
         if request.by is not None and request.by.asks:
             coordinator.rights.check_started_by(request.by, "", compiled)
     elif request.workflow_id is not None:
-        found = coordinator._version(request.tenant, request.workflow_id, request.version)
+        (found, label), draw, drawn_by = _choose(coordinator.replica.state, request, request.workflow_id)
         compiled = await coordinator._compiled_version(found)
         workflow_id = request.workflow_id
         version = found.version
@@ -168,9 +172,13 @@ async def _submit_start(
         or request.marks is not None
         or request.more_marks is not None
         or coordinator.replica.state.marks
+        or (draw != NO_DRAW and coordinator.has_keys)  # the other version may have marks
     ):
         named = request.workflow_id or request.draft_of or compiled.workflow_id
-        marks = marks_of(coordinator.replica.state, request.tenant, named, compiled.control)
+        if label:
+            marks = marks_of_name(coordinator.replica.state, request.tenant, named, label, compiled.control)
+        else:
+            marks = marks_of(coordinator.replica.state, request.tenant, named, compiled.control)
         await check_sealed(coordinator, request.tenant, both(marks, request.more_marks), request.marks)
         if request.more_marks is not None and request.row is not None:
             await check_marks(coordinator, request.tenant, request.more_marks)
@@ -188,7 +196,8 @@ async def _submit_start(
     known = coordinator.replica.state.definitions.get(compiled.plan)
     expressions = known.program.keys if known is not None else key_expressions(compiled.control)
     if expressions and request.keys is not None:
-        keys = given_keys(expressions, request.keys, request.inputs, inputs)
+        asked = (*expressions, drawn_by) if drawn_by else expressions  # its sender remembers just these
+        keys = given_keys(asked, request.keys, request.inputs, inputs)[: len(expressions)]
     elif expressions:
         try:
             keys = keys_of(expressions, inputs and blanked(inputs), request.tenant, request.execution_id)
@@ -223,10 +232,35 @@ async def _submit_start(
         request.claim,
         makes_tokens(coordinator, request.by),
         request.row,
+        label if coordinator.replica.state.level >= LABELS_LEVEL else "",
+        draw,
     )
     coordinator._leader.proposing.submit(
         command, size=size, first=first, waiter=call, slot=slot, caller=request.by
     )
+
+
+def _choose(state: State, request: StartRequest, workflow_id: str) -> tuple[Chosen, int, str]:
+    """(version, draw, the expression that gave that). Raises NotFound; RequestInvalid to ask the sender of sealed
+    inputs for the key."""
+    workflow = state.workflows.get(key_of(request.tenant, workflow_id))
+    release = workflow.release_of(request.version) if workflow is not None else None
+    draw, drawn_by = NO_DRAW, ""
+    if release is not None:
+        key = request.execution_id
+        if release.terms.by_key:
+            drawn_by = DRAW + release.terms.by_key
+            if request.keys is not None:
+                [key] = given_keys([drawn_by], request.keys, None, None)
+            else:
+                [key] = keys_or_shared(
+                    [drawn_by], request.inputs and blanked(request.inputs), request.tenant, ""
+                )
+        draw = draw_of(key)
+    chosen = resolve(workflow, workflow_id, request.version, draw)
+    if isinstance(chosen, str):
+        raise NotFound(chosen)
+    return chosen, draw, drawn_by
 
 
 def makes_tokens(coordinator: Coordinator, caller: Caller | None) -> bool:
@@ -254,7 +288,12 @@ async def _check_repeated(coordinator: Coordinator, request: StartRequest, id: s
     if request.marks is None:
         with suppress(NotFound):
             plan = state.definitions[coordinator._version(request.tenant, id, request.version).plan].plan
-            await check_sealed(coordinator, request.tenant, marks_of(state, request.tenant, id, plan), None)
+            await check_sealed(
+                coordinator,
+                request.tenant,
+                marks_of_name(state, request.tenant, id, request.version, plan),
+                None,
+            )
 
 
 def _submit_repeated(coordinator: Coordinator, call: Call, slot: int, request: StartRequest) -> None:
@@ -264,7 +303,7 @@ def _submit_repeated(coordinator: Coordinator, call: Call, slot: int, request: S
         request.execution_id,
         b"",
         request.workflow_id or "",
-        request.version,
+        None,
         None,
         request.priority,
         {},
@@ -280,7 +319,7 @@ def _submit_repeated(coordinator: Coordinator, call: Call, slot: int, request: S
 
 def _digest(request: StartRequest, plan: bytes, inputs: bytes | None) -> bytes:
     """Of what an idempotency key stands for: the workflow and its inputs. For a registered one both as they were sent:
-    its newest version, and with that what inputs default to, may change between two equal requests."""
+    its version, and with that what inputs default to, may change between two equal requests."""
     if request.workflow_id is not None:
         plan, inputs = _encode((request.workflow_id, request.version)), request.inputs
     return hashlib.sha256(plan + (request.digest or inputs or b"")).digest()[:16]

@@ -12,12 +12,11 @@ from node.coordinator.engine import (
     Status,
     StepStatus,
     StepView,
-    WorkflowView,
 )
 from node.coordinator.run.rounds import PROGRESS
 from node.coordinator.state.deadletters import letter_id
 from node.coordinator.state.journal import Entry, Kind, operation_of, timings_of, told
-from node.coordinator.state.state import AttemptKey, Definition, Execution, Stage, Version, scopes_of
+from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of
 from node.coordinator.state.usage import decode_usage, together
 from node.tenants import name_of
 from workflow.messages import ControlPlan, StepError, Usage
@@ -88,6 +87,7 @@ def view_of(x: Execution, plan: ControlPlan, is_running: IsRunning, *, steps: bo
         parent=x.parent.id if x.parent is not None else None,
         origin=x.origin,
         starter=x.starter,
+        label=x.label,
     )
 
 
@@ -121,23 +121,6 @@ def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
         error_message=error,
         steps_total=total,
         steps_done=done,
-    )
-
-
-def workflow_view(
-    workflow_id: str, version: Version, definition: Definition, *, payload: bool
-) -> WorkflowView:
-    """A version of a registered workflow."""
-    return WorkflowView(
-        id=workflow_id,
-        version=version.version,
-        name=version.name,
-        description=version.description,
-        hash=version.plan.hex(),
-        created_at=version.created_at,
-        payload=definition.payload if payload else None,
-        signers=version.signers,
-        steps_total=len(definition.plan.step_ids),
     )
 
 

@@ -7,27 +7,21 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from node.coordinator.run.marking import give_row, marks_of, row_of, why_no_child
+from node.coordinator.run.judged import enrol
+from node.coordinator.run.marking import give_row, marks_of_name, row_of, why_no_child
 from node.coordinator.run.values import NIL, bounded
 from node.coordinator.state.journal import Entry, Kind, told
 from node.coordinator.state.program import Program
-from node.coordinator.state.state import (
-    Attempt,
-    Definition,
-    Execution,
-    Parent,
-    Scope,
-    Stage,
-    Version,
-    scope_at,
-)
+from node.coordinator.state.state import Attempt, Definition, Execution, Parent, Scope, Stage, scope_at
+from node.coordinator.state.workflows import LABELS_LEVEL, NO_DRAW, draw_of, resolve
 from node.telemetry.trace_ids import below, execution_span
 from node.tenants import key_of
 from node.values.marked import lending
 from node.values.marking import MARKS_NEEDED
-from node.values.policy_keys import KEYS_NEEDED
+from node.values.policy_keys import DRAW, KEYS_NEEDED, keys_or_shared
 from node.values.references import fields_of
 from node.values.sealed import SEAL_MARK, blanked, is_opaque
+from thaiyyal.names import Pin, split_name
 from workflow import codec
 from workflow.messages import StepError, Wait
 
@@ -45,15 +39,22 @@ def start_child(
     state = t.state
     limits = state.limits
     try:
-        request = _child_request(wait)
+        request = _child_request(wait, state.level)
     except (codec.CodecError, ValueError) as error:
         t.refuse_wait(x, program, scope, attempt, wait, "result_invalid", f"child: {error}")
         return False
-    workflow_id, number, context, on_cancel, given, sealed_by = request
-    version = _version(t, x.tenant, workflow_id, number)
-    if isinstance(version, str):
-        t.refuse_wait(x, program, scope, attempt, wait, "workflow_not_found", version)
+    workflow_id, pin, context, on_cancel, given, sealed_by = request
+    workflow = state.workflows.get(key_of(x.tenant, workflow_id))
+    release = workflow.release_of(pin) if workflow is not None else None
+    drawn_by = (DRAW + release.terms.by_key,) if release is not None and release.terms.by_key else ()
+    draw = _draw(x, drawn_by, context, given)
+    chosen = resolve(workflow, workflow_id, pin, draw)
+    if isinstance(chosen, str):
+        is_brief = state.level < LABELS_LEVEL and workflow is not None  # as older replicas word it
+        text = f"workflow {workflow_id!r} has no version {pin}" if is_brief else chosen
+        t.refuse_wait(x, program, scope, attempt, wait, "workflow_not_found", text)
         return False
+    version = chosen.version
     if x.depth >= limits.nesting_max:
         text = f"sub-workflows are nested deeper than {limits.nesting_max} (limit nesting_max)"
         t.refuse_wait(x, program, scope, attempt, wait, "limit_exceeded", text)
@@ -70,14 +71,14 @@ def start_child(
     definition = state.definitions[version.plan]
     expressions = definition.program.keys
     is_sealed = context is not None and SEAL_MARK in context
-    marks = marks_of(state, x.tenant, workflow_id, definition.plan)
+    marks = marks_of_name(state, x.tenant, workflow_id, pin, definition.plan)
     said = "" if marks is None else msgspec.json.encode(marks).decode()
     if said and x.key_rows is None:
         x.key_rows = []
     is_marked = x.key_rows is not None
-    lacks_keys = is_sealed and not all(text in given for text in expressions)
+    lacks_keys = is_sealed and not all(text in given for text in expressions + drawn_by)
     if lacks_keys or (is_marked and (wait.key is None or sealed_by != said)):
-        needed = {**({MARKS_NEEDED: said} if is_marked else {}), KEYS_NEEDED: list(expressions)}
+        needed = {**({MARKS_NEEDED: said} if is_marked else {}), KEYS_NEEDED: list(expressions + drawn_by)}
         t.resume(
             x, program, scope, attempt, codec.encode(needed)
         )  # its runner can read the inputs, and asks again
@@ -107,6 +108,7 @@ def start_child(
         trace=below(x.trace, execution_span(x.id, x.generation)) if x.trace else "",
     )
     child.started_by, child.by_admin = x.started_by, x.by_admin
+    enrol(t, child, chosen.label, draw)
     if row is not None:
         give_row(t, child, row, around=row_of(x, scope), feeds=True)
     attempt.name = child_id
@@ -116,17 +118,16 @@ def start_child(
     return attempt.stage == Stage.CHILD
 
 
-def _version(t: Transition, tenant: str, workflow_id: str, number: int | None) -> Version | str:
-    """The version of a registered workflow, None for the newest; or why there is none."""
-    workflow = t.state.workflows.get(key_of(tenant, workflow_id))
-    if workflow is None:
-        return f"no workflow {workflow_id!r} is registered"
-    if number is None:
-        return workflow.versions[-1]
-    for version in workflow.versions:
-        if version.version == number:
-            return version
-    return f"workflow {workflow_id!r} has no version {number}"
+def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]) -> int:
+    """That of the parent, unless the child's own release draws by a key that its inputs have."""
+    for text in drawn_by:
+        if context is not None and SEAL_MARK in context:
+            key = given.get(text, "")
+        else:
+            [key] = keys_or_shared([text], context and blanked(context), x.tenant, "")
+        if key:
+            return draw_of(key)
+    return draw_of(x.id) if x.draw == NO_DRAW else x.draw
 
 
 def tell_parent(t: Transition, child: Execution, parent: Parent, definition: Definition) -> None:
@@ -156,7 +157,7 @@ def leave_child(t: Transition, child_id: str) -> None:
     t.end(child, program, "cancelled", StepError("cancelled", text, None, retryable=False))
 
 
-def _child_request(wait: Wait) -> tuple[str, int | None, bytes | None, str, dict[str, str], object]:
+def _child_request(wait: Wait, level: int) -> tuple[str, Pin, bytes | None, str, dict[str, str], object]:
     """(workflow id, version, encoded inputs, on_cancel, keys of its policies by expression, the marks that the inputs
     are sealed by) of a child wait.
 
@@ -170,8 +171,12 @@ def _child_request(wait: Wait) -> tuple[str, int | None, bytes | None, str, dict
     inputs, on_cancel = request.get("inputs") or {}, request.get("on_cancel") or "cancel"
     if type(workflow_id) is not str:
         raise ValueError("workflow_id must be a text")
-    if version is not None and (type(version) not in (float, int) or not 1 <= version < 2**53):
-        raise ValueError("version must be a number of at least 1")
+    if version is not None and (type(version) is not str or level < LABELS_LEVEL):
+        if type(version) not in (float, int) or not 1 <= version < 2**53:
+            raise ValueError("version must be a number of at least 1")
+        version = int(version)
+    if level >= LABELS_LEVEL:
+        workflow_id, version = split_name(workflow_id, version)
     if type(inputs) is not dict:
         raise ValueError("inputs must be an object")
     if on_cancel not in ("cancel", "abandon"):
@@ -182,14 +187,7 @@ def _child_request(wait: Wait) -> tuple[str, int | None, bytes | None, str, dict
     context = codec.encode(inputs) if inputs else None
     if is_opaque(data):
         context = dict(fields_of(data) or ()).get(_INPUTS, context)
-    return (
-        workflow_id,
-        None if version is None else int(version),
-        context,
-        on_cancel,
-        keys,
-        request.get("marks"),
-    )
+    return workflow_id, version, context, on_cancel, keys, request.get("marks")
 
 
 def _child_id(parent: str, segment: int, path: tuple[int, ...], attempt: int, now: float) -> str:

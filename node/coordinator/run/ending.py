@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.coordinator.run.gate import LATE_TIMER
+from node.coordinator.run.judged import count_ended
 from node.coordinator.run.marking import use_rows
 from node.coordinator.run.starters import starters_of
 from node.coordinator.run.values import NIL
@@ -142,6 +143,8 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     del state.executions[x.id]
     if x.starter is not None:
         state.drop_run(x)
+    if x.release:
+        count_ended(t, x)
     if x.key_rows:
         use_rows(t, x, -1)
     if x.payloads:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.doubts import leaves_doubt
 from node.coordinator.run.failures import located
+from node.coordinator.run.judged import count_dead
 from node.coordinator.run.results import duration_s
 from node.coordinator.run.values import noted
 from node.coordinator.state import deadletters as dl
@@ -52,6 +53,8 @@ def set_aside(
         refused = Entry(Kind.NO_LETTER, t.now, segment, path, error=noted(x, error), number=count)
         t.note(x, program, scope, refused)
         return False
+    if x.release:
+        count_dead(t, x)
     t.note_failure(program, attempt, error, attempt.failures + 1)
     failures, attempt.errors = attempt.errors or [], None
     step = program.last_steps[segment] if error.node is None else error.node

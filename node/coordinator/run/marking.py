@@ -20,6 +20,7 @@ from node.values.class_keys import SEED_BYTES, part_of
 from node.values.marked import ITEM_BYTES, ROW_BYTES, classes_text, joined, rows_around
 from node.values.marking import both
 from node.values.subjects import DIGEST_BYTES, subjects_max, together
+from thaiyyal.names import Pin
 from workflow.messages import ControlPlan, Marked, Marks, NewKey
 
 if TYPE_CHECKING:
@@ -38,6 +39,16 @@ def marks_of(state: State, tenant: str, workflow_id: str, plan: ControlPlan) -> 
     return both(
         own_marks(state, tenant, workflow_id, plan.hash, plan.marks), _kept(state, tenant, workflow_id)
     )
+
+
+def marks_of_name(state: State, tenant: str, workflow_id: str, pin: Pin, plan: ControlPlan) -> Marks | None:
+    """For a start by this name, which gets this plan. Its inputs are sealed before its side in a release is drawn: by
+    the marks of both."""
+    workflow = state.workflows.get(key_of(tenant, workflow_id)) if state.workflows.releasing else None
+    sides = workflow.sides(pin) if workflow is not None else []
+    if len(sides) < 2:
+        return marks_of(state, tenant, workflow_id, plan)
+    return both(*[marks_of(state, tenant, workflow_id, state.definitions[side.plan].plan) for side in sides])
 
 
 def own_marks(

@@ -32,8 +32,13 @@ def check_invariants(state: State) -> None:
     held = 0
     tenants: dict[str, list[int]] = {}
     references: dict[bytes, int] = dict.fromkeys(state.definitions, 0)
+    state.workflows.check_invariants()
+    assert {(side, id) for side, waiting in state.unjudged.items() for id in waiting} == {
+        ((x.tenant, x.workflow_id, x.release, x.workflow_version), x.id)
+        for x in state.executions.values()
+        if x.release
+    }, "releases wait for other executions"
     for workflow in state.workflows.values():
-        assert [v.version for v in workflow.versions] == sorted({v.version for v in workflow.versions})
         for version in workflow.versions:
             references[version.plan] += 1
     runs: dict[tuple[str, str, str], list[str]] = {}

@@ -20,12 +20,14 @@ from node.coordinator.state.keyed import CACHE, RATES
 from node.coordinator.state.levels import LEVEL as LEVEL_OF_CORE
 from node.coordinator.state.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TRUST
 from node.coordinator.state.payloads import PAYLOADS
+from node.coordinator.state.releases import COUNTS
 from node.coordinator.state.requests import REQUESTS
 from node.coordinator.state.rights import GRANTS, RULE_TEXTS
-from node.coordinator.state.state import DEDUPE, DEFINITIONS, LEVEL, PAUSED_QUEUES, WORKFLOWS, State
+from node.coordinator.state.state import DEDUPE, DEFINITIONS, LEVEL, PAUSED_QUEUES, State
 from node.coordinator.state.tables import Single, Table
 from node.coordinator.state.usage import USAGE
 from node.coordinator.state.vault import VAULT
+from node.coordinator.state.workflows import DELETED, WORKFLOWS
 
 Tables = Sequence[Table[Any] | Single]
 
@@ -61,6 +63,8 @@ CORE: Final[Tables] = (
     KEY_ROWS,
     SUBJECTS,
     SEGMENTS,
+    DELETED,
+    COUNTS,
 )
 
 

@@ -33,6 +33,7 @@ from node.coordinator.state.members import Membership
 from node.coordinator.state.members import Paused as Paused
 from node.coordinator.state.payloads import Payloads
 from node.coordinator.state.program import Program
+from node.coordinator.state.releases import Counts, CountsKey
 from node.coordinator.state.requests import Requests
 from node.coordinator.state.rights import Rights
 from node.coordinator.state.slots import SlotKey, Slots, Spot, spots_of
@@ -40,6 +41,7 @@ from node.coordinator.state.starter import Starter
 from node.coordinator.state.tables import Columns, Rows, Single, Stored, Table, encode
 from node.coordinator.state.usage import UsageTable
 from node.coordinator.state.vault import Vault
+from node.coordinator.state.workflows import NO_DRAW, Deleted, Workflows
 from workflow.messages import ControlPlan, Marks, StepError
 
 ScopeKey = tuple[int, tuple[int, ...]]  # (body, loop path)
@@ -264,6 +266,9 @@ class Execution(_Run, array_like=True, kw_only=True):
     key_rows: list[bytes] | None = (
         None  # its own, then those of what it was forked from; None: nothing is marked
     )
+    label: str = ""  # by which it was started; from feature level 10 on, as the next two
+    draw: int = NO_DRAW  # its side in releases, and that of its children; without one it is that of its id
+    release: int = 0  # number of the release of its workflow that has yet to count it (run/judged.py)
 
 
 Scope = Execution | Body
@@ -276,24 +281,6 @@ class Definition(Struct):
     plan: ControlPlan
     program: Program
     references: int = 0
-
-
-class Version(Struct, array_like=True, frozen=True):
-    """A version of a registered workflow."""
-
-    version: int
-    plan: bytes
-    name: str
-    description: str
-    created_at: float
-    signers: tuple[str, ...] = ()  # level 7
-    has_marks: bool = False  # level 8: its `class` and `subject` count; before, they were an editor's keys
-
-
-class Workflow(Struct, array_like=True):
-    """A registered workflow. `versions` ascend; deleting a workflow removes it whole."""
-
-    versions: list[Version]
 
 
 class Dedupe(Struct, array_like=True, frozen=True, gc=False):
@@ -329,6 +316,7 @@ class State:
         "dedupe_counts",
         "dedupe_order",
         "definitions",
+        "deleted_workflows",
         "executions",
         "frozen",
         "granted",
@@ -346,12 +334,14 @@ class State:
         "paused_queues",
         "payloads",
         "queued",
+        "release_counts",
         "requests",
         "rights",
         "runs",
         "sent",
         "slots",
         "tenants",
+        "unjudged",
         "usage",
         "vault",
         "workflows",
@@ -366,7 +356,11 @@ class State:
         self.accepted: int = 0  # executions ever accepted
         self.executions: dict[str, Execution] = {}  # in order of acceptance
         self.definitions: Rows[bytes, Definition] = Rows()
-        self.workflows: Rows[str, Workflow] = Rows()
+        self.workflows = Workflows()
+        self.deleted_workflows: Rows[str, Deleted] = Rows()
+        self.release_counts: Rows[CountsKey, Counts] = Rows()
+        self.unjudged: dict[tuple[str, str, int, int | None], dict[str, Execution]] = {}
+        """(tenant, workflow, release, version) -> live executions that it has yet to count, in order of acceptance."""
         self.dedupe: Rows[tuple[str, str], Dedupe] = Rows()
         self.dedupe_order: deque[tuple[str, str]] = deque()  # of clients' keys, oldest first
         self.dedupe_counts: dict[str, int] = {}
@@ -426,6 +420,9 @@ class State:
         self.held += execution.held
         self.count_live(execution.tenant, 1, execution.held)
         self.add_run(execution)
+        execution.label = intern(execution.label)
+        if execution.release:
+            self.add_unjudged(execution)
         self.payloads.load_references(execution.payloads or ())
         program = definition.program
         index_all_slots(self.slots, execution, program)
@@ -465,6 +462,18 @@ class State:
             if not self.runs[row]:
                 del self.runs[row]
 
+    def add_unjudged(self, x: Execution) -> None:
+        """Its release waits for what becomes of it."""
+        self.unjudged.setdefault((x.tenant, x.workflow_id, x.release, x.workflow_version), {})[x.id] = x
+
+    def drop_unjudged(self, x: Execution) -> None:
+        """It does not any more."""
+        side = x.tenant, x.workflow_id, x.release, x.workflow_version
+        waiting = self.unjudged[side]
+        del waiting[x.id]
+        if not waiting:
+            del self.unjudged[side]
+
     def runs_of(self, table: str, tenant: str, name: str) -> Mapping[str, Execution]:
         """Live executions that this row has started, oldest first."""
         return self.runs.get((table, tenant, name), {})
@@ -503,9 +512,6 @@ DEFINITIONS: Final = _Definitions(
     home="cluster",
     at="definitions",
     is_big=True,
-)
-WORKFLOWS: Final = Table(
-    "workflows", "id TEXT, row BLOB", Rows[str, Workflow], home="tenant", at="workflows", is_big=True
 )
 DEDUPE: Final = Table(
     "dedupe",

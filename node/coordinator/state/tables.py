@@ -22,6 +22,7 @@ from msgspec.structs import astuple
 if TYPE_CHECKING:
     from node.coordinator.state.effects import TimerSet
     from node.coordinator.state.state import State
+    from workflow.versions.calls import Call
 
 K = TypeVar("K")
 R = TypeVar("R")
@@ -67,6 +68,10 @@ class Rows(dict[K, R]):
     def timers(self, now: float) -> Iterable[Sequence[TimerSet]]:
         """Moments that a new leader is to be told of, by `ROW_TIMER` (effects.py): those that come soon first. The
         table changes while they are taken: each part is found within a millisecond, and may be empty."""
+        return ()
+
+    def calls(self, tenant: str) -> Iterable[tuple[str, Call]]:
+        """The workflows that rows of this tenant start, each with what people call the row."""
         return ()
 
     def begin_again(self) -> None:

@@ -18,6 +18,7 @@ from node.coordinator.state.requests import Request
 from node.coordinator.state.rights import ALL
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
+from node.coordinator.state.workflows import Workflow
 from node.tenants import key_of
 
 EXECUTIONS: Final = "executions"
@@ -35,7 +36,7 @@ def version_of(state: State, tenant: str, request: Request) -> str:
     if kind == "workflow" and table not in _OF_EXECUTIONS:
         workflow = state.workflows.get(key_of(tenant, workflow_id))
         if workflow is not None:
-            parts.append(f"{workflow.versions[-1].version} {workflow.versions[-1].plan.hex()}")
+            parts.append(_workflow(workflow))
     if table in (RULES, CLUSTER_RULES):
         rules = state.rights.texts.get(tenant if table == RULES else ALL)
         parts += [str(rules.revision)] if rules is not None else []
@@ -50,6 +51,13 @@ def has_changed(state: State, tenant: str, request: Request) -> str:
     if version_of(state, tenant, request) == request.version:
         return ""
     return f"{request.thing} ({request.target}) has changed since this was asked for: ask for it again"
+
+
+def _workflow(workflow: Workflow) -> str:
+    """Its newest version, and where its labels are. A release that grows, or completes, leaves them there."""
+    newest = workflow.versions[-1]
+    labels = [f" {name}={workflow.seen_at(name)}" for name in sorted(workflow.labels or ())]
+    return f"{newest.version} {newest.plan.hex()}{''.join(labels)}"
 
 
 def _execution(state: State, tenant: str, id: str) -> object:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.marking import marks_of
 from node.coordinator.state.audit_records import clean
-from node.coordinator.state.state import Version
+from node.coordinator.state.workflows import Version
 from node.features.compliance.findings import Activity, span_text
 from node.features.compliance.of_state import Survey, ms, slowly
 from node.rights.permissions import RULES, Permission

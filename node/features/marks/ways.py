@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from node.coordinator.run.marking import own_marks
-from node.coordinator.state.state import Version
+from node.coordinator.state.workflows import Version
 from node.tenants import key_of
 from node.values.marked import Classes, joined
 from workflow.classes.way import Spread, Way

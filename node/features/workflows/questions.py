@@ -11,8 +11,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.caller import RECOVERY, current_caller
-from node.cluster.questions import Change, Question
-from node.coordinator.engine import WorkflowView
+from node.cluster.questions import Change, OnceKey, Question
+from node.coordinator.engine import Wishes, WorkflowView
 from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid
 from node.features.workflows import state
 from node.features.workflows.signed_files import meant_by, what_changed
@@ -124,6 +124,8 @@ class RegisterSigned(Change[WorkflowView], frozen=True, tag=175):
     description: str = ""
     if_version: int | None = None
     if_hash: str | None = None
+    wishes: Wishes | None = None
+    key: OnceKey = ""
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> WorkflowView:
         signers = await _signers_of(leader, self.file, self.signatures)
@@ -135,6 +137,8 @@ class RegisterSigned(Change[WorkflowView], frozen=True, tag=175):
             description=self.description,
             if_version=self.if_version,
             if_hash=self.if_hash,
+            wishes=self.wishes,
+            key=self.key,
             signers=signers,
         )
 

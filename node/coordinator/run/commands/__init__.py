@@ -64,6 +64,7 @@ from node.coordinator.run.commands.workflows import (
     Configure,
     DeleteWorkflow,
     DropDefinitions,
+    DropVersions,
     PutDefinition,
     RegisterWorkflow,
 )
@@ -101,6 +102,7 @@ __all__ = [
     "DrainMember",
     "DropDefinitions",
     "DropPayloads",
+    "DropVersions",
     "EndRequest",
     "ForceBreaker",
     "ForgetCallKeys",

@@ -7,6 +7,7 @@ from typing import Any
 from node.coordinator.run.counting import decided_bytes, does_not_count, is_spare, needs_more
 from node.coordinator.run.decisions import may_come, place_of, waiting_for
 from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
+from node.coordinator.run.judged import enrol
 from node.coordinator.run.marking import give_row
 from node.coordinator.run.request_keys import no_room_for_key, remember_key, repeated
 from node.coordinator.run.starters import starters_of
@@ -17,6 +18,7 @@ from node.coordinator.state.journal import Entry, Kind, operation_entry
 from node.coordinator.state.program import Program
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage
+from node.coordinator.state.workflows import NO_DRAW
 from workflow.messages import NewKey, SegmentResult, StepError
 
 
@@ -40,6 +42,8 @@ class Start(Command, frozen=True, tag=1, gc=False):
     claim: bytes = b""  # what the starter's table wants to know of it
     by_admin: bool = False  # see `Execution.by_admin`; from feature level 5 on
     row: NewKey | None = None  # of its marked values; from feature level 8 on
+    label: str = ""  # see `Execution`; from feature level 10 on, as is `draw`
+    draw: int = NO_DRAW
 
     def apply(self, t: Transition) -> Answer:
         state = t.state
@@ -89,6 +93,8 @@ class Start(Command, frozen=True, tag=1, gc=False):
             t.note_asker(x)
         if self.row is not None:
             give_row(t, x, self.row)
+        if self.label:
+            enrol(t, x, self.label, self.draw)
         t.begin(x, definition.program)
         return Accepted(x.id, x)
 

@@ -1,0 +1,148 @@
+"""Who starts a registered workflow: steps of others, and rows such as schedules. Whom another version would break, and
+which versions are still needed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+
+from node.coordinator.engine import Broken, Compatibility
+from node.coordinator.state.state import Definition, Execution, State
+from node.errors import Problem, RequestInvalid
+from node.rights.judge import Thing
+from node.tenants import name_of
+from thaiyyal.names import LIVE
+from workflow.versions.calls import Call, calls_in, input_changes, why_broken
+from workflow.versions.meaning import parsed
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+T = TypeVar("T")
+
+callers_named_max: Final = 100
+"""Broken callers that one answer names; the rest is counted."""
+_AT_ONCE: Final = 2000  # rows looked at between two turns of the loop
+
+
+class Calling(NamedTuple):
+    """`who`: as people call it. `workflow_id`: its own, "" for a row."""
+
+    who: str
+    workflow_id: str
+    call: Call
+
+
+async def compatibility(
+    leader: Coordinator, tenant: str, workflow_id: str, label: str, *, before: bytes, after: bytes
+) -> Compatibility:
+    """What it means to those who start a workflow by this label, that it gets one payload in the place of another."""
+    changes = await leader._definitions.aside(
+        len(before) + len(after), lambda: input_changes(parsed(before), parsed(after))
+    )
+    if not changes.required and not changes.gone:
+        return Compatibility()
+    broken = [
+        Broken(each.who, each.workflow_id, each.call.step, why, each.call.inputs is not None)
+        for each in await callers_of(leader, tenant, workflow_id, label)
+        if each.workflow_id != workflow_id and (why := why_broken(each.call, changes))
+    ]
+    return as_seen(leader, broken, changes.required, changes.gone)
+
+
+def as_seen(
+    leader: Coordinator, broken: list[Broken], required: tuple[str, ...] = (), gone: tuple[str, ...] = ()
+) -> Compatibility:
+    """Workflows that are not there for whoever asks are only counted."""
+    seen = [
+        each
+        for each in broken
+        if not each.workflow_id or leader.rights.may_read(Thing("Workflow", each.workflow_id))
+    ]
+    named = sorted(seen, key=lambda each: (not each.is_certain, each.caller, each.step))[:callers_named_max]
+    unnamed = sum(each.is_certain for each in broken) - sum(each.is_certain for each in named)
+    return Compatibility(required, gone, tuple(named), unnamed)
+
+
+def check_unbroken(found: Compatibility) -> None:
+    """Raises RequestInvalid, with a problem for each caller that certainly breaks."""
+    problems = [
+        Problem(f"{each.caller}, step {each.step}" if each.step else each.caller, each.why)
+        for each in found.callers
+        if each.is_certain
+    ]
+    if count := len(problems) + found.hidden:
+        inputs = [
+            f"; {what}: {', '.join(names)[:500]}"
+            for what, names in (("inputs now required", found.required), ("inputs gone", found.gone))
+            if names
+        ]
+        text = f"this would break {count} caller{'s' * (count > 1)}{''.join(inputs)}"
+        raise RequestInvalid(text, code="callers_break", status=409, problems=problems)
+
+
+async def callers_of(leader: Coordinator, tenant: str, workflow_id: str, label: str) -> list[Calling]:
+    """Those that start it by this label: rows, and the versions that some label points to."""
+    state = leader.state
+    found = _of_rows(state, tenant, workflow_id)
+    async for key, workflow in slowly(state.workflows.items()):
+        owner, id = name_of(key)
+        if owner != tenant or state.workflows.get(key) is not workflow:
+            continue
+        started = [(number, state.definitions[workflow[number].plan]) for number in workflow.pointed_to()]
+        for number, definition in started:
+            found += [
+                Calling(f"{id}@{number}", id, call) for call in await _calls(leader, definition, workflow_id)
+            ]
+    return [each for each in found if (each.call.pin or LIVE) == label]
+
+
+async def versions_in_use(leader: Coordinator, tenant: str, workflow_id: str) -> set[int]:
+    """Those that an execution has, and those that a row, a version or a live execution starts by their number."""
+    state = leader.state
+    calls = [each.call for each in _of_rows(state, tenant, workflow_id)]
+    used, plans = set(), set()
+    async for x in slowly(state.executions.values()):
+        if x.tenant == tenant:
+            plans.add(x.plan)
+            if x.workflow_id == workflow_id and x.workflow_version:
+                used.add(x.workflow_version)
+    async for key, workflow in slowly(state.workflows.items()):
+        if name_of(key)[0] == tenant:
+            plans.update([version.plan for version in workflow.versions])
+    async for plan in slowly(plans):
+        if (definition := state.definitions.get(plan)) is not None:
+            calls += await _calls(leader, definition, workflow_id)
+    return used | {call.pin for call in calls if isinstance(call.pin, int)}
+
+
+async def live_of(state: State, tenant: str, workflow_id: str) -> list[Execution]:
+    """Live executions of its versions, oldest first."""
+    return [
+        x
+        async for x in slowly(state.executions.values())
+        if x.workflow_id == workflow_id and x.tenant == tenant and x.workflow_version
+    ]
+
+
+async def slowly(items: Iterable[T]) -> AsyncIterator[T]:
+    """A copy of these, with pauses."""
+    for place, item in enumerate(list(items), 1):
+        if place % _AT_ONCE == 0:
+            await asyncio.sleep(0)
+        yield item
+
+
+def _of_rows(state: State, tenant: str, workflow_id: str) -> list[Calling]:
+    calls = [each for rows in state.more.values() for each in rows.calls(tenant)]
+    return [Calling(who, "", call) for who, call in calls if call.workflow_id == workflow_id]
+
+
+async def _calls(leader: Coordinator, definition: Definition, workflow_id: str) -> list[Call]:
+    payload = definition.payload
+    if "sub_workflow" not in definition.plan.step_types or workflow_id.encode() not in payload:
+        return []
+    await asyncio.sleep(0)
+    calls = await leader._definitions.aside(len(payload), lambda: calls_in(parsed(payload)))
+    return [call for call in calls if call.workflow_id == workflow_id]

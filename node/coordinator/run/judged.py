@@ -1,0 +1,71 @@
+"""Executions that a label has started during its release are counted for it, each once: in `apply`, so that every
+replica has the counts. Only slices are written to; features/releases sums them up and judges."""
+
+from __future__ import annotations
+
+from sys import intern
+from typing import TYPE_CHECKING
+from zlib import crc32
+
+from node.coordinator.state.releases import SLICES, Counts, Release, Tally
+from node.coordinator.state.state import Execution
+from node.coordinator.state.workflows import LABELS_LEVEL
+from node.tenants import key_of
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+
+def enrol(t: Transition, x: Execution, label: str, draw: int) -> None:
+    """Between `accept` and `begin`. `label` "": it was started by its number."""
+    state = t.state
+    if state.level < LABELS_LEVEL:
+        return
+    x.label, x.draw = intern(label), draw
+    if label and state.workflows.releasing:
+        workflow = state.workflows.get(key_of(x.tenant, x.workflow_id))
+        release = workflow.release_of(label) if workflow is not None else None
+        if release is not None and x.workflow_version in (release.old, release.new):
+            x.release = release.number
+            state.add_unjudged(x)
+
+
+def leave(t: Transition, x: Execution) -> None:
+    """It says nothing of its version any more. Call before that changes."""
+    if x.release:
+        t.state.drop_unjudged(x)
+        x.release = 0
+
+
+def count_ended(t: Transition, x: Execution) -> None:
+    """It is terminal."""
+    if (found := _counted_in(t, x)) is not None:
+        release, tally = found
+        tally.ended(x.status, t.now - x.created_at, release.slow_s)
+        if x.status == "completed" and x.workflow_version == release.old:
+            tally.completed_in(t.now - x.created_at)
+
+
+def count_dead(t: Transition, x: Execution) -> None:
+    """It has a dead letter."""
+    if (found := _counted_in(t, x)) is not None:
+        found[1].dead_letters += 1
+
+
+def count_slow(t: Transition, x: Execution) -> None:
+    """It has taken too long, and goes on."""
+    if (found := _counted_in(t, x)) is not None:
+        found[1].slow += 1
+
+
+def _counted_in(t: Transition, x: Execution) -> tuple[Release, Tally] | None:
+    """None: it was judged before, or its release is over."""
+    state, number, key = t.state, x.release, key_of(x.tenant, x.workflow_id)
+    leave(t, x)
+    workflow = state.workflows.get(key)
+    release = workflow.running if workflow is not None else None
+    if release is None or release.number != number:
+        return None
+    place = key, number, crc32(x.id.encode()) % SLICES
+    counts = state.release_counts[place] = state.release_counts.get(place) or Counts(Tally(), Tally())
+    return release, counts.new if x.workflow_version == release.new else counts.old

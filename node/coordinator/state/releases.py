@@ -1,0 +1,127 @@
+"""A release under way, and what is counted for it. run/judged.py counts; features/releases judges.
+
+Field order is the format on disk. All of it is of feature level 10.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec import Struct
+
+from node.coordinator.state.tables import Rows, Table
+
+DRAWS: Final = 10_000
+"""A share is so many of these: hundredths of a percent."""
+SLICES: Final = 16
+RUNNING: Final = "running"
+HELD: Final = "held"
+_DURATION_BITS: Final = 5  # of milliseconds: a duration is kept as at most a sixteenth longer
+
+
+class Tally(Struct, array_like=True):
+    """Executions of one version. Each counts once, as what was known of it first."""
+
+    good: int = 0
+    failed: int = 0
+    dead_letters: int = 0
+    terminated: int = 0
+    slow: int = 0
+    under_way: int = 0  # not judged yet; slices leave it 0
+    took: dict[int, int] = {}  # milliseconds -> how many have completed in them
+
+    @property
+    def bad(self) -> int:
+        """For any reason."""
+        return self.failed + self.dead_letters + self.terminated + self.slow
+
+    @property
+    def judged(self) -> int:
+        """Good or bad."""
+        return self.good + self.bad
+
+    def completed_in(self, seconds: float) -> None:
+        """One more duration. Whole numbers only: replicas have to round alike."""
+        ms = int(seconds * 1000)
+        ms |= (1 << max(ms.bit_length() - _DURATION_BITS, 0)) - 1
+        self.took[ms] = self.took.get(ms, 0) + 1
+
+    def ended(self, status: str, took_s: float, slow_s: float) -> None:
+        """One more has ended. One that was cancelled in time says nothing of its version."""
+        if status == "failed":
+            self.failed += 1
+        elif status == "terminated":
+            self.terminated += 1
+        elif 0 < slow_s < took_s:
+            self.slow += 1
+        elif status == "completed":
+            self.good += 1
+
+
+def summed(tallies: Iterable[Tally]) -> Tally:
+    """All of them as one."""
+    total = Tally()
+    for each in tallies:
+        total.good += each.good
+        total.failed += each.failed
+        total.dead_letters += each.dead_letters
+        total.terminated += each.terminated
+        total.slow += each.slow
+        total.under_way += each.under_way
+        for ms, count in each.took.items():
+            total.took[ms] = total.took.get(ms, 0) + count
+    return total
+
+
+class Terms(Struct, array_like=True, frozen=True):
+    """How a version is released."""
+
+    shares: tuple[int, ...]  # of DRAWS, ascending, the last is all of them
+    every_s: float
+    judged_min: int
+    by_key: str = ""  # an input that shares are drawn from; "": the execution's id
+
+
+class Release(Struct, array_like=True, frozen=True):
+    """A label on its way from one version to another. A part of its workflow's row: it belongs to the tenant."""
+
+    number: int  # of the move that began it
+    label: str
+    old: int
+    new: int
+    terms: Terms
+    began_at: float
+    by: str
+    reason: str
+    earlier: Tally  # executions of `old` from before
+    since: float  # of the present step
+    slow_s: float = 0.0  # what takes longer is bad; 0: not known
+    step: int = 0
+    status: str = RUNNING  # | HELD | completed | turned_back | rolled_back | expired
+    ended_at: float = 0.0
+    outcome: str = ""
+    counted: tuple[Tally, Tally] | None = None  # of `old` and `new`, once it has ended
+
+    @property
+    def share(self) -> int:
+        """Of the new version."""
+        return self.terms.shares[self.step]
+
+
+class Counts(Struct, array_like=True):
+    """What the executions of one slice have shown in a release. It belongs to that slice."""
+
+    old: Tally
+    new: Tally
+
+
+CountsKey = tuple[str, int, int]  # (workflow, number of the release, slice)
+
+COUNTS: Final = Table(
+    "release_counts",
+    "workflow TEXT, number INTEGER, slice INTEGER, row BLOB",
+    Rows[CountsKey, Counts],
+    home="slice",
+    at="release_counts",
+)

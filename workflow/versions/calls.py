@@ -1,0 +1,92 @@
+"""Which registered workflows a definition starts, and which of these calls another version of them breaks.
+
+It reads parsed payloads, and passes over what is wrong in them: that is the loader's to say.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from thaiyyal.names import Pin, split_name
+from workflow.inputs import looks_declared
+
+
+class Call(NamedTuple):
+    """A start of a registered workflow. `inputs`: the names that it gives; None: they are computed."""
+
+    step: str
+    workflow_id: str
+    pin: Pin
+    inputs: frozenset[str] | None
+
+
+class InputChanges(NamedTuple):
+    """Inputs that a caller has to give and did not have to, and those that are not declared any more."""
+
+    required: tuple[str, ...] = ()
+    gone: tuple[str, ...] = ()
+
+
+def calls_in(tree: Any) -> list[Call]:
+    """Of its `sub_workflow` steps, where the name and the version are written out."""
+    calls = []
+    fed = {str(edge.get("target")) for edge in _objects(tree, "edges")}
+    for step in _objects(tree, "nodes"):
+        data, id = step.get("data"), str(step.get("id"))
+        if step.get("type") != "sub_workflow" or not isinstance(data, dict):
+            continue
+        name, version, given = data.get("workflow_id"), data.get("version"), data.get("inputs")
+        if not isinstance(name, str) or "{{" in name:
+            continue
+        if given is None and id not in fed:  # else it hands on what it gets
+            given = {}
+        with suppress(ValueError):
+            called = split_name(name, version if type(version) is str else _whole(version))
+            calls.append(Call(id, *called, frozenset(given) if isinstance(given, dict) else None))
+    return calls
+
+
+def input_changes(before: Any, after: Any) -> InputChanges:
+    """Between two definitions, sorted."""
+    old, new = declared_inputs(before), declared_inputs(after)
+    required = [name for name, is_needed in new.items() if is_needed and not old.get(name)]
+    return InputChanges(tuple(sorted(required)), tuple(sorted(old.keys() - new.keys())))
+
+
+def why_broken(call: Call, changes: InputChanges) -> str:
+    """Empty where it is not. A call whose inputs are computed only may be: it is named, and stops nobody."""
+    if call.inputs is None:
+        return (
+            f"its inputs are computed, and have to have {_some(changes.required)}" if changes.required else ""
+        )
+    lacking = tuple(name for name in changes.required if name not in call.inputs)
+    spare = tuple(name for name in changes.gone if name in call.inputs)
+    reasons = [f"does not give {_some(lacking)}"] if lacking else []
+    reasons += [f"still gives {_some(spare)}"] if spare else []
+    return " and ".join(reasons)
+
+
+def declared_inputs(tree: Any) -> dict[str, bool]:
+    """By name: does a start have to give it?"""
+    inputs = tree.get("inputs") if isinstance(tree, dict) else None
+    if not isinstance(inputs, dict) or not (str(tree.get("language")) == "2" or looks_declared(inputs)):
+        return {}
+    return {
+        name: spec.get("required") is True and "default" not in spec
+        for name, spec in inputs.items()
+        if isinstance(spec, dict)
+    }
+
+
+def _whole(number: Any) -> str | None:
+    return None if number is None else str(number).removesuffix(".0")
+
+
+def _objects(tree: Any, key: str) -> list[dict[str, Any]]:
+    items = tree.get(key) if isinstance(tree, dict) else None
+    return [each for each in items if isinstance(each, dict)] if isinstance(items, list) else []
+
+
+def _some(names: tuple[str, ...]) -> str:
+    return ", ".join([name[:100] for name in names[:10]]) + (" …" if len(names) > 10 else "")

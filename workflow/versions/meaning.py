@@ -1,0 +1,81 @@
+"""What a version is: a definition without what only its drawing has, and without the order of keys.
+
+The hash is stored with each version, so what goes into it is a format. Steps and edges keep their order: that of edges
+is the order of a step's inputs.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+from collections.abc import Callable
+from typing import Any, Final
+
+from workflow.decode import NumberText, fold, object_from_pairs, pairs_of
+
+OF_BOXES: Final = frozenset(
+    {"position", "positionAbsolute", "width", "height", "selected", "measured", "dragging"}
+)
+OF_CANVAS: Final = OF_BOXES | {"viewport", "_notes"}
+OF_FLOW: Final = frozenset({"source", "target", "sourcehandle", "condition"})
+"""All that the engine reads of an edge, folded."""
+
+
+def parsed(payload: bytes | str) -> Any:
+    """JSON whose numbers are `NumberText`. Raises ValueError, RecursionError."""
+    return json.loads(
+        payload, object_pairs_hook=object_from_pairs, parse_int=NumberText, parse_float=NumberText
+    )
+
+
+def meaning_of(payload: bytes | str) -> bytes:
+    """Equal for two payloads that are one version. Raises as `parsed`."""
+    return hashlib.sha256(_sorted_text(without_drawing(parsed(payload))).encode()).digest()
+
+
+def without_drawing(tree: Any) -> Any:
+    """A parsed payload without places, sizes, notes, and the looks of edges."""
+    if not isinstance(tree, dict):
+        return tree
+    bare: dict[str, Callable[[Any], Any]] = {"nodes": _bare_step, "edges": _bare_edge}
+    return object_from_pairs(
+        [
+            (key, list(map(bare[key], value)) if key in bare and type(value) is list else value)
+            for key, value in pairs_of(tree)
+            if key not in OF_CANVAS
+        ]
+    )
+
+
+def _bare_step(step: Any) -> Any:
+    if not isinstance(step, dict):
+        return step
+    return object_from_pairs([pair for pair in pairs_of(step) if pair[0] not in OF_BOXES])
+
+
+def _bare_edge(edge: Any) -> Any:
+    if not isinstance(edge, dict):
+        return edge
+    pairs = [pair for pair in pairs_of(edge) if fold(pair[0]) in OF_FLOW]
+    is_repeated = len({fold(key) for key, _ in pairs}) < len(pairs)  # then a null takes back what was said
+    return object_from_pairs([pair for pair in pairs if is_repeated or pair[1] is not None])
+
+
+def _sorted_text(value: Any) -> str:
+    if type(value) is NumberText:
+        return _as_stored(value)
+    if type(value) is list:
+        return f"[{','.join(map(_sorted_text, value))}]"
+    if not isinstance(value, dict):
+        return json.dumps(value)
+    # Level 1 reads keys in any letter case, and the last one wins: those keep their order.
+    pairs = sorted(pairs_of(value), key=lambda pair: fold(pair[0]))
+    return "{" + ",".join([f"{json.dumps(key)}:{_sorted_text(each)}" for key, each in pairs]) + "}"
+
+
+def _as_stored(number: str) -> str:
+    """Whole numbers have all their digits; `1.50` is kept as `1.5`, and a file is compared with what is kept."""
+    if number.removeprefix("-").isdigit() or math.isinf(float(number)):
+        return number
+    return repr(float(number))
