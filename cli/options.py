@@ -18,6 +18,7 @@ from cli.hints import ASKED
 from thaiyyal.client import DEFAULT_ADDRESS, ApiError, Client
 from thaiyyal.connection import normal_address
 from thaiyyal.files import File
+from thaiyyal.names import Pin, split_name
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -181,8 +182,16 @@ def as_declared(inputs: Pairs | None, workflow: Any) -> dict[str, Any] | None:
     return inputs | {name: text for name, text in inputs.texts.items() if name in strings}
 
 
+def named(name: str, version: Pin = None) -> tuple[str, Pin]:
+    """(id, pin) of `order@8`, as it was typed."""
+    try:
+        return split_name(name, version)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+
 async def as_registered(
-    client: Client, workflow_id: str, version: int | None, pairs: Pairs | None
+    client: Client, workflow_id: str, version: Pin, pairs: Pairs | None
 ) -> dict[str, Any] | None:
     """As `as_declared`, for a registered workflow; asks for the declaration where it matters."""
     if not pairs or not pairs.texts:

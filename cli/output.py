@@ -353,7 +353,8 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
     console.print(line)
     if execution.workflow_id:
         version = f" version {execution.workflow_version}" if execution.workflow_version else ""
-        console.print(f"workflow  {execution.workflow_id}{version}")
+        label = f" ({execution.workflow_label})" if execution.workflow_label else ""
+        console.print(f"workflow  {execution.workflow_id}{version}{label}")
     if isinstance(execution.inputs, dict) and execution.inputs:
         given = [f"{name} {value_text(value)}" for name, value in execution.inputs.items()]
         console.print(Text(one_line(f"input     {'  '.join(given)}")))

@@ -84,6 +84,7 @@ class Execution:
     usage: Usage | None = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     inputs: Any = None  # where they were asked for
+    workflow_label: str | None = None  # by which it was started
 
     @property
     def is_terminal(self) -> bool:
@@ -129,6 +130,27 @@ class Event:
 
 
 @dataclass(frozen=True, slots=True)
+class BrokenCaller:
+    """A workflow's step, or a schedule. Not `certain` where its inputs are computed."""
+
+    caller: str
+    workflow_id: str | None
+    step: str
+    why: str
+    certain: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Compatibility:
+    """Inputs that another version requires or has no more, and whom that breaks."""
+
+    required: tuple[str, ...] = ()
+    gone: tuple[str, ...] = ()
+    callers: tuple[BrokenCaller, ...] = ()
+    hidden_callers: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class Workflow:
     """A registered workflow; `payload` only when one was asked for."""
 
@@ -141,6 +163,14 @@ class Workflow:
     steps_total: int
     payload: Any = None
     signers: tuple[str, ...] = ()
+    # Where it stands among the other versions is no part of what it is.
+    labels: tuple[str, ...] = field(default=(), compare=False)
+    turned_back: bool = field(default=False, compare=False)
+    live_version: int | None = field(default=None, compare=False)
+    newest_version: int | None = field(default=None, compare=False)  # None: the cluster knows no labels
+    releasing_version: int | None = field(default=None, compare=False)
+    applied_version: int | None = field(default=None, compare=False)
+    compatibility: Compatibility | None = field(default=None, compare=False)  # of a registration
 
 
 class ExecutionFailed(ClientError):
@@ -189,9 +219,21 @@ def event_of(item: Mapping[str, Any]) -> Event:
 
 def workflow_of(item: Mapping[str, Any]) -> Workflow:
     """From the object that the API sent."""
-    return known(
-        Workflow, {**item, "payload": item.get("workflow"), "signers": tuple(item.get("signers", ()))}
-    )
+    found = item.get("compatibility")
+    changed = {
+        **item,
+        "payload": item.get("workflow"),
+        "signers": tuple(item.get("signers", ())),
+        "labels": tuple(item.get("labels", ())),
+        "compatibility": found and compatibility_of(found),
+    }
+    return known(Workflow, changed)
+
+
+def compatibility_of(item: Mapping[str, Any]) -> Compatibility:
+    """From the object that the API sent."""
+    callers = tuple(known(BrokenCaller, each) for each in item["callers"])
+    return Compatibility(tuple(item["required"]), tuple(item["gone"]), callers, item["hidden_callers"])
 
 
 def _error(item: Mapping[str, Any] | None) -> ExecutionError | None:

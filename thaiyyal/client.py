@@ -69,7 +69,9 @@ from thaiyyal.letters import LetterCalls, SyncLetters
 from thaiyyal.logins import LoginCalls, SyncLogins
 from thaiyyal.logs import StepLine, line_of
 from thaiyyal.marks import MarkCalls, SyncMarks
+from thaiyyal.names import Pin
 from thaiyyal.people import PeopleCalls, SyncPeople
+from thaiyyal.releases import ReleaseCalls, SyncReleases
 from thaiyyal.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
 from thaiyyal.signing import signed_fields
 from thaiyyal.starts import (
@@ -149,6 +151,7 @@ class Client:
         self.decisions = DecisionCalls(self._connection)
         self.dead_letters = LetterCalls(self._connection)
         self.values = ValueCalls(self._connection)
+        self.releases = ReleaseCalls(self._connection)
         self.drafts = DraftCalls(self._connection)
         self.marks = MarkCalls(self._connection)
         self.people = PeopleCalls(self._connection)
@@ -183,14 +186,15 @@ class Client:
         workflow: Mapping[str, Any] | str | bytes | None = None,
         *,
         workflow_id: str | None = None,
-        version: int | None = None,
+        version: Pin = None,
         inputs: Mapping[str, Any] | None = None,
         priority: int | None = None,
         tags: Mapping[str, str] | None = None,
         idempotency_key: str | None = None,
         wait_s: float = 0.0,
     ) -> Execution:
-        """Start an execution of a payload (object or JSON text) or of a registered workflow.
+        """Start an execution of a payload (object or JSON text) or of a registered workflow: `order`, `order@8`,
+        `order@staging`.
 
         Files in `inputs` are `bytes`, or a File that knows its type and name.
 
@@ -515,9 +519,14 @@ class Client:
         if_version: int | None = None,
         if_hash: str | None = None,
         signatures: Sequence[str | bytes] = (),
+        hold: bool = False,
+        reason: str = "",
+        from_file: bool = False,
+        check_callers: bool = False,
     ) -> Workflow:
-        """Register a payload; equal content gives the version that it has already. `if_version`: only while that is
-        the newest one, 0: only a new workflow; `if_hash`: only while the newest has that `hash`; else `conflict`.
+        """Register a payload; the same meaning gives the version that it has already. `live` moves to it, unless
+        `hold`; with `check_callers` not where that breaks some. `if_version`: only while that is the live one, or a
+        newest that is held, 0: only a new workflow; `if_hash`: the same by its `hash`; else `conflict`.
 
         With `signatures`, what `.sig` files have, `workflow` is the bytes of the signed file, JSON or YAML. Raises
         ValueError, and sends nothing, for what is no signature."""
@@ -525,14 +534,16 @@ class Client:
         body |= {"name": name, "description": description}
         if workflow_id is not None:
             body["id"] = workflow_id
+        wishes = {"hold": hold, "reason": reason, "from_file": from_file, "check_callers": check_callers}
+        body |= {wish: said for wish, said in wishes.items() if said}
         if if_version is not None:
             body["if_version"] = if_version
         if if_hash is not None:
             body["if_hash"] = if_hash
         return workflow_of(await self._connection.call("POST", "/v1/workflows", body=body))
 
-    async def get_workflow(self, workflow_id: str, *, version: int | None = None) -> Workflow:
-        """A registered workflow with its payload, the newest version by default."""
+    async def get_workflow(self, workflow_id: str, *, version: Pin = None) -> Workflow:
+        """A registered workflow with its payload: `order`, `order@8` or `order@staging`."""
         query = {} if version is None else {"version": str(version)}
         return workflow_of(
             await self._connection.call("GET", f"/v1/workflows/{_segment(workflow_id)}", query=query)
@@ -541,7 +552,7 @@ class Client:
     async def list_workflows(
         self, *, limit: int = 100, cursor: str | None = None
     ) -> tuple[tuple[Workflow, ...], str | None]:
-        """The newest version of each, and a cursor that continues."""
+        """The live version of each, and a cursor that continues."""
         query = {"limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
         answer = await self._connection.call("GET", "/v1/workflows", query=query)
         return tuple(workflow_of(item) for item in answer["workflows"]), answer["cursor"]
@@ -640,6 +651,7 @@ class SyncClient:
         self.logins = SyncLogins(self._client.logins, self._wait)
         self.decisions = SyncDecisions(self._client.decisions, self._wait)
         self.dead_letters = SyncLetters(self._client.dead_letters, self._wait)
+        self.releases = SyncReleases(self._client.releases, self._wait)
         self.drafts = SyncDrafts(self._client.drafts, self._wait)
         self.marks = SyncMarks(self._client.marks, self._wait)
         self.erasure = SyncErasure(self._client.erasure, self._wait)
@@ -878,7 +890,7 @@ class SyncClient:
         """See Client.register_workflow."""
         return self._wait(self._client.register_workflow(workflow, **options))
 
-    def get_workflow(self, workflow_id: str, *, version: int | None = None) -> Workflow:
+    def get_workflow(self, workflow_id: str, *, version: Pin = None) -> Workflow:
         """See Client.get_workflow."""
         return self._wait(self._client.get_workflow(workflow_id, version=version))
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 from thaiyyal.answers import Execution, execution_of
 from thaiyyal.connection import Connection
 from thaiyyal.errors import ApiError
+from thaiyyal.names import Pin
 from thaiyyal.uploads import fields_ahead
 
 # The limit by which clients that wait are refused where work that nobody waits for is still taken.
@@ -28,7 +29,7 @@ class Start:
 
     workflow: Payload | None = field(default=None, kw_only=False)
     workflow_id: str | None = None
-    version: int | None = None
+    version: Pin = None
     inputs: Mapping[str, Any] | None = None
     priority: int | None = None
     tags: Mapping[str, str] | None = None

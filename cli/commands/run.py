@@ -19,6 +19,7 @@ from cli.options import (
     as_registered,
     how_to_give,
     json_option,
+    named,
     node_option,
     parse_files,
     parse_pairs,
@@ -32,6 +33,7 @@ from cli.questions import ask
 from cli.reasons import why_option
 from thaiyyal.client import ApiError, Client, Execution, new_idempotency_key
 from thaiyyal.files import File
+from thaiyyal.names import Pin
 
 SECTION = "Run workflows"
 ORDER = 10
@@ -39,8 +41,15 @@ ORDER = 10
 
 @click.command()
 @click.argument("file", metavar="WORKFLOW.json", required=False, shell_complete=workflow_files)
-@click.option("--id", "workflow_id", metavar="ID", help="Run a registered workflow instead of a file.")
-@click.option("--version", type=click.IntRange(1), help="Of the registered workflow; the newest by default.")
+@click.option(
+    "--id",
+    "workflow_id",
+    metavar="ID",
+    help="Run a registered workflow instead of a file: order, order@8, order@staging.",
+)
+@click.option(
+    "--version", type=click.IntRange(1), help="Of the registered workflow; the live one by default."
+)
 @click.option(
     "--input",
     "-i",
@@ -83,7 +92,7 @@ ORDER = 10
 def command(
     file: str | None,
     workflow_id: str | None,
-    version: int | None,
+    version: Pin,
     pairs: Pairs | None,
     files: dict[str, File],
     tags: dict[str, str] | None,
@@ -102,6 +111,8 @@ def command(
         raise click.UsageError("give either a workflow file or --id of a registered workflow")
     if file is not None and file != "-" and "." not in file and not Path(file).exists():
         raise exits.Stop(f"there is no file {file}; if it is a registered workflow: --id {file}", exits.USAGE)
+    if workflow_id is not None:
+        workflow_id, version = named(workflow_id, version)
     if files:
         pairs = Pairs() if pairs is None else pairs
         twice = next((name for name in files if name in pairs), None)

@@ -1,32 +1,36 @@
-"""Registered workflows: `register FILE`, `list`, `show ID`."""
+"""Registered workflows: register and show them, release a version, roll it back, keep them in a folder."""
 
 from __future__ import annotations
 
 import re
 from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 import click
 
-from cli import exits
+from cli import exits, releases
 from cli.data_way import way_lines, way_warnings
 from cli.files import file_bytes_max, read_bytes, read_workflow_file, tell_warnings
 from cli.held import held_options
 from cli.hints import again
-from cli.options import Group, json_option, node_option, workflow_files
+from cli.on_nodes import on_option, with_node_labels
+from cli.options import Group, json_option, named, node_option, workflow_files
 from cli.output import age_text, note, one_line, out_console, print_json, print_table, shown
 from cli.questions import ask
+from cli.release_lines import compatibility_lines, label_lines, release_lines, use_lines
 from cli.signing_keys import read_checked
-from thaiyyal.client import ApiError, Workflow
+from thaiyyal.client import ApiError, Client, Workflow
 from thaiyyal.marks import Way
+from thaiyyal.releases import Use
 from thaiyyal.signing import check_no_key, signature_text
 from workflow.source import SourceInvalid, decode_text, read_source
 
 SECTION = "Run workflows"
 ORDER = 40
 
-command = Group()
+command = Group(commands=releases.COMMANDS)
 
 
 @command.command("register")
@@ -43,6 +47,10 @@ command = Group()
     multiple=True,
     help="As ssh-keygen -Y sign -n thaiyyal-workflow writes it; the id is the file's workflow_id. May be repeated.",
 )
+@click.option("--hold", is_flag=True, help="Leave live where it is: nothing starts with this version yet.")
+@on_option
+@releases.reason_option
+@releases.force_option
 @held_options
 @node_option
 @json_option
@@ -52,21 +60,43 @@ def register_command(
     name: str,
     description: str,
     signatures: tuple[str, ...],
+    hold: bool,
+    on: dict[str, str],
+    reason: str,
+    force: bool,
     addresses: list[str],
     as_json: bool,
 ) -> None:
-    """Register a workflow file; equal content keeps its version."""
+    """Register a workflow file and make it live; the same meaning keeps its version."""
+    if on and signatures:
+        raise click.UsageError(
+            "--on would change what was signed: write `policy.labels` into the file, and sign that"
+        )
     texts = [read_checked(path, signature_text) for path in signatures]
-    content = _signed_file(file) if signatures else _json_of(file)
+    content = _signed_file(file) if signatures else with_node_labels(_json_of(file), on)
     if workflow_id is None and not name and file != "-":
         name = _name_of(file)
-    try:
-        workflow = ask(
-            addresses,
-            lambda client: client.register_workflow(
-                content, workflow_id=workflow_id, name=name, description=description, signatures=texts
-            ),
+
+    async def work(client: Client) -> Workflow:
+        register = partial(
+            client.register_workflow,
+            content,
+            workflow_id=workflow_id,
+            name=name,
+            description=description,
+            signatures=texts,
+            hold=hold,
+            reason=reason,
         )
+        try:
+            return await register(check_callers=not force)
+        except ApiError as refusal:
+            if refusal.code != "unknown_field" or "check_callers" not in refusal.detail:
+                raise
+        return await register()  # a node of an earlier release
+
+    try:
+        workflow = ask(addresses, work)
     except ApiError as refusal:
         if refusal.code == "missing_field":  # a name in other letters than those of ids, or none
             refusal.what_to_do = "Add --id ID"
@@ -80,7 +110,23 @@ def register_command(
         print_json(_workflow_object(workflow))
         return
     out_console().print(f"{workflow.id} version {workflow.version}{_signed_text(workflow)}")
-    note(f"run it with: thaiyyal-node run --id {workflow.id}")
+    for line in compatibility_lines(workflow.compatibility) if workflow.compatibility is not None else ():
+        note(line)
+    note(_what_next(workflow))
+
+
+def _what_next(workflow: Workflow) -> str:
+    name = f"{workflow.id}@{workflow.version}"
+    if workflow.newest_version is None or workflow.live_version == workflow.version:
+        return f"run it with: thaiyyal-node run --id {workflow.id}"
+    if workflow.releasing_version == workflow.version:
+        return f"its release is under way: thaiyyal-node workflows labels {workflow.id}"
+    live = f"live stays at version {workflow.live_version}" if workflow.live_version else "no version is live"
+    return (
+        f"{'it was turned back' if workflow.turned_back else 'held'}: {live}\n"
+        f"try it:      thaiyyal-node run --id {name}\n"
+        f"release it:  thaiyyal-node workflows release {name}"
+    )
 
 
 def _json_of(file: str) -> str:
@@ -117,7 +163,7 @@ def _name_of(file: str) -> str:
 @node_option
 @json_option
 def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
-    """List the newest version of each registered workflow."""
+    """List the live version of each registered workflow; of one without, the newest."""
     workflows, more = ask(addresses, lambda client: client.list_workflows(limit=limit, cursor=cursor))
     if as_json:
         print_json({"workflows": [_workflow_object(item) for item in workflows], "cursor": more})
@@ -132,13 +178,18 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
             for item in workflows
         ],
     )
+    for item in workflows:
+        if item.releasing_version is not None:
+            note(f"{item.id}@{item.releasing_version} is being released")
+        elif item.live_version is None and item.newest_version is not None:
+            note(f"{item.id} has no live version")
     if more:
         note(f"more: {again('--cursor', more)}")
 
 
 @command.command("show")
-@click.argument("workflow_id", metavar="ID")
-@click.option("--version", type=click.IntRange(1), help="The newest by default.")
+@click.argument("workflow_id", metavar="ID[@VERSION]")
+@click.option("--version", type=click.IntRange(1), help="The live one by default.")
 @click.option(
     "--data", is_flag=True, help="Print the way of each class of data instead, and where it leaves."
 )
@@ -147,20 +198,36 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
 def show_command(
     workflow_id: str, version: int | None, data: bool, addresses: list[str], as_json: bool
 ) -> None:
-    """Show a registered workflow and print its payload."""
+    """Show a registered workflow, its labels and which nodes it still needs, and print its payload."""
+    id, pin = named(workflow_id, version)
+
+    async def way(client: Client) -> Way:
+        number = (await client.get_workflow(id, version=pin)).version if isinstance(pin, str) else pin
+        return await client.marks.way(id, version=number)
+
+    async def whole(client: Client) -> tuple[Workflow, list[str], Use]:
+        workflow = await client.get_workflow(id, version=pin)
+        try:
+            labels, use = await client.releases.labels(id), await client.releases.use(id)
+        except ApiError as refusal:
+            if refusal.code not in ("conflict", "no_such_route"):  # of a cluster that has no labels yet
+                raise
+            return workflow, [], Use({}, ())
+        return workflow, label_lines(labels) + (release_lines(labels.running) if labels.running else []), use
+
     if data:
-        _print_way(
-            ask(addresses, lambda client: client.marks.way(workflow_id, version=version)), as_json=as_json
-        )
+        _print_way(ask(addresses, way), as_json=as_json)
         return
-    workflow = ask(addresses, lambda client: client.get_workflow(workflow_id, version=version))
+    workflow, lines, use = ask(addresses, whole)
     if as_json:
-        print_json({**_workflow_object(workflow), "workflow": workflow.payload})
+        print_json({**_workflow_object(workflow), "use": asdict(use), "workflow": workflow.payload})
         return
     note(
         f"{workflow.id} version {workflow.version}, registered {age_text(workflow.created_at)}"
-        f"{_signed_text(workflow)}  {workflow.name}"
+        f"{_signed_text(workflow)}{', turned back' * workflow.turned_back}  {one_line(workflow.name)}"
     )
+    for line in lines + use_lines(use):
+        note(line)
     print_json(workflow.payload)
 
 

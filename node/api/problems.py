@@ -129,6 +129,11 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         408, "The request came too slowly", "Send the body faster, or in a smaller request."
     ),
     "conflict": Kind(409, "Does not fit the present state", ""),  # the detail says what stands in the way
+    "callers_break": Kind(
+        409,
+        "Those who start this workflow would break",
+        "Mend them first, or go on with `--force` (`force`; for a registration, without `check_callers`).",
+    ),
     "data_shared": Kind(
         409,
         "Other people's data would be erased too",

@@ -16,6 +16,7 @@ from msgspec import json as msgspec_json
 from node.api.replies import Reply
 from node.coordinator.engine import (
     TERMINAL,
+    Compatibility,
     ExecutionEvent,
     ExecutionSummary,
     ExecutionView,
@@ -137,6 +138,8 @@ def execution_json(view: ExecutionView) -> bytes:
         _encode(view.tags) if view.tags else b"{}",
         b',"steps_total":%d,"steps_done":%d' % (view.steps_total, view.steps_done),
     ]
+    if view.label:
+        parts.append(b',"workflow_label":"%b"' % view.label.encode())
     if view.steps is not None:
         parts += [b',"steps":', _encode([step_object(step) for step in view.steps])]
     if view.usage is not None:
@@ -230,9 +233,40 @@ def workflow_object(view: WorkflowView, *, payload: bool = False) -> dict[str, A
         "steps_total": view.steps_total,
         "signers": view.signers,
     }
+    if (standing := view.standing) is not None:
+        data |= {
+            "labels": standing.labels,
+            "turned_back": standing.is_turned_back,
+            "live_version": standing.live or None,
+            "newest_version": standing.newest,
+            "releasing_version": standing.releasing or None,
+            "applied_version": standing.applied or None,
+        }
+    if view.compatibility is not None:
+        data["compatibility"] = compatibility_object(view.compatibility)
     if payload and view.payload is not None:
         data["workflow"] = Raw(view.payload)
     return data
+
+
+def compatibility_object(found: Compatibility) -> dict[str, Any]:
+    """What another version asks of those who start a workflow."""
+    callers = [
+        {
+            "caller": each.caller,
+            "workflow_id": each.workflow_id or None,
+            "step": each.step,
+            "why": each.why,
+            "certain": each.is_certain,
+        }
+        for each in found.callers
+    ]
+    return {
+        "required": found.required,
+        "gone": found.gone,
+        "callers": callers,
+        "hidden_callers": found.hidden,
+    }
 
 
 def page_json(name: str, items: Sequence[Mapping[str, Any]], cursor: str | None) -> bytes:

@@ -41,6 +41,7 @@ from node.features.executions.starts import (
     is_known_to_start,
     marked_start,
     start_request,
+    taken_apart,
     wait_s_max,
 )
 from node.rights.permissions import Permission
@@ -90,7 +91,7 @@ async def start_one(call: Call) -> AnyReply:
 
     It is durable at the answer.
     """
-    fields = await call.read(StartBody)
+    fields = taken_apart(call, await call.read(StartBody))
     key = key_as_sent(call, fields.idempotency_key)
     if call.caller.asks and not is_known_to_start(call, fields):
         await check_start(call, fields)
@@ -140,12 +141,14 @@ async def start_batch(call: Call) -> AnyReply:
     batch_key = key_as_sent(call, None)
     answers: list[ExecutionView | ThaiyyalError | None] = []
     requests: list[StartRequest] = []
-    for position, item in enumerate(fields.executions):
-        key = item.idempotency_key or (f"{batch_key}/{position}" if batch_key else None)
+    for position, sent in enumerate(fields.executions):
+        key = sent.idempotency_key or (f"{batch_key}/{position}" if batch_key else None)
         try:
+            place = f"executions[{position}]."
+            item = taken_apart(call, sent, place)
             if call.caller.asks and not is_known_to_start(call, item):
                 await check_start(call, item)
-            requests.append(start_request(item, key, call.caller, place=f"executions[{position}]."))
+            requests.append(start_request(item, key, call.caller, place=place))
             answers.append(None)
         except AgreementNeeded as error:
             what = "Start it by itself: then it waits until they have agreed."

@@ -31,6 +31,7 @@ SCHEMAS: Final[dict[str, Json]] = {
             "id": {"type": "string", "pattern": "^[0-9a-f]{26}$"},
             "workflow_id": TEXT,
             "workflow_version": {"type": ["integer", "null"]},
+            "workflow_label": {**TEXT, "description": "By which it was started; absent if by a number."},
             "status": {"enum": list(get_args(Status))},
             "node_results": {
                 "type": "object",
@@ -67,7 +68,17 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "until one does. `waits`: the signals that steps wait for now.",
             },
         },
-        optional=("inputs", "steps", "usage", "parent", "origin", "started_by", "deduplicated", "signal"),
+        optional=(
+            "inputs",
+            "steps",
+            "usage",
+            "parent",
+            "origin",
+            "started_by",
+            "deduplicated",
+            "workflow_label",
+            "signal",
+        ),
     ),
     "Step": object_of(
         {

@@ -8,9 +8,10 @@ one turn reads many sockets, so the batch forms by itself and adds no waiting: i
 from __future__ import annotations
 
 import asyncio
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeVar
 
 from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
 
 from node.api.bodies import (
     InputsObject,
@@ -23,6 +24,7 @@ from node.api.ids import new_execution_id
 from node.api.marked_bodies import MarkedBody, fields_if_marked, of_inputs
 from node.api.problems import ApiError, invalid_value
 from node.api.server import ApiServer, Call
+from node.api.workflow_names import VersionOrLabel, WorkflowName, check_labels
 from node.caller import Caller
 from node.cluster.payloads.questions import GetMarks
 from node.coordinator.engine import ExecutionView, StartRequest
@@ -30,6 +32,7 @@ from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
 from node.rights.judge import Thing
 from node.rights.permissions import Permission, permits, refusal
 from node.telemetry.trace_ids import current_trace
+from thaiyyal.names import split_name
 
 # Waiting holds a connection; beyond this a client should watch /events or ask again.
 wait_s_max: Final = 300.0
@@ -49,8 +52,8 @@ class StartBody(Struct, frozen=True, forbid_unknown_fields=True):
     `draft_of`: the payload's steps have the rights of this workflow, for whoever may register it."""
 
     workflow: WorkflowObject | UnsetType = UNSET
-    workflow_id: WorkflowId | None = None
-    version: Annotated[int, Meta(ge=1)] | None = None
+    workflow_id: WorkflowName | None = None
+    version: VersionOrLabel | None = None
     inputs: InputsObject | UnsetType = UNSET
     priority: Annotated[int, Meta(ge=0, le=9)] = 5
     tags: Tags = {}
@@ -63,8 +66,8 @@ class BatchItem(Struct, frozen=True, forbid_unknown_fields=True):
     """One start of a batch: as StartBody without `wait_s`, which belongs to the whole batch."""
 
     workflow: WorkflowObject | UnsetType = UNSET
-    workflow_id: WorkflowId | None = None
-    version: Annotated[int, Meta(ge=1)] | None = None
+    workflow_id: WorkflowName | None = None
+    version: VersionOrLabel | None = None
     inputs: InputsObject | UnsetType = UNSET
     priority: Annotated[int, Meta(ge=0, le=9)] = 5
     tags: Tags = {}
@@ -77,6 +80,23 @@ class BatchBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     executions: Annotated[list[BatchItem], Meta(min_length=1, max_length=batch_executions_max)]
     wait_s: WaitS = 0.0
+
+
+F = TypeVar("F", StartBody, BatchItem)
+
+
+def taken_apart(call: Call, fields: F, place: str = "") -> F:
+    """With the id alone in `workflow_id`; call it before that is judged. Raises ApiError, Conflict."""
+    name = fields.workflow_id
+    if name is None or ("@" not in name and type(fields.version) is not str):
+        return fields
+    try:
+        id, pin = split_name(name, fields.version)
+    except ValueError as error:
+        raise invalid_value(f"{place}workflow_id", str(error)) from None
+    if type(pin) is str:
+        check_labels(call)
+    return replace(fields, workflow_id=id, version=pin)
 
 
 def start_request(
@@ -116,6 +136,7 @@ async def marked_start(call: Call, body: bytes) -> MarkedBody:
     fields = fields_if_marked(call, body)
     if fields is None or fields.inputs is UNSET:
         return MarkedBody()
+    fields = taken_apart(call, fields)
     sent, id = (
         None if fields.workflow is UNSET else bytes(fields.workflow),
         fields.workflow_id or fields.draft_of,

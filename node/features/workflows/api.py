@@ -13,10 +13,18 @@ from msgspec import Meta, Raw, Struct
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
-from node.api.bodies import ShortText, WorkflowId, WorkflowObject, check_depth, without_lone_surrogates
+from node.api.bodies import (
+    Because,
+    ShortText,
+    WorkflowId,
+    WorkflowObject,
+    check_depth,
+    without_lone_surrogates,
+)
 from node.api.openapi.schema import (
     ADDITIONS,
     COUNT,
+    COUNT_OR_NULL,
     CURSOR_QUERY,
     LIMIT_QUERY,
     TEXT,
@@ -33,12 +41,16 @@ from node.api.render import page_json, workflow_object
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
+from node.api.workflow_names import VERSION_QUERY, check_labels, named_in, workflow_id_of
 from node.caller import DRY_RUN, acting_as
+from node.coordinator.engine import Wishes, WorkflowView
 from node.coordinator.run.commands.workflows import late_text
+from node.coordinator.state.workflows import LABELS_LEVEL
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem
 from node.features.workflows.keys import KEY_SCHEMAS, add_key, check_level, list_keys, remove_key
 from node.features.workflows.questions import RegisterSigned, WhoSigned, signatures_max
 from node.features.workflows.signed_files import meant_by
+from node.rights.judge import Thing
 from node.rights.permissions import Permission
 from workflow.renaming import renamed, with_inputs_renamed
 
@@ -53,8 +65,11 @@ _AS_WRITTEN: Final = msgspec_json.Encoder(decimal_format="number")
 
 class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
     """`POST /v1/workflows`: `id` names the workflow; without it the id is made from `name`. `if_version`:
-    only while that is the newest version, 0: only a new workflow; `if_hash`: only while the newest has that `hash`;
-    else 409.
+    only while that is the live version, or a newest one that is held or turned back; 0: only a new workflow;
+    `if_hash`: the same by its `hash`; else 409.
+
+    `live` moves to the version, for `reason`, unless `hold` is set or the version was turned back. `check_callers`: 409
+    where that breaks callers. `from_file`: it becomes the `applied_version`.
 
     A signed workflow comes as `file`, its very bytes in base64, JSON or YAML, with `signatures` as `ssh-keygen -Y sign
     -n thaiyyal-workflow` writes them. Its id is the `workflow_id` in it. `id`, `workflow` and `signers` may be left out
@@ -71,6 +86,10 @@ class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
         tuple[Annotated[str, Meta(max_length=16_384)], ...], Meta(max_length=signatures_max)
     ] = ()
     signers: Annotated[tuple[ShortText, ...], Meta(max_length=signatures_max)] = ()
+    hold: bool = False
+    reason: Because = ""
+    from_file: bool = False
+    check_callers: bool = False
 
 
 class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -91,11 +110,17 @@ class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):
     thing=FOUND,
 )
 async def register(call: Call) -> AnyReply:
-    """Register a workflow; 201 with a new version, 200 when this content has one."""
+    """Register a workflow; 201 with a new version, 200 when this meaning has one."""
     fields = await call.read(RegisterBody)
     fields = await _as_signed(call, fields) if fields.file or fields.signatures else _as_sent(fields)
     assert fields.id is not None, "both have found it"
-    workflow_id, about = fields.id, (fields.name, fields.description, fields.if_version, fields.if_hash)
+    if fields.hold or fields.from_file:
+        check_labels(call)
+    wishes = Wishes(fields.hold, fields.reason, fields.from_file, fields.check_callers)
+    workflow_id, about = (
+        fields.id,
+        (fields.name, fields.description, fields.if_version, fields.if_hash, wishes),
+    )
     try:
         with acting_as(replace(call.caller, signers=fields.signers)):
             before = await _latest_version(call, workflow_id)
@@ -109,6 +134,11 @@ async def register(call: Call) -> AnyReply:
             await _check_not_late(call, workflow_id, fields)
         if fields.signatures:  # those who are asked see what the file says, and who has signed it
             call.request.taken = msgspec_json.encode(fields)
+        if call.node.level() < LABELS_LEVEL and call.request.taken:  # an earlier leader may carry it out
+            said = msgspec_json.decode(call.request.taken, type=dict[str, Raw])
+            if not said.keys().isdisjoint(Wishes.__struct_fields__):
+                known = {name: value for name, value in said.items() if name not in Wishes.__struct_fields__}
+                call.request.taken = msgspec_json.encode(known)
         raise
     return Reply(
         as_json(workflow_object(view)),
@@ -156,16 +186,21 @@ async def _check_not_late(call: Call, workflow_id: str, fields: RegisterBody) ->
     """Nobody is asked to agree to what will be refused. Raises Conflict."""
     with acting_as(replace(call.caller, agreed=(DRY_RUN,), signers=fields.signers)):
         try:
-            newest = await call.ask(GetWorkflow(workflow_id))
+            seen = [await call.ask(GetWorkflow(workflow_id))]
+            if seen[0].newest != seen[0].version:
+                seen.append(await call.ask(GetWorkflow(workflow_id, seen[0].newest)))
         except NotFound:
             return
-    if why := late_text(workflow_id, newest.version, newest.hash, fields.if_version, fields.if_hash):
-        raise Conflict(why)
+    texts = [
+        late_text(workflow_id, each.version, each.hash, fields.if_version, fields.if_hash) for each in seen
+    ]
+    if all(texts):
+        raise Conflict(texts[0])
 
 
 async def _latest_version(call: Call, workflow_id: str) -> int:
     try:
-        return (await call.ask(GetWorkflow(workflow_id))).version
+        return (await call.ask(GetWorkflow(workflow_id))).newest
     except NotFound:
         return 0
 
@@ -180,7 +215,7 @@ async def _latest_version(call: Call, workflow_id: str) -> int:
     thing=FOUND,
 )
 async def list_workflows(call: Call) -> AnyReply:
-    """The newest version of each registered workflow."""
+    """The live version of each registered workflow; of one without, the newest."""
     query = call.query()
     limit = query.whole("limit", 100)
     views, cursor = await call.ask(ListWorkflows(limit=limit, cursor=query.get("cursor")))
@@ -192,15 +227,15 @@ async def list_workflows(call: Call) -> AnyReply:
     "getWorkflow",
     Permission.WORKFLOWS,
     {200: "Workflow"},
-    parameters=(query("version", {"type": "integer", "minimum": 1}, "The newest when absent."),),
-    problems=(400, 404, 503),
-    thing="Workflow id",
+    parameters=(VERSION_QUERY,),
+    problems=(400, 404, 409, 503),
+    thing=FOUND,
 )
 async def get_workflow(call: Call) -> AnyReply:
-    """A registered workflow with its payload."""
-    query = call.query()
-    version = query.whole("version", 0) or None
-    view = await call.ask(GetWorkflow(_workflow_id(call), version))
+    """A registered workflow with its payload; `id` may be `ID@VERSION` or `ID@LABEL`."""
+    id, pin = named_in(call)
+    await call.check(Permission.WORKFLOWS, Thing("Workflow", id))
+    view = await call.ask(GetWorkflow(id, pin))
     return Reply(as_json(workflow_object(view, payload=True)))
 
 
@@ -223,16 +258,14 @@ async def versions(call: Call) -> AnyReply:
     """
     query = call.query()
     limit = query.whole("limit", 20)
-    workflow_id = _workflow_id(call)
-    newest = await call.ask(GetWorkflow(workflow_id))
-    before = query.whole("before", newest.version + 1)
-    first = min(before - 1, newest.version)
-    numbers = range(first, max(0, first - limit), -1)
-    views = [
-        newest if number == newest.version else await call.ask(GetWorkflow(workflow_id, number))
-        for number in numbers
-    ]
-    more = numbers[-1] if numbers and numbers[-1] > 1 else None
+    current = await call.ask(GetWorkflow(workflow_id_of(call)))
+    oldest = 1 if current.standing is None else current.standing.oldest
+    before = min(query.whole("before", current.newest + 1), current.newest + 1)
+    views: list[WorkflowView] = []
+    while before > oldest and len(views) < limit:
+        views.append(await call.ask(GetWorkflow(current.id, before - 1, or_lower=True)))
+        before = views[-1].version
+    more = before if before > oldest else None
     document = {"versions": [workflow_object(view) for view in views], "next_before": more}
     return Reply(as_json(document))
 
@@ -247,7 +280,7 @@ async def versions(call: Call) -> AnyReply:
 )
 async def delete(call: Call) -> AnyReply:
     """Delete a registered workflow; executions keep their definition."""
-    await call.ask(DeleteWorkflow(_workflow_id(call)))
+    await call.ask(DeleteWorkflow(workflow_id_of(call)))
     return Reply(b"", status=204, content_type="")
 
 
@@ -298,13 +331,6 @@ def _renamed(payload: bytes, names: dict[str, str], inputs: dict[str, str]) -> b
     return _AS_WRITTEN.encode({"workflow": workflow, "left": problems}) + b"\n"
 
 
-def _workflow_id(call: Call) -> str:
-    workflow_id = call.parameters["id"]
-    if not 0 < len(workflow_id) <= 200:
-        raise NotFound(f"no workflow has the id {workflow_id[:100]!r}")
-    return workflow_id
-
-
 def _id_from(name: str) -> str:
     """A name as an id: letters, digits, `-._~:`; the rest becomes single dashes."""
     return re.sub(r"[^A-Za-z0-9._~:]+", "-", name).strip("-")[:200].lower()
@@ -321,6 +347,14 @@ class _PayloadHead(Struct):
     workflow_id: str = ""
 
 
+_STANDING: Final[dict[str, Json]] = {
+    "labels": {"type": "array", "items": TEXT, "description": "Those that point to this version."},
+    "turned_back": {"type": "boolean", "description": "Only a release makes this version live again."},
+    "live_version": COUNT_OR_NULL,
+    "newest_version": COUNT,
+    "releasing_version": COUNT_OR_NULL,
+    "applied_version": {**COUNT_OR_NULL, "description": "The last that came `from_file`."},
+}
 SCHEMAS: Final[dict[str, Json]] = {
     **KEY_SCHEMAS,
     "Workflow": object_of(
@@ -334,8 +368,37 @@ SCHEMAS: Final[dict[str, Json]] = {
             "steps_total": COUNT,
             "signers": {"type": "array", "items": TEXT, "description": "Who has signed this version."},
             "workflow": {"description": "The payload as it was sent; only in the answer to one workflow."},
+            **_STANDING,
+            "compatibility": ref("Compatibility"),
         },
-        optional=("workflow", "signers"),
+        optional=("workflow", "signers", "compatibility", *_STANDING),
+    ),
+    "Compatibility": object_of(
+        {
+            "required": {
+                "type": "array",
+                "items": TEXT,
+                "description": "Inputs that starts did not have to give.",
+            },
+            "gone": {"type": "array", "items": TEXT, "description": "Inputs that are not declared any more."},
+            "callers": {
+                "type": "array",
+                "items": object_of(
+                    {
+                        "caller": TEXT,
+                        "workflow_id": TEXT_OR_NULL,
+                        "step": TEXT,
+                        "why": TEXT,
+                        "certain": {"type": "boolean"},
+                    }
+                ),
+                "description": "Workflows and schedules that break; not `certain` where their inputs are computed.",
+            },
+            "hidden_callers": {
+                **COUNT,
+                "description": "More that break: above 100, or not there for the caller.",
+            },
+        }
     ),
     "WorkflowPage": object_of(
         {"workflows": {"type": "array", "items": ref("Workflow")}, "cursor": TEXT_OR_NULL}

@@ -308,6 +308,8 @@ def image(state: State) -> list[bytes]:
             [h, d.payload, msgspec.msgpack.encode(d.plan), d.references] for h, d in state.definitions.items()
         ),
         *sorted([name, msgspec.msgpack.encode(w)] for name, w in state.workflows.items()),
+        sorted(state.deleted_workflows.items()),
+        sorted(state.release_counts.items()),
         *[[list(key), state.dedupe[key]] for key in state.dedupe_order],
         *[[list(key), state.dedupe[key]] for _, sent in sorted(state.sent.items()) for key in sent],
         *sorted([list(key), entry] for key, entry in state.keyed.cache.items()),

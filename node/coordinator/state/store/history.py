@@ -361,6 +361,26 @@ class HistoryReader:
         ).fetchone()
         return row
 
+    def records_of(
+        self, workflow: str, plans: Sequence[bytes], *, rows_max: int, bytes_max: int
+    ) -> list[bytes]:
+        """The newest encoded executions with one of these plans, among the last SEARCHED_ROWS_MAX of a workflow."""
+        newest = (
+            "SELECT number, plan FROM executions WHERE workflow_id = ? AND workflow_id <> '' ORDER BY "
+            "number DESC LIMIT ?"
+        )
+        rows = self._connection.execute(newest, (workflow, SEARCHED_ROWS_MAX)).fetchall()
+        found: list[bytes] = []
+        for number in [number for number, plan in rows if plan in plans][:rows_max]:
+            for (record,) in self._connection.execute(
+                "SELECT record FROM executions WHERE number = ?", (number,)
+            ):
+                found.append(record)
+                bytes_max -= len(record)
+            if bytes_max <= 0:
+                break
+        return found
+
     def page(
         self, *, below: int, since: float, plans_known: set[bytes], scan_max: int, bytes_max: int
     ) -> HistoryPage:

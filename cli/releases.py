@@ -1,0 +1,272 @@
+"""`workflows release`, `hold`, `go-on`, `rollback`, `label` and `labels`: what moves a label, and where it is."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextlib import suppress
+from typing import Any, Final
+
+import click
+
+from cli import exits
+from cli.held import held_options
+from cli.options import Duration, json_option, named, node_option
+from cli.output import age_text, note, one_line, out_console, print_json, print_table
+from cli.questions import ask
+from cli.release_lines import compatibility_lines as compatibility_lines
+from cli.release_lines import label_lines, move_text, release_lines, use_lines
+from thaiyyal.client import Client, ClientError
+from thaiyyal.names import LIVE
+from thaiyyal.releases import WorkflowLabels
+
+_LOOK_S: Final = 1.0
+
+reason_option: Final = click.option(
+    "--reason", default="", help="Why; it is kept with the move of the label."
+)
+force_option: Final = click.option("--force", is_flag=True, help="Go on although callers break.")
+
+
+def _shares(context: click.Context, parameter: click.Parameter, text: str | None) -> list[float]:
+    if text is None:
+        return []
+    parts = [part.strip().removesuffix("%").strip() for part in text.split(",")]
+    if not all(re.fullmatch(r"[0-9]{1,3}(\.[0-9]{1,2})?", part) and 0 < float(part) <= 100 for part in parts):
+        raise click.BadParameter(f"{text!r}: give shares from 0.01% to 100%, as in 5%,25%,100%")
+    return list(map(float, parts))
+
+
+@click.command("release")
+@click.argument("name", metavar="ID@VERSION")
+@click.option(
+    "--steps", metavar="5%,25%,100%", callback=_shares, help="Shares of the starts; without it, all at once."
+)
+@click.option(
+    "--every",
+    "every_s",
+    type=Duration(30),
+    default="15m",
+    show_default=True,
+    help="How long each step is watched, at least.",
+)
+@click.option(
+    "--min",
+    type=click.IntRange(1),
+    default=30,
+    show_default=True,
+    help="Executions of the version that are judged before it goes on.",
+)
+@click.option(
+    "--by", "by_key", metavar="inputs.NAME", help="Draw shares from this input, so that nobody changes sides."
+)
+@click.option("--label", default=LIVE, show_default=True, help="The label that moves.")
+@click.option("--follow", is_flag=True, help="Stay until it has ended; exit status 1 unless it completed.")
+@reason_option
+@force_option
+@held_options
+@node_option
+@json_option
+def release_command(name: str, follow: bool, addresses: list[str], as_json: bool, **terms: Any) -> None:
+    """Move the starts to a version, step by step; it turns back by itself when that is worse."""
+    id, _ = named(name)
+    if "@" not in name:
+        raise click.UsageError(
+            f"say which version, as in {id}@8; `thaiyyal-node workflows labels {id}` names the newest"
+        )
+    found = ask(addresses, lambda client: client.releases.release(name, **terms))
+    if not follow or found.running is None:
+        _print(found, as_json=as_json)
+        if found.running is not None and not as_json:
+            note(f"look at it: thaiyyal-node workflows labels {id}")
+        return
+    _tell_callers(found)
+    ended, is_complete = ask(addresses, lambda client: _follow(client, found))
+    _print(ended, as_json=as_json)
+    if not is_complete:
+        raise exits.Stop(f"the release of {found.running.name} has not completed", exits.NOT_OK)
+
+
+async def _follow(client: Client, found: WorkflowLabels) -> tuple[WorkflowLabels, bool]:
+    """Until it has ended; and whether it has completed. The moves tell: the next release may have begun by then."""
+    assert found.running is not None
+    label, waited = found.running.label, ""
+    told = next(move.number for move in found.moves if move.label == label and move.action == "release") - 1
+    while True:
+        for move in reversed(found.moves):
+            if move.number > told and move.label == label:
+                told = move.number
+                note(one_line(f"{move.action.replace('_', ' ')}  {move_text(move)}  {move.reason}").rstrip())
+                if move.action in ("complete", "turn_back", "rollback", "expire"):
+                    return found, move.action == "complete"
+        if found.running is None:
+            return found, False
+        if waited != (waited := found.running.waits_for.partition(":")[0]):
+            note(f"  waits for {found.running.waits_for}")
+        await asyncio.sleep(_LOOK_S)
+        found = await client.releases.labels(found.id)
+
+
+@click.command("hold")
+@click.argument("name", metavar="ID[@VERSION]")
+@reason_option
+@held_options
+@node_option
+@json_option
+def hold_command(name: str, reason: str, addresses: list[str], as_json: bool) -> None:
+    """Keep a release at its share; it still turns back by itself."""
+    id, _, seen = _label_of(name)
+    _print(
+        ask(addresses, lambda client: client.releases.hold(id, reason=reason, if_version=seen)),
+        as_json=as_json,
+    )
+
+
+@click.command("go-on")
+@click.argument("name", metavar="ID[@VERSION]")
+@reason_option
+@held_options
+@node_option
+@json_option
+def go_on_command(name: str, reason: str, addresses: list[str], as_json: bool) -> None:
+    """Let a held release run again; one that runs takes its next step without waiting."""
+    id, _, seen = _label_of(name)
+    _print(
+        ask(addresses, lambda client: client.releases.go_on(id, reason=reason, if_version=seen)),
+        as_json=as_json,
+    )
+
+
+@click.command("rollback")
+@click.argument("name", metavar="ID[@LABEL]")
+@click.option(
+    "--from",
+    "seen",
+    metavar="VERSION",
+    type=click.IntRange(1),
+    help="Only while the label is at this version.",
+)
+@reason_option
+@held_options
+@node_option
+@json_option
+def rollback_command(name: str, seen: int | None, reason: str, addresses: list[str], as_json: bool) -> None:
+    """Point live to where it was before, also in the middle of a release."""
+    id, label, number = _label_of(name)
+    if number is not None:
+        raise click.UsageError(
+            f"to leave version {number}: rollback {id} --from {number}; to go to it: release {name}"
+        )
+
+    async def work(client: Client) -> tuple[WorkflowLabels, list[str]]:
+        found = await client.releases.rollback(id, label=label, reason=reason, if_version=seen)
+        with suppress(ClientError):  # it is done, also for who may not read the workflow
+            return found, await _left_behind(client, found, label)
+        return found, []
+
+    found, lines = ask(addresses, work)
+    _print(found, as_json=as_json)
+    for line in lines:
+        note(line)
+
+
+async def _left_behind(client: Client, found: WorkflowLabels, label: str) -> list[str]:
+    move = next(each for each in found.moves if each.label == label and each.action == "rollback")
+    old, new, use = move.from_version or 0, move.to_version, await client.releases.use(found.id)
+    lines = (
+        compatibility_lines(await client.releases.compatibility(found.id, version=new, against=old))
+        if label == LIVE
+        else []
+    )
+    lines += use_lines(use)
+    if old in use.executions:
+        lines.append(
+            f"they keep their version; to move them: thaiyyal-node workflows migrate {found.id} "
+            f"--from {old} --to {new} --dry-run"
+        )
+    return lines
+
+
+@click.command("label")
+@click.argument("name", metavar="ID@VERSION")
+@click.argument("label")
+@click.option("--delete", is_flag=True, help="Delete the label of the workflow ID instead.")
+@reason_option
+@force_option
+@held_options
+@node_option
+@json_option
+def label_command(
+    name: str, label: str, delete: bool, addresses: list[str], as_json: bool, **said: Any
+) -> None:
+    """Point a label of your own, such as staging, to a version."""
+    id, _, seen = _label_of(name)
+    if delete:
+        found = ask(
+            addresses, lambda client: client.releases.delete_label(id, label, if_version=seen, **said)
+        )
+    else:
+        found = ask(addresses, lambda client: client.releases.set_label(name, label, **said))
+    _print(found, as_json=as_json)
+
+
+@click.command("labels")
+@click.argument("name", metavar="ID")
+@node_option
+@json_option
+def labels_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Show where the labels of a workflow point, its release, and who moved them why."""
+    id, _ = named(name)
+    found = ask(addresses, lambda client: client.releases.labels(id))
+    if as_json:
+        print_json(found.raw)
+        return
+    lines = [*label_lines(found), f"newest version: {found.newest_version}"]
+    for line in lines + (release_lines(found.release) if found.release is not None else []):
+        out_console().print(line)
+    if found.moves:
+        out_console().print()
+        print_table(
+            ("WHEN", "LABEL", "WHAT", "VERSION", "WHO", "WHY"),
+            [
+                (
+                    age_text(move.at),
+                    move.label,
+                    move.action.replace("_", " "),
+                    move_text(move),
+                    one_line(move.by or "the cluster"),
+                    one_line(move.reason),
+                )
+                for move in found.moves
+            ],
+        )
+
+
+def _label_of(name: str) -> tuple[str, str, int | None]:
+    """(id, label, version)."""
+    id, pin = named(name)
+    return (id, LIVE, pin) if isinstance(pin, int) else (id, pin or LIVE, None)
+
+
+def _tell_callers(found: WorkflowLabels) -> None:
+    for line in compatibility_lines(found.compatibility) if found.compatibility is not None else ():
+        note(line)
+
+
+def _print(found: WorkflowLabels, *, as_json: bool) -> None:
+    if as_json:
+        print_json(found.raw)
+        return
+    _tell_callers(found)
+    for line in label_lines(found) + (release_lines(found.running) if found.running is not None else []):
+        out_console().print(line)
+
+
+COMMANDS: Final = (
+    release_command,
+    hold_command,
+    go_on_command,
+    rollback_command,
+    label_command,
+    labels_command,
+)

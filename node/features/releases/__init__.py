@@ -1,0 +1,1 @@
+"""Labels of workflows, releases that are judged step by step, and the way back."""

@@ -1,0 +1,304 @@
+"""/v1/workflows/{id}/…: labels, releases, rollbacks."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from itertools import pairwise
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Raw, Struct
+from msgspec.structs import asdict
+
+from node.api.bodies import Because, WorkflowObject
+from node.api.idempotency import idempotency_key_of
+from node.api.openapi.schema import CHANGES, TEXT, query
+from node.api.problems import invalid_query, invalid_value
+from node.api.render import compatibility_object
+from node.api.replies import AnyReply, Reply, as_json
+from node.api.router import FOUND, Route
+from node.api.server import Call
+from node.api.workflow_names import LabelName, VersionOrLabel, check_labels, workflow_id_of
+from node.coordinator.state.releases import DRAWS, Terms
+from node.features.releases import questions as q
+from node.features.releases.judge import release_s_max, release_steps_max
+from node.features.releases.render import SCHEMAS, labels_object
+from node.rights.permissions import Permission
+from thaiyyal.names import LABEL_PATTERN, LABEL_RULE, LIVE
+
+__all__ = ["SCHEMAS"]  # which is looked for here
+
+TAG: Final = "releases"
+TAG_ABOUT: Final = "Which version of a workflow starts: labels, releases step by step, rollbacks"
+
+_KEY: Final = re.compile(r'inputs(?:\.[A-Za-z_][A-Za-z0-9_]*|\["[\w :-]+"\])+')
+_LOOKS: Final = (400, 404, 409, 503)
+_LABELS: Final = {200: "WorkflowLabels"}
+Seen = Annotated[int, Meta(ge=0, le=1 << 53)]
+
+
+class _MoveBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    reason: Because = ""
+    if_version: Annotated[
+        Seen | None,
+        Meta(description="Only while the label is there; in a release: at its new version. 0: not set."),
+    ] = None
+
+
+class LabelBody(_MoveBody, frozen=True):
+    """`PUT /v1/workflows/{id}/labels/{label}`. `force`: also where callers break."""
+
+    version: VersionOrLabel
+    force: bool = False
+
+
+class ReleaseBody(_MoveBody, frozen=True):
+    """`POST /v1/workflows/{id}/release`. `steps`: shares of the starts in percent, rising; 100 follows the last. Each
+    lasts `every_s` at least, and until `min` executions of the version are judged. `by_key`: an input that shares are
+    drawn from, as `inputs.customer`. `force`: also where callers break."""
+
+    version: VersionOrLabel
+    label: LabelName = LIVE
+    steps: Annotated[
+        tuple[Annotated[float, Meta(ge=0.01, le=100)], ...], Meta(max_length=release_steps_max)
+    ] = ()
+    every_s: Annotated[float, Meta(ge=1, le=release_s_max)] = 900.0
+    min: Annotated[int, Meta(ge=1, le=1_000_000_000)] = 30
+    by_key: Annotated[str, Meta(max_length=200)] | None = None
+    force: bool = False
+
+
+class SteerBody(_MoveBody, frozen=True):
+    """`if_move`: go on only while the label has no move with a higher `number`."""
+
+    if_move: Seen | None = None
+
+
+class RollbackBody(_MoveBody, frozen=True):
+    """`POST /v1/workflows/{id}/rollback`."""
+
+    label: LabelName = LIVE
+
+
+class CompatibilityBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """One of `workflow` (a payload) and `version`, in the place of `against`; that is `live` when absent."""
+
+    workflow: WorkflowObject = msgspec.field(default_factory=Raw)
+    version: VersionOrLabel | None = None
+    against: VersionOrLabel | None = None
+
+
+@Route(
+    "GET /v1/workflows/{id}/labels",
+    "getWorkflowLabels",
+    Permission.WORKFLOWS,
+    _LABELS,
+    problems=_LOOKS,
+    thing="Workflow id",
+)
+async def get_labels(call: Call) -> AnyReply:
+    """Where the labels of a workflow point, each move with who and why, and its release."""
+    return _reply(await call.ask(q.GetLabels(_id(call))))
+
+
+@Route(
+    "PUT /v1/workflows/{id}/labels/{label}",
+    "putWorkflowLabel",
+    Permission.WRITE,
+    _LABELS,
+    body=LabelBody,
+    problems=CHANGES,
+    thing=FOUND,
+)
+async def put_label(call: Call) -> AnyReply:
+    """Point a label of one's own to a version."""
+    fields = await call.read(LabelBody)
+    asked = _asked(call, _own_label(call), fields)
+    return _reply(await call.ask(q.SetLabel(asked, fields.version, fields.force, _key(call, fields))))
+
+
+@Route(
+    "DELETE /v1/workflows/{id}/labels/{label}",
+    "deleteWorkflowLabel",
+    Permission.WRITE,
+    _LABELS,
+    parameters=(
+        query("force", {"type": "boolean"}, "Also while workflows or schedules start by it."),
+        query("if_version", {"type": "integer", "minimum": 1}, "Only while it points there."),
+        query("reason", TEXT, "For its move."),
+    ),
+    problems=(400, 404, 409, 429, 503, 507),
+    thing=FOUND,
+)
+async def delete_label(call: Call) -> AnyReply:
+    """Delete a label of one's own."""
+    given = call.query()
+    fields = _MoveBody(reason=given.get("reason", ""), if_version=given.whole("if_version", 0) or None)
+    if len(fields.reason) > 1000:
+        raise invalid_query("reason", "has at most 1000 characters")
+    asked = _asked(call, _own_label(call), fields)
+    return _reply(await call.ask(q.SetLabel(asked, 0, given.flag("force"), _key(call, fields))))
+
+
+@Route(
+    "POST /v1/workflows/{id}/release",
+    "releaseWorkflow",
+    Permission.WRITE,
+    _LABELS,
+    body=ReleaseBody,
+    problems=CHANGES,
+    thing=FOUND,
+)
+async def release(call: Call) -> AnyReply:
+    """Move `live` to a version, step by step or at once; it turns back by itself when that is worse."""
+    fields = await call.read(ReleaseBody)
+    asked = _asked(call, fields.label, fields)
+    return _reply(
+        await call.ask(
+            q.BeginRelease(asked, fields.version, _terms(fields), fields.force, _key(call, fields))
+        )
+    )
+
+
+@Route(
+    "POST /v1/workflows/{id}/release/hold",
+    "holdRelease",
+    Permission.OPERATE,
+    _LABELS,
+    body=SteerBody,
+    body_optional=True,
+    problems=CHANGES,
+    thing=FOUND,
+)
+async def hold(call: Call) -> AnyReply:
+    """Keep a release at its share; it still turns back by itself."""
+    return await _steer(call, hold=True)
+
+
+@Route(
+    "POST /v1/workflows/{id}/release/go-on",
+    "goOnWithRelease",
+    Permission.WRITE,
+    _LABELS,
+    body=SteerBody,
+    body_optional=True,
+    problems=CHANGES,
+    thing=FOUND,
+)
+async def go_on(call: Call) -> AnyReply:
+    """Let a held release run again; one that runs takes its next step, or ends, without waiting."""
+    return await _steer(call, hold=False)
+
+
+async def _steer(call: Call, *, hold: bool) -> AnyReply:
+    fields = await call.read(SteerBody)
+    return _reply(
+        await call.ask(q.SteerRelease(_asked(call, LIVE, fields), hold, fields.if_move, _key(call, fields)))
+    )
+
+
+@Route(
+    "POST /v1/workflows/{id}/rollback",
+    "rollBackWorkflow",
+    Permission.OPERATE,
+    _LABELS,
+    body=RollbackBody,
+    body_optional=True,
+    problems=CHANGES,
+    thing=FOUND,
+)
+async def rollback(call: Call) -> AnyReply:
+    """Point `live` to where it was before, also in the middle of a release.
+
+    Executions under way keep their version.
+    """
+    fields = await call.read(RollbackBody)
+    return _reply(await call.ask(q.RollBack(_asked(call, fields.label, fields), _key(call, fields))))
+
+
+@Route(
+    "GET /v1/workflows/{id}/use",
+    "getWorkflowUse",
+    Permission.WORKFLOWS,
+    {200: "WorkflowUse"},
+    problems=_LOOKS,
+    thing="Workflow id",
+)
+async def get_use(call: Call) -> AnyReply:
+    """Live executions by version, and the node labels that are still needed."""
+    use = await call.ask(q.GetUse(_id(call)))
+    versions = [
+        {"version": version, "executions": count} for version, count in sorted(use.executions.items())
+    ]
+    return Reply(as_json({"versions": versions, "node_labels": list(map(asdict, use.needed))}))
+
+
+@Route(
+    "POST /v1/workflows/{id}/compatibility",
+    "checkCompatibility",
+    Permission.WORKFLOWS,
+    {200: "Compatibility"},
+    body=CompatibilityBody,
+    problems=(400, 404, 408, 409, 413, 415, 429, 503),
+    thing="Workflow id",
+)
+async def check_compatibility(call: Call) -> AnyReply:
+    """Inputs that another definition requires or has no more, and the callers that it breaks; nothing is stored."""
+    fields = await call.read(CompatibilityBody)
+    if bool(fields.workflow) == (fields.version is not None):
+        raise invalid_value("workflow", "give either `workflow` (a payload) or `version` (a registered one)")
+    payload = bytes(fields.workflow).decode(errors="replace").encode()
+    found = await call.ask(q.GetCompatibility(_id(call), payload, fields.version, fields.against))
+    return Reply(as_json(compatibility_object(found)))
+
+
+def _terms(fields: ReleaseBody) -> Terms:
+    shares = [round(step * 100) for step in fields.steps]
+    if any(one >= other for one, other in pairwise(shares)):
+        raise invalid_value("steps", "each share is higher than the one before, as in 5, 25, 100")
+    if DRAWS not in shares:
+        shares.append(DRAWS)
+    if len(shares) > release_steps_max:
+        raise invalid_value("steps", f"are at most {release_steps_max}, with the last one, which is 100")
+    if len(shares) * fields.every_s > release_s_max:
+        days = len(shares) * fields.every_s / 86_400
+        raise invalid_value(
+            "every_s", f"{len(shares)} steps would take {days:g} days (limit: {release_s_max / 86_400:g})"
+        )
+    if fields.by_key and not _KEY.fullmatch(fields.by_key):
+        raise invalid_value(
+            "by_key", 'is an input, as in inputs.customer, inputs.order.shop or inputs["customer-id"]'
+        )
+    return Terms(tuple(shares), fields.every_s, fields.min, fields.by_key or "")
+
+
+def _id(call: Call) -> str:
+    check_labels(call)
+    return workflow_id_of(call)
+
+
+def _own_label(call: Call) -> str:
+    label = call.parameters["label"]
+    if not re.fullmatch(LABEL_PATTERN, label):
+        raise invalid_value("label", LABEL_RULE)
+    if label == LIVE:
+        raise invalid_value("label", "live is moved by register, release and rollback")
+    return label
+
+
+def _asked(call: Call, label: str, fields: _MoveBody) -> q.Asked:
+    return q.Asked(_id(call), label, fields.if_version, fields.reason)
+
+
+def _key(call: Call, fields: _MoveBody) -> str:
+    """The same call under the same Idempotency-Key is carried out once: a second rollback would lead further back."""
+    key = idempotency_key_of(call, None)
+    if key is None:
+        return ""
+    said = (key, call.caller.tenant, call.caller.subject, call.route.name, call.parameters, fields)
+    return hashlib.sha256(ascii(said).encode()).hexdigest()[:32]
+
+
+def _reply(view: q.LabelsView) -> Reply:
+    return Reply(as_json(labels_object(view)))

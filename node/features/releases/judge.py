@@ -1,0 +1,150 @@
+"""What the counts of a release come to. Pure, and part of `apply`: another number here is another rule of it.
+
+Intervals are over all executions that have begun, not over the judged ones: failures come sooner than successes, so
+among the judged ones the younger version would always look worse.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final, NamedTuple
+
+from node.coordinator.state.releases import DRAWS, HELD, SLICES, Release, Tally, summed
+from node.coordinator.state.state import Execution, State
+from node.tenants import name_of
+
+release_steps_max: Final = 10
+"""Shares that a release goes through."""
+release_s_max: Final = 30 * 86_400.0
+"""Then it ends: the label stays with the new version if that has all starts, and else goes back."""
+SLOW_S_MIN: Final = 10.0
+SLOW_TIMES: Final = 3
+_Z: Final = 1.959963984540054  # of 95 %, both sides
+
+GROW, COMPLETE, TURN_BACK, EXPIRE = "grow", "complete", "turn_back", "expire"
+
+
+class Verdict(NamedTuple):
+    """`action` "": it stays, and `why` is what it waits for."""
+
+    action: str
+    why: str
+
+
+def wilson(count: int, of: int) -> tuple[float, float]:
+    """The 95 % score interval of a proportion, without continuity correction (Newcombe 1998, method 3)."""
+    if of == 0:
+        return 0.0, 1.0
+    middle, spread = count + _Z * _Z / 2, _Z * math.sqrt(count * (of - count) / of + _Z * _Z / 4)
+    whole = of + _Z * _Z
+    return (middle - spread) / whole if count else 0.0, (middle + spread) / whole if count < of else 1.0
+
+
+def interval_of(tally: Tally) -> tuple[float, float]:
+    """Of its share of bad ones."""
+    return wilson(tally.bad, _begun(tally))
+
+
+def slow_after_s(*tallies: Tally) -> float:
+    """By the durations of the old version; 0 while none has completed."""
+    took = summed(tallies).took
+    left = -(-sum(took.values()) * 95 // 100)
+    for ms in sorted(took):
+        left -= took[ms]
+        if left <= 0:
+            return max(SLOW_S_MIN, SLOW_TIMES * ms / 1000)
+    return 0.0
+
+
+def counted(state: State, key: str, release: Release) -> tuple[Tally, Tally]:
+    """Of the old and the new version, since the release began."""
+    if release.counted is not None:
+        return release.counted
+    slices = [
+        found for each in range(SLICES) if (found := state.release_counts.get((key, release.number, each)))
+    ]
+    old, new = summed(each.old for each in slices), summed(each.new for each in slices)
+    old.under_way = len(under_way(state, key, release, release.old))
+    new.under_way = len(under_way(state, key, release, release.new))
+    return old, new
+
+
+def under_way(state: State, key: str, release: Release, version: int) -> dict[str, Execution]:
+    """Those of one side that are not judged yet, oldest first."""
+    return state.unjudged.get((*name_of(key), release.number, version), {})
+
+
+def compared_with(release: Release, old: Tally) -> Tally:
+    """Executions of the same time, which meet the same outages; while these are few, the earlier ones too."""
+    return old if old.judged >= release.terms.judged_min else summed((old, release.earlier))
+
+
+def verdict_in(state: State, key: str, release: Release, now: float) -> Verdict:
+    """Of a release that has not ended."""
+    old, new = counted(state, key, release)
+    oldest = next(iter(under_way(state, key, release, release.new).values()), None)
+    return verdict(
+        release, compared_with(release, old), new, now, now if oldest is None else oldest.created_at
+    )
+
+
+def verdict(release: Release, old: Tally, new: Tally, now: float, oldest_at: float) -> Verdict:
+    """`oldest_at`: when the oldest execution of the new version began that is not judged."""
+    both = f"{_told(new, release.new)}, and {_told(old, release.old)}"
+    # Without any, the old version counts as with one good execution: else nothing could be surely worse.
+    if interval_of(new)[0] > wilson(old.bad, max(_begun(old), 1))[1]:
+        return Verdict(TURN_BACK, both)
+    waits_for = _waits_for(release, old, new, now, oldest_at, both)
+    if not waits_for:
+        return Verdict(COMPLETE if release.share == DRAWS else GROW, both)
+    if now >= release.began_at + release_s_max:
+        return Verdict(EXPIRE, f"after {release_s_max / 86_400:g} days it still waited for {waits_for}")
+    return Verdict("", waits_for)
+
+
+def _waits_for(release: Release, old: Tally, new: Tally, now: float, oldest_at: float, both: str) -> str:
+    least, due = release.terms.judged_min, release.since + release.terms.every_s
+    if release.status == HELD:
+        return "somebody to let it go on"
+    if new.judged < least:
+        so_far = f"{new.judged} of {least} are judged" + (
+            f", {new.under_way} under way" if new.under_way else ""
+        )
+        return f"executions of version {release.new}: {so_far}" + (
+            "" if _begun(new) else ", none has started"
+        )
+    if _may_be_worse(old, new, least):
+        return f"a clear difference, or none: {both}"
+    if now < due:
+        return "the end of this step's time"
+    # A short step must not outrun those that hang. The leader counts them within a second.
+    if oldest_at < due and now < due + SLOW_S_MIN + 2:
+        return f"the last executions of version {release.new} that began in this step"
+    return ""
+
+
+def _may_be_worse(old: Tally, new: Tally, least: int) -> bool:
+    """Is the new share of bad ones above the old interval, among the judged or among all? The interval of a few is so
+    wide that anything would pass: then their share itself counts."""
+    for of_old, of_new in ((old.judged, new.judged), (_begun(old), _begun(new))):
+        most = wilson(old.bad, of_old)[1] if old.judged >= least else old.bad / max(of_old, 1)
+        if new.bad / of_new > most:
+            return True
+    return False
+
+
+def _begun(tally: Tally) -> int:
+    return tally.judged + tally.under_way
+
+
+def _told(tally: Tally, version: int) -> str:
+    if not _begun(tally):
+        return f"version {version} has no executions"
+    kinds = (
+        (tally.failed, "failed"),
+        (tally.dead_letters, "with dead letters"),
+        (tally.terminated, "terminated"),
+        (tally.slow, "too slow"),
+    )
+    why = ", ".join([f"{count} {kind}" for count, kind in kinds if count])
+    return f"version {version} has {tally.bad} bad of {_begun(tally)}" + (f" ({why})" if why else "")
