@@ -23,6 +23,11 @@ _SAID: Final = {
     "putClusterRules": "changes the rules of all tenants",
     "newDataKey": "makes a data key",
     "newLinkKey": "makes a link key",
+    "rollBackWorkflow": "rolls back",
+    "holdRelease": "holds the release of",
+    "goOnWithRelease": "goes on with the release of",
+    "putWorkflowLabel": "moves a label of",
+    "deleteWorkflowLabel": "deletes a label of",
     "originalSave": "registers",
     "originalDelete": "deletes",
     "originalExecute": "starts",
@@ -128,7 +133,16 @@ def change_text(decision: Decision) -> str:
         return _role_text(body) if body else ""
     if decision.operation == "registerWorkflow" and isinstance(body.get("workflow"), dict):
         return "" if _is_past(decision) else _steps_changed(before or {}, body["workflow"])
+    if move := decision.raw.get("move"):
+        steps = f", {_steps_changed(move['before'] or {}, move['after'])}" if move["after"] else ""
+        return _move_text(move) + steps
     return "only a dry run" if body.get("dry_run") is True else ""
+
+
+def _move_text(move: Mapping[str, Any]) -> str:
+    """`live from version 7 to version 8`"""
+    old, new = (f"version {move[end]}" if move[end] else "nothing" for end in ("from_version", "to_version"))
+    return f"{move['label']} from {old} to {new}"
 
 
 def _role_text(body: Mapping[str, Any]) -> str:
@@ -198,6 +212,13 @@ def _difference(decision: Decision) -> Iterable[str]:
     after, field = request.get("body"), _REPLACING.get(decision.operation)
     if _is_past(decision):
         return _lines(after.get(field, after) if isinstance(after, dict) else after)
+    if move := decision.raw.get("move"):
+        beside = [f"{name}: {json_text(value)}" for name, value in _sent(decision).items()]
+        beside += [
+            _move_text(move),
+            *[f"! {line}" for line in changes_of_marks(move["before"], move["after"])],
+        ]
+        return [*beside, *_compared(decision.thing, decision.id, move["before"], move["after"])]
     if field is not None and isinstance(after, dict) and field in after:
         others = {name: value for name, value in after.items() if name not in (field, *_PROOFS) and value}
         beside = [f"{name}: {json_text(value)}" for name, value in others.items()]

@@ -23,6 +23,7 @@ from cli.shell_dates import Date, read_date, zone_name
 from cli.shell_words import ShellUnclear, read_command, without_marks
 from node.features.schedules.when.cron import read_expression
 from node.features.schedules.when.errors import WhenInvalid
+from thaiyyal.names import LABEL_PATTERN
 
 PROGRAM: Final = "thaiyyal-node"
 
@@ -260,9 +261,10 @@ class _Run:
         }
         for name in ("version", "priority"):
             if number := self._plain(options.get(name, "")):
-                if not number.isdecimal():
+                is_label = name == "version" and re.fullmatch(LABEL_PATTERN, number)
+                if not (is_label or number.isdecimal()):
                     raise _Leave(f"has a --{name} that is no number: {number}", "correct it")
-                body[name] = int(number)
+                body[name] = number if is_label else int(number)
         if "pairs" in options:
             body["inputs"] = self._inputs(options["pairs"])
         if "tags" in options:

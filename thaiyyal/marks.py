@@ -12,6 +12,7 @@ from typing import Any, TypeVar, cast
 from urllib.parse import quote
 
 from thaiyyal.connection import Connection
+from thaiyyal.names import Pin
 
 T = TypeVar("T")
 ByName = Mapping[str, str | Sequence[str]]
@@ -115,7 +116,7 @@ class MarkCalls:
         """What is sealed stays so. `not_found` where none are kept."""
         await self._connection.call("DELETE", _path(workflow))
 
-    async def way(self, workflow: str, *, version: int | None = None) -> Way:
+    async def way(self, workflow: str, *, version: Pin = None) -> Way:
         """Of a registered workflow, by its own marks and the kept ones."""
         query = {} if version is None else {"version": str(version)}
         return _way(
@@ -168,7 +169,7 @@ class SyncMarks:
         """See MarkCalls.remove."""
         self._wait(self._calls.remove(workflow))
 
-    def way(self, workflow: str, *, version: int | None = None) -> Way:
+    def way(self, workflow: str, *, version: Pin = None) -> Way:
         """See MarkCalls.way."""
         return cast(Way, self._wait(self._calls.way(workflow, version=version)))
 

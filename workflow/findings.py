@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from workflow.classes.findings import odd_marks
 from workflow.definition import Definition, FlowEdge, Problem
+from workflow.level2.children import odd_names
 from workflow.level2.findings import (
     addresses,
     failing_keys,
@@ -84,6 +85,7 @@ def findings(plan: Plan) -> list[Problem]:
             *links(plan),
             *merges(plan),
             *odd_formats(plan),
+            *odd_names(definition),
         ]
         found += _cache_races(plan)
     return found[:findings_max]

@@ -40,7 +40,7 @@ from workflow.steps.json_text import error_text
 from workflow.steps.registry import LEVEL1
 from workflow.trials.given import TRIAL, TRIAL_TYPES
 
-__all__ = ["LoadError", "Problem", "load"]
+__all__ = ["LoadError", "Problem", "id_of", "load"]
 
 body_bytes_max: Final = 10 * 1024 * 1024  # as the original's server
 steps_max: Final = 10_000
@@ -74,6 +74,15 @@ def load(
         return _Loader(text, step_types, exact=_needs_exact_numbers(text)).load(for_others=for_others)
     except ExactNeeded:
         return _Loader(text, step_types, exact=True).load(for_others=for_others)
+
+
+def id_of(payload: bytes) -> str:
+    """The `workflow_id` of a payload that loads, without its step types."""
+    tree = _parse(_text(payload), exact=True) or {}
+    if tree.get("language") == "2":
+        return tree.get("workflow_id") or ""
+    found = [value for key, value in pairs_of(tree) if fold(key) == "workflow_id" and value is not None]
+    return str(found[-1]) if found else ""
 
 
 def _text(payload: bytes | str | Mapping[str, Any]) -> str:

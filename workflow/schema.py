@@ -23,7 +23,7 @@ from workflow.catalogue.entry import Note
 from workflow.catalogue.steps import ENTRIES, note_of
 from workflow.classes.written import CLASS_NAME, NONE, subject_expressions_max
 from workflow.level2.load import ID_LENGTH_MAX
-from workflow.level2.shapes import COLUMN_TYPES, DataField, Shape
+from workflow.level2.shapes import COLUMN_TYPES, VERSION_MAX, VERSION_TEXT, DataField, Shape
 from workflow.level2.types import SHAPES
 from workflow.messages import BUILT_IN_CLASSES
 from workflow.payload import edges_max, steps_max
@@ -77,6 +77,12 @@ _KINDS: Final[Mapping[str, Json]] = {
     "address": _TEXT,
     "number": _NUMBER,
     "integer": {"type": "integer"},
+    "version": {
+        "type": ["string", "integer"],
+        "minimum": 1,
+        "maximum": VERSION_MAX,
+        "pattern": f"^(?:{VERSION_TEXT.pattern})$",
+    },
     "boolean": {"type": "boolean"},
     "any": {},
     "array": {"type": "array"},

@@ -38,6 +38,7 @@ from cli.output import StepCount, age_text, note, print_json, print_table, tell
 from cli.progress import finish, follow
 from cli.schedule_names import ask_about, name_argument
 from thaiyyal.client import ApiError, Client, Execution
+from thaiyyal.names import name_with
 from thaiyyal.schedules import Decision, DueTime, Schedule
 from workflow.source import Source
 
@@ -53,7 +54,11 @@ command.add_command(import_command, "import")
 @command.command("put")
 @name_argument
 @click.argument("files", metavar="[FILE]", nargs=-1, shell_complete=workflow_files)
-@click.option("--workflow", metavar="ID", help="Without a file: the registered workflow that it starts.")
+@click.option(
+    "--workflow",
+    metavar="ID",
+    help="Without a file: the registered workflow that it starts; also ID@VERSION, ID@LABEL.",
+)
 @click.option("--cron", metavar="FIELDS", help='Minute, hour, day, month, weekday: "0 2 * * MON-FRI".')
 @click.option("--every", metavar="TIME", help="15m, 6h, 1d, 2w, 3mo.")
 @click.option("--from", metavar="TIME", help="With --every: counted from 2027-01-04T08:00; else from now.")
@@ -167,7 +172,11 @@ def _tell_place(refusal: ApiError, file: str, source: Source) -> None:
 
 
 def _sentence(schedule: Schedule) -> str:
-    return f"{schedule.name} starts {schedule.definition['workflow']} {schedule.in_words}"
+    return f"{schedule.name} starts {_started(schedule)} {schedule.in_words}"
+
+
+def _started(schedule: Schedule) -> str:
+    return name_with(schedule.definition["workflow"], schedule.definition.get("version"))
 
 
 def _print_due(dues: Sequence[DueTime]) -> None:
@@ -205,7 +214,7 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
         [
             (
                 each.name,
-                each.definition["workflow"],
+                _started(each),
                 "paused" if each.paused else starts_text(each.next, now),
                 last_text(each),
                 "; ".join([*standing(each), each.in_words]),

@@ -16,6 +16,7 @@ from workflow import codec, payload
 from workflow.definition import Definition, LoadError
 from workflow.inputs import bind_inputs
 from workflow.level2 import questions
+from workflow.level2.children import places_of_labels
 from workflow.messages import ControlPlan
 from workflow.plan import Plan, compile_plan
 from workflow.steps.base import Settings, StepType
@@ -95,6 +96,10 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         needs.append(Need(6, TRIAL, "it is a trial"))
     if definition.limits.labels:
         needs.append(Need(10, "policy.labels", "it has `labels` for all its steps"))
+    needs += [
+        Need(10, place, "a sub-workflow is named with `@` or by a label")
+        for place in places_of_labels(definition)
+    ]
     return tuple(needs)
 
 

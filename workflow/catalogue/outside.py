@@ -88,8 +88,10 @@ SERVICES: Final[Mapping[str, Entry]] = {
             when='The workflow `invoice` ends with "invoice 7".',
         ),
         {
-            "workflow_id": Note("The name under which the workflow is saved."),
-            "version": Note("Which of its versions. Without it: the newest.", rare=True),
+            "workflow_id": Note(
+                "The name under which the workflow is saved; `order@8` names a version, `order@staging` a label."
+            ),
+            "version": Note("Which of its versions or labels. Without it: live.", rare=True),
             "inputs": Note("Its inputs by name. Without them: this step's input, if that is an object."),
             "on_cancel": Note(
                 "When this execution is cancelled, `cancel` ends the other too, and `abandon` lets it go on.",

@@ -220,7 +220,9 @@ class Spread:
             case "http":
                 return Exit(step.id, "http", _host_of(str(data.get("url"))), classes)
             case "sub_workflow":
-                return Exit(step.id, "sub_workflow", _written_out(data["workflow_id"]), classes)
+                return Exit(
+                    step.id, "sub_workflow", _written_out(str(data["workflow_id"]).partition("@")[0]), classes
+                )
             case "cache" if level > 1 and data["cache_op"] not in ("get", "delete"):
                 return Exit(step.id, "cache", "", _sorted(self._seen[step.index]))
         return None

@@ -7,12 +7,14 @@ A `Shape` is what validation and the JSON Schema know of a type; the words for p
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from difflib import get_close_matches
 from typing import Any, Final
 
+from thaiyyal.names import LABEL_PATTERN
 from workflow.durations import DurationInvalid, format_duration, parse_duration_or_days
 from workflow.level2.grammar import compile_expression
 from workflow.level2.scope import ExpressionError
@@ -69,6 +71,8 @@ COLUMN_TYPES: Final = (
 month is first; `array` is an element of XML that may be there once or often."""
 DURATION_S_MAX: Final = 3e9
 """About a hundred years: what a timer can hold."""
+VERSION_MAX: Final = 2**31
+VERSION_TEXT: Final = re.compile(f"{LABEL_PATTERN}|[1-9][0-9]{{0,9}}")
 _INTEGER_MAX: Final = 2**53
 
 
@@ -80,11 +84,18 @@ def _is_whole(value: Any) -> bool:
     return _is_number(value) and value == int(value) and abs(value) <= _INTEGER_MAX
 
 
+def _is_version(value: Any) -> bool:
+    if type(value) is str:
+        return VERSION_TEXT.fullmatch(value) is not None
+    return _is_whole(value) and 1 <= value <= VERSION_MAX
+
+
 KINDS: Final[Mapping[str, tuple[str, Callable[[Any], bool]]]] = {
     "text": ("a text", lambda v: type(v) is str),
     "address": ("a text", lambda v: type(v) is str),
     "number": ("a number", _is_number),
     "integer": ("a whole number", _is_whole),
+    "version": ('a whole number from 1, or a label such as "staging"', _is_version),
     "boolean": ("true or false", lambda v: type(v) is bool),
     "any": ("any value", lambda v: True),
     "array": ("an array", lambda v: isinstance(v, list)),

@@ -206,7 +206,7 @@ SHAPES: Final[Mapping[str, Shape]] = MappingProxyType(
         "sub_workflow": Shape(
             (
                 F("workflow_id", "text", True),
-                F("version", "integer", least=1, most=2**31, null="the newest"),
+                F("version", "version", null="live"),
                 F("inputs", "object"),
                 F("on_cancel", "text", choices=("cancel", "abandon")),
             )

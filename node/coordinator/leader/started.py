@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from node.coordinator.definitions import Compiled
-from workflow.level2.shapes import has_template
+from workflow.level2.children import id_in
 
 _SUB_WORKFLOW: Final = "sub_workflow"
 
@@ -51,4 +51,5 @@ def children_of(compiled: Compiled) -> list[Child]:
 def _child(step: str, name: object) -> Child:
     if not isinstance(name, str):
         return Child(step, None)
-    return Child(step, None, name.partition("{{")[0]) if has_template(name) else Child(step, name)
+    id = id_in(name)  # a rule about a workflow holds for all its versions and labels
+    return Child(step, None, name.partition("{{")[0]) if id is None else Child(step, id)

@@ -12,6 +12,7 @@ from node.api.bodies import without_lone_surrogates
 from node.api.questions import GetWorkflow
 from node.api.server import Call
 from node.coordinator.checking import CheckReport, problems_max
+from node.coordinator.state.workflows import LABELS_LEVEL
 from node.errors import (
     AgreementNeeded,
     Forbidden,
@@ -26,8 +27,10 @@ from node.features.checks.places import Finding, Remainder, placed
 from node.features.checks.questions import GetSituation, Situation
 from node.rights.judge import CLUSTER, Thing
 from node.rights.permissions import Permission
+from thaiyyal.names import LIVE, Pin
 from workflow.definition import Definition
 from workflow.inputs import refusal_of
+from workflow.level2.children import called_by, id_in
 from workflow.level2.shapes import has_template
 from workflow.node_labels import stand_in
 from workflow.plan import Plan
@@ -85,7 +88,7 @@ class _Check:
             for means in situation.means
             for name, effect in means.step_types.items()
         }
-        self._children: dict[tuple[str, int | None], tuple[Outlook, Plan | None] | ThaiyyalError | None] = {}
+        self._children: dict[tuple[str, Pin], tuple[Outlook, Plan | None] | ThaiyyalError | None] = {}
 
     async def of(self, payload: bytes, *, is_sent_along: bool = False) -> tuple[Outlook, Plan | None]:
         outlook, plan = await asyncio.to_thread(self._of_steps, payload)
@@ -109,8 +112,8 @@ class _Check:
     async def _of_child(self, step: Step, outlook: Outlook, *, is_judged: bool) -> None:
         """`is_judged`: rules are asked about it, as they are when a workflow is sent along or registered."""
         data, path = step.raw or {}, f"nodes[{step.index}].data"
-        name, version, place = data["workflow_id"], data.get("version"), f"{path}.workflow_id"
-        if has_template(name):
+        name, place = id_in(str(data["workflow_id"])), f"{path}.workflow_id"
+        if name is None:
             if is_judged:
                 text = "its name is computed: rules must let you start every workflow that it may be"
                 outlook.unchecked.append(Finding(place, text, "name_computed"))
@@ -119,13 +122,20 @@ class _Check:
         if refusal is not None:
             outlook.obstacles.append(_of_refusal(place, refusal))
             return
-        number = int(version) if type(version) in (int, float) and version else None
-        found = await self._child(name, number)
+        try:
+            called = called_by(data)
+        except ValueError as error:
+            outlook.obstacles.append(Finding(place, str(error), "workflow_missing", "Correct the name."))
+            return
+        pin = None if called is None else called[1] or LIVE  # None: any version stands for the workflow
+        if isinstance(pin, str) and self._situation.level < LABELS_LEVEL:
+            pin = None
+        found = await self._child(name, pin)
         if isinstance(found, NotFound):
-            if number is not None and isinstance(await self._child(name, None), tuple):
+            if pin is not None and isinstance(await self._child(name, None), tuple):
                 text, place, advice = (
-                    f"{name} has no version {number}",
-                    f"{path}.version",
+                    f"{name} has no {'version' if isinstance(pin, int) else 'label'} {pin}",
+                    place if data.get("version") is None else f"{path}.version",
                     "Name one that it has.",
                 )
             else:
@@ -141,12 +151,10 @@ class _Check:
             for first in (*inner.faults, *inner.obstacles)[:1]:
                 text = f"{name} would not run{_step_at(first.path, plan)}: {first.message}"
                 outlook.obstacles.append(Finding(place, text, first.code, first.advice))
-            if plan is not None and not has_template(version):
+            if plan is not None and called is not None:
                 outlook.obstacles += _of_inputs(f"{path}.inputs", data.get("inputs"), name, plan.definition)
 
-    async def _child(
-        self, name: str, version: int | None
-    ) -> tuple[Outlook, Plan | None] | ThaiyyalError | None:
+    async def _child(self, name: str, version: Pin) -> tuple[Outlook, Plan | None] | ThaiyyalError | None:
         """None: it is being looked at, as it starts itself."""
         key = name, version
         if key in self._children:
@@ -155,9 +163,7 @@ class _Check:
             return ThaiyyalError(f"a check looks into {children_max} workflows")
         self._children[key] = None
         try:
-            view = await self._call.ask(
-                GetWorkflow(name, version if version is None else min(version, 2**62))
-            )
+            view = await self._call.ask(GetWorkflow(name, version))
             self._children[key] = await self.of(view.payload or b"{}")
         except ThaiyyalError as error:
             self._children[key] = error

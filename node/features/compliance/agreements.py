@@ -14,6 +14,16 @@ ENDS: Final = frozenset({"refuseDecision", "withdrawDecision", "voidDecision"})
 WORKFLOW_CHANGES: Final = {
     "registerWorkflow": ("registerWorkflow", "originalSave"),
     "deleteWorkflow": ("deleteWorkflow", "originalDelete"),
+    **{
+        action: (action,)
+        for action in (
+            "releaseWorkflow",
+            "goOnWithRelease",
+            "rollBackWorkflow",
+            "putWorkflowLabel",
+            "deleteWorkflowLabel",
+        )
+    },
 }
 _OPERATIONS: Final = {
     **WORKFLOW_CHANGES,

@@ -189,7 +189,8 @@ CHECKS: Final = (
         _to(soc2="CC8.1", iso27001="A.5.3 A.8.32", hipaa="164.312(c)(1)", gdpr="32(1)(b)"),
         "changes of protected workflows",
         "The log has no texts of rules. A workflow counts as protected from when a change of it first had to wait, "
-        "or from when the rules of the state were put, if they ask for an agreement.",
+        "or from when the rules of the state were put, if they ask for an agreement. Releases, rollbacks and "
+        "moves of labels are changes; what a release does by itself is none.",
     ),
     Check(
         "workflows-signed",

@@ -55,6 +55,7 @@ _ADMINISTERING: Final = frozenset(
         *_ORIGINS,
         *_NEEDS_SECOND,
         *WORKFLOW_CHANGES,
+        "holdRelease",  # it keeps what starts as it is
         *("revokeApiToken", "revokeGrant", "removeSigningKey", "reviewAccess", "agree", "urgentDecision"),
         *("deleteSecret", "linkSecret", "unlinkSecret", "putMarks", "eraseSubject", "withdrawErasure"),
         *("createToken", "revokeToken", "removeMember", "replaceTrust", "setQuota", "getBackup"),
@@ -256,7 +257,8 @@ class Reading:
 
     def _workflow_changed(self, record: AuditRecord) -> None:
         key = (record.tenant, record.target)
-        signers = set(filter(None, record.about.partition(SIGNED_BY)[2].split(", ")))
+        about = record.about if record.action == "registerWorkflow" else ""  # that of a move has its reason
+        signers = set(filter(None, about.partition(SIGNED_BY)[2].split(", ")))
         if record.action == "registerWorkflow" and (signers or key in self._signed):
             self._judge("workflows-signed", record, "" if signers else f"{_did(record)} without a signature")
             self._keep(self._signed, key, None)

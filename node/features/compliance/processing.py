@@ -12,13 +12,15 @@ from msgspec.structs import replace
 
 from node.coordinator.run.marking import marks_of
 from node.coordinator.state.audit_records import clean
-from node.coordinator.state.workflows import Version
+from node.coordinator.state.releases import DRAWS
+from node.coordinator.state.workflows import Version, Workflow
 from node.features.compliance.findings import Activity, span_text
 from node.features.compliance.of_state import Survey, ms, slowly
 from node.rights.permissions import RULES, Permission
 from node.rights.rules import rules_of
 from node.tenants import key_of
 from node.values.marked import joined
+from thaiyyal.names import LIVE
 from workflow.classes.way import COMPUTED, Exit, Way, way_of
 from workflow.classes.written import EVERY_INPUT
 from workflow.messages import Marks
@@ -106,8 +108,7 @@ class Processing:
 
     def _version(self, key: _Key) -> Version | None:
         workflow = self._leader.state.workflows.get(key_of(*key))
-        versions = reversed(workflow.versions) if workflow is not None else ()
-        return next((each for each in versions if ms(each.created_at) < self._survey.at), None)
+        return None if workflow is None else live_at(workflow, self._survey.at)
 
     def _marks(self, key: _Key, version: Version) -> Marks | None:
         state = self._leader.state
@@ -129,6 +130,17 @@ class Processing:
         own = self._keep_s(tenant, name)
         span = span_text(ms(self._leader.settings.history_keep_s if own is None else own))
         return f"{span} after the end of an execution{', as its history' if own is None else ''}, unless it is held"
+
+
+def live_at(workflow: Workflow, at_ms: int) -> Version | None:
+    """In the middle of a release its old version. Where the kept moves do not tell, the newest of that time."""
+    moves = [move for move in workflow.moves if move.label == LIVE]
+    number = moves[0].old if moves else workflow.current.version
+    for move in moves:
+        if ms(move.at) < at_ms:
+            number = move.new if move.share == DRAWS else move.old
+    versions = workflow.numbered(number), *reversed(workflow.versions)
+    return next((each for each in versions if each is not None and ms(each.created_at) < at_ms), None)
 
 
 def _place(exit: Exit) -> str:

@@ -24,18 +24,21 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.coordinator.state.requests import AGREED
+from node.coordinator.state.workflows import LABELS_LEVEL
 from node.features.decisions.background import Decisions
 from node.features.decisions.earlier import as_listed
 from node.features.decisions.marked import opened
+from node.features.decisions.moves import asked_in
 from node.features.decisions.questions import (
     Agree,
     End,
+    GetMove,
     GetRequest,
     ListApprovals,
     ListRequests,
     Urgent,
 )
-from node.features.decisions.render import approval_object, request_object
+from node.features.decisions.render import approval_object, kept_call, move_object, request_object
 from node.features.decisions.views import RequestView
 from node.rights.permissions import Permission
 
@@ -109,6 +112,9 @@ async def get_question(call: Call) -> AnyReply:
 async def get_decision(call: Call) -> AnyReply:
     """One of them, with what would be done, and what is there before."""
     view = await opened(call.node.opening, await call.ask(GetRequest(_number(call))))
+    asked = asked_in(kept_call(view)) if view.sees_before and call.node.level() >= LABELS_LEVEL else None
+    if asked is not None and (move := await call.ask(GetMove(view.number, *asked))) is not None:
+        return _whole(view, move=move_object(move))
     if view.sees_before and not view.before:
         return _whole(view, before=await call.node.part(Decisions).before(view))
     return _whole(view)
@@ -225,8 +231,19 @@ _DECISION: Final = object_of(
         },
         "request": object_of({"method": TEXT, "path": TEXT, "headers": {"type": "object"}, "body": {}}),
         "before": {"description": "What the body would take the place of."},
+        "move": object_of(
+            {
+                "label": TEXT,
+                "from_version": {"type": ["integer", "null"]},
+                "to_version": {"type": ["integer", "null"]},
+                "before": {
+                    "description": "The definition that the label leaves; of a new label, the live one."
+                },
+                "after": {"description": "The definition that it would point to."},
+            }
+        ),
     },
-    optional=("request", "before", "answer"),
+    optional=("request", "before", "move", "answer"),
 )
 _APPROVAL: Final = object_of(
     {

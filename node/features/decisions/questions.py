@@ -20,6 +20,7 @@ from node.coordinator.state.requests import AGREED, WAITING, Asked, Request
 from node.coordinator.state.versions import has_changed, version_of
 from node.errors import Conflict, Forbidden, NotFound, Overloaded, RequestInvalid, TooLarge
 from node.features.decisions.approvals import ApprovalView, approvals_for
+from node.features.decisions.moves import MoveView, move_of
 from node.features.decisions.views import (
     CHANGES_RULES,
     RequestView,
@@ -33,6 +34,7 @@ from node.features.decisions.views import (
 )
 from node.rights.judge import CLUSTER
 from node.rights.permissions import Permission
+from node.tenants import key_of
 from node.values.fields import Plain, Value
 from node.values.marked import lock_of
 from workflow.messages import NewKey
@@ -154,6 +156,25 @@ class GetRequest(Question[RequestView], frozen=True, tag=2):
 
     async def answer(self, leader: Coordinator) -> RequestView:
         return _found(leader, self.number)
+
+
+class GetMove(Question[MoveView | None], frozen=True, tag=7):
+    """Of a call whose body, which may be sealed here, names this label and version. Raises NotFound."""
+
+    method = "engine.decisions"
+    asked_by = "any node"
+    number: int
+    label: str
+    version: int | str
+
+    async def answer(self, leader: Coordinator) -> MoveView | None:
+        view = _found(leader, self.number)
+        workflow = leader.state.workflows.get(
+            key_of(view.caller.tenant, view.thing.removeprefix("workflow "))
+        )
+        if workflow is None or not view.sees_before:
+            return None
+        return move_of(leader.state, workflow, view.operation, self.label, self.version)
 
 
 class Agree(Change[RequestView], frozen=True, tag=155):

@@ -9,6 +9,7 @@ from node.api.holding import Kept
 from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.features.decisions.approvals import ApprovalView
+from node.features.decisions.moves import MoveView
 from node.features.decisions.views import RequestView
 from workflow import codec
 
@@ -94,6 +95,17 @@ def request_object(view: RequestView, *, whole: bool) -> dict[str, Any]:
             "answer": _shown(codec.decode(view.answer)),
         }
     return document
+
+
+def move_object(move: MoveView) -> dict[str, Any]:
+    """What a call would do to a label."""
+    return {
+        "label": move.label,
+        "from_version": move.old or None,
+        "to_version": move.new or None,
+        "before": _shown(move.before),
+        "after": _shown(move.after),
+    }
 
 
 def approval_object(view: ApprovalView) -> dict[str, Any]:

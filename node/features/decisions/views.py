@@ -13,11 +13,13 @@ from node.coordinator.run.decisions import names_of, names_of_login
 from node.coordinator.state.requests import AGREED, EXPIRED, WAITING, Agreed, Asked, Request
 from node.coordinator.state.rights import ALL
 from node.errors import NotFound
+from node.features.decisions.moves import MOVES_LABEL
 from node.rights.judge import CLUSTER, TENANT, Thing
 from node.rights.permissions import Permission, permits
 from node.rights.rules import GRANTS_RULE
 from node.tenants import key_of
 from node.values.fields import Plain, Value
+from thaiyyal.names import LIVE
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -203,19 +205,25 @@ def _sees_before(leader: Coordinator, caller: Caller, request: Request) -> bool:
         return True
     if request.operation in CHANGES_RULES or _is_of_cluster(request.thing):
         return _manages(leader, caller, request.thing)
-    reads = Permission.WORKFLOWS if request.operation in _CHANGES_WORKFLOW else Permission.READ
+    reads = Permission.WORKFLOWS if request.operation in _CHANGES_WORKFLOW + MOVES_LABEL else Permission.READ
     return leader.rights.verdict(caller, reads, _workflow_of(request.thing) or TENANT).answer == "yes"
 
 
 def _before(leader: Coordinator, request: Request) -> bytes:
-    """The rules, or the definition, that a call would replace. Of what was urgent the one before its own."""
+    """The rules, or the live definition, that a call would replace. Of what was urgent the one before its own."""
     state, tenant = leader.state, request.caller.tenant
     if request.operation in CHANGES_RULES:
         row = state.rights.texts.get(tenant if request.operation == "putRules" else ALL)
         return row.text.encode() if row is not None else b""
     thing = _workflow_of(request.thing) if request.operation in _CHANGES_WORKFLOW else None
     workflow = state.workflows.get(key_of(tenant, thing.name)) if thing is not None else None
-    versions = workflow.versions if workflow is not None else []
-    if request.was_carried_out:
-        versions = [each for each in versions if request.version.startswith(f"{each.version} ")]
-    return state.definitions[versions[-1].plan].payload if versions else b""
+    if workflow is None:
+        return b""
+    version = workflow.numbered(_live_in(request.version)) if request.was_carried_out else workflow.current
+    return state.definitions[version.plan].payload if version is not None else b""
+
+
+def _live_in(seen: str) -> int:
+    """Of a workflow as `version_of` tells it: the newest version, then its labels. 0: it was not there."""
+    number = (seen.partition(f" {LIVE}=")[2] or seen).partition(" ")[0]
+    return int(number) if number.isdecimal() else 0

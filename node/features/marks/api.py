@@ -8,15 +8,17 @@ import msgspec
 from msgspec import Meta, Struct
 
 from node.api.bodies import ShortText
-from node.api.openapi.schema import ADDITIONS, COUNT, TEXT, TEXT_OR_NULL, Json, object_of, query, ref
+from node.api.openapi.schema import ADDITIONS, COUNT, TEXT, TEXT_OR_NULL, Json, object_of, ref
 from node.api.problems import ApiError, invalid_value
 from node.api.replies import AnyReply, Reply, as_json
-from node.api.router import Route
+from node.api.router import FOUND, Route
 from node.api.server import Call
+from node.api.workflow_names import VERSION_QUERY, named_in
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, Problem, TooLarge
 from node.features.marks.questions import DeleteMarks, GetMarks, GetWay, MarksView, PutMarks
 from node.features.marks.resealing import Resealing
+from node.rights.judge import Thing
 from node.rights.permissions import Permission
 from workflow.classes.way import checked_marks
 from workflow.definition import LoadError
@@ -107,14 +109,15 @@ async def delete_marks(call: Call) -> AnyReply:
     "getWorkflowData",
     Permission.WORKFLOWS,
     {200: "Way"},
-    parameters=(query("version", {"type": "integer", "minimum": 1}, "The newest when absent."),),
-    problems=(400, 404, 503),
-    thing="Workflow id",
+    parameters=(VERSION_QUERY,),
+    problems=(400, 404, 409, 503),
+    thing=FOUND,
 )
 async def get_way(call: Call) -> AnyReply:
     """The way of each class of data through a registered workflow and its sub-workflows, kept marks counted in."""
-    version = call.query().whole("version", 0) or None
-    way = await call.ask(GetWay(call.caller.tenant, _workflow(call, "id"), version))
+    id, pin = named_in(call)
+    await call.check(Permission.WORKFLOWS, Thing("Workflow", id))
+    way = await call.ask(GetWay(call.caller.tenant, id, pin))
     return Reply(way + b"\n")
 
 
@@ -145,10 +148,10 @@ async def _class_key(call: Call) -> bytes:
     return await call.node.vault.ready_class_key(call.caller.tenant)
 
 
-def _workflow(call: Call, part: str = "workflow") -> str:
-    workflow = call.parameters[part]
+def _workflow(call: Call) -> str:
+    workflow = call.parameters["workflow"]
     if not 0 < len(workflow) <= 200:
-        raise invalid_value(part, "the id of a workflow has 1 to 200 characters")
+        raise invalid_value("workflow", "the id of a workflow has 1 to 200 characters")
     return workflow
 
 

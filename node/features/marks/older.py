@@ -94,7 +94,8 @@ class Family:
         self._tenant = tenant
         self._workflow = workflow
         self._ways = Ways(leader, tenant)
-        self._plans = {version.plan for version in self._ways.versions(workflow)}
+        versions = found.versions if (found := self._ways.registered(workflow)) is not None else ()
+        self._plans = {plan for version in versions for plan in (version.plan, *version.drawings)}
         self._members: dict[str, bool] = {}
         self._recipes: dict[bytes, Recipe] = {}
 
@@ -122,11 +123,11 @@ class Family:
 
     async def _begin(self) -> list[str]:
         """The live ones that lack marks."""
-        versions = self._ways.versions(self._workflow)
+        registered = self._ways.registered(self._workflow)
         if (self._tenant, self._workflow) not in self._leader.state.marks:
-            if not versions:
+            if registered is None:
                 raise NotFound(f"no workflow {self._workflow!r} is registered, and no marks are kept for one")
-            recipe = await self._recipe(versions[-1].plan)
+            recipe = await self._recipe(registered.current.plan)
             if not (recipe.classes or recipe.marks.subjects):
                 raise Conflict(
                     f"nothing is marked in the workflow {self._workflow}: register it with `class` and `subject`, or "

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec import Struct, json, msgpack
 from msgspec.structs import replace
 
 from node.cluster.questions import Change, Question
-from node.errors import NotFound
+from node.errors import NotFound, RequestInvalid
 from node.features.marks import state
 from node.features.marks.checking import check_classes, check_names, warnings_of
 from node.features.marks.leftovers import Searched, search
@@ -18,7 +19,9 @@ from node.features.marks.views import Viewing
 from node.features.marks.ways import Ways
 from node.values.fields import Plain
 from node.values.marked import Classes
+from thaiyyal.names import Pin
 from workflow.messages import Marks
+from workflow.plan import Plan
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -44,7 +47,7 @@ class GetMarks(Question[MarksView], frozen=True, tag=1):
         if marks is None:
             raise NotFound(f"no marks are kept for the workflow {self.workflow!r}")
         ways = Ways(leader, self.tenant)
-        plan = await ways.newest(self.workflow)
+        plan = await ways.current(self.workflow)
         followed = None if plan is None else await ways.follow(plan, marks)
         return MarksView(marks, warnings_of(self.workflow, marks, followed))
 
@@ -59,14 +62,26 @@ class PutMarks(Change[MarksView], frozen=True, tag=210):
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> MarksView:
         ways, marks, followed = Ways(leader, self.tenant), self.marks, None
-        plan = await ways.newest(self.workflow)
+        plan = await ways.current(self.workflow)
         check_classes(leader.state.classes, self.tenant, marks, plan)
         if plan is not None:
-            check_names(marks, plan)
+            await _check_names(ways, self.workflow, marks, plan)
             followed = await ways.follow(plan, marks)
             marks = replace(marks, hosts=followed.way.hosts)
         await leader.propose(state.PutMarks(self.tenant, self.workflow, marks), size=len(repr(marks)))
         return MarksView(marks, warnings_of(self.workflow, marks, followed))
+
+
+async def _check_names(ways: Ways, workflow: str, marks: Marks, current: Plan) -> None:
+    """What is new in a version may be marked before that gets its first start."""
+    try:
+        check_names(marks, current)
+    except RequestInvalid:
+        for plan in await ways.coming(workflow):
+            with suppress(RequestInvalid):
+                check_names(marks, plan)
+                return
+        raise
 
 
 class DeleteMarks(Change[None], frozen=True, tag=211):
@@ -85,13 +100,13 @@ class DeleteMarks(Change[None], frozen=True, tag=211):
 
 
 class GetWay(Question[Plain], frozen=True, tag=2):
-    """A WayView in JSON, of a registered workflow; `version` None: the newest. Raises NotFound."""
+    """A WayView in JSON, of a registered workflow; `version` None: the current one. Raises NotFound."""
 
     method = "engine.marks"
     asked_by = "any node"
     tenant: str
     workflow: str
-    version: int | None
+    version: Pin
 
     async def answer(self, leader: Coordinator) -> Plain:
         found = leader.get_workflow(self.workflow, self.version)

@@ -66,27 +66,27 @@ class Recipe(Struct, frozen=True, array_like=True):
 
 async def recipe_of(ways: Ways, workflow: str, name: bytes, given: Given) -> Recipe:
     """For the plan with this hash. `given`: by a parent. Raises NotFound, RequestInvalid."""
-    own, newest, kept = await ways.plan(workflow, name), await ways.newest(workflow), ways.kept(workflow)
-    written = await asyncio.to_thread(applied, own, newest or own, kept)
+    own, current, kept = await ways.plan(workflow, name), await ways.current(workflow), ways.kept(workflow)
+    written = await asyncio.to_thread(applied, own, current or own, kept)
     plan = dataclasses.replace(own, definition=dataclasses.replace(own.definition, written=written))
     followed = await ways.follow(plan, Marks(inputs=dict(given)))
     recipe = await asyncio.to_thread(_recipe, own, followed)
     return replace(recipe, keep_s=ways.shortest_keep_s(recipe.classes))
 
 
-def applied(plan: Plan, newest: Plan, kept: Marks) -> Written:
-    """The plan's own marks with those of the newest version and the kept ones, by names. What the newest does not know
+def applied(plan: Plan, current: Plan, kept: Marks) -> Written:
+    """The plan's own marks with those of the current version and the kept ones, by names. What that does not know
     may have been renamed, and gets the classes that could be its own."""
-    own, new = plan.definition.written, newest.definition.written
+    own, new = plan.definition.written, current.definition.written
     inputs, steps = _merged(new.inputs, kept.inputs), _merged(new.steps, kept.steps)
-    ours, theirs = {step.id: step for step in plan.steps}, {step.id: step for step in newest.steps}
-    if plan.hash != newest.hash:
+    ours, theirs = {step.id: step for step in plan.steps}, {step.id: step for step in current.steps}
+    if plan.hash != current.hash:
         names = _input_names(plan)
         every = joined(*inputs.values(), *steps.values())
         doubted = joined(
             *[classes for name, classes in inputs.items() if own == UNMARKED or name not in names]
         )
-        strange = names - _input_names(newest) - inputs.keys()
+        strange = names - _input_names(current) - inputs.keys()
         inputs |= {name: every if name.startswith(PREFIX) else doubted for name in sorted(strange)}
         lost = joined(*[classes for id, classes in steps.items() if id not in ours])
         steps |= {id: lost for id, step in ours.items() if id not in theirs and _brings_in(step)}
@@ -134,7 +134,10 @@ def _recipe(own: Plan, followed: Followed) -> Recipe:
     bodies = {segment.body: segment.steps[0] for segment in plan.segments if segment.body is not None}
     around = {at: bodies[each.scope] for each in plan.segments if each.scope for at in each.steps}
     segments = {at: each.index for each in plan.segments for at in each.steps}
-    inner = {id: child.followed.way.classes for id, child in followed.children.items()}
+    inner = {
+        id: joined(*[side.followed.way.classes for side in child.sides])
+        for id, child in followed.children.items()
+    }
     steps = [
         StepRecipe(
             step.id,

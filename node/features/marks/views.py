@@ -72,11 +72,13 @@ class Viewing:
         """With its sub-workflows."""
         way, spread = followed.way, followed.spread
         children: dict[str, WayView | None] = dict.fromkeys(followed.handed)
+        inner: list[WayView] = []
         for id, child in followed.children.items():
-            if self._left and self._sees(child.workflow):
-                self._left -= 1
-                children[id] = self.view(child.workflow, child.version, child.followed)
-        inner = [child for child in children.values() if child is not None]
+            if self._left > 0 and self._sees(child.workflow):
+                self._left -= len(child.sides)
+                sides = [self.view(side.workflow, side.version, side.followed) for side in child.sides]
+                children[id] = sides[0]
+                inner += sides
         sent = [(each.to, each.classes) for each in way.exits if each.kind == "http" and each.to != COMPUTED]
         hosts: dict[str, Classes] = {}
         for host, classes in sorted([*sent, *[each for child in inner for each in child.hosts.items()]]):

@@ -9,12 +9,13 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from node.coordinator.run.marking import own_marks
-from node.coordinator.state.workflows import Version
+from node.coordinator.state.workflows import Version, Workflow
 from node.tenants import key_of
 from node.values.marked import Classes, joined
 from workflow.classes.way import Spread, Way
 from workflow.classes.written import EVERY_INPUT, built_in_of
 from workflow.definition import Problem, Written
+from workflow.level2.children import called_by
 from workflow.messages import Marks
 from workflow.plan import Plan, StepPlan
 
@@ -56,6 +57,12 @@ class Child:
     workflow: str
     version: int
     followed: Followed
+    coming: Child | None = None  # during a release, the version that gets the other starts
+
+    @property
+    def sides(self) -> tuple[Child, ...]:
+        """All that the step may start."""
+        return (self,) if self.coming is None else (self, self.coming)
 
 
 class Ways:
@@ -76,10 +83,9 @@ class Ways:
         found = [self._leader.state.classes.named(self._tenant, name) for name in classes]
         return min((each.keep_s for each in found if each and each.keep_s is not None), default=None)
 
-    def versions(self, workflow: str) -> list[Version]:
-        """Oldest first; none where it is not registered."""
-        found = self._leader.state.workflows.get(key_of(self._tenant, workflow))
-        return [] if found is None else found.versions
+    def registered(self, workflow: str) -> Workflow | None:
+        """None: it is not."""
+        return self._leader.state.workflows.get(key_of(self._tenant, workflow))
 
     async def plan(self, workflow: str, name: bytes) -> Plan:
         """By its hash, with those of its marks that count for this workflow. Raises NotFound, RequestInvalid."""
@@ -90,10 +96,19 @@ class Ways:
         plan = self._plans[name]
         return _counting(plan, own_marks(self._leader.state, self._tenant, workflow, name, plan.marks))
 
-    async def newest(self, workflow: str) -> Plan | None:
-        """None: it is not registered."""
-        versions = self.versions(workflow)
-        return await self.plan(workflow, versions[-1].plan) if versions else None
+    async def current(self, workflow: str) -> Plan | None:
+        """Of the live version; without one, of the newest. None: it is not registered."""
+        found = self.registered(workflow)
+        return None if found is None else await self.plan(workflow, found.current.plan)
+
+    async def coming(self, workflow: str) -> list[Plan]:
+        """Of the other versions that a label points to, and of the newest."""
+        found = self.registered(workflow)
+        if found is None:
+            return []
+        numbers = {*found.pointed_to(), found.versions[-1].version} - {found.current.version}
+        names = [found[number].plan for number in sorted(numbers, reverse=True)]
+        return [await self.plan(workflow, name) for name in names]
 
     async def follow(self, plan: Plan, *more: Marks) -> Followed:
         """With the plan's own marks and these. What a sub-workflow gives back counts as brought in by its step."""
@@ -109,19 +124,26 @@ class Ways:
                 step.id: child for step in starting if (child := await self._child(step, handed[step.id]))
             }
             grown = back | {
-                id: joined(back.get(id, ()), child.followed.final) for id, child in children.items()
+                id: joined(back.get(id, ()), *[side.followed.final for side in child.sides])
+                for id, child in children.items()
             }
             if grown == back:
                 return Followed(plan, subjects, spread, spread.way(), handed, children)
             back = grown
 
     async def _child(self, step: StepPlan, given: Given) -> Child | None:
-        data = step.step.data or {}
-        workflow = str(data["workflow_id"])
-        versions = [each for each in self.versions(workflow) if data.get("version") in (None, each.version)]
-        if not versions:
+        try:
+            called = called_by(step.step.data or {})
+        except ValueError:
             return None
-        version = versions[-1]
+        if called is None or (found := self.registered(called[0])) is None:
+            return None
+        sides = [await self._side(called[0], version, given) for version in found.sides(called[1])]
+        if not sides or sides[0] is None or None in sides:
+            return None
+        return replace(sides[0], coming=sides[1]) if len(sides) > 1 else sides[0]
+
+    async def _side(self, workflow: str, version: Version, given: Given) -> Child | None:
         key = (workflow, version.version, *sorted(given.items()))
         if key not in self._children and len(self._children) < followed_max:
             self._children[key] = None

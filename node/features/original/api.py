@@ -15,6 +15,7 @@ import functools
 import time
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -29,7 +30,6 @@ from node.api.questions import DeleteWorkflow, GetWorkflow, ListWorkflows, Regis
 from node.api.replies import AnyReply, Reply, header_lines
 from node.api.router import FOUND, Handler, Route
 from node.api.server import Call
-from node.cluster.payloads.questions import GetMarks
 from node.coordinator.engine import INLINE, TERMINAL, ExecutionView, StartRequest, WorkflowView
 from node.errors import AgreementNeeded, NotFound, RequestInvalid, ThaiyyalError, TooLarge
 from node.features.original.clients import ClientConfigInvalid, ClientExists, register
@@ -38,6 +38,7 @@ from node.rights.permissions import Permission
 from node.telemetry.trace_ids import current_trace
 from workflow.codec import decode
 from workflow.durations import format_duration
+from workflow.payload import id_of
 from workflow.values import json_form, time_rfc3339, to_json
 
 TAG: Final = "original"
@@ -174,28 +175,26 @@ async def execute_saved(call: Call) -> AnyReply:
     workflow_id = call.parameters["id"]
     try:
         saved = _Saved(await call.ask(GetWorkflow(workflow_id)))
+        # By its name, where it is a workflow: labels, rules and kept marks know it by that.
+        is_named = saved.data is saved.view.payload
+        answer = await _run(
+            call,
+            StartRequest(
+                execution_id=new_execution_id(),
+                workflow=None if is_named else saved.data,
+                workflow_id=saved.view.id if is_named else None,
+                by=call.caller,
+                tenant=call.caller.tenant,
+                trace=current_trace.get(),
+            ),
+        )
     except NotFound:
         return _failure(404, "Failed to load workflow", _no_workflow(workflow_id))
-    # Rules know it by its name, and so do marks that are kept beside it.
-    is_judged = saved.data is saved.view.payload and (
-        bool(call.caller.asks) or await _is_marked(call, saved.view)
-    )
-    answer = await _run(
-        call,
-        StartRequest(
-            execution_id=new_execution_id(),
-            workflow=None if is_judged else saved.data,
-            workflow_id=saved.view.id if is_judged else None,
-            version=saved.view.version if is_judged else None,
-            by=call.caller,
-            tenant=call.caller.tenant,
-            trace=current_trace.get(),
-        ),
-    )
     if isinstance(answer, Reply):
         return answer
-    if is_judged:
-        answer = replace(answer, workflow_id=msgspec_json.decode(saved.data).get("workflow_id") or "")
+    if is_named:
+        own_id = await call.server.decode(len(saved.data), partial(id_of, saved.data))
+        answer = replace(answer, workflow_id=own_id)
     return _json(
         {
             "success": True,
@@ -204,13 +203,6 @@ async def execute_saved(call: Call) -> AnyReply:
             "results": _results(answer),
         }
     )
-
-
-async def _is_marked(call: Call, view: WorkflowView) -> bool:
-    tenant = call.caller.tenant
-    if not call.node.opening.may_have_marks(tenant, or_unheard=True):
-        return False
-    return await call.ask(GetMarks(tenant, None, view.id, view.version)) is not None
 
 
 async def _run(call: Call, request: StartRequest) -> ExecutionView | Reply:

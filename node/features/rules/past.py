@@ -160,6 +160,8 @@ def changes(
 def _thing(call: PastCall, route: Route) -> Thing:
     if call.workflow is not None:
         return workflow_of(call.workflow)
+    if route.path.startswith("/v1/workflows/{id}"):
+        return Thing("Workflow", re.split("[ @]", call.target)[0])
     if route.thing == FOUND:
         return workflow_of(call.target) if "orkflow" in route.name else TENANT
     names = re.findall(r"\{(\w+)\}", route.path)

@@ -245,10 +245,10 @@ class UnknownNames(Question[list[str]], frozen=True, tag=7):
             if found is None:
                 notes.append(f"no workflow {id} is registered")
                 continue
-            newest = found.versions[-1]
-            known = set(state.definitions[newest.plan].plan.step_ids)
+            current = found.current
+            known = set(state.definitions[current.plan].plan.step_ids)
             notes += [
-                f"version {newest.version} of {id} has no step {step}" for step in steps if step not in known
+                f"version {current.version} of {id} has no step {step}" for step in steps if step not in known
             ]
         if len(self.named) > LOOKED_UP_MAX:
             notes.append(f"of the {len(self.named)} workflows that are named, {LOOKED_UP_MAX} were looked up")

@@ -30,6 +30,7 @@ from node.api.render import execution_reply, page_json
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
+from node.api.workflow_names import check_labels
 from node.caller import DRY_RUN, acting_as
 from node.errors import ThaiyyalError
 from node.features.schedules.definition import (
@@ -180,6 +181,8 @@ async def put_schedule(call: Call) -> AnyReply:
     """Make or change a schedule; the answer has when it is due next. It never starts the past."""
     revision = call.query().whole("if_revision", -1)
     fields = await call.read(ScheduleBody)
+    if isinstance(fields.version, str) or "@" in (fields.tell or ""):
+        check_labels(call)
     inputs = None
     if fields.inputs is not UNSET:
         inputs = encoded_value(bytes(fields.inputs), "inputs")

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.commands.executions import Start
 from node.coordinator.run.gate import under_way
+from node.coordinator.run.judged import enrol
 from node.coordinator.run.marking import marks_of
 from node.coordinator.run.starters import Starters
 from node.coordinator.run.transition import Transition
@@ -26,6 +27,7 @@ from node.coordinator.state.slots import TURN
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Execution, Gate, State
 from node.coordinator.state.tables import PackedRows, Table, encode
+from node.coordinator.state.workflows import draw_of, resolve
 from node.features.schedules.rows import (
     BACKFILLS,
     DELIVERIES,
@@ -46,11 +48,23 @@ from node.features.schedules.rows import (
 from node.features.schedules.texts import time_text
 from node.tenants import key_of
 from node.values.marked import with_masks
+from node.values.policy_keys import DRAW, keys_or_shared
+from node.values.sealed import is_opaque
+from thaiyyal.names import Pin, split_name
 from workflow import codec
 from workflow.messages import StepError
+from workflow.versions.calls import Call
 
 _TOOK_KEPT: Final = 5
 _decode_claim: Final = msgspec.msgpack.Decoder(Claim).decode
+
+
+class _Pinned(msgspec.Struct):
+    version: Pin = None
+
+
+_decode_pinned: Final = msgspec.json.Decoder(_Pinned).decode
+_TOLD_INPUTS: Final = ("schedule", "time", "what", "reason", "execution_id")
 
 
 class Schedules(PackedRows[Key, Schedule], Starters[Key, Schedule]):
@@ -80,6 +94,17 @@ class Schedules(PackedRows[Key, Schedule], Starters[Key, Schedule]):
         super().load(rows)
         for key, schedule in self.items():
             self._link(key, schedule)
+
+    def calls(self, tenant: str) -> Iterable[tuple[str, Call]]:
+        """See Rows. One that tells a workflow has no name here: who sees that workflow need not see the schedule."""
+        for name in self._names.get(tenant, ()):
+            row = self[tenant, name]
+            given = (
+                None if is_opaque(row.inputs) else frozenset(codec.decode(row.inputs) if row.inputs else ())
+            )
+            yield f"schedule {name}", Call("", row.workflow, _decode_pinned(row.definition).version, given)
+            if row.tell:
+                yield "`tell` of a schedule", Call("", *split_name(row.tell), frozenset(_TOLD_INPUTS))
 
     def _link(self, key: Key, schedule: Schedule) -> None:
         self._names.setdefault(key[0], {})[key[1]] = None
@@ -477,32 +502,34 @@ def tell(t: Transition, key: Key, time: float, what: str, reason: str, execution
     schedule = SCHEDULES.of(state).get(key)
     if schedule is None or not schedule.tell:
         return
-    workflow = state.workflows.get(key_of(tenant, schedule.tell))
+    workflow_id, pin = split_name(schedule.tell)
+    workflow = state.workflows.get(key_of(tenant, workflow_id))
     if workflow is None:
         return
-    version = workflow.versions[-1]
-    definition = state.definitions[version.plan]
     digest = hashlib.sha256(f"{tenant}/{name}/{time}/{what}/{execution_id}/{state.accepted}".encode())
     id = f"00{int(t.now * 1000) & 0xFFFFFFFFFFFF:012x}{digest.hexdigest()[:12]}"
-    inputs = {
-        "schedule": name,
-        "time": time_text(time),
-        "what": what,
-        "reason": reason,
-        "execution_id": execution_id or None,
-    }
+    values = name, time_text(time), what, reason, execution_id or None
+    inputs, drawn_by = codec.encode(dict(zip(_TOLD_INPUTS, values, strict=True))), id
+    if (release := workflow.release_of(pin)) is not None and release.terms.by_key:
+        [drawn_by] = keys_or_shared([DRAW + release.terms.by_key], inputs, tenant, "")
+    draw = draw_of(drawn_by)
+    chosen = resolve(workflow, workflow_id, pin, draw)
+    if isinstance(chosen, str):
+        return
+    definition = state.definitions[chosen.version.plan]
     x = t.accept(
         id,
         definition,
-        workflow_id=schedule.tell,
-        version=version.version,
-        context=codec.encode(inputs),
+        workflow_id=workflow_id,
+        version=chosen.version.version,
+        context=inputs,
         priority=5,
         tags={},
         tenant=tenant,
         timeout_s=definition.plan.max_execution_time_s or 0.0,
     )
+    enrol(t, x, chosen.label, draw)
     t.begin(x, definition.program)
-    if not x.status and marks_of(state, tenant, schedule.tell, definition.plan) is not None:
+    if not x.status and marks_of(state, tenant, workflow_id, definition.plan) is not None:
         error = StepError("workflow_invalid", TELLS_MARKED, None, retryable=False)  # no key can be made here
         t.end(x, definition.program, "failed", error)

@@ -10,13 +10,16 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec import json as msgspec_json
+from msgspec.structs import force_setattr
 
-from node.api.bodies import InputsObject, ShortText, WorkflowId
+from node.api.bodies import InputsObject, ShortText
 from node.api.senders.signatures import check_scheme
+from node.api.workflow_names import LabelName, WorkflowName
 from node.features.schedules.when.errors import WhenInvalid
 from node.features.schedules.when.marks import mark_at
 from node.features.schedules.when.rules import Rule, rule_of
 from node.features.schedules.when.zones import read_zone
+from thaiyyal.names import name_with, split_name
 from workflow.durations import DurationInvalid, parse_duration_or_days
 from workflow.level2.grammar import compile_expression
 from workflow.level2.scope import ExpressionError
@@ -46,9 +49,9 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_default
     """`PUT /v1/schedules/{name}`. `when` has one of `cron`, `every` (with `from`), `at`, `event` and `hook`, and a
     `zone`. Texts in `inputs` may have `{{ schedule.time }}`, `{{ schedule.since }}`, `{{ schedule.event }}`."""
 
-    workflow: WorkflowId
+    workflow: WorkflowName
     when: Annotated[dict[str, Any], Meta(min_length=1, max_length=10)]
-    version: Annotated[int, Meta(ge=1)] | None = None
+    version: Annotated[int, Meta(ge=1)] | LabelName | None = None
     inputs: InputsObject | UnsetType = UNSET
     calendar: ScheduleName | None = None
     on_closed: Literal["skip", "next_open", "previous_open"] = "skip"
@@ -56,7 +59,7 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_default
     concurrency: Turns = Turns()
     start_within: Span | None = None
     finish_within: Span | None = None
-    tell: WorkflowId | None = None
+    tell: WorkflowName | None = None
     pause_after: Annotated[int, Meta(ge=0, le=1000)] = 0
     spread: Span | None = None
     priority: Annotated[int, Meta(ge=0, le=9)] = 5
@@ -64,6 +67,13 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_default
         dict[Annotated[str, Meta(max_length=100)], Annotated[str, Meta(max_length=500)]], Meta(max_length=32)
     ] = {}
     description: Annotated[str, Meta(max_length=1000)] = ""
+
+    def __post_init__(self) -> None:
+        """`workflow` becomes the id alone, by which rules know it."""
+        workflow, version = split_name(self.workflow, self.version)
+        force_setattr(self, "workflow", workflow)
+        force_setattr(self, "version", version)
+        force_setattr(self, "tell", self.tell and name_with(*split_name(self.tell)))
 
 
 class DefinitionInvalid(ValueError):

@@ -14,6 +14,7 @@ from node.cluster.questions import Change, Question
 from node.coordinator.leader.rights import workflow_of
 from node.coordinator.run.marking import marks_of
 from node.coordinator.state.members import Paused
+from node.coordinator.state.workflows import LABELS_LEVEL
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, TooLarge
 from node.features.schedules import state as commands
 from node.features.schedules.deciding import SCHEDULES, TELLS_MARKED
@@ -61,6 +62,7 @@ from node.rights.permissions import Permission
 from node.tenants import key_of
 from node.values.fields import Plain, Value
 from node.values.sealed import SEAL_MARK
+from thaiyyal.names import Pin, split_name
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -189,14 +191,13 @@ class HookView(Struct, frozen=True, array_like=True):
     is_marked: bool = False  # its workflow is: then nothing that it is sent is kept beside the run
 
 
-def _is_marked(leader: Coordinator, tenant: str, workflow_id: str, version: int | None = None) -> bool:
+def _is_marked(leader: Coordinator, tenant: str, workflow_id: str, version: Pin) -> bool:
+    """During a release, one of its two versions is enough."""
     state = leader.state
     workflow = state.workflows.get(key_of(tenant, workflow_id))
-    versions = reversed(workflow.versions if workflow is not None else [])
-    found = next((each for each in versions if version in (None, each.version)), None)
-    return (
-        found is not None
-        and marks_of(state, tenant, workflow_id, state.definitions[found.plan].plan) is not None
+    return workflow is not None and any(
+        marks_of(state, tenant, workflow_id, state.definitions[each.plan].plan) is not None
+        for each in workflow.sides(version) or [workflow.current]
     )
 
 
@@ -413,10 +414,17 @@ class PutSchedule(Change[ScheduleView], frozen=True, tag=121):
             leader.rights.check_workflow(body.workflow)
         if known is not None:
             schedule_of(leader, key)
-        for workflow in filter(None, (body.workflow, body.tell)):  # it starts both
+        told, told_pin = split_name(body.tell or "")
+        for workflow in filter(None, (body.workflow, told)):  # it starts both
             leader.rights.check_workflow(workflow)
             leader.rights.check_workflow(workflow, also=Permission.START)
-        if body.tell and _is_marked(leader, self.tenant, body.tell):
+        if isinstance(body.version, str) or told_pin is not None:
+            leader.check_level(LABELS_LEVEL)
+        if isinstance(body.version, str):
+            leader._version(self.tenant, body.workflow, body.version)
+        if key_of(self.tenant, told) in leader.state.workflows:  # else the command says that it is not
+            leader._version(self.tenant, told, told_pin)
+        if told and _is_marked(leader, self.tenant, told, told_pin):
             raise RequestInvalid(f"tell: {TELLS_MARKED}")
         for other in body.after:
             first = SCHEDULES.of(leader.state).get((self.tenant, other))

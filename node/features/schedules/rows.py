@@ -40,7 +40,7 @@ class Schedule(Struct, array_like=True, frozen=True, gc=False):
     changed_by: str
     workflow: str
     after: tuple[str, ...]
-    tell: str  # "": nobody
+    tell: str  # "": nobody; with `@` from feature level 10 on
     pause_after: int  # 0: never
     calendar: str = ""
     event: str = ""  # the type of events that start it

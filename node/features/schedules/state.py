@@ -46,6 +46,7 @@ from node.features.schedules.rows import (
 )
 from node.features.schedules.when.marks import Mark
 from node.tenants import key_of
+from thaiyyal.names import split_name
 
 _LEVEL = 4
 _TABLES = (SCHEDULES, PLACES, UNSETTLED, BACKFILLS, DELIVERIES, CALENDARS)
@@ -95,7 +96,7 @@ class PutSchedule(Command, frozen=True, tag=121):
 
     def _check_others(self, t: Transition) -> None:
         schedules, given = SCHEDULES.of(t.state), self.schedule
-        for field, workflow in (("workflow", given.workflow), ("tell", given.tell)):
+        for field, workflow in (("workflow", given.workflow), ("tell", split_name(given.tell)[0])):
             if workflow and key_of(self.tenant, workflow) not in t.state.workflows:
                 raise Refusal("not_found", f"{field}: no workflow {workflow!r} is registered")
         for other in given.after:

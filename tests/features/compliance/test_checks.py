@@ -329,3 +329,16 @@ async def test_the_state_shows_an_earlier_master_key_and_a_ca_that_is_to_be_repl
 
 if __name__ == "__main__":
     MANUAL.write_text(renewed(MANUAL.read_text()))
+
+
+def test_a_move_of_a_label_is_a_change_and_its_reason_is_no_signature():
+    moves = (
+        "releaseWorkflow",
+        "goOnWithRelease",
+        "rollBackWorkflow",
+        "putWorkflowLabel",
+        "deleteWorkflowLabel",
+    )
+    records = [(160, action, "w", {"about": "live: signed by bob"}) for action in (*moves, "holdRelease")]
+    assert read(*records, protected=[("t", "w", 0)]) == {"workflows-agreed": [1, 2, 3, 4, 5]}
+    assert read((160, "holdRelease", "w", {"how": "none"})) == {"login-needed": [1]}

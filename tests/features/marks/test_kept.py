@@ -203,3 +203,20 @@ def test_an_older_version_runs_with_its_class_beside_eight_that_are_kept(served:
     view = served.request("POST", "/v1/executions", start)
     seen = person(served, "viewer")("GET", f"/v1/executions/{view['id']}")
     assert (view["final_output"], seen["final_output"]) == ("eve", f"[{', '.join(names)}, health]")
+
+
+def test_the_way_goes_by_labels_and_through_both_versions_of_a_release(served: NodeProcess) -> None:
+    for name in ("old", "new"):
+        send = step(name, "http", url=f"https://{name}.example/{{{{ inputs.to }}}}")
+        drawn = {"language": 2, "nodes": [send]}
+        served.request("POST", "/v1/workflows", {"id": "post", "workflow": drawn, "hold": name == "new"})
+    for id, name in (("by-live", "post"), ("by-number", "post@2")):
+        tell = step("tell", "sub_workflow", workflow_id=name, inputs={"to": "{{ inputs.email }}"})
+        register(served, id, tell, inputs={"email": {"class": "personal"}})
+    with served.client() as client:
+        assert list(client.marks.way("by-live").hosts) == ["old.example"]
+        way = client.marks.way("by-number@1")
+        assert (list(way.hosts), way.exits[0].to) == (["new.example"], "post")
+        client.marks.put("post", steps={"new": "personal"})  # before it gets a start
+        served.request("POST", "/v1/workflows/post/release", {"version": 2, "steps": [5, 100]})
+        assert list(client.marks.way("by-live").hosts) == ["new.example", "old.example"]

@@ -46,6 +46,12 @@ def calling(name: str) -> dict[str, Any]:
         ("payout", True),
         ("{{ 'pay' + 'out' }}", True),
         ("pay{{ 'out' }}", True),
+        ("payout@1", True),
+        ("payout@{{ 'live' }}", True),
+        ("payout@l{{ 'ive' }}", True),
+        ("payout{{ '@1' }}", True),
+        ("{{ 'payout' }}@1", True),
+        ("free@{{ 1 }}", False),
         ("free", False),
         ("fr{{ 'ee' }}", False),
     ],
@@ -65,7 +71,9 @@ async def test_nobody_has_a_step_start_what_they_may_not_start(
         if is_refused:
             assert "step sub starts" in str(answer)
             assert "rule wall forbids it" in str(answer)
-            assert "{{" not in name or "payout" not in str(answer), "it may be hidden from them"
+            assert "{{" not in name.partition("@")[0] or "payout" not in str(answer), (
+                "it may be hidden from them"
+            )
 
 
 async def test_who_may_write_one_workflow_reaches_no_other_by_it(node: Deciding) -> None:
@@ -114,7 +122,7 @@ async def test_a_saved_workflow_runs_under_its_name_by_the_routes_of_the_origina
     assert after == {**before, "results": {**before["results"], "execution_id": id}}
     assert [
         each["id"] for each in (await ask(node, "sue support", "GET", "/v1/executions"))[1]["executions"]
-    ] == [id]
+    ] == [id, before["results"]["execution_id"]]
 
 
 async def test_a_change_of_many_dead_letters_waits_where_that_of_one_would(node: Deciding) -> None:

@@ -227,3 +227,16 @@ async def test_a_failure_before_the_step_is_taken_by_an_error_port_that_leads_el
     results = {name: codec.decode(value) for name, value in tried.node_results.items()}
     results |= {name: value for name, (_, value) in results_in_loops(results).items()}
     assert results.get("end") == [2, "expression"], tried.error
+
+
+@pytest.mark.parametrize("language", [None, 1, 2])
+def test_a_trial_runs_on_the_nodes_that_a_start_would(language: int | None) -> None:
+    policy = {"labels": {"code": "42"}}
+    flow = {
+        "language": language,
+        "policy": policy,
+        "nodes": [{"id": "a", "type": "number", "data": {"value": 1}}],
+    }
+    for trial in (derived(flow, "a", "step"), derived(flow, None, "to_end")):
+        assert trial.definition.get("policy") == (policy if language else None)
+    assert bool(Drawing(flow, {"mine": "read"}).own) == (language is None), "there it may write"
