@@ -29,6 +29,7 @@ from node.features.audit.state import LEVEL as SEGMENTS_LEVEL
 from tests.cluster_load import Load, check_engines, check_logs
 from tests.cluster_process import Cluster, eventually
 from tests.node_process import ROOT, NodeProcess, run_cli
+from tests.releases_rig import calling, giving
 from thaiyyal.answers import Step
 from thaiyyal.client import Start, SyncClient
 from thaiyyal.errors import ApiError
@@ -267,6 +268,44 @@ def test_schedules_and_approvals_of_several_wait_until_the_last_node_is_upgraded
         eventually(lambda: level(new)[0] == LEVEL, timeout_s=30, what="the level rises")
         assert new.request("PUT", "/v1/schedules/s", schedule)["next"]
         assert new.request("POST", "/v1/executions", {"workflow": ASKS_TWO})["id"]
+    finally:
+        cluster.close()
+
+
+@pytest.mark.parametrize("release", [WHEELS[VERSIONS.index("0.11.0")]], ids=version, indirect=True)
+def test_labels_wait_for_the_last_node_and_then_know_the_versions_and_executions_from_before(
+    tmp_path: Path, release: Release
+) -> None:
+    def register(node: NodeProcess, number: int, *options: str, **more: Any) -> str:
+        (tmp_path / "order.json").write_text(json.dumps(giving(number, **more)))
+        done = run_cli("workflows", "register", str(tmp_path / "order.json"), *options, node=node)
+        return str(done.stdout + done.stderr)
+
+    cluster = Cluster(tmp_path, options=OPTIONS)
+    try:
+        for name in ("v0", "v1", "v2"):
+            (release.run if name == "v0" else upgrade)(cluster.add(name, start=False)).start()
+            cluster.note(name)
+        cluster.wait_formed(voters=3, up=3)
+        old, new = cluster.nodes["v0"], cluster.nodes["v2"]
+        with new.client() as client:
+            client.register_workflow(calling("order"), workflow_id="shop")
+            for leader, number in (("v0", 1), ("v2", 3)):
+                hand_over(cluster, leader)
+                assert f"order version {number}" in register(old, number)
+                assert f"order version {number + 1}" in register(new, number + 1)
+                assert "feature level 10" in register(new, 9, "--hold")
+                assert client.run(workflow_id="shop").final_output["value"] == number + 1
+                for node in (old, new):
+                    assert len(node.request("GET", "/v1/workflows/order/versions")["versions"]) == number + 1
+                    assert run_cli("workflows", "show", "order@1", node=node).returncode == 0
+            assert old.stop() == 0
+            upgrade(old).start()
+            eventually(lambda: level(new)[0] == LEVEL, timeout_s=30, what="the level rises")
+            hand_over(cluster, "v0")
+            assert client.releases.rollback("order").labels["live"].version == 3
+            assert "order version 2" in register(new, 2, viewport={"zoom": 2})
+            assert client.releases.release("order@4").release.old.earlier == 1
     finally:
         cluster.close()
 

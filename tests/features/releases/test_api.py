@@ -1,0 +1,297 @@
+"""Versions, labels and releases through the API, on a coordinator that runs the language."""
+
+import json
+
+import pytest
+
+from node.coordinator.leader import registry
+from node.features.releases.background import look
+from tests.decisions_rig import ask, deciding
+from tests.releases_rig import FAILS, HANGS, calling, giving, refused
+from tests.ssh_keys import Key
+from tests.unit.coordinator.rig import raise_level
+from thaiyyal.client import Start
+
+ROOT, ART, OTTO, FAY = "root admins", "art authors", "otto operators", "fay finance"
+ORDER = "/v1/workflows/order"
+WRITE = 'action == Action::"workflows:write"'
+
+
+@pytest.fixture
+async def node(tmp_path):
+    async with deciding(tmp_path) as node:
+        yield node
+
+
+@pytest.fixture
+async def art(node):
+    """Has `order`, live at version 1, and a held version 2. Each gives its number."""
+    async with node.client("art", "authors") as client:
+        await register(client, giving(1))
+        await register(client, giving(2), hold=True)
+        yield client
+
+
+def register(client, payload, id="order", **options):
+    return client.register_workflow(payload, workflow_id=id, **options)
+
+
+async def gets(client, name="order", **options):
+    return (await client.run(workflow_id=name, **options)).final_output
+
+
+async def many(client, count, name="order"):
+    return await client.batch(
+        [Start(workflow_id=name, inputs={"customer": n}) for n in range(count)], wait_s=20
+    )
+
+
+async def rules(node, text):
+    assert (await ask(node, ROOT, "PUT", "/v1/access/rules", {"text": text}))[0] == 200
+
+
+async def test_a_held_version_starts_by_its_number_or_a_label_only(art):
+    await art.releases.set_label("order@2", "staging")
+    runs = [await art.run(workflow_id=f"order{pin}") for pin in ("", "@live", "@2", "@staging")]
+    assert [(x.workflow_id, x.final_output, x.workflow_label) for x in runs] == [
+        ("order", 1, "live"),
+        ("order", 1, "live"),
+        ("order", 2, None),
+        ("order", 2, "staging"),
+    ]
+    assert [(await art.get_workflow(name)).version for name in ("order", "order@staging")] == [1, 2]
+    said = await refused(gets(art, "order@9"), "not_found")
+    assert said == "workflow 'order' has no version 9; versions: 1 to 2; labels: live (1), staging (2)"
+    await refused(gets(art, "order@2", version=1), "invalid_value")
+
+
+async def test_a_workflow_without_live_is_started_by_version_until_one_is_released(art):
+    await register(art, giving(5), "new", hold=True)
+    assert "start new@1" in await refused(gets(art, "new"), "not_found")
+    assert "without steps" in await refused(art.releases.release("new@1", steps=[5]), "conflict")
+    await art.releases.release("new@1")
+    assert await gets(art, "new") == 5
+
+
+async def test_registering_old_content_makes_starts_use_it(art):
+    for number in (3, 1, 2):
+        assert (await register(art, giving(number))).version == await gets(art) == number
+
+
+async def test_a_moved_box_and_reordered_keys_keep_the_number_and_the_newest_drawing(art):
+    moved = dict(reversed(giving(1).items()))
+    moved["nodes"][0]["position"] = {"x": 4, "y": 2}
+    assert (await register(art, moved)).version == 1
+    assert (await art.get_workflow("order")).payload == moved
+    assert len((await art.releases.labels("order")).moves) == 1
+
+
+async def test_numbers_go_on_after_a_delete(node, art):
+    await ask(node, ART, "DELETE", ORDER)
+    status, answer = await ask(node, ART, "POST", "/v1/workflows", {"id": "order", "workflow": giving(1)})
+    assert (status, answer["version"]) == (201, 3)
+    listed = (await ask(node, ART, "GET", f"{ORDER}/versions"))[1]
+    assert ([each["version"] for each in listed["versions"]], listed["next_before"]) == ([3], None)
+
+
+async def test_versions_from_before_the_level_are_known_by_their_meaning_afterwards(tmp_path):
+    async with deciding(tmp_path, level=9) as node, node.client("art", "authors") as art:
+        for number in (1, 2):
+            await register(art, giving(number))
+        for call in (
+            register(art, giving(3), hold=True),
+            art.releases.rollback("order"),
+            gets(art, "order@a"),
+        ):
+            assert "feature level 10" in await refused(call, "conflict")
+        await raise_level(node.level2.engine, 10)
+        assert (await register(art, giving(1, viewport={}))).version == await gets(art) == 1
+
+
+async def test_nobody_saves_over_a_return_that_they_have_not_seen(art):
+    await register(art, giving(3), if_version=2)
+    await register(art, giving(1))
+    await refused(register(art, giving(4), if_version=3), "conflict")
+    await register(art, giving(4), if_version=1)
+
+
+async def test_a_pipeline_does_not_undo_a_rollback(art):
+    await register(art, giving(2))
+    move = (await art.releases.rollback("order", reason="wrong tax")).moves[0]
+    assert (move.from_version, move.to_version, move.by, move.reason) == (2, 1, "jwt:art", "wrong tax")
+    assert (await register(art, giving(2))).turned_back
+    assert await gets(art) == 1
+    assert "none to go back to" in await refused(art.releases.rollback("order"), "conflict")
+    await art.releases.release("order@2")
+    assert await gets(art) == 2
+
+
+async def test_a_rollback_that_is_sent_twice_goes_back_once(node, art):
+    for number in (2, 3):
+        await register(art, giving(number))
+    for _ in range(2):
+        assert (await ask(node, ART, "POST", f"{ORDER}/rollback", **{"Idempotency-Key": "k"}))[0] == 200
+    assert "is at version 2" in await refused(art.releases.rollback("order", if_version=3), "conflict")
+    assert await gets(art) == 2
+
+
+async def test_while_a_release_runs_nothing_else_moves_its_label(art):
+    await art.releases.release("order@2", steps=[5])
+    assert "release of order@2" in await refused(register(art, giving(3)), "conflict")
+    await register(art, giving(3), hold=True)
+    assert "release of order@2" in await refused(art.releases.release("order@3"), "conflict")
+
+
+async def test_people_hold_a_release_and_let_it_go_on(art):
+    seen = (await art.releases.release("order@2", steps=[0.5, 25])).moves[0].number
+    calls = [art.releases.hold] + [art.releases.go_on] * 2
+    assert [((found := (await call("order")).release).status, found.share) for call in calls] == [
+        ("held", 0.5),
+        ("running", 0.5),
+        ("running", 25),
+    ]
+    await refused(art.releases.go_on("order", if_move=seen), "conflict")
+
+
+async def test_a_customer_keeps_their_side_and_a_start_without_one_is_not_refused(art):
+    await art.releases.release("order@2", steps=[25, 60], by_key="inputs.customer")
+
+    async def on_new():
+        return {n for n, x in enumerate(await many(art, 200)) if x.final_output == 2}
+
+    first = await on_new()
+    assert 35 < len(first) < 65
+    assert await on_new() == first
+    await art.releases.go_on("order")
+    assert await on_new() > first
+    assert [
+        await gets(art, inputs=inputs) for inputs in (None, {"customer": [1]}, {"customer": "x" * 999})
+    ] == [1] * 3
+
+
+async def test_children_are_on_the_side_of_their_parent(art):
+    await register(art, calling("order"), "shop")
+    await register(art, calling("order", {"new": 1}), "shop", hold=True)
+    await art.releases.release("shop@2", steps=[50], by_key="inputs.customer")
+    await art.releases.release("order@2", steps=[50])
+    assert {(x.workflow_version, x.final_output["value"]) for x in await many(art, 60, "shop")} == {
+        (1, 1),
+        (2, 2),
+    }
+    release = (await art.releases.labels("order")).release
+    assert release.old.judged + release.new.judged == 60
+
+
+async def test_a_repeated_start_stays_what_it_was(art):
+    first = await art.run(workflow_id="order", idempotency_key="k")
+    await art.releases.release("order@2")
+    again = await art.run(workflow_id="order@live", idempotency_key="k")
+    assert (again.id, again.workflow_version) == (first.id, 1)
+
+
+async def test_a_release_of_all_starts_is_compared_with_what_ran_before(node, art):
+    await many(art, 50)
+    await register(art, FAILS, hold=True)
+    await art.releases.release("order@3")
+    await many(art, 2)
+    await look(node.level2.engine)
+    release = (await art.releases.labels("order")).release
+    assert (release.status, release.old.earlier, release.new.failed) == ("turned_back", 50, 2)
+    assert await gets(art) == 1
+    assert not node.level2.engine.state.release_counts
+
+
+async def test_callers_that_break_are_named_and_force_goes_on(art):
+    await register(art, calling("order"), "shop")
+    await register(art, calling("order@1"), "pinned")
+    await register(art, calling("order", {"tax": 1}), "ready")
+    needs = giving(3, inputs={"tax": {"required": True}})
+    await refused(register(art, needs, check_callers=True), "callers_break")
+    found = (await register(art, needs, check_callers=True, hold=True)).compatibility
+    assert [(each.caller, each.step, each.why) for each in found.callers] == [
+        ("shop@1", "call", "does not give tax")
+    ]
+    assert await art.releases.compatibility("order", workflow=needs) == found
+    await refused(art.releases.release("order@3"), "callers_break")
+    assert "no input 'txa'" in await refused(
+        art.releases.release("order@3", steps=[5], by_key="inputs.txa"), "conflict"
+    )
+    assert (await art.releases.release("order@3", force=True)).compatibility == found
+
+
+async def test_a_label_that_is_called_goes_by_force_only_and_there_are_twenty(art):
+    for number in range(19):
+        await art.releases.set_label("order@2", f"l{number}")
+    assert "labels_max=20" in await refused(art.releases.set_label("order@2", "more"), "conflict")
+    await refused(art.releases.set_label("order@2", "live"), "invalid_value")
+    await register(art, calling("order@l0"), "shop")
+    await refused(art.releases.delete_label("order", "l0"), "callers_break")
+    assert len((await art.releases.delete_label("order", "l0", force=True)).labels) == 19
+
+
+async def test_the_oldest_version_goes_that_nothing_needs(node, art, monkeypatch):
+    monkeypatch.setattr(registry, "versions_max", 5)
+    await register(art, calling("order@2"), "shop")
+    await register(art, HANGS, hold=True)
+    await art.start(workflow_id="order@3")
+    for number in range(4, 9):
+        await register(art, giving(number), hold=True)
+    first = (await ask(node, ART, "GET", f"{ORDER}/versions?limit=2"))[1]
+    rest = (await ask(node, ART, "GET", f"{ORDER}/versions?before={first['next_before']}"))[1]
+    assert [each["version"] for each in first["versions"] + rest["versions"]] == [8, 7, 3, 2, 1]
+    assert (await art.releases.use("order")).executions == {3: 1}
+
+
+async def test_terms_that_cannot_be_are_refused_with_their_place(art):
+    for terms in (
+        {"steps": [25, 5]},
+        {"steps": [0]},
+        {"steps": range(1, 11)},
+        {"every_s": 16 * 86_400, "steps": [5]},
+        {"min": 0},
+        {"by_key": "secrets.key"},
+    ):
+        assert next(iter(terms)) in await refused(art.releases.release("order@2", **terms), "invalid_value")
+
+
+async def test_viewers_read_operators_hold_and_roll_back_authors_release(node, art):
+    async def statuses(path, body, *who):
+        return [(await ask(node, each, "POST", f"{ORDER}/{path}", body))[0] for each in who]
+
+    assert await statuses("release", {"version": 2, "steps": [5]}, OTTO, ART) == [403, 200]
+    assert await statuses("release/hold", None, FAY, OTTO) == [403, 200]
+    assert await statuses("release/go-on", None, OTTO, ART) == [403, 200]
+    assert await statuses("rollback", None, FAY, OTTO) == [403, 200]
+    assert (await ask(node, FAY, "GET", f"{ORDER}/labels"))[0] == 200
+
+
+async def test_a_name_with_a_version_is_no_way_around_a_rule(node, art):
+    await rules(node, 'forbid (principal in Group::"authors", action, resource == Workflow::"order");')
+    for call in (gets(art, "order@2"), art.get_workflow("order@2")):
+        await refused(call, "forbidden")
+    assert "version" not in await refused(art.releases.release("order@9"), "not_found")
+    [answer] = await art.batch([Start(workflow_id="order@live")])
+    assert answer.code == "forbidden"
+
+
+async def test_a_release_waits_for_an_agreement_and_is_void_once_the_label_has_moved(node, art):
+    await register(art, giving(3))
+    await rules(node, f'@id("four eyes") @agree("1 of finance") forbid (principal, {WRITE}, resource);')
+    assert (await ask(node, ART, "POST", f"{ORDER}/release", {"version": 3}))[0] == 409
+    for is_moved, live in ((True, 1), (False, 2)):
+        status, waits = await ask(node, ART, "POST", f"{ORDER}/release", {"version": 2})
+        assert "request" in waits, (status, waits)
+        if is_moved:
+            await art.releases.rollback("order")
+        await ask(node, FAY, "POST", f"/v1/decisions/{waits['request']}/agree")
+        assert await gets(art) == live
+
+
+async def test_where_a_rule_asks_for_signers_only_a_signed_version_is_released(node, art, tmp_path):
+    key, file = Key(tmp_path / "ann"), json.dumps(giving(3, workflow_id="order")).encode()
+    await ask(node, ROOT, "POST", "/v1/access/keys/ann", {"key": key.public})
+    await rules(node, f'forbid (principal, {WRITE}, resource) unless {{ context.signers.contains("ann") }};')
+    await register(art, file, signatures=[key.sign(file)], hold=True)
+    await refused(art.releases.release("order@2"), "unsigned")
+    await art.releases.release("order@3")
+    assert (await art.releases.go_on("order")).release.status == "completed"

@@ -1,0 +1,70 @@
+"""What counts come to."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.state.releases import HELD, Release, Tally, Terms
+from node.features.releases.judge import compared_with, release_s_max, slow_after_s, verdict, wilson
+
+RELEASE = Release(1, "live", 7, 8, Terms((500, 10_000), 60.0, 30), 0.0, "ann", "", Tally(500), 0.0)
+
+
+@pytest.mark.parametrize(
+    ("count", "of", "low", "high"),
+    [(81, 263, 0.2553, 0.3662), (15, 148, 0.0624, 0.1605), (0, 20, 0.0, 0.1611), (1, 29, 0.0061, 0.1718)],
+)
+def test_the_interval_is_what_newcombe_published(count, of, low, high):
+    assert [round(end, 4) for end in wilson(count, of)] == [low, high]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "now", "action", "why"),
+    [
+        (Tally(500), Tally(), 1e6, "", "0 of 30 are judged, none has started"),
+        (Tally(500), Tally(29), 60, "", "29 of 30"),
+        (Tally(500), Tally(30), 59, "", "time"),
+        (Tally(500), Tally(30), 60, "grow", "version 8 has 0 bad of 30"),
+        (Tally(450, 50), Tally(27, 3), 60, "grow", ""),
+        (Tally(450, 50), Tally(24, 6), 60, "", "a clear difference"),
+        (Tally(450, 50), Tally(23, 7), 60, "", "a clear difference"),
+        (Tally(450, 50), Tally(22, 8), 1, "turn_back", "8 bad of 30 (8 failed)"),
+        (Tally(500), Tally(0, 0, 1, 1, 1), 1, "turn_back", "1 with dead letters, 1 terminated, 1 too slow"),
+        # the wide interval of a few lets nothing pass
+        (Tally(2), Tally(20, 10), 60, "", "a clear difference"),
+        (Tally(), Tally(30), 60, "grow", "version 7 has no executions"),
+        (Tally(), Tally(0, 15), 1, "turn_back", ""),
+        # successes take days, failures a moment
+        (Tally(980, 20), Tally(0, 3, under_way=150), 1, "", "3 of 30"),
+        (Tally(0, 40, under_way=2000), Tally(0, 40), 60, "turn_back", ""),
+        (Tally(500), Tally(3), release_s_max, "expire", "after 30 days"),
+    ],
+)
+def test_a_release_grows_stays_or_turns_back(old, new, now, action, why):
+    found = verdict(RELEASE, old, new, now, now)
+    assert found.action == action
+    assert why in found.why
+
+
+def test_a_held_release_grows_no_more_and_still_turns_back():
+    held = replace(RELEASE, status=HELD)
+    assert verdict(held, Tally(500), Tally(99), 99, 99).action == ""
+    assert verdict(held, Tally(500), Tally(0, 9), 99, 99).action == "turn_back"
+
+
+def test_a_short_step_waits_until_those_that_hang_would_count():
+    actions = [verdict(RELEASE, Tally(500), Tally(30, under_way=30), now, 59).action for now in (60, 70, 72)]
+    assert actions == ["", "", "grow"]
+
+
+def test_an_outage_that_both_versions_meet_is_not_held_against_the_new_one():
+    assert compared_with(RELEASE, Tally(29)).good == 529
+    assert verdict(RELEASE, compared_with(RELEASE, Tally(0, 200)), Tally(0, 10), 1, 1).action == ""
+
+
+def test_slow_is_three_times_the_p95_and_over_ten_seconds():
+    fast, long = Tally(), Tally()
+    for second in range(1, 101):
+        fast.completed_in(second / 1000)
+        long.completed_in(second if second <= 95 else 1e6)
+    assert (slow_after_s(Tally()), slow_after_s(fast)) == (0, 10)
+    assert 3 * 95 <= slow_after_s(long) <= 3 * 95 * 17 / 16

@@ -1,0 +1,37 @@
+"""Releases on a real node whose leader cannot read the key that they draw by."""
+
+import pytest
+
+from tests.marks_rig import options
+from tests.node_process import node
+from tests.releases_rig import calling, giving
+from thaiyyal.client import Start
+
+MARKED = {"inputs": {"customer": {"class": "personal"}}}
+
+
+@pytest.mark.parametrize("more", [(), ("--encrypt-payloads",)], ids=["marked", "sealed"])
+def test_a_customer_keeps_their_side_as_a_child_too_and_is_nowhere_readable(tmp_path, more):
+    def sides(name):
+        starts = [Start(workflow_id=name, inputs={"customer": f"person-{n}"}) for n in range(30)]
+        return [x.final_output for x in client.batch(starts, wait_s=30)]
+
+    with node(tmp_path / "n", *options(tmp_path), *more) as served, served.client() as client:
+        marked = {} if more else MARKED
+        keyed = {"concurrency": {"max": 5, "key": "inputs.customer"}}
+        client.register_workflow(giving(1), workflow_id="order")
+        assert client.run(workflow_id="order").final_output == 1
+        client.register_workflow(giving(2, policy=keyed, **marked), workflow_id="order", hold=True)
+        client.register_workflow(
+            calling("order", {"customer": "{{ inputs.customer }}"}, **marked), workflow_id="shop"
+        )
+        client.releases.release("order@2", steps=[50, 99.99], by_key="inputs.customer")
+        first = sides("order")
+        assert set(first) == {1, 2}
+        assert sides("order") == [each["value"] for each in sides("shop")] == first
+        client.releases.go_on("order")
+        assert client.run(workflow_id="order").final_output == 1
+    for file in (tmp_path / "n").rglob("*"):
+        if file.is_file():
+            with file.open("rb") as opened:
+                assert b"person-1" not in opened.read(1 << 22), file

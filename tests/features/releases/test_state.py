@@ -1,0 +1,130 @@
+"""Labels and releases where the log is applied."""
+
+import random
+
+import pytest
+
+from node.coordinator.run import commands as c
+from node.coordinator.run.commands import workflows
+from node.coordinator.run.commands.workflows import Registering
+from node.coordinator.state.effects import Refused
+from node.coordinator.state.releases import Tally, Terms
+from node.coordinator.state.workflows import Mover, resolve
+from node.features.releases import judge
+from node.features.releases import state as r
+from tests.unit.coordinator.plans import Machine, chain, done, failed
+
+PLANS = [chain(count) for count in range(1, 6)]
+ANN = Mover("ann")
+
+
+def register(m, place, *, id="w", **how):
+    plan = PLANS[place].hash
+    return m.do(c.RegisterWorkflow(id, plan, "", "", how=Registering(plan, **how))).answers[0]
+
+
+def releasing(*shares):
+    """From version 1 to 2, which has one step."""
+    m = Machine(*PLANS)
+    m.state.level = 10
+    register(m, 1)
+    register(m, 0, hold=True)
+    m.do(r.BeginRelease("w", "live", 1, ANN, 2, Terms(shares, 60.0, 1), Tally(5, took={5: 5})))
+    return m, m.state.workflows["w"]
+
+
+def start(m, id, label="live"):
+    return m.start(PLANS[0], id, workflow_version=2, label=label)
+
+
+def judged(m, action, after=0.0):
+    command = r.JudgeRelease("w", m.state.workflows["w"].release.number, 2, action)
+    return not isinstance(m.do(command, after=after).answers[0], Refused)
+
+
+def test_below_the_level_live_is_the_newest_and_the_first_rollback_leads_to_the_one_before():
+    m = Machine(*PLANS)
+    m.state.level = 9
+    for place in (0, 1, 0):
+        m.do(c.RegisterWorkflow("w", PLANS[place].hash, "", ""))
+    workflow = m.state.workflows["w"]
+    assert (workflow.current.version, workflow.labels, workflow.moves) == (2, None, [])
+    m.state.level = 10
+    m.do(r.RollBack("w", "live", 2, ANN))
+    assert workflow.current.version == 1
+
+
+def test_a_share_is_so_many_draws():
+    _, workflow = releasing(500, 10_000)
+    assert sum(resolve(workflow, "w", None, draw).version.version == 2 for draw in range(10_000)) == 500
+
+
+def test_each_execution_counts_once_and_only_those_of_the_label():
+    m, workflow = releasing(10_000)
+    xs = {id: start(m, id) for id in ("good", "failed", "terminated", "cancelled", "hung", "late", "open")}
+    m.report(start(m, "by number", ""), 0, failed())
+    m.report(xs["good"], 0, done(PLANS[0], 0))
+    m.report(xs["failed"], 0, failed())
+    m.do(c.Terminate("terminated", "", "", ""), c.Cancel("cancelled", ""))
+    m.report(xs["cancelled"], 0, failed())
+    m.do(r.CountSlow(["hung", "hung", "gone"]), after=11)
+    m.report(xs["hung"], 0, failed())
+    m.report(xs["late"], 0, done(PLANS[0], 0))
+    assert judge.counted(m.state, "w", workflow.release)[1] == Tally(1, 1, 0, 1, 2, 1)
+
+
+def test_a_release_watches_one_more_interval_after_all_starts_have_moved():
+    m, workflow = releasing(500, 10_000)
+    m.report(start(m, "x"), 0, done(PLANS[0], 0))
+    assert not judged(m, "grow", 59)
+    assert judged(m, "grow", 1)
+    assert not judged(m, "complete", 59)
+    assert judged(m, "complete", 1)
+    assert (workflow.current.version, workflow.running) == (2, None)
+
+
+def test_what_an_earlier_release_has_started_is_not_held_against_the_next():
+    m, workflow = releasing(10_000)
+    x = start(m, "x")
+    m.do(r.RollBack("w", "live", 2, ANN))
+    m.do(r.BeginRelease("w", "live", 1, ANN, 2, Terms((10_000,), 60.0, 1), Tally()))
+    m.report(x, 0, failed())
+    assert judge.counted(m.state, "w", workflow.running)[1] == Tally()
+
+
+@pytest.mark.parametrize(("shares", "live"), [((500, 10_000), 1), ((10_000,), 2)])
+def test_after_thirty_days_only_a_version_that_has_all_starts_stays(shares, live):
+    m, workflow = releasing(*shares)
+    assert judged(m, "expire", judge.release_s_max)
+    assert (workflow.current.version, workflow.release.status) == (live, "expired")
+
+
+def test_the_tenant_that_deletes_most_forgets_its_oldest_numbers(monkeypatch):
+    monkeypatch.setattr(workflows, "deleted_kept_max", 3)
+    m, _ = releasing(10_000)
+    for id in ("quiet/a", "busy/a", "busy/b", "busy/c"):
+        register(m, 0, id=id)
+        m.do(c.DeleteWorkflow(id), after=1)
+    assert sorted(m.state.deleted_workflows) == ["busy/b", "busy/c", "quiet/a"]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_in_any_order_of_moves_labels_point_to_versions_and_a_number_means_one_thing(seed):
+    rng, (m, _), meant = random.Random(seed), releasing(500, 10_000), {}
+    for _ in range(150):
+        workflow = m.state.workflows.get("w")
+        if workflow is None or rng.random() < 0.3:
+            found = register(m, rng.randrange(5), hold=rng.random() < 0.4)
+            assert isinstance(found, Refused) or meant.setdefault(found.version, found.plan) == found.plan
+            continue
+        label, number = rng.choice(["live", "live", "own"]), rng.choice(workflow.versions).version
+        head = "w", label, workflow.seen_at(label), ANN
+        moves = [
+            r.RollBack(*head),
+            r.BeginRelease(*head, number, Terms(rng.choice([(1, 10_000), (10_000,)]), 1.0, 1), Tally()),
+            r.SteerRelease(*head, rng.random() < 0.2, workflow.moved),
+            r.SetLabel("w", "own", workflow.seen_at("own"), ANN, rng.choice([0, number])),
+            c.DropVersions("w", [number]),
+            c.DeleteWorkflow("w"),
+        ]
+        m.do(*rng.choices(moves, [5, 8, 10, 4, 3, 1]))

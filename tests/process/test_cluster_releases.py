@@ -1,0 +1,90 @@
+"""Releases on three nodes, by commands, while the leader is killed."""
+
+import json
+
+import pytest
+
+from tests.cluster_process import eventually, running_cluster
+from tests.node_process import run_cli
+from tests.releases_rig import FAILS, HANGS, STICKS, giving
+from thaiyyal.client import Start
+
+pytestmark = pytest.mark.timeout(180)
+
+NEW = {"fails": FAILS, "sticks": STICKS, "hangs": HANGS, "good": giving(2), "idle": giving(2)}
+
+
+def test_bad_releases_turn_back_by_themselves_through_a_change_of_leader(tmp_path):
+    def command(*arguments, status=0):
+        done = run_cli(*arguments, node=cluster.alive()[-1])
+        assert done.returncode == status, done.stderr
+        return done.stdout + done.stderr
+
+    def start(id, count):
+        return client.batch([Start(workflow_id=id)] * count, wait_s=20 if id in ("good", "fails") else 0)
+
+    def release(id):
+        return client.releases.labels(id).release
+
+    with running_cluster(tmp_path, options=("--slots", "1")) as cluster, cluster.client() as client:
+        for id, payload in NEW.items():
+            client.register_workflow(giving(1), workflow_id=id)
+            (tmp_path / "new.json").write_text(json.dumps(payload))
+            assert f"{id} version 2" in command(
+                "workflows", "register", str(tmp_path / "new.json"), "--id", id, "--hold"
+            )
+            command("workflows", "release", f"{id}@2", "--steps", "50%,100%", "--every", "1s")
+        assert "good version 2" in command("run", "--id", "good@2", "-i", "customer=test")
+        start("hangs", 60), start("good", 20), start("fails", 2), start("sticks", 2)
+        before = release("good")
+        assert before.old.judged + before.new.judged == 20
+
+        leader = cluster.leader()
+        leader.kill()
+        assert (release("good").old, release("good").new) == (before.old, before.new)
+        for id in ("fails", "sticks", "good"):
+            start(id, 120)
+        for id, kind in (("fails", "failed"), ("sticks", "dead_letters"), ("hangs", "slow")):
+            eventually(
+                lambda id=id: release(id).status == "turned_back",
+                timeout_s=40,
+                what=f"{id} turns back",
+                every_s=0.3,
+            )
+            assert getattr(release(id).new, kind) == release(id).new.judged > 0
+            assert {x.workflow_version for x in start(id, 20)} == {1}
+        eventually(lambda: release("good").status == "completed", timeout_s=30, what="good completes")
+        assert {x.final_output for x in start("good", 20)} == {2}
+        idle = command("workflows", "labels", "idle")
+        assert "step 1 of 2" in idle
+        assert "waits for executions of version 2: 0 of 30 are judged, none has started" in idle
+
+        assert "good@live: version 1" in command(
+            "workflows", "rollback", "good", "--reason", "wrong\x1b[2J tax"
+        )
+        assert "wrong [2J tax" in command("workflows", "labels", "good")
+        log = command("audit", "list", "--target", "good")
+        assert [log.count(action) for action in ("releaseWorkflow", "judgeRelease", "rollBackWorkflow")] == [
+            1,
+            2,
+            1,
+        ]
+
+
+def test_counts_and_those_not_judged_yet_outlast_a_restart(tmp_path):
+    with running_cluster(tmp_path, voters=1, options=("--slots", "1")) as cluster, cluster.client() as client:
+        client.register_workflow(giving(1), workflow_id="order")
+        client.register_workflow(HANGS, workflow_id="order", hold=True)
+        client.releases.release("order@2")
+        ids = [x.id for x in client.batch([Start(workflow_id="order")] * 15)]
+        client.terminate(ids.pop())
+        [only] = cluster.alive()
+        assert only.stop() == 0
+        only.start()
+        new = client.releases.labels("order").release.new
+        assert (new.terminated, new.under_way) == (1, 14)
+        for id in ids:
+            client.terminate(id)
+        eventually(
+            lambda: client.releases.labels("order").running is None, timeout_s=20, what="it turns back"
+        )

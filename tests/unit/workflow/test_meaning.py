@@ -1,0 +1,88 @@
+"""Which payloads are one version, and which calls another version breaks."""
+
+import json
+
+import pytest
+
+from thaiyyal.names import split_name
+from workflow.versions.calls import Call, InputChanges, calls_in, input_changes, why_broken
+from workflow.versions.meaning import meaning_of, parsed
+
+BASE = (
+    '{"nodes":[{"id":"a","data":{"value":1.5,"n":9007199254740993}}],"edges":[{"source":"a","target":"b"}]}'
+)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ('"id":"a"', '"position":{"x":1},"width":3,"selected":true,"id":"\\u0061"'),
+        ('"value":1.5,"n":9007199254740993', '"n": 9007199254740993,\r\n"value": 1.50'),
+        ('"source"', '"id":"e1","animated":true,"sourceHandle":null,"source"'),
+        ('"nodes"', '"_notes":[{"text":"hi"}],"viewport":{"zoom":2},"nodes"'),
+    ],
+)
+def test_drawing_and_order_of_keys_mean_nothing(old, new):
+    assert meaning_of(BASE.replace(old, new)) == meaning_of(BASE)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("993", "992"),
+        ("1.5", '"1.5"'),
+        ('"value"', '"width":3,"value"'),
+        ('"source"', '"SourceHandle":"","source"'),
+        ('"source"', '"condition":"true","source"'),
+        ('"id":"a"', '"id":"a","class":"health"'),
+    ],
+)
+def test_what_the_engine_reads_makes_another_version(old, new):
+    assert meaning_of(BASE.replace(old, new)) != meaning_of(BASE)
+
+
+def test_keys_of_which_the_last_one_wins_keep_their_order():
+    assert meaning_of('{"a":1,"A":2}') != meaning_of('{"A":2,"a":1}')
+
+
+def test_the_hash_is_that_of_the_sorted_text_as_versions_have_stored_it():
+    # printf '{"a":[true,null],"b":"\\u00e9"}' | sha256sum
+    assert meaning_of('{"b":"é","a":[true,null]}').hex()[:16] == "d4489cd1ca7141a7"
+
+
+def test_calls_are_found_with_their_versions_and_what_they_give():
+    steps = {
+        "plain": {"workflow_id": "tax", "inputs": {"net": "{{ 1 }}"}},
+        "pinned": {"workflow_id": "tax", "version": 3},
+        "fed": {"workflow_id": "tax@staging"},
+        "computed": {"workflow_id": "{{ inputs.which }}"},
+    }
+    nodes = [{"id": id, "type": "sub_workflow", "data": data} for id, data in steps.items()]
+    tree = {"nodes": [*nodes, 7], "edges": [{"source": "plain", "target": "fed"}]}
+    assert (
+        calls_in(tree)
+        == calls_in(parsed(json.dumps(tree)))
+        == [
+            Call("plain", "tax", None, frozenset({"net"})),
+            Call("pinned", "tax", 3, frozenset()),
+            Call("fed", "tax", "staging", None),
+        ]
+    )
+
+
+def test_an_input_is_newly_required_when_it_loses_its_default():
+    needed = {"required": True}
+    before = {"inputs": {"a": needed, "b": {**needed, "default": 1}, "c": {}}}
+    after = {"inputs": {"a": needed, "b": needed, "d": {**needed, "default": None}}}
+    changes = input_changes(before, after)
+    assert changes == InputChanges(("b",), ("c",))
+    assert why_broken(Call("s", "w", None, frozenset("ab")), changes) == ""
+    assert why_broken(Call("s", "w", None, frozenset("ac")), changes) == "does not give b and still gives c"
+
+
+@pytest.mark.parametrize(
+    "name", ["@1", "o@", "o@0", "o@-1", "o@Live", "o@1@2", "o@a\n", "o@٣", "o@" + "9" * 5000]
+)
+def test_what_is_no_version_and_no_label_is_refused(name):
+    with pytest.raises(ValueError, match=r"no version and no label|names no workflow"):
+        split_name(name)
