@@ -7,22 +7,25 @@ rules are of the packages of each node, and does bounded work.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import Final
 
 from node.errors import Problem, RequestInvalid
-from node.values.references import fields_of, object_of
+from node.values.references import ReferenceInvalid, fields_of, object_of
+from node.values.sealed import blanked, is_opaque
 from workflow import codec
 from workflow.level2.functions import text_of
 from workflow.level2.grammar import compile_expression
 from workflow.level2.scope import ExpressionError, Scope, as_before, as_in_0_2
+from workflow.values import Value
 
 KEYS_WORK_MAX: Final = 100_000
 """`Scope.work_left` for all keys of an execution: some 0.1 s, and three times what inputs in the log can hold."""
 KEY_CHARS_MAX = 200
 DRAW: Final = "#"
-"""Before the expression that a release draws by; none of a policy begins so. Where it gives no key that is "": a
-release refuses no start."""
+"""Before the input that a release draws by, where that is asked for beside the keys of policies."""
 
 
 class KeyInvalid(ValueError):
@@ -34,15 +37,34 @@ def keys_of(expressions: Sequence[str], context: bytes | None, tenant: str, exec
     inputs = codec.decode(context) if context is not None else {}
     scope = Scope({"inputs": inputs, "tenant": tenant, "execution": {"id": execution_id}})
     scope.work_left = KEYS_WORK_MAX
-    return [_key_of(text, scope) for text in expressions]
+    return [_drawn_by(text, inputs) if text[:1] == DRAW else _key_of(text, scope) for text in expressions]
+
+
+def draw_key(path: str, context: bytes | None) -> str:
+    """What encoded inputs have at `inputs.customer`. "" for what is no key, or is stored apart: a release refuses no
+    start."""
+    if context is None:
+        return ""
+    try:
+        return _drawn_by(path, codec.decode(blanked(context) if is_opaque(context) else context))
+    except (codec.CodecError, ReferenceInvalid):
+        return ""
+
+
+@lru_cache(maxsize=1024)
+def fields_named(path: str) -> tuple[str, ...]:
+    """Of `inputs.order["shop-id"]`: order, shop-id."""
+    return tuple(re.findall(r'[^.\[\]"]+', path)[1:])
+
+
+def _drawn_by(path: str, value: Value) -> str:
+    for name in fields_named(path):
+        value = value.get(name) if type(value) is dict else None
+    key = value if type(value) is str else text_of(value) if type(value) in (float, int, bool) else ""
+    return key if len(key) <= KEY_CHARS_MAX else ""
 
 
 def _key_of(text: str, scope: Scope) -> str:
-    if text.startswith(DRAW):
-        try:
-            return _key_of(text.removeprefix(DRAW), scope)
-        except KeyInvalid:
-            return ""
     try:
         compiled = compile_expression(text)
         if any(call.has_zone() or (as_before.get() and call.is_newer()) for call in compiled.calls):

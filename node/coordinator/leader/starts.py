@@ -31,7 +31,7 @@ from node.telemetry.trace_ids import from_outside
 from node.tenants import key_of
 from node.values.binding import bind_beside_references
 from node.values.marking import both
-from node.values.policy_keys import DRAW, KeyInvalid, given_keys, keys_of, keys_or_shared
+from node.values.policy_keys import DRAW, KeyInvalid, draw_key, given_keys, keys_of
 from node.values.references import ReferenceInvalid
 from node.values.sealed import blanked
 
@@ -160,7 +160,8 @@ async def _submit_start(
         if request.by is not None and request.by.asks:
             coordinator.rights.check_started_by(request.by, "", compiled)
     elif request.workflow_id is not None:
-        (found, label), draw, drawn_by = _choose(coordinator.replica.state, request, request.workflow_id)
+        chosen, draw, drawn_by = _choose(coordinator.replica.state, request, request.workflow_id)
+        found, label = chosen.version, chosen.label
         compiled = await coordinator._compiled_version(found)
         workflow_id = request.workflow_id
         version = found.version
@@ -244,7 +245,7 @@ def _choose(state: State, request: StartRequest, workflow_id: str) -> tuple[Chos
     """(version, draw, the expression that gave that). Raises NotFound; RequestInvalid to ask the sender of sealed
     inputs for the key."""
     workflow = state.workflows.get(key_of(request.tenant, workflow_id))
-    release = workflow.release_of(request.version) if workflow is not None else None
+    release = workflow.release_of(request.version) if workflow and state.workflows.releasing else None
     draw, drawn_by = NO_DRAW, ""
     if release is not None:
         key = request.execution_id
@@ -253,9 +254,7 @@ def _choose(state: State, request: StartRequest, workflow_id: str) -> tuple[Chos
             if request.keys is not None:
                 [key] = given_keys([drawn_by], request.keys, None, None)
             else:
-                [key] = keys_or_shared(
-                    [drawn_by], request.inputs and blanked(request.inputs), request.tenant, ""
-                )
+                key = draw_key(drawn_by, request.inputs)
         draw = draw_of(key)
     chosen = resolve(workflow, workflow_id, request.version, draw)
     if isinstance(chosen, str):

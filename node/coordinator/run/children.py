@@ -18,7 +18,7 @@ from node.telemetry.trace_ids import below, execution_span
 from node.tenants import key_of
 from node.values.marked import lending
 from node.values.marking import MARKS_NEEDED
-from node.values.policy_keys import DRAW, KEYS_NEEDED, keys_or_shared
+from node.values.policy_keys import DRAW, KEYS_NEEDED, draw_key
 from node.values.references import fields_of
 from node.values.sealed import SEAL_MARK, blanked, is_opaque
 from thaiyyal.names import Pin, split_name
@@ -121,10 +121,7 @@ def start_child(
 def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]) -> int:
     """That of the parent, unless the child's own release draws by a key that its inputs have."""
     for text in drawn_by:
-        if context is not None and SEAL_MARK in context:
-            key = given.get(text, "")
-        else:
-            [key] = keys_or_shared([text], context and blanked(context), x.tenant, "")
+        key = given.get(text, "") if context is not None and SEAL_MARK in context else draw_key(text, context)
         if key:
             return draw_of(key)
     return draw_of(x.id) if x.draw == NO_DRAW else x.draw

@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections.abc import Iterable
 from hashlib import sha256
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -189,7 +189,7 @@ class Workflow(Struct, array_like=True):
         return key != "" and any(move.mover.key == key for move in self.moves)
 
 
-class Chosen(NamedTuple):
+class Chosen(Struct, frozen=True, gc=False):
     """What a name has led to. `label` "": it was named by its number."""
 
     version: Version
@@ -209,15 +209,14 @@ def resolve(workflow: Workflow | None, workflow_id: str, pin: Pin, draw: int) ->
     label = workflow.labels.get(name) if workflow.labels else None
     if label is None:
         return _lacks(workflow, workflow_id, f"label {name}")
-    release = workflow.release_of(name)
-    return Chosen(
-        workflow[release.new if release is not None and draw < release.share else label.version], name
-    )
+    release, newest = workflow.release and workflow.release_of(name), workflow.versions[-1]
+    number = release.new if release is not None and draw < release.share else label.version
+    return Chosen(newest if number == newest.version else workflow[number], name)
 
 
 def draw_of(text: str) -> int:
     """Of an execution's id or of a key: 0 <= draw < DRAWS. Without a key it is the last to get a new version."""
-    return int.from_bytes(sha256(text.encode()).digest()[:8]) % DRAWS if text else DRAWS - 1
+    return int.from_bytes(sha256(text.encode(errors="replace")).digest()[:8]) % DRAWS if text else DRAWS - 1
 
 
 def _lacks(workflow: Workflow, workflow_id: str, what: str) -> str:

@@ -19,6 +19,9 @@ release_s_max: Final = 30 * 86_400.0
 """Then it ends: the label stays with the new version if that has all starts, and else goes back."""
 SLOW_S_MIN: Final = 10.0
 SLOW_TIMES: Final = 3
+BAD_MIN: Final = 3
+"""Bad executions before a release turns back. It is looked at every second, and by the intervals alone an equally good
+version would be turned back twice as often (ADR 0045)."""
 _Z: Final = 1.959963984540054  # of 95 %, both sides
 
 GROW, COMPLETE, TURN_BACK, EXPIRE = "grow", "complete", "turn_back", "expire"
@@ -92,7 +95,8 @@ def verdict(release: Release, old: Tally, new: Tally, now: float, oldest_at: flo
     """`oldest_at`: when the oldest execution of the new version began that is not judged."""
     both = f"{_told(new, release.new)}, and {_told(old, release.old)}"
     # Without any, the old version counts as with one good execution: else nothing could be surely worse.
-    if interval_of(new)[0] > wilson(old.bad, max(_begun(old), 1))[1]:
+    is_apart = interval_of(new)[0] > wilson(old.bad, max(_begun(old), 1))[1]
+    if is_apart and new.bad >= min(BAD_MIN, release.terms.judged_min):
         return Verdict(TURN_BACK, both)
     waits_for = _waits_for(release, old, new, now, oldest_at, both)
     if not waits_for:

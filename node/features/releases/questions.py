@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
@@ -26,6 +25,7 @@ from node.features.releases.earlier import earlier_of
 from node.features.releases.nodes import Use, check_nodes, use_of
 from node.tenants import key_of, own_tenant
 from node.values.fields import Plain
+from node.values.policy_keys import fields_named
 from thaiyyal.names import LIVE, Pin
 from workflow.versions.calls import declared_inputs
 from workflow.versions.meaning import parsed
@@ -193,8 +193,8 @@ class _Move:
         self._leader, self._asked, self._id = leader, asked, asked.workflow_id
         row, caller = key_of(own_tenant(), self._id), current_caller()
         found = resolve(leader.state.workflows.get(row), self._id, to, DRAWS)
-        self._caller = caller and replace(
-            caller, signers=() if isinstance(found, str) else found.version.signers
+        self._caller = (
+            caller if isinstance(found, str) else caller and replace(caller, signers=found.version.signers)
         )
         with acting_as(self._caller and replace(self._caller, agreed=(DRY_RUN,))):
             leader.rights.check_workflow(self._id)
@@ -263,7 +263,7 @@ async def _check_key(leader: Coordinator, command: state.BeginRelease) -> None:
     declared = await leader._definitions.aside(
         sum(map(len, payloads)), lambda: {name for each in payloads for name in declared_inputs(parsed(each))}
     )
-    name = re.split(r'[.\["]+', command.terms.by_key)[1]
+    name = fields_named(command.terms.by_key)[0]
     if declared and name not in declared:
         raise Conflict(
             f"{command.id} declares no input {name!r} to draw by, but {', '.join(sorted(declared))[:500]}: go on with "

@@ -193,10 +193,10 @@ async def test_a_release_of_all_starts_is_compared_with_what_ran_before(node, ar
     await many(art, 50)
     await register(art, FAILS, hold=True)
     await art.releases.release("order@3")
-    await many(art, 2)
+    await many(art, 3)
     await look(node.level2.engine)
     release = (await art.releases.labels("order")).release
-    assert (release.status, release.old.earlier, release.new.failed) == ("turned_back", 50, 2)
+    assert (release.status, release.old.earlier, release.new.failed) == ("turned_back", 50, 3)
     assert await gets(art) == 1
     assert not node.level2.engine.state.release_counts
 
@@ -293,5 +293,7 @@ async def test_where_a_rule_asks_for_signers_only_a_signed_version_is_released(n
     await rules(node, f'forbid (principal, {WRITE}, resource) unless {{ context.signers.contains("ann") }};')
     await register(art, file, signatures=[key.sign(file)], hold=True)
     await refused(art.releases.release("order@2"), "unsigned")
-    await art.releases.release("order@3")
+    await art.releases.set_label("order@3", "next")
+    await art.releases.release("order@next")
+    await art.releases.delete_label("order", "next")
     assert (await art.releases.go_on("order")).release.status == "completed"

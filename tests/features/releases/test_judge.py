@@ -29,6 +29,7 @@ def test_the_interval_is_what_newcombe_published(count, of, low, high):
         (Tally(450, 50), Tally(23, 7), 60, "", "a clear difference"),
         (Tally(450, 50), Tally(22, 8), 1, "turn_back", "8 bad of 30 (8 failed)"),
         (Tally(500), Tally(0, 0, 1, 1, 1), 1, "turn_back", "1 with dead letters, 1 terminated, 1 too slow"),
+        (Tally(500), Tally(0, 2), 1, "", "2 of 30"),
         # the wide interval of a few lets nothing pass
         (Tally(2), Tally(20, 10), 60, "", "a clear difference"),
         (Tally(), Tally(30), 60, "grow", "version 7 has no executions"),
