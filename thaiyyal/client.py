@@ -557,6 +557,20 @@ class Client:
         answer = await self._connection.call("GET", "/v1/workflows", query=query)
         return tuple(workflow_of(item) for item in answer["workflows"]), answer["cursor"]
 
+    async def list_workflow_versions(
+        self, workflow_id: str, *, limit: int = 20, before: int | None = None
+    ) -> tuple[tuple[Workflow, ...], int | None]:
+        """Newest first, without payloads, and the `before` that continues."""
+        query = {"limit": str(limit)} | ({} if before is None else {"before": str(before)})
+        answer = await self._connection.call(
+            "GET", f"/v1/workflows/{_segment(workflow_id)}/versions", query=query
+        )
+        return tuple(workflow_of(item) for item in answer["versions"]), answer["next_before"]
+
+    async def delete_workflow(self, workflow_id: str) -> None:
+        """With all its versions; executions under way go on."""
+        await self._connection.call("DELETE", f"/v1/workflows/{_segment(workflow_id)}")
+
     async def validate(
         self, workflow: Mapping[str, Any] | str | bytes, *, cluster: bool = False
     ) -> Mapping[str, Any]:
@@ -897,6 +911,16 @@ class SyncClient:
     def list_workflows(self, **filters: Any) -> tuple[tuple[Workflow, ...], str | None]:
         """See Client.list_workflows."""
         return self._wait(self._client.list_workflows(**filters))
+
+    def list_workflow_versions(
+        self, workflow_id: str, **options: Any
+    ) -> tuple[tuple[Workflow, ...], int | None]:
+        """See Client.list_workflow_versions."""
+        return self._wait(self._client.list_workflow_versions(workflow_id, **options))
+
+    def delete_workflow(self, workflow_id: str) -> None:
+        """See Client.delete_workflow."""
+        self._wait(self._client.delete_workflow(workflow_id))
 
     def validate(
         self, workflow: Mapping[str, Any] | str | bytes, *, cluster: bool = False

@@ -21,6 +21,8 @@ from cli.output import age_text, note, one_line, out_console, print_json, print_
 from cli.questions import ask
 from cli.release_lines import compatibility_lines, label_lines, release_lines, use_lines
 from cli.signing_keys import read_checked
+from cli.workflow_folder import apply_command, export_command, plan_command
+from cli.workflow_git import diff_command, merge_command
 from thaiyyal.client import ApiError, Client, Workflow
 from thaiyyal.marks import Way
 from thaiyyal.releases import Use
@@ -31,6 +33,8 @@ SECTION = "Run workflows"
 ORDER = 40
 
 command = Group(commands=releases.COMMANDS)
+for each in (diff_command, merge_command, export_command, plan_command, apply_command):
+    command.add_command(each)
 
 
 @command.command("register")

@@ -64,7 +64,7 @@ def _bare_edge(edge: Any) -> Any:
 
 def _sorted_text(value: Any) -> str:
     if type(value) is NumberText:
-        return _as_stored(value)
+        return as_stored(value)
     if type(value) is list:
         return f"[{','.join(map(_sorted_text, value))}]"
     if not isinstance(value, dict):
@@ -74,7 +74,7 @@ def _sorted_text(value: Any) -> str:
     return "{" + ",".join([f"{json.dumps(key)}:{_sorted_text(each)}" for key, each in pairs]) + "}"
 
 
-def _as_stored(number: str) -> str:
+def as_stored(number: str) -> str:
     """Whole numbers have all their digits; `1.50` is kept as `1.5`, and a file is compared with what is kept."""
     if number.removeprefix("-").isdigit() or math.isinf(float(number)):
         return number

@@ -1,0 +1,350 @@
+"""`workflows export`, `plan` and `apply`: a folder of files as the source of the registered workflows."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from cli import exits
+from cli.agreements import tell_waits, what_next
+from cli.files import NoDocument, file_bytes_max, read_bytes
+from cli.held import held_options
+from cli.hints import with_node
+from cli.on_nodes import on_option
+from cli.options import Command, json_option, node_option
+from cli.output import note, one_line, print_json, some
+from cli.questions import ask
+from cli.workflow_folder_files import Folder, entries, file_names, id_of, read_folder, source_in, stop_at
+from cli.workflow_folder_plan import Item, Wishes, all_of, in_order, make_plan
+from cli.workflow_git import change_lines, change_object, fit_lines, print_lines, print_tree
+from cli.workflow_git_files import as_received, as_sent, check_workflow, form_of, write_like
+from thaiyyal.client import ApiError, Client, WaitsForAgreement, Workflow
+from workflow.versions.calls import calls_in
+from workflow.versions.difference import Tree
+from workflow.versions.layout import as_json as json_of
+from workflow.versions.layout import json_like
+
+_WORDS: Final = {"redrawn": "only redrawn", "in_release": "in a release"}
+_LEVEL: Final = 10
+"""Below it a definition that was registered before does not become live again, so a reverted file would do nothing."""
+
+
+@click.command("export")
+@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+@click.argument("ids", metavar="[ID]...", nargs=-1)
+@click.option("--force", is_flag=True, help="Write over files that say something else.")
+@node_option
+@json_option
+def export_command(
+    folder: Path, ids: tuple[str, ...], force: bool, addresses: list[str], as_json: bool
+) -> None:
+    """Write the live version of each workflow, or of those named, to a file in FOLDER."""
+    found = ask(addresses, lambda client: _with_payloads(client, ids))
+    paths = _paths_for(folder, found)
+    texts = {id: _text_for(paths[id], as_received(each.payload)) for id, each in found.items()}
+    taken = [paths[id] for id, text in texts.items() if text is not None and os.path.exists(paths[id])]
+    if not force:
+        stop_at([f"{path} differs from the registered workflow; --force writes over it" for path in taken])
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise exits.Stop(f"{folder}: {error.strerror or error}", exits.USAGE) from None
+    for id, text in texts.items():
+        if text is None:
+            continue
+        path = paths[id]
+        write_like(path, text, read_bytes(str(path), file_bytes_max) if path in taken else b"")
+        if not as_json:
+            click.echo(one_line(str(path)))
+        if found[id].signers or os.path.exists(f"{path}.sig"):
+            note(one_line(f"{path} has other bytes than the file that was signed: sign it again"))
+    if as_json:
+        rows = [
+            {"id": id, "version": each.version, "file": str(paths[id]), "written": texts[id] is not None}
+            for id, each in found.items()
+        ]
+        print_json({"workflows": rows})
+        return
+    same = sum(text is None for text in texts.values())
+    note(f"{len(texts) - same} written, {same} unchanged" if found else "no workflows are registered")
+
+
+async def _with_payloads(client: Client, names: tuple[str, ...]) -> dict[str, Workflow]:
+    found: dict[str, Workflow] = {}
+    for name in dict.fromkeys(names) or [each.id async for each in all_of(client.list_workflows)]:
+        if name in ("", ".", ".."):
+            note(f"{name!r} is left out: no address can name it")
+            continue
+        workflow = await client.get_workflow(name)
+        if found.setdefault(workflow.id, workflow).version != workflow.version:
+            raise click.UsageError(f"{workflow.id} has one file: name one of its versions")
+    return found
+
+
+def _paths_for(folder: Path, found: dict[str, Workflow]) -> dict[str, Path]:
+    """A workflow that has a file keeps it."""
+    paths: dict[str, Path] = {}
+    for path in filter(form_of, entries(folder) if folder.exists() else ()):
+        id = id_of(path)
+        if paths.setdefault(id, path) != path and id in found:
+            stop_at([f"{paths[id]} and {path} are both named after the workflow {id}: keep one"])
+    return paths | {id: folder / name for id, name in file_names(found.keys() - paths, paths).items()}
+
+
+def _text_for(path: Path, tree: Tree) -> str | None:
+    """None: the file says that already."""
+    model = ""
+    if os.path.exists(path):
+        with suppress(NoDocument):
+            source = source_in(path)
+            check_workflow(str(path), source)
+            if json_of(as_sent(str(path), source.json)) == json_of(tree):
+                return None
+            model = source.text
+    if form_of(path) == "yaml":
+        from workflow.versions.yaml_layout import as_yaml  # YAML is slow to import
+
+        return as_yaml(tree, model)
+    return json_like(tree, model) if model else json_of(tree, "  ") + "\n"
+
+
+def _plan_options(command: Command) -> Command:
+    for option in (
+        on_option,
+        click.option("--hold", is_flag=True, help="Register new versions without making them live."),
+        click.option("--prune", is_flag=True, help="Delete the workflows that have no file."),
+        click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path)),
+    ):
+        command = option(command)
+    return command
+
+
+@click.command("plan")
+@_plan_options
+@click.option("--check", is_flag=True, help="Exit status 1 for any difference.")
+@node_option
+@json_option
+def plan_command(
+    folder: Path,
+    prune: bool,
+    hold: bool,
+    on: dict[str, str],
+    check: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Show what `apply` would do with the files in FOLDER."""
+    files = _read(folder, on)
+    items = ask(addresses, lambda client: make_plan(client, files, Wishes(hold, prune)))
+    differs = any(item.differs for item in items)
+    if as_json:
+        print_tree({"differs": differs, "workflows": [*map(_item_object, items)]})
+    else:
+        _print_plan(items)
+        for line in _hindrances(items, force=False):
+            note(one_line(f"apply would stop at {line}"))
+    if check and differs:
+        raise SystemExit(exits.NOT_OK)
+
+
+@click.command("apply")
+@_plan_options
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Also replace what was changed by hand, break callers, and delete what is in use.",
+)
+@click.option("--reason", default="", help="Kept with each move of a label, such as the commit.")
+@held_options
+@node_option
+@json_option
+def apply_command(
+    folder: Path,
+    prune: bool,
+    hold: bool,
+    on: dict[str, str],
+    force: bool,
+    reason: str,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Register the files in FOLDER that are new or changed; all are checked before the first is sent."""
+    files = _read(folder, on)
+
+    async def plan_and_apply(client: Client) -> bool:
+        await _check_level(client)
+        items = await make_plan(client, files, Wishes(hold, prune))
+        work = _Work(client, hold=hold, reason=reason, is_quiet=as_json)
+        if not as_json:
+            _print_plan(items)
+        try:
+            stop_at(list(_hindrances(items, force=force)))
+            await work.do(in_order(items))
+        finally:
+            if as_json:
+                print_tree({"workflows": [_item_object(item) | work.result_of(item) for item in items]})
+        return bool(work.waiting)
+
+    if ask(addresses, plan_and_apply):
+        raise SystemExit(exits.WAITS)
+
+
+def _read(path: Path, on: dict[str, str]) -> Folder:
+    folder = read_folder(path, on)
+    if folder.others:
+        note(one_line(f"left out, without `nodes`: {some(each.name for each in folder.others.values())}"))
+    if not folder.files:
+        raise exits.Stop(
+            f"{path} has no workflow files (ID.json, ID.yaml; subfolders are not read). Write them with: "
+            f"thaiyyal-node workflows export {shlex.quote(str(path))}",
+            exits.USAGE,
+        )
+    return folder
+
+
+async def _check_level(client: Client) -> None:
+    with suppress(ApiError):  # who may not see the cluster is told by the first registration
+        level = (await client.cluster.view()).feature_level
+        if level is not None and level < _LEVEL:
+            raise exits.Stop(
+                f"apply needs feature level {_LEVEL}, and the cluster speaks {level}: upgrade all its nodes. "
+                "Until then: thaiyyal-node workflows register FILE",
+                exits.REFUSED,
+            )
+
+
+def _hindrances(items: list[Item], *, force: bool) -> Iterator[str]:
+    for item in items:
+        yield from (f"{item.id}: {text}" for text in item.obstacles)
+        yield from (f"{item.id}, unless --force is given: {text}" for text in item.doubts if not force)
+
+
+def _word(item: Item) -> str:
+    return "to delete" if item.action == "delete" else _WORDS.get(item.state, item.state.replace("_", " "))
+
+
+def _print_plan(items: list[Item]) -> None:
+    for item in items:
+        if item.differs:
+            head = with_node(f"{item.id}: {_word(item)}" + (f" ({item.detail})" if item.detail else ""))
+            lines = [*change_lines(item.changes), *fit_lines(item.fit)] if item.action != "none" else []
+            print_lines([head, *(f"  {line}" for line in lines)])
+    counts = Counter(_word(item) for item in items if item.file or item.differs)
+    note(", ".join(f"{count} {word}" for word, count in counts.items()))
+    if spare := [item.id for item in items if not item.file and not item.differs]:
+        note(f"registered without a file: {some(spare)}; --prune deletes them")
+
+
+def _item_object(item: Item) -> dict[str, Any]:
+    return {
+        "id": item.id,
+        "file": item.file and str(item.file.path),
+        "version": item.seen and item.seen.version,
+        "state": item.state,
+        "action": item.action,
+        "detail": item.detail,
+        "changes": [*map(change_object, item.changes)],
+        "compatibility": item.fit,
+        "obstacles": item.obstacles,
+        "needs_force": item.doubts,
+    }
+
+
+class _Work:
+    """Carries a plan out, and knows how far it has come."""
+
+    def __init__(self, client: Client, *, hold: bool, reason: str, is_quiet: bool) -> None:
+        self.waiting: set[str] = set()
+        self._client = client
+        self._hold = hold
+        self._reason = reason
+        self._is_quiet = is_quiet
+        self._results: dict[str, dict[str, Any]] = {}
+
+    def result_of(self, item: Item) -> dict[str, Any]:
+        return self._results.get(item.id, {"result": "none" if item.action == "none" else "not_done"})
+
+    async def do(self, items: list[Item]) -> None:
+        """Ends at the first refusal. What waits for an agreement holds back only what depends on it."""
+        if not items:
+            return
+        now = {each.id: each async for each in all_of(self._client.list_workflows)}
+        stop_at([_late(item) for item in items if _stand(now.get(item.id)) != _stand(item.seen)])
+        try:
+            for item in items:
+                await self._one(item)
+        finally:
+            if left := [item.id for item in items if item.id not in self._results]:
+                note(f"not done: {some(left)}; the same command goes on from there")
+
+    async def _one(self, item: Item) -> None:
+        needs = {call.workflow_id for call in calls_in(item.file.tree)} if item.file else self.waiting
+        if needs & self.waiting and item.action != "adopt":
+            self.waiting.add(item.id)
+            return
+        try:
+            await (self._register(item) if item.file else self._delete(item))
+        except WaitsForAgreement as held:
+            self.waiting.add(item.id)
+            self._results[item.id] = {"result": "waits", "request": held.request}
+            tell_waits(held)
+            note(what_next(held))
+        except ApiError as refusal:
+            if item.action == "adopt" and refusal.status == 403:  # it is as its file says all the same
+                self._results[item.id] = {"result": "none"}
+                return
+            for index, path in enumerate(item.file.signatures if item.file else ()):
+                refusal.detail = refusal.detail.replace(f"signatures[{index}]", path)
+            refusal.detail = one_line(f"{item.file.path if item.file else item.id}: {refusal.detail}")
+            raise
+
+    async def _register(self, item: Item) -> None:
+        file, seen = item.file, item.seen
+        assert file is not None
+        version = await self._client.register_workflow(
+            file.signed or json_of(file.tree),
+            workflow_id=item.id,
+            name=seen.name if seen else item.id,
+            description=seen.description if seen else "",
+            if_version=seen.version if seen else 0,
+            if_hash=seen.hash if seen else None,
+            signatures=list(file.signatures.values()),
+            hold=self._hold,
+            reason=self._reason,
+            from_file=True,
+        )
+        is_live = version.live_version == version.version
+        result = "live" if is_live else "turned_back" if version.turned_back else "held"
+        self._results[item.id] = {"result": result, "registered_version": version.version}
+        if item.action != "adopt" or seen is None or seen.version != version.version:
+            self._say(f"{item.id}@{version.version} is {result.replace('_', ' ')}")
+
+    async def _delete(self, item: Item) -> None:
+        try:
+            if _stand(await self._client.get_workflow(item.id)) != _stand(item.seen):
+                raise exits.Stop(_late(item), exits.NOT_OK)
+            await self._client.delete_workflow(item.id)
+        except ApiError as refusal:
+            if refusal.status != 404:
+                raise
+        self._results[item.id] = {"result": "deleted"}
+        self._say(f"{item.id} is deleted")
+
+    def _say(self, line: str) -> None:
+        if not self._is_quiet:
+            click.echo(line)
+
+
+def _stand(workflow: Workflow | None) -> object:
+    return workflow and (workflow.version, workflow.hash, workflow.newest_version, workflow.releasing_version)
+
+
+def _late(item: Item) -> str:
+    return f"{item.id} has changed on the cluster since the plan was made: plan again"

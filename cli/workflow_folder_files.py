@@ -1,0 +1,134 @@
+"""A folder with a file for each workflow. The file's name is the id: what a definition says of its own id is part of
+its version, and may be anything."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote
+
+from cli import exits
+from cli.files import NoDocument, file_bytes_max, read_bytes, read_text, tell_warnings
+from cli.on_nodes import with_node_labels
+from cli.output import one_line
+from cli.signing_keys import read_checked
+from cli.workflow_git_files import as_sent, check_workflow, form_of, is_workflow
+from thaiyyal.signing import check_no_key, signature_text
+from workflow.source import Source, SourceInvalid, read_source
+from workflow.versions.difference import Tree
+
+_ID: Final = re.compile(r"[A-Za-z0-9._~:-]{1,200}")
+_DEVICE: Final = re.compile(r"(con|prn|aux|nul|com\d|lpt\d)(\.|$)", re.IGNORECASE)
+"""Names that Windows keeps for itself."""
+_problems_max: Final = 100
+
+
+@dataclass(frozen=True, slots=True)
+class WorkflowFile:
+    """`tree` is what gets registered; `signed`: the very bytes, if it has signatures."""
+
+    path: Path
+    source: Source
+    tree: Tree
+    signatures: Mapping[str, str]
+    signed: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Folder:
+    """By id. `others`: JSON and YAML files that are no workflows."""
+
+    path: Path
+    files: dict[str, WorkflowFile] = field(default_factory=dict)
+    others: dict[str, Path] = field(default_factory=dict)
+
+
+def read_folder(path: Path, on: dict[str, str]) -> Folder:
+    """Ends the command with all that is wrong in it. `on`: node labels for every definition."""
+    folder, problems, names = Folder(path), [], entries(path)
+    signatures = [each for each in names if each.suffix.lower() == ".sig"]
+    for each in filter(form_of, names):
+        id = id_of(each)
+        try:
+            source = source_in(each)
+            if not is_workflow(source.value):
+                folder.others[id] = each
+            elif id in folder.files:
+                problems.append(f"{folder.files[id].path} and {each} are both the workflow {id}: keep one")
+            else:
+                beside = [str(sig) for sig in signatures if sig.name.startswith(f"{each.name}.")]
+                folder.files[id] = _file(each, source, on, beside)
+        except exits.Stop as error:
+            problems.append(error.message)
+    stop_at(problems)
+    return folder
+
+
+def stop_at(problems: list[str]) -> None:
+    """Ends the command if there are any."""
+    if problems:
+        more = [f"and {len(problems) - _problems_max} more"] if len(problems) > _problems_max else []
+        lines = ["nothing was changed:", *map(one_line, problems[:_problems_max]), *more]
+        raise exits.Stop("\n  ".join(lines), exits.NOT_OK)
+
+
+def entries(folder: Path) -> list[Path]:
+    """Without folders and hidden files. A broken link is among them: it must not pass for a removed workflow."""
+    try:
+        return sorted(each for each in folder.iterdir() if each.name[0] != "." and not each.is_dir())
+    except OSError as error:
+        raise exits.Stop(f"{folder}: {error.strerror or error}", exits.USAGE) from None
+
+
+def source_in(path: Path) -> Source:
+    """Any JSON or YAML. Raises Stop."""
+    try:
+        return read_source(read_text(str(path)), form_of(path))
+    except SourceInvalid as error:
+        raise NoDocument(str(path), error.message, error.place) from None
+
+
+def id_of(path: Path) -> str:
+    """What a file's name stands for."""
+    return unquote(path.stem)
+
+
+def file_names(ids: Collection[str], beside: Iterable[str]) -> dict[str, str]:
+    """Names that every file system takes and tells apart, also from the files of the ids `beside`."""
+    alike = Counter(id.lower() for id in {*ids, *beside})
+    there = {id.lower() for id in beside}
+    names = {}
+    for id in ids:
+        odd = r":|^[.-]" + ("|[A-Z]" if alike[id.lower()] > 1 else "")
+        odd += "|^." if _DEVICE.match(id) or id in there else ""
+        names[id] = re.sub(odd, lambda found: f"%{ord(found[0]):02X}", id) + ".json"
+    return names
+
+
+def _file(path: Path, source: Source, on: dict[str, str], beside: list[str]) -> WorkflowFile:
+    name, id = str(path), id_of(path)
+    if not _ID.fullmatch(id) or id in (".", ".."):
+        text = "its name is the workflow's id, which has up to 200 of A-Z a-z 0-9 - . _ ~ : only; rename it"
+        raise NoDocument(name, text, None)
+    check_workflow(name, source)
+    tell_warnings(name, source)
+    own = as_sent(name, source.json)
+    tree = as_sent(name, with_node_labels(source.json, on)) if on else own
+    if not beside:
+        return WorkflowFile(path, source, tree, {}, b"")
+    if tree != own:
+        raise NoDocument(name, "--on would change what is signed: write policy.labels into the file", None)
+    if own.get("workflow_id") != id:
+        raise NoDocument(name, f"it is signed, so its workflow_id has to be {id}, as its name says", None)
+    content = read_bytes(name, file_bytes_max)
+    try:
+        check_no_key(content)
+    except ValueError as error:
+        raise NoDocument(name, str(error), None) from None
+    return WorkflowFile(
+        path, source, own, {sig: read_checked(sig, signature_text) for sig in beside}, content
+    )

@@ -1,0 +1,187 @@
+"""Differences and three-way merges of definitions, and the layout of what is written."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.node_process import ROOT
+from workflow.source import read_source
+from workflow.versions.difference import ABSENT, Tree, difference, edges_of, steps_of, summary
+from workflow.versions.layout import as_json, json_like, tree_of
+from workflow.versions.meaning import meaning_of
+from workflow.versions.merging import merged
+from workflow.versions.yaml_layout import as_yaml, merged_yaml
+
+
+def flow(steps: str, edges: str = "", top: Tree | None = None, **fields: Tree) -> Any:
+    """`flow("ab", "ab", b={...})`: a letter is a step."""
+    nodes = [{"id": id, "type": "expression", **fields.get(id, {})} for id in steps]
+    lines = [{"source": edge[0], "target": edge[1]} for edge in edges.split()]
+    return tree_of(json.dumps({"language": 2, "nodes": nodes, "edges": lines, **(top or {})}))
+
+
+def says(expression: Any, **more: Any) -> Tree:
+    return {"data": {"expression": expression, **more}}
+
+
+def clean(base: Tree, ours: Tree, theirs: Tree) -> Tree:
+    tree, conflicts = merged(base, ours, theirs)
+    assert conflicts == []
+    return tree
+
+
+def test_a_difference_names_steps_fields_and_edges_and_not_the_drawing() -> None:
+    before = flow("abc", "ab bc", a=says(1), b={"position": {"x": 1}})
+    changes = difference(before, flow("abd", "ab bd", a=says(True, width=None)))
+    assert [(each.kind, each.name, each.field) for each in changes] == [
+        ("changed", "a", "data.expression"),
+        ("added", "a", "data.width"),
+        ("added", "d", ""),
+        ("removed", "c", ""),
+        ("added", "b -> d", ""),
+        ("removed", "b -> c", ""),
+    ]
+    assert summary(changes).startswith("2 fields changed, 1 step added")
+
+
+def test_swapped_operands_are_a_difference() -> None:
+    assert difference(flow("abc", "ac bc"), flow("abc", "bc ac")) == [
+        ("step", "c", "order of inputs", ["a", "b"], ["b", "a"])
+    ]
+
+
+def test_different_fields_of_a_step_merge_and_its_place_is_no_conflict() -> None:
+    def one(expression: str, label: str, x: int) -> Any:
+        return flow("a", a=says(expression, label=label) | {"position": {"x": x}})
+
+    assert clean(one("1", "A", 0), one("2", "A", 1), one("1", "B", 2)) == one("2", "B", 1)
+
+
+def test_a_conflict_keeps_ours_and_merges_the_rest() -> None:
+    tree, conflicts = merged(flow("a", a=says("1")), flow("a", a=says("2")), flow("ab", a={"data": {}}))
+    assert tree == flow("ab", a=says("2"))
+    assert conflicts == [("a", "data.expression", "changed on both sides", "2", ABSENT)]
+
+
+LEVEL1, INPUT = {"language": 1}, {"inputs": {"n": {"type": "number"}}}
+
+
+@pytest.mark.parametrize(
+    ("base", "one", "other", "step", "why"),
+    [
+        (flow("ab"), flow("a"), flow("ab", b=says("1")), "b", "changed it"),
+        (flow("ab"), flow("a"), flow("abc", "bc"), "b", "added the edge b -> c"),
+        (flow("ab"), flow("a"), flow("ab", a=says("node['b'] + 1")), "a", "reads the step b"),
+        (
+            flow("ab", "", LEVEL1),
+            flow("a", "", LEVEL1),
+            flow("ab", "", LEVEL1, a=says("node.b")),
+            "a",
+            "step b",
+        ),
+        (flow("a", "", INPUT), flow("a"), flow("a", "", INPUT, a=says("inputs.n")), "a", "reads the input n"),
+        (flow("a"), flow("ab", b=says("1")), flow("ab", b=says("2")), "b", "a step of this id"),
+        (flow("ab"), flow("abc", "ac"), flow("abc", "bc"), "c", "different edges"),
+        (flow("ab", "ab"), flow("axb", "ax xb"), flow("ayb", "ay yb"), "b", "replaced the edge a -> b"),
+        (flow("abcd", "ad bd cd"), flow("abcd", "bd ad cd"), flow("abcd", "ad cd bd"), "d", "order"),
+        (flow("ab"), flow("ab", "ab"), flow("ab", "ba"), "ab", "circle"),
+    ],
+)
+def test_changes_that_do_not_go_together_conflict(
+    base: Tree, one: Tree, other: Tree, step: str, why: str
+) -> None:
+    for sides in ((one, other), (other, one)):
+        (conflict,) = merged(base, *sides).conflicts
+        assert conflict.step in list(step)
+        assert why in conflict.why
+
+
+def test_a_text_that_only_looks_like_a_removed_step_is_no_conflict() -> None:
+    assert clean(flow("ab"), flow("a"), flow("ab", a=says("'node.b'"))) == flow("a", a=says("'node.b'"))
+
+
+def test_a_step_that_stays_at_a_conflict_keeps_its_edges_and_its_pinned_result() -> None:
+    pins = {"_samples": {"results": {"b": 1}}}
+    ours = flow("ab", "ab", pins, b=says("1"))
+    assert merged(flow("ab", "ab", pins), ours, flow("a")).tree == ours
+    assert clean(flow("ab", "ab"), flow("ab", "ab", pins), flow("a")) == flow("a")
+
+
+def test_operands_keep_their_places_when_each_side_replaces_one() -> None:
+    base, one, other = flow("abs", "as bs"), flow("axbs", "ax xs bs"), flow("abys", "as by ys")
+    for sides in ((one, other), (other, one)):
+        assert [key.source for key in edges_of(clean(base, *sides)) if key.target == "s"] == ["x", "y"]
+
+
+def test_new_notes_of_one_id_both_stay() -> None:
+    one, other = (flow("a", "", {"_notes": [{"id": "n", "text": text}]}) for text in "xy")
+    assert clean(flow("a"), one, other)["_notes"] == [{"id": "n", "text": "y"}, {"id": "n_2", "text": "x"}]
+
+
+@st.composite
+def flows(draw: st.DrawFn) -> Any:
+    ids = draw(st.lists(st.sampled_from("abcd"), unique=True, min_size=1))
+    edges = draw(st.lists(st.tuples(st.sampled_from(ids), st.sampled_from(ids)).map("".join), max_size=4))
+    fields = st.sampled_from([{}, says("1"), says("2"), says("1", label="x"), {"position": {"x": 1}}])
+    return flow("".join(ids), " ".join(edges), None, **{id: draw(fields) for id in ids})
+
+
+@settings(max_examples=100, deadline=None)
+@given(flows(), flows(), flows())
+def test_the_laws_of_a_merge_hold(base: Tree, ours: Tree, theirs: Tree) -> None:
+    assert clean(base, ours, base) == clean(base, base, ours) == clean(base, ours, ours) == ours
+    tree, conflicts = merged(base, ours, theirs)
+    assert bool(conflicts) == bool(merged(base, theirs, ours).conflicts)
+    assert all({key.source, key.target} <= steps_of(tree).keys() for key in edges_of(tree))
+    assert tree_of(json_like(tree, as_json(ours, "\t"), as_json(theirs, "\t"))) == tree
+    is_one_version = meaning_of(as_json(base).encode()) == meaning_of(as_json(ours).encode())
+    assert is_one_version == (not difference(base, ours))
+
+
+TEXTS = st.text(max_size=5) | st.sampled_from(
+    ["1e3", "null", "<<", "a\n b\n", "{{ a }}", "0o7", "\u2028", "~"]
+)
+VALUES = st.recursive(
+    st.none() | st.booleans() | st.integers() | TEXTS,
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(TEXTS, inner, max_size=3),
+    max_leaves=8,
+)
+
+
+@settings(max_examples=100, deadline=None)
+@given(VALUES, VALUES, st.sampled_from([None, 0, 4]))
+def test_what_is_written_reads_back_the_same(value: Any, model: Any, indent: int | None) -> None:
+    tree = tree_of(json.dumps({"a": value}))
+    assert as_json(tree_of(json_like(tree, json.dumps({"a": model}, indent=indent)))) == as_json(tree)
+    assert tree_of(read_source(as_yaml(tree), "yaml").json) == tree
+
+
+def test_a_file_laid_out_by_hand_changes_only_where_somebody_changed_it() -> None:
+    def ours(text: str) -> str:
+        return text.replace("500", "5.00e2").replace('"400ms"', '"\\u0034s"')
+
+    def theirs(text: str) -> str:
+        new = '{"id":"n",  "type": "number", "data": {"value": 12345678901234567890.10}},\n    {"id": "lines"'
+        return text.replace("0.1}", "0.10}").replace('{"id": "lines"', new)
+
+    base = (ROOT / "examples/order.json").read_text()
+    tree = clean(*map(tree_of, (base, ours(base), theirs(base))))
+    assert json_like(tree, ours(base), theirs(base)) == ours(theirs(base))
+
+
+def test_yaml_keeps_its_comments_or_says_which_are_lost() -> None:
+    def merge(*texts: str) -> tuple[str, list[str]]:
+        return merged_yaml(clean(*(tree_of(read_source(text).json) for text in texts)), *texts)
+
+    base = "# größe\nnodes:\n  - {id: a, p: 1, q: 2}  # why\n  - {id: b, r: 3, s: '# no'}\n"
+    ours = base.replace("1", "7")
+    assert merge(base, base.replace("\n", " \n"), ours)[1] == []
+    assert merge(base, ours, base.replace("3", "9")) == (ours.replace("3", "9"), [])
+    text, lost = merge(base, ours, base.replace("2", "8"))
+    assert read_source(text).value["nodes"][0] == {"id": "a", "p": 7, "q": 8}
+    assert lost == ["# größe", "# why"]

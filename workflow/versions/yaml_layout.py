@@ -1,0 +1,98 @@
+"""A definition as YAML again. Comments and anchors are in no tree, so they stay only where the lines can be merged."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from difflib import SequenceMatcher
+from typing import Any, Final
+
+import yaml
+
+from workflow.source import SourceInvalid, read_source
+from workflow.versions.layout import Number, as_json, tree_of
+
+_lines_max: Final = 20_000
+"""Comparing lines takes quadratic time at worst; a longer file is written anew."""
+_NO_TEXT: Final = re.compile(r"[-+.\d].*|true|false|null|~|<<|", re.IGNORECASE | re.DOTALL)
+
+
+def as_yaml(tree: Any, model: str = "") -> str:
+    """Written anew, with the indentation of `model`."""
+    indent = min(map(len, re.findall(r"^ +(?=[^\s#])", model, re.MULTILINE)), default=2)
+    begin = [yaml.StreamStartEvent(), yaml.DocumentStartEvent()]
+    events = [*begin, *_events(tree), yaml.DocumentEndEvent(), yaml.StreamEndEvent()]
+    return str(yaml.emit(events, indent=indent, width=1 << 30, allow_unicode=True))
+
+
+def merged_yaml(tree: Any, base: str, ours: str, theirs: str) -> tuple[str, list[str]]:
+    """A text that means `tree`, which was merged of these three; and the comments and anchors that it lacks."""
+    text = None
+    if max(side.count("\n") for side in (base, ours, theirs)) <= _lines_max:
+        lines = _merged_lines(*(side.removesuffix("\n").split("\n") for side in (base, ours, theirs)))
+        with suppress(SourceInvalid):
+            text = lines if tree_of(read_source(lines, "yaml").json) == tree else None
+    text = text or as_yaml(tree, ours)
+    had, one, other = map(remarks_in, (base, ours, theirs))
+    return text, sorted(((one & other) | ((one | other) - had)) - remarks_in(text))
+
+
+def remarks_in(text: str) -> set[str]:
+    """Its comments and anchors."""
+    found, end = set(), 0
+    with suppress(yaml.YAMLError):  # JSON with tabs, which has neither
+        for token in yaml.scan(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)):
+            found.update(re.findall(r"#.*\S", text[end : token.start_mark.index]))
+            end = max(end, token.end_mark.index)
+            if isinstance(token, yaml.AnchorToken):
+                found.add(f"&{token.value}")
+    return found
+
+
+def _merged_lines(base: list[str], ours: list[str], theirs: list[str]) -> str:
+    """Bolder than Git, as the result is checked: neighbours may both change, and ours wins where both have."""
+    (our_new, our_lines), (their_new, their_lines) = _edits(base, ours), _edits(base, theirs)
+    lines: list[str] = []
+    for at in range(len(base) + 1):
+        one, other = our_new.get(at, []), their_new.get(at, [])
+        lines += one if one == other else other + one
+        old = base[at : at + 1]
+        own = our_lines.get(at, old)
+        is_untouched = [line.rstrip() for line in own] == [line.rstrip() for line in old]
+        lines += their_lines.get(at, own) if is_untouched else own
+    return "\n".join(lines) + "\n"
+
+
+def _edits(base: list[str], side: list[str]) -> tuple[dict[int, list[str]], dict[int, list[str]]]:
+    """By the number of a line of `base`: what is new before it, and what stands in its place."""
+    new, replaced = {}, {}
+    for kind, start, stop, begin, end in SequenceMatcher(None, base, side).get_opcodes():
+        if kind == "equal":
+            continue
+        lines = side[begin:end]
+        for offset, line in enumerate(base[start:stop]):
+            if lines[offset : offset + 1] != [line]:
+                replaced[start + offset] = lines[offset : offset + 1]
+        new[stop] = lines[stop - start :]
+    return new, replaced
+
+
+def _events(value: Any) -> Iterator[yaml.Event]:
+    if isinstance(value, dict):
+        yield yaml.MappingStartEvent(None, None, True)
+        for key, item in value.items():
+            yield from _events(key)
+            yield from _events(item)
+        yield yaml.MappingEndEvent()
+    elif isinstance(value, list):
+        yield yaml.SequenceStartEvent(None, None, True)
+        for item in value:
+            yield from _events(item)
+        yield yaml.SequenceEndEvent()
+    elif value is None or isinstance(value, Number | bool):
+        yield yaml.ScalarEvent(None, None, (True, True), as_json(value))
+    else:
+        is_quoted = _NO_TEXT.fullmatch(value) or not value.replace("\n", "").isprintable()
+        style = '"' if is_quoted else "|" if "\n" in value else None
+        yield yaml.ScalarEvent(None, None, (True, True), value, style=style)
