@@ -14,7 +14,7 @@ from node.cluster.questions import Change, Question
 from node.coordinator.leader.rights import workflow_of
 from node.coordinator.run.marking import marks_of
 from node.coordinator.state.members import Paused
-from node.coordinator.state.workflows import LABELS_LEVEL
+from node.coordinator.state.workflows import LABELS_LEVEL, resolve
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, TooLarge
 from node.features.schedules import state as commands
 from node.features.schedules.deciding import SCHEDULES, TELLS_MARKED
@@ -199,6 +199,13 @@ def _is_marked(leader: Coordinator, tenant: str, workflow_id: str, version: Pin)
         marks_of(state, tenant, workflow_id, state.definitions[each.plan].plan) is not None
         for each in workflow.sides(version) or [workflow.current]
     )
+
+
+def _check_named(leader: Coordinator, tenant: str, workflow_id: str, pin: Pin) -> None:
+    """Raises NotFound for a label or version that a workflow lacks. That it is not registered, the command says."""
+    workflow = leader.state.workflows.get(key_of(tenant, workflow_id))
+    if workflow is not None and isinstance(why := resolve(workflow, workflow_id, pin, 0), str):
+        raise NotFound(why)
 
 
 def _starts_marked(leader: Coordinator, tenant: str, name: str) -> bool:
@@ -421,9 +428,8 @@ class PutSchedule(Change[ScheduleView], frozen=True, tag=121):
         if isinstance(body.version, str) or told_pin is not None:
             leader.check_level(LABELS_LEVEL)
         if isinstance(body.version, str):
-            leader._version(self.tenant, body.workflow, body.version)
-        if key_of(self.tenant, told) in leader.state.workflows:  # else the command says that it is not
-            leader._version(self.tenant, told, told_pin)
+            _check_named(leader, self.tenant, body.workflow, body.version)
+        _check_named(leader, self.tenant, told, told_pin)
         if told and _is_marked(leader, self.tenant, told, told_pin):
             raise RequestInvalid(f"tell: {TELLS_MARKED}")
         for other in body.after:
