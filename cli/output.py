@@ -595,6 +595,9 @@ def note_of(event: Event) -> str:
     """What an event says beside its type, in a few words."""
     detail = event.detail
     message = detail.get("message") or detail.get("reason")
+    if event.type == "execution_migrated":
+        moved = f"version {detail['from_version']} to {detail['to_version']}"
+        message = f"{moved}: {message}" if message else moved
     if message:
         return one_line(str(message))
     if event.type == "step_waiting":

@@ -69,6 +69,7 @@ from thaiyyal.letters import LetterCalls, SyncLetters
 from thaiyyal.logins import LoginCalls, SyncLogins
 from thaiyyal.logs import StepLine, line_of
 from thaiyyal.marks import MarkCalls, SyncMarks
+from thaiyyal.migrations import MigrationCalls, SyncMigrations
 from thaiyyal.names import Pin
 from thaiyyal.people import PeopleCalls, SyncPeople
 from thaiyyal.releases import ReleaseCalls, SyncReleases
@@ -152,6 +153,7 @@ class Client:
         self.dead_letters = LetterCalls(self._connection)
         self.values = ValueCalls(self._connection)
         self.releases = ReleaseCalls(self._connection)
+        self.migrations = MigrationCalls(self._connection)
         self.drafts = DraftCalls(self._connection)
         self.marks = MarkCalls(self._connection)
         self.people = PeopleCalls(self._connection)
@@ -666,6 +668,7 @@ class SyncClient:
         self.decisions = SyncDecisions(self._client.decisions, self._wait)
         self.dead_letters = SyncLetters(self._client.dead_letters, self._wait)
         self.releases = SyncReleases(self._client.releases, self._wait)
+        self.migrations = SyncMigrations(self._client.migrations, self._wait)
         self.drafts = SyncDrafts(self._client.drafts, self._wait)
         self.marks = SyncMarks(self._client.marks, self._wait)
         self.erasure = SyncErasure(self._client.erasure, self._wait)

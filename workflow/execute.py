@@ -26,7 +26,7 @@ from workflow.graph import inputs_of, is_satisfied
 from workflow.inputs import bind_inputs, numbers_of_level
 from workflow.level2.beginnings import beginning_of
 from workflow.level2.plan import ITEM
-from workflow.messages import SegmentResult, Spawn, StepError, Task, Wait
+from workflow.messages import SegmentResult, Spawn, StepError, Task, Wait, steps_to_run
 from workflow.plan import Plan, StepPlan, compile_plan
 from workflow.steps.base import RunState, Services, Suspend
 from workflow.trials.given import GIVEN, begin, take_given
@@ -363,7 +363,8 @@ class _SegmentRun:
         if task.resume is not None:
             resumed = self.segment.steps[0]
             state.resumed = codec.decode(task.resume)
-        self.walk = _walk([steps[i] for i in self.segment.steps], state, services, self._keep, resumed)
+        left = steps_to_run(task, self.segment.steps)
+        self.walk = _walk([steps[i] for i in left], state, services, self._keep, resumed)
 
     def _bound(self, given: Mapping[str, Value] | None) -> Mapping[str, Value]:
         """The inputs with the defaults of the declaration. A coordinator that starts a child does not know those."""

@@ -46,6 +46,13 @@ class Task(Struct, frozen=True, array_like=True):
     level: int = 1  # feature level of the cluster: below 2, results are for release 0.1.0 too
 
 
+def steps_to_run(task: Task, steps: tuple[int, ...]) -> tuple[int, ...]:
+    """Of the steps of its segment. After a migration it may bring the results of the first ones: these have run."""
+    if len(steps) == 1 or task.inputs.keys().isdisjoint(steps):
+        return steps
+    return steps[1 + max(at for at, step in enumerate(steps) if step in task.inputs) :]
+
+
 class StepError(Struct, frozen=True, array_like=True):
     """Why a step failed. `node` is the step's id; `message` the full text that a user sees.
 

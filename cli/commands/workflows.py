@@ -15,6 +15,7 @@ from cli.data_way import way_lines, way_warnings
 from cli.files import file_bytes_max, read_bytes, read_workflow_file, tell_warnings
 from cli.held import held_options
 from cli.hints import again
+from cli.migrations import migrate_command, migrations_command
 from cli.on_nodes import on_option, with_node_labels
 from cli.options import Group, json_option, named, node_option, workflow_files
 from cli.output import age_text, note, one_line, out_console, print_json, print_table, shown
@@ -35,6 +36,8 @@ ORDER = 40
 command = Group(commands=releases.COMMANDS)
 for each in (diff_command, merge_command, export_command, plan_command, apply_command):
     command.add_command(each)
+command.add_command(migrate_command)
+command.add_command(migrations_command)
 
 
 @command.command("register")

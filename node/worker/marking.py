@@ -26,7 +26,17 @@ from node.worker.messages import TaskKeys
 from node.worker.sealed_results import INPUTS, KEYS, sealed_error, sealed_fields, sealed_wait
 from workflow import codec
 from workflow.classes.reads import Reads, StepFlow
-from workflow.messages import Marked, Marks, SegmentResult, Spawn, StepError, StepPolicy, Task, Wait
+from workflow.messages import (
+    Marked,
+    Marks,
+    SegmentResult,
+    Spawn,
+    StepError,
+    StepPolicy,
+    Task,
+    Wait,
+    steps_to_run,
+)
 from workflow.plan import Plan
 
 _ITEM, _RESULTS, _MARKS = map(codec.encode, ("item", "results", "marks"))
@@ -90,7 +100,7 @@ class Marking:
         if self._given.row and self._given.row not in self._given.seeds:
             raise Erased("the marked data of this execution is erased")
         self._rows += rows_around(task.item)
-        steps = self._plan.segments[task.segment].steps
+        steps = steps_to_run(task, self._plan.segments[task.segment].steps)
         context, inputs = task.context, {}
         if context is not None:
             fields = fields_of(context) or []

@@ -70,7 +70,7 @@ class Dispatching:
 
     def push(self, ready: Ready, *, again: bool = False) -> None:
         """Into the ready queues; `again`: it had its turn, and certainly did not run."""
-        if ready.execution.paused is not None:
+        if ready.execution.paused is not None or ready.execution.is_migrating:
             self._submit(c.Held(*key_of(ready)))
             return
         program, segment = ready.program, ready.attempt.segment

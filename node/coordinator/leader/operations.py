@@ -23,7 +23,14 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.operations import cannot_skip, cannot_stand_in, forked, is_repetition, segment_of
 from node.coordinator.state.effects import Accepted
 from node.coordinator.state.program import Program
-from node.coordinator.state.state import Execution, Stage, decode_execution, encode_execution, scope_at
+from node.coordinator.state.state import (
+    Execution,
+    Stage,
+    decode_execution,
+    encode_execution,
+    scope_at,
+    times_migrated,
+)
 from node.coordinator.state.tables import encode as encode_control
 from node.errors import Conflict, NotFound, RequestInvalid, TooLarge
 from node.rights.permissions import Permission
@@ -172,6 +179,8 @@ class Operating:
         program = self._c.replica.state.definitions[x.plan].program
         step = self._step(program.plan, operation.step)
         value = await self._c.signalling.stand_in(x, program, step, operation.value, operation.path)
+        if x.plan != program.plan.hash:
+            raise Conflict(f"execution {id} has migrated meanwhile: ask again")
         refusal = cannot_skip(x, program, step, operation.path)
         if refusal is not None:
             raise Conflict(refusal)
@@ -191,7 +200,7 @@ class Operating:
                     f"step {operation.step} runs{at}; only a step that waits or has failed is skipped"
                 )
         (by, claimed_by), reason = self._c.asker(operation.by), operation.reason
-        command = c.SkipStep(id, step, operation.path, value, by, reason, key, claimed_by)
+        command = c.SkipStep(id, step, operation.path, value, by, reason, key, claimed_by, times_migrated(x))
         try:
             x = await self._c.propose(command, size=len(value) + len(by) + len(reason))
         except NotFound:

@@ -295,9 +295,15 @@ async def events(
         while True:
             wake.clear()
             _check_again(coordinator, x)
-            for event in expansion.feed(x.journal):
+            while x.plan != plan.hash:
+                x, plan = await coordinator.live_or_ended(execution_id)
+                expansion.go_on_with(plan)
+            journal = x.journal
+            for event in expansion.feed(journal):
                 if event.seq > after:
                     yield event
+            if journal is not x.journal:
+                continue  # it has migrated meanwhile
             if x.status or coordinator._closing:
                 return
             if expansion.entries_read == len(x.journal):

@@ -42,7 +42,7 @@ from node.coordinator.run.decisions import (
 from node.coordinator.run.rounds import told_progress
 from node.coordinator.state.journal import Kind, operation_of
 from node.coordinator.state.program import Program
-from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of
+from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of, times_migrated
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
 from node.values.marked import has_marks, with_masks
 from node.values.references import fields_of, object_of, reference_of
@@ -149,6 +149,7 @@ class Signalling:
             try:
                 if x is None:
                     return await self._late(id, key)
+                migrations = times_migrated(x)
                 judged = await self._judged(x, name, payload, at)
             except (NotFound, Conflict, RequestInvalid):
                 if is_current:
@@ -157,7 +158,7 @@ class Signalling:
                 is_current = True
                 continue
             by = who_asks()[0] if self._c.cluster_level() >= 2 else ""
-            command = c.Signal(id, name, judged.payload, key, by, judged.to, judged.segments)
+            command = c.Signal(id, name, judged.payload, key, by, judged.to, judged.segments, migrations)
             try:
                 x = await self._c.propose(command, size=len(judged.payload) + len(name) + len(by))
             except Conflict as error:
@@ -188,6 +189,7 @@ class Signalling:
         if x.key_rows:
             takers = self.takers(x, program.plan, name) if at is None else [at[0]]
             payload = await self.marked(x, program.plan, takers, payload)
+            _check_plan(x, program)
         awaited = self.awaited(x.plan)
         if awaited is None:
             if APPROVAL in program.plan.step_types:
@@ -214,6 +216,7 @@ class Signalling:
             places = list(zip(now, asked, strict=True))
             return await self._judged_now(x, name, payload, places, is_placed=at is not None)
         decision = await self._decision(x, name, payload, [each for each in later if each.type == APPROVAL])
+        _check_plan(x, program)
         for each in later:
             if each.type == APPROVAL:
                 _check_early(each, name)
@@ -461,7 +464,9 @@ class Signalling:
                     return True
         if starts_others and x.origin is not None:  # a fork has the result of the loop, and not its history
             with contextlib.suppress(NotFound):
-                origin, _ = await self._c.live_or_ended(x.origin)
+                origin, plan = await self._c.live_or_ended(x.origin)
+                if plan.hash != program.plan.hash:
+                    return True  # one of them has migrated since: its loop may have been another
                 return await self._was_decided(origin, program, step, value)
         return False
 
@@ -523,6 +528,12 @@ def _comes_by_link(each: Awaited, name: str) -> bool:
         text = f'{name} takes the login of whoever decides: step {each.step} does not say "link": true'
         raise RequestInvalid(text, code="not_an_approver", status=403)
     return True
+
+
+def _check_plan(x: Execution, program: Program) -> None:
+    """After a wait."""
+    if x.plan != program.plan.hash:
+        raise Conflict(f"execution {x.id} has migrated meanwhile: send the signal again")
 
 
 def _has_taken(x: Execution, key: str) -> bool:

@@ -33,6 +33,10 @@ def task_for(ready: Ready, deadline_s: float | None, level: int = LEVEL) -> Task
     item = scope.item
     if needs or attempt.edited is not None:
         inputs, item = inputs_of(ready)
+    has_state = program.segments[segment].shared_state
+    if x.migrated is not None:
+        inputs |= {step: x.outputs[step] for step in x.migrated.given if step in program.step_sets[segment]}
+        has_state = has_state or program.level == 1
     return Task(
         x.id,
         segment,
@@ -40,7 +44,7 @@ def task_for(ready: Ready, deadline_s: float | None, level: int = LEVEL) -> Task
         attempt.number,
         x.plan,
         inputs,
-        x.shared if program.segments[segment].shared_state else None,
+        x.shared if has_state else None,
         x.context,
         item,
         attempt.resume,

@@ -15,7 +15,7 @@ from node.coordinator.engine import (
 )
 from node.coordinator.run.rounds import PROGRESS
 from node.coordinator.state.deadletters import letter_id
-from node.coordinator.state.journal import Entry, Kind, operation_of, timings_of, told
+from node.coordinator.state.journal import MIGRATED, Entry, Kind, operation_of, timings_of, told
 from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of
 from node.coordinator.state.usage import decode_usage, together
 from node.tenants import name_of
@@ -184,15 +184,21 @@ def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[S
 
 
 def _read_journal(x: Execution, plan: ControlPlan, found: dict[tuple[int, tuple[int, ...]], _Step]) -> None:
+    numbers = {id: step for step, id in enumerate(plan.step_ids)}
     for entry in x.journal:
         if entry.segment < 0:
             if entry.kind == Kind.OPERATION:
-                _read_operation(entry, plan, found)
+                _read_operation(entry, plan, numbers, found)
             continue
-        steps = plan.segments[entry.segment].steps
+        steps, timings = plan.segments[entry.segment].steps, timings_of(entry)
+        if entry.steps is not None:
+            now = {then: numbers[id] for then, id in entry.steps if id in numbers}
+            steps, timings = (
+                tuple(now.values()),
+                {now[then]: timings[then] for then in now if then in timings},
+            )
         if entry.usage is not None:
             found.setdefault((steps[-1], entry.path), _Step()).usages.append(decode_usage(entry.usage))
-        timings = timings_of(entry)
         for step in steps:
             state = found.setdefault((step, entry.path), _Step())
             if step in timings and entry.kind in (Kind.DONE, Kind.FAILED, Kind.DEAD):
@@ -221,11 +227,13 @@ def _read_journal(x: Execution, plan: ControlPlan, found: dict[tuple[int, tuple[
                 state.finished_at = entry.at
 
 
-def _read_operation(entry: Entry, plan: ControlPlan, found: dict[tuple[int, tuple[int, ...]], _Step]) -> None:
+def _read_operation(
+    entry: Entry, plan: ControlPlan, numbers: dict[str, int], found: dict[tuple[int, tuple[int, ...]], _Step]
+) -> None:
     about = operation_of(entry)
     if about["event"] == PROGRESS:
-        for name in about["steps"]:
-            state = found.setdefault((plan.step_ids.index(name), entry.path), _Step())
+        for name in numbers.keys() & about["steps"]:
+            state = found.setdefault((numbers[name], entry.path), _Step())
             state.status = "completed" if about["done"] == about["items"] else "running"
     elif about["event"] == "execution_retried":
         root = {step for segment in plan.segments if segment.scope == 0 for step in segment.steps}
@@ -234,8 +242,11 @@ def _read_operation(entry: Entry, plan: ControlPlan, found: dict[tuple[int, tupl
                 del found[key]  # a loop goes on at the items that are missing
             elif state.status in ("failed", "cancelled", "outcome_unknown"):
                 found[key] = _Step()
-    elif about["event"] == "step_skipped":
-        state = found.setdefault((plan.step_ids.index(about["step"]), entry.path), _Step())
+    elif about["event"] == MIGRATED:
+        for name in numbers.keys() & about.get("_pending", ()):
+            found.get((numbers[name], ()), _Step()).status = "pending"
+    elif about["event"] == "step_skipped" and about["step"] in numbers:
+        state = found.setdefault((numbers[about["step"]], entry.path), _Step())
         state.status, state.finished_at, state.waits_for = "skipped", entry.at, None
 
 
@@ -249,6 +260,8 @@ def _read_attempts(
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
             steps = plan.segments[attempt.segment].steps
+            if x.migrated is not None:
+                steps = tuple([step for step in steps if step not in x.migrated.given])
             step = steps[-1] if attempt.stage == Stage.DEAD else steps[0]
             state = found.setdefault((step, scope.path), _Step())
             state.attempt = attempt.failures + 1
@@ -266,7 +279,7 @@ def _read_attempts(
                 Stage.BACKOFF: "retry",
                 Stage.LOOP: "loop",
                 Stage.CHILD: f"child {attempt.name}",
-                Stage.HELD: "resume",
+                Stage.HELD: "resume" if x.paused is not None else "migration",
                 Stage.SLOT: "slot",
                 Stage.RATE: "rate",
                 Stage.BREAKER: "breaker",

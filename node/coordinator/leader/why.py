@@ -134,6 +134,9 @@ def _whole(
         reason = f" ({x.paused.reason})" if x.paused.reason else ""
         text = f"paused{by} since {moment(x.paused.since)}, {_span(view.now - x.paused.since)} ago{reason}"
         return text, f"thaiyyal-node resume {x.id}"
+    if x.is_migrating:
+        text = "it is to migrate: nothing more is handed out until what runs has ended"
+        return text, f"thaiyyal-node workflows migrations {x.workflow_id}"
     if x.gate == Gate.RATE:
         text = f"its workflow's rate lets it begin at {moment(x.gate_due)}, in {_span(x.gate_due - view.now)}"
         return text, ""
@@ -182,6 +185,8 @@ def _of_attempt(
     waited = _span(view.now - since)
     until = attempt.due or None
     stage = Stage(attempt.stage)
+    if stage == Stage.HELD and x.paused is None:
+        return reason("paused", f"ready since {moment(since)}, and held until it has migrated", since=since)
     if stage == Stage.HELD:
         return reason(
             "paused",

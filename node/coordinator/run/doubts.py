@@ -56,8 +56,11 @@ as 503, which often comes from something in front of it."""
 
 def leaves_doubt(t: Transition, attempt: Attempt, error: StepError) -> bool:
     """May a write have taken effect under the key of this attempt, the last try of which ended with this error?"""
-    if t.state.level < 3:
-        return False
+    return t.state.level >= 3 and may_have_written(attempt, error)
+
+
+def may_have_written(attempt: Attempt, error: StepError) -> bool:
+    """The same, where the feature level is known to be high enough."""
     is_silent = error.code in _NOT_SENT or (error.code == "http_status" and error.retryable)
     return error.code in _LEAVES_DOUBT or (attempt.is_unsure and is_silent)
 

@@ -66,7 +66,7 @@ def settle_slots(t: Transition) -> None:
             changed |= index_slots(state.slots, x, program, spots)
             changed.update(state.slots.waited_for(x.id))
         for key in sorted(changed):
-            _let_in(t, key)
+            let_in(t, key)
 
 
 def _fail_without_rate(
@@ -82,7 +82,7 @@ def _fail_without_rate(
     t.fail_attempt(x, program, scope, attempt, error, None)
 
 
-def _let_in(t: Transition, key: SlotKey) -> None:
+def let_in(t: Transition, key: SlotKey) -> None:
     """Give free slots to who waits. Those that are let in are seen by the next look at what was touched."""
     state = t.state
     free = -state.slots.held(key)
@@ -101,7 +101,7 @@ def _let_in(t: Transition, key: SlotKey) -> None:
             waits = x.gate == (Gate.TURN if segment == TURN else Gate.SLOT)
         else:
             waits = attempt is not None and attempt.stage == Stage.SLOT
-        if scope is None or not waits or x.paused is not None:
+        if scope is None or not waits or x.paused is not None or x.is_migrating:
             continue  # ended by what was let in before it; or it lets others pass until it goes on
         if free + rule.most > 0:
             free -= 1

@@ -5,6 +5,8 @@ from __future__ import annotations
 from sys import intern
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from node.coordinator.run.gate import LATE_TIMER
 from node.coordinator.run.marking import use_rows
 from node.coordinator.state.effects import Ready, TimerKey, TimerSet
@@ -22,6 +24,7 @@ from node.coordinator.state.state import (
     Stage,
     count_down,
     held_bytes,
+    steps_left,
     values_of,
 )
 from node.values.policy_keys import keys_or_shared
@@ -117,6 +120,7 @@ def bring(t: Transition, x: Execution, definition: Definition) -> None:
     x.finished_at = x.deadline = x.deadline_left = 0.0
     x.error = x.paused = x.scopes = x.payloads = None
     x.active = x.parked = 0
+    x.is_migrating = False
     x.attempts = {}
     x.joins = {}
     definition.references += 1
@@ -146,6 +150,9 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
     attempt = Attempt(segment, 1 + ((x.generation + x.loops_again) << TRY_BITS))
     scope.attempts[segment] = attempt
     scheduled = Entry(Kind.SCHEDULED, t.now, segment, scope.path, 1)
+    if x.migrated is not None:
+        attempt.number += x.migrated.times << TRY_BITS
+        scheduled = replace(scheduled, steps=steps_left(x, program, segment))
     if scope.body:
         t.note(x, program, scope, scheduled)
     else:  # the usual case, without a call
@@ -156,7 +163,7 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
 def make_ready(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """The attempt may be handed out. For a write this *is* the record that it may have run."""
     attempt.since = t.now
-    if x.paused is not None:
+    if x.paused is not None or x.is_migrating:
         attempt.stage = Stage.HELD
         t.look_at_slot(x, scope, attempt.segment)
         x.parked += 1

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.state.journal import Entry, Kind, operation_of
@@ -118,7 +120,7 @@ def forked(
     taken = (Kind.DONE, Kind.SKIPPED, Kind.RESOLVED)
     journal = [
         e
-        for e in origin.journal
+        for e in _cut_to(origin.journal, program, kept)
         if e.path == ()
         and (
             (e.kind in taken and e.segment in kept)
@@ -153,6 +155,16 @@ def forked(
         started_by=origin.started_by,
         by_admin=origin.by_admin,
     )
+
+
+def _cut_to(journal: list[Entry], program: Program, kept: set[int]) -> Iterator[Entry]:
+    """An entry from before a migration may be about steps of several segments: here, about those in `kept`."""
+    segments = {program.plan.step_ids[step]: k for k in kept for step in program.segments[k].steps}
+    for entry in journal:
+        if entry.steps is None:
+            yield entry
+        elif steps := tuple([each for each in entry.steps if each[1] in segments]):
+            yield replace(entry, segment=segments[steps[-1][1]], steps=steps)
 
 
 def _needs_state(

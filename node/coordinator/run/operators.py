@@ -27,9 +27,13 @@ if TYPE_CHECKING:
 
 
 def pause(t: Transition, x: Execution, program: Program, paused: Paused) -> None:
-    """From here on nothing of it is handed out. What is ready is held: at once, or when the leader says that it
-    was not handed out (Held)."""
+    """From here on nothing of it is handed out."""
     x.paused = paused
+    hold_ready(t, x, program)
+
+
+def hold_ready(t: Transition, x: Execution, program: Program) -> None:
+    """What is ready is held: at once, or when the leader says that it was not handed out (Held)."""
     for scope in scopes_of(x):
         for segment, attempt in scope.attempts.items():
             if attempt.stage not in (Stage.ACTIVE, Stage.QUEUED):
@@ -47,7 +51,7 @@ def hold_back(t: Transition, x: Execution, program: Program, scope: Scope, attem
     """The active attempt was not handed out."""
     if x.ending or t.is_doomed(x, program, scope):
         t.withdraw(x, program, scope, attempt)
-    elif x.paused is None:
+    elif x.paused is None and not x.is_migrating:
         t.fx.ready.append(Ready(x, scope, attempt, attempt.number, program))
     else:
         t.leave_active(x, program, attempt)
@@ -63,7 +67,8 @@ def park_at_breaker(
 ) -> None:
     """The active attempt was not handed out: a breaker holds it. That is no failure of it."""
     breakers = t.state.breakers
-    if x.ending or x.paused is not None or t.is_doomed(x, program, scope) or not breakers.holds(breaker):
+    is_held = x.paused is not None or x.is_migrating
+    if x.ending or is_held or t.is_doomed(x, program, scope) or not breakers.holds(breaker):
         t.hold_back(x, program, scope, attempt)
         return
     t.leave_active(x, program, attempt)
@@ -108,6 +113,11 @@ def unpause(t: Transition, x: Execution, program: Program) -> None:
             scope = scope_at(x, program, letter.segment, letter.path)
             assert scope is not None, "letters and waiting steps are one to one"
             t.redrive_letter(x, program, scope, scope.attempts[letter.segment], None)
+    release_held(t, x, program)
+
+
+def release_held(t: Transition, x: Execution, program: Program) -> None:
+    """What was held is ready, unless something else holds it."""
     for scope in list(scopes_of(x)):
         for attempt in list(scope.attempts.values()):
             if attempt.stage == Stage.HELD:

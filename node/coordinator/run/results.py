@@ -9,7 +9,7 @@ from node.coordinator.run.resolving import note_chosen
 from node.coordinator.run.values import WAIT_MAX_S, noted
 from node.coordinator.state.journal import Entry, Kind, encode_timings
 from node.coordinator.state.program import Program
-from node.coordinator.state.state import LIVE, Attempt, Execution, Phase, Scope
+from node.coordinator.state.state import LIVE, Attempt, Execution, Phase, Scope, steps_left
 from node.coordinator.state.usage import decode_usage, encode_usage, together
 from node.values.references import MARK
 from workflow.level2.questions import REMIND_S_MIN
@@ -135,6 +135,7 @@ def record_end(
         None,
         duration_s(result),
         attempt.take_used(),
+        None if x.migrated is None else steps_left(x, program, attempt.segment),
     )
     if scope.body:
         t.note(x, program, scope, entry)

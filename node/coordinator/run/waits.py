@@ -143,7 +143,7 @@ def fire(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
         t.close_question(x, program, scope, attempt, TIMED_OUT)
     t.unpark(x, scope, attempt, fired=True)
     if stage == Stage.RATE:
-        if x.paused is not None:
+        if x.paused is not None or x.is_migrating:
             t.make_ready(x, program, scope, attempt)
         else:
             t.may_run(x, program, scope, attempt)

@@ -135,15 +135,23 @@ class DeadLetters:
         """Take a letter out; the caller counts why."""
         letter = self.letters[number]
         del self.letters[number]
-        key = (letter.kind, letter.queue)
-        self.counts[key] -= 1
-        if not self.counts[key]:
-            del self.counts[key]
+        self._uncount(letter)
         numbers = self._by_execution[letter.execution_id]
         del numbers[number]
         if not numbers:
             del self._by_execution[letter.execution_id]
         return letter
+
+    def renew(self, letter: DeadLetter) -> None:
+        """In the place of the one with its number: its execution has migrated."""
+        self._uncount(self.letters[letter.number])
+        self.add(letter)
+
+    def _uncount(self, letter: DeadLetter) -> None:
+        key = (letter.kind, letter.queue)
+        self.counts[key] -= 1
+        if not self.counts[key]:
+            del self.counts[key]
 
     def drop_execution(self, execution_id: str) -> None:
         """The execution is over; so are its letters."""

@@ -45,6 +45,11 @@ class Kind(IntEnum):
     NO_LETTER = 44  # the policy asks for a dead letter, and there are too many; `number` is how many
 
 
+Steps = tuple[tuple[int, str], ...]
+"""(number in the entry's timings, id) of each."""
+MIGRATED: Final = "execution_migrated"
+
+
 class Entry(Struct, frozen=True, array_like=True, gc=False):
     """One transition. `timings` is an encoded dict: step -> (start offset µs, duration µs) within the attempt."""
 
@@ -58,6 +63,9 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     text: str | None = None
     number: float = 0.0
     usage: bytes | None = None  # encoded: of the attempt that ended, and of its waits before
+    steps: Steps | None = (
+        None  # after a migration: whom it is about; `segment` is then the nearest one, or -1
+    )
 
 
 encode_timings: Final = msgspec.msgpack.Encoder().encode
@@ -72,6 +80,13 @@ _NO_USAGE: Final[dict[str, Any]] = {}
 def timings_of(entry: Entry) -> dict[int, tuple[int, int]]:
     """Decoded timings of an entry, empty if it has none."""
     return _decode_timings(entry.timings) if entry.timings is not None else {}
+
+
+def steps_of(entry: Entry, plan: ControlPlan) -> Steps:
+    """Those that an entry is about. The plan need not have them: the execution may have migrated since."""
+    if entry.steps is not None or entry.segment < 0:
+        return entry.steps or ()
+    return tuple([(step, plan.step_ids[step]) for step in plan.segments[entry.segment].steps])
 
 
 def operation_entry(at: float, event: str, *, path: tuple[int, ...] = (), **about: Any) -> Entry:
@@ -93,13 +108,17 @@ def expand(entries: Sequence[Entry], plan: ControlPlan) -> Iterator[ExecutionEve
 class Expansion:
     """Expands entries as they come; keeps only its place, so following a live execution costs what is new."""
 
-    __slots__ = ("_numbers", "_plan", "_seq", "entries_read")
+    __slots__ = ("_ids", "_plan", "_seq", "entries_read")
 
     def __init__(self, plan: ControlPlan) -> None:
         self._plan = plan
-        self._numbers: dict[str, int] | None = None  # step id -> step; made when it is asked for
+        self._ids: frozenset[str] | None = None  # of its steps; made when it is asked for
         self._seq = 0
         self.entries_read = 0
+
+    def go_on_with(self, plan: ControlPlan) -> None:
+        """The execution has migrated: entries from here on are of this plan."""
+        self._plan, self._ids = plan, None
 
     def feed(self, entries: Sequence[Entry]) -> Iterator[ExecutionEvent]:
         """Events of `entries[self.entries_read:]`."""
@@ -117,11 +136,11 @@ class Expansion:
             yield self._event(entry, "execution_accepted", detail=about)
             yield self._event(entry, "execution_started")
         elif kind == Kind.SCHEDULED:
-            names = [self._plan.step_ids[step] for step in self._plan.segments[entry.segment].steps]
+            names = [id for _, id in steps_of(entry, self._plan)]
             yield self._event(entry, "step_scheduled", step=self._first(entry), detail={"steps": names})
         elif kind == Kind.SKIPPED:
-            for step in self._plan.segments[entry.segment].steps:
-                yield self._event(entry, "step_skipped", step=step)
+            for _, id in steps_of(entry, self._plan):
+                yield self._event(entry, "step_skipped", step=id)
         elif kind == Kind.WAITING:
             detail: dict[str, Any] = {"waits_for": entry.text}
             if entry.number:
@@ -131,7 +150,7 @@ class Expansion:
             detail = {"waits_for": "loop", "items": int(entry.number)}
             yield self._event(entry, "step_waiting", step=self._first(entry), detail=detail)
         elif kind == Kind.FIRED:
-            yield self._event(entry, "timer_fired", step=self._first(entry) if entry.segment >= 0 else None)
+            yield self._event(entry, "timer_fired", step=self._first(entry))
         elif kind == Kind.SIGNALLED:
             yield self._event(entry, "signal_received", detail={"name": entry.text})
         elif kind == Kind.ATTEMPT_FAILED:
@@ -141,9 +160,7 @@ class Expansion:
             detail |= _usage_detail(entry)
             yield self._event(entry, "attempt_failed", step=self._failed_step(entry), detail=detail)
         elif kind == Kind.FAILED:
-            for step, (start, duration) in sorted(timings_of(entry).items(), key=lambda item: item[1]):
-                if step != self._failed_step(entry):
-                    yield from self._ran(entry, step, start, duration)
+            yield from self._ran_before(entry)
             detail = _error_detail(entry.error) | _usage_detail(entry)
             yield self._event(entry, "step_failed", step=self._failed_step(entry), detail=detail)
         elif kind == Kind.CANCELLING:
@@ -153,7 +170,7 @@ class Expansion:
         elif kind == Kind.OPERATION:
             about = {field: value for field, value in operation_of(entry).items() if field[0] != "_"}
             name = about.pop("event", "operation")
-            about_step = self._number(about.pop("step", None))
+            about_step = about.pop("step", None)
             yield self._event(entry, name, step=about_step, detail=about)
         elif kind >= Kind.DEAD:
             yield from self._dead_letter(entry)
@@ -163,9 +180,7 @@ class Expansion:
         about: dict[str, Any] = {"dead_letter": entry.text}
         kind = entry.kind
         if kind == Kind.DEAD:
-            for step, (start, duration) in sorted(timings_of(entry).items(), key=lambda item: item[1]):
-                if step != self._failed_step(entry):
-                    yield from self._ran(entry, step, start, duration)
+            yield from self._ran_before(entry)
             detail = about | _error_detail(entry.error) | _usage_detail(entry)
             yield self._event(entry, "step_dead_lettered", step=self._failed_step(entry), detail=detail)
         elif kind == Kind.REDRIVEN:
@@ -181,19 +196,26 @@ class Expansion:
             yield self._event(entry, "dead_letter_refused", step=self._failed_step(entry), detail=detail)
 
     def _done(self, entry: Entry) -> Iterator[ExecutionEvent]:
-        timings = timings_of(entry)
-        ran = [step for step in self._plan.segments[entry.segment].steps if step in timings]
+        timings, ids = timings_of(entry), dict(steps_of(entry, self._plan))
+        ran = [step for step in ids if step in timings]
         ran.sort(key=lambda step: timings[step])
         for step in ran:
             yield from self._ran(
-                entry, step, *timings[step], usage=_usage_detail(entry) if step == ran[-1] else {}
+                entry, ids[step], *timings[step], usage=_usage_detail(entry) if step == ran[-1] else {}
             )
-        for step in self._plan.segments[entry.segment].steps:
+        for step, id in ids.items():
             if step not in timings:
-                yield self._event(entry, "step_skipped", step=step)
+                yield self._event(entry, "step_skipped", step=id)
+
+    def _ran_before(self, entry: Entry) -> Iterator[ExecutionEvent]:
+        """Steps of the same task as the one that has failed."""
+        ids, failed = dict(steps_of(entry, self._plan)), self._failed_step(entry)
+        for step, (start, duration) in sorted(timings_of(entry).items(), key=lambda item: item[1]):
+            if step in ids and ids[step] != failed:
+                yield from self._ran(entry, ids[step], start, duration)
 
     def _ran(
-        self, entry: Entry, step: int, start: int, duration: int, usage: dict[str, Any] = _NO_USAGE
+        self, entry: Entry, step: str, start: int, duration: int, usage: dict[str, Any] = _NO_USAGE
     ) -> Iterator[ExecutionEvent]:
         """`usage`: of the whole task, told with the last step of it."""
         began = entry.at - entry.number + start / 1e6
@@ -201,28 +223,25 @@ class Expansion:
         detail = {"duration_us": duration} | usage
         yield self._event(entry, "step_completed", step=step, at=began + duration / 1e6, detail=detail)
 
-    def _first(self, entry: Entry) -> int:
-        return self._plan.segments[entry.segment].steps[0]
+    def _first(self, entry: Entry) -> str | None:
+        steps = steps_of(entry, self._plan)
+        return steps[0][1] if steps else None
 
-    def _failed_step(self, entry: Entry) -> int | None:
-        blamed = self._number(entry.error.node) if entry.error is not None else None
-        if blamed is not None:
+    def _failed_step(self, entry: Entry) -> str | None:
+        blamed = entry.error.node if entry.error is not None else None
+        if self._ids is None:
+            self._ids = frozenset(self._plan.step_ids)
+        if blamed is not None and (entry.steps is not None or blamed in self._ids):
             return blamed
-        return self._plan.segments[entry.segment].steps[-1] if entry.segment >= 0 else None
-
-    def _number(self, step_id: str | None) -> int | None:
-        if step_id is None:
-            return None
-        if self._numbers is None:
-            self._numbers = {id: number for number, id in enumerate(self._plan.step_ids)}
-        return self._numbers.get(step_id)
+        steps = steps_of(entry, self._plan)
+        return steps[-1][1] if steps else None
 
     def _event(
         self,
         entry: Entry,
         kind: str,
         *,
-        step: int | None = None,
+        step: str | None = None,
         at: float | None = None,
         detail: dict[str, Any] | None = None,
     ) -> ExecutionEvent:
@@ -231,7 +250,7 @@ class Expansion:
             seq=self._seq,
             time=entry.at if at is None else at,
             type=kind,
-            step=None if step is None else self._plan.step_ids[step],
+            step=step,
             path=entry.path,
             attempt=entry.attempt or None,
             detail={} if detail is None else detail,

@@ -179,6 +179,16 @@ class Slots:
             self._of.pop(x.id, None)
         return changed
 
+    def forget(self, id: str) -> set[SlotKey]:
+        """The places of an execution get other numbers, and are looked at anew. The keys that it was under."""
+        mine = self._of.pop(id, None) or _Claims()
+        changed: set[SlotKey] = set()
+        for spot in list(mine.held):
+            _put(self.holders, mine.held, spot, None, None, changed)
+        for spot in list(mine.waits):
+            _put(self.waiters, mine.waits, spot, None, None, changed)
+        return changed
+
     def holds(self, x: Execution, segment: int, path: tuple[int, ...]) -> bool:
         """Has this step had a slot since before this batch?"""
         mine = self._of.get(x.id)

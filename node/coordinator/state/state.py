@@ -25,7 +25,7 @@ from node.coordinator.state.breakers import Breakers
 from node.coordinator.state.data_classes import DataClasses
 from node.coordinator.state.deadletters import DeadLetters, Failure
 from node.coordinator.state.holds import Holds
-from node.coordinator.state.journal import Entry
+from node.coordinator.state.journal import Entry, Steps
 from node.coordinator.state.key_rows import KeyRows
 from node.coordinator.state.keyed import Keyed
 from node.coordinator.state.limits import Limits
@@ -72,7 +72,7 @@ class Stage(IntEnum):
     BACKOFF = 4
     LOOP = 5  # bodies run
     CHILD = 6  # another execution runs; `Attempt.name` is its id
-    HELD = 7  # ready, but its execution is paused
+    HELD = 7  # ready, but its execution is paused, or about to migrate
     SLOT = 20  # ready, and waits for a slot of its `concurrency` (slots.py)
     RATE = 21  # ready, and waits for its moment by its `rate`: `due`
     BREAKER = 22  # ready, and held by the open breaker of its destination: `Attempt.name` is that one's id
@@ -207,6 +207,14 @@ class Parent(Struct, array_like=True, frozen=True):
     on_cancel: str  # cancel | abandon: what the parent's early end does to this execution
 
 
+class Migrated(Struct, array_like=True, frozen=True):
+    """Of an execution that has moved to another version of its workflow."""
+
+    times: int  # a command that names its steps by number says under which count it was made
+    given: tuple[int, ...] = ()  # steps that have a result, of segments that were not done: a task gets them
+    unkept: str = ""  # a step that has changed the shared state when nothing was to read that
+
+
 class Execution(_Run, array_like=True, kw_only=True):
     """A live execution; as a Scope it is its own root."""
 
@@ -269,6 +277,8 @@ class Execution(_Run, array_like=True, kw_only=True):
     label: str = ""  # by which it was started; from feature level 10 on, as the next two
     draw: int = NO_DRAW  # its side in releases, and that of its children; without one it is that of its id
     release: int = 0  # number of the release of its workflow that has yet to count it (run/judged.py)
+    is_migrating: bool = False  # nothing is handed out, as in a pause; from level 10 on, as the next
+    migrated: Migrated | None = None
 
 
 Scope = Execution | Body
@@ -577,6 +587,20 @@ def is_doomed(execution: Execution, program: Program, scope: Scope) -> bool:
             return True
         around = parent_scope(execution, program, around)
     return False
+
+
+def times_migrated(execution: Execution) -> int:
+    """Numbers of its steps and segments mean the same for as long as this does not change."""
+    return 0 if execution.migrated is None else execution.migrated.times
+
+
+def steps_left(execution: Execution, program: Program, segment: int) -> Steps | None:
+    """For an entry of the journal: those of a segment that run, where they are not all."""
+    given = execution.migrated.given if execution.migrated is not None else ()
+    if program.step_sets[segment].isdisjoint(given):
+        return None
+    ids = program.plan.step_ids
+    return tuple([(step, ids[step]) for step in program.segments[segment].steps if step not in given])
 
 
 def has_next_step(execution: Execution) -> bool:

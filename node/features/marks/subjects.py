@@ -38,7 +38,11 @@ class Subjects:
         self._inputs: dict[str, Value] = {}
         self._results: dict[str, Value] = {}
         self._items_left, self._work_left = resealed_items_max, _WORK_MAX
-        self._begun = {recipe.first_steps[entry.segment] for entry in x.journal if entry.kind == Kind.LOOP}
+        self._begun = {
+            recipe.first_steps[entry.segment]
+            for entry in x.journal
+            if entry.kind == Kind.LOOP and entry.segment >= 0
+        }
         self._loops: set[int] = set()  # those with subjects, and those around them
         for at in [at for at, loop in recipe.loops.items() if loop.subjects]:
             while at >= 0:

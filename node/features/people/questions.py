@@ -104,6 +104,8 @@ class GetHoldings(Question[Holdings], frozen=True, tag=3):
             skip = 0 if found else self.skip
             pieces: list[Piece] = []
             status, has_unnamed = x.status or "running", await _has_unnamed(leader, x, plan)
+            if x.plan != plan.hash:  # it has migrated meanwhile
+                plan = leader.state.definitions[x.plan].plan
             found.append(
                 Holding(id, False, x.number, x.workflow_id, status, x.finished_at, pieces, has_unnamed)
             )

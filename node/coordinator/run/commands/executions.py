@@ -17,7 +17,7 @@ from node.coordinator.state.effects import Accepted, Answer, Refused
 from node.coordinator.state.journal import Entry, Kind, operation_entry
 from node.coordinator.state.program import Program
 from node.coordinator.state.starter import Starter
-from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage
+from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, times_migrated
 from node.coordinator.state.workflows import NO_DRAW
 from workflow.messages import NewKey, SegmentResult, StepError
 
@@ -266,6 +266,7 @@ class Signal(Command, frozen=True, tag=8):
         None  # segment, loop path and number of an attempt that waits
     )
     segments: list[int] | None = None  # None: any name will do
+    migrations: int = 0  # `times_migrated` when it was judged; from feature level 10 on
 
     def apply(self, t: Transition) -> Answer:
         x = t.state.executions.get(self.id)
@@ -277,6 +278,8 @@ class Signal(Command, frozen=True, tag=8):
             return Refused("payload_unknown", missing)
         if self.key is not None and x.signal_ids is not None and self.key in x.signal_ids:
             return x
+        if self.migrations != times_migrated(x):
+            return Refused("conflict", f"execution {x.id} has migrated meanwhile: send the signal again")
         waiting = sum(map(len, x.signals.values())) if x.signals else 0
         if waiting >= limits.signals_max:
             return Refused(

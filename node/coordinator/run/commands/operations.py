@@ -15,7 +15,14 @@ from node.coordinator.state.effects import Accepted, Answer, Refused
 from node.coordinator.state.journal import Entry, Kind, operation_entry
 from node.coordinator.state.members import Paused
 from node.coordinator.state.program import Program
-from node.coordinator.state.state import Execution, Phase, decode_execution, scope_at, values_of
+from node.coordinator.state.state import (
+    Execution,
+    Phase,
+    decode_execution,
+    scope_at,
+    times_migrated,
+    values_of,
+)
 from workflow.messages import NewKey, StepError
 
 
@@ -155,11 +162,14 @@ class SkipStep(Command, frozen=True, tag=35):
     reason: str
     key: str
     claimed_by: str = ""
+    migrations: int = 0  # `times_migrated` when `step` was looked up; from feature level 10 on
 
     def apply(self, t: Transition) -> Answer:
         x = _live(t, self.id)
         if isinstance(x, Refused) or is_repetition(x, self.key):
             return x
+        if self.migrations != times_migrated(x):
+            return Refused("conflict", f"execution {x.id} has migrated meanwhile: ask again")
         program = t.state.definitions[x.plan].program
         refusal = cannot_skip(x, program, self.step, self.path)
         if refusal is not None:

@@ -1,0 +1,149 @@
+"""On the node that leads, migrations go on: a few executions in each entry, with room for others between. Nothing is
+kept here that a new leader could not find in the state."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from itertools import islice
+from typing import Final, Self
+
+from node.cluster.background import Around, Part
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.tables import encode
+from node.errors import ThaiyyalError
+from node.features.migrations.preparing import Ways, executions_of
+from node.features.migrations.reasons import DoesNotFit
+from node.features.migrations.state import (
+    MIGRATIONS,
+    RUNNING,
+    EndMigration,
+    Key,
+    Migration,
+    MoveExecutions,
+    Turn,
+    migration_held_max,
+    target_of,
+)
+
+log = logging.getLogger(__name__)
+
+TOGETHER_MAX, WORK_MAX = 8, 500
+"""Executions of one entry, and their steps and entries of history: about 1 ms of each replica."""
+OTHERS, OTHERS_S_MAX = 2.0, 0.1
+"""For how many times as long as an entry took others are served then: benchmarks/migrations.py."""
+LOOK_S: Final = 0.05
+"""Between two looks at executions that are held."""
+AGAIN_S: Final = 0.5
+
+
+class Migrator(Part):
+    """Owner of the lines of executions that wait for their turn."""
+
+    @classmethod
+    def of(cls, node: Around) -> Self:
+        """See Part."""
+        return cls(node.coordinator)
+
+    def __init__(self, coordinator: Coordinator | None) -> None:
+        """`coordinator`: None on nodes that never lead."""
+        self._coordinator = coordinator
+        self._wake = asyncio.Event()
+        self._lines: dict[Key, _Line] = {}
+        if coordinator is not None:
+            coordinator.leader.alarms.listeners[MIGRATIONS.name] = lambda _: self._wake.set()
+            coordinator.leader.on_office.append(lambda _: self._wake.set())
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            await self._wake.wait()
+            self._wake.clear()
+            leader = self._coordinator
+            assert leader is not None, "nothing else wakes it"
+            rows = MIGRATIONS.of(leader.state).items() if leader.is_leading else ()
+            self._lines = {
+                key: self._lines.get(key) or _Line(leader, key) for key, row in rows if row.status == RUNNING
+            }
+            while self._lines and not self._wake.is_set():
+                if not any([await self._go_on(leader, key) for key in list(self._lines)]):
+                    await asyncio.sleep(LOOK_S)
+
+    async def _go_on(self, leader: Coordinator, key: Key) -> bool:
+        """False: there was nothing to do."""
+        row = MIGRATIONS.of(leader.state).get(key)
+        if row is None or row.status != RUNNING:
+            del self._lines[key]
+            return True
+        begun = leader.clock.monotonic()
+        try:
+            command = await self._lines[key].next_command(row)
+        except Exception:  # it would end one leader after the other
+            log.exception(
+                "a migration cannot go on", extra={"event": "migrations.failed", "migration": row.id}
+            )
+            command = EndMigration(key[0], row.workflow_id, row.id, "an error, which the leader has logged")
+        if command is None:
+            return False
+        try:
+            await leader.propose(command, size=len(encode(command)))
+        except ThaiyyalError:
+            await asyncio.sleep(AGAIN_S)
+        await asyncio.sleep(min(OTHERS * (leader.clock.monotonic() - begun), OTHERS_S_MAX))
+        return True
+
+
+class _Line:
+    """Of one migration."""
+
+    def __init__(self, leader: Coordinator, key: Key) -> None:
+        self._leader, self._tenant = leader, key[0]
+        self._waiting: deque[tuple[int, str]] | None = None
+        self._ways: Ways | None = None
+
+    async def next_command(self, row: Migration) -> MoveExecutions | EndMigration | None:
+        leader, tenant = self._leader, self._tenant
+        if self._waiting is None:
+            self._waiting = deque(await executions_of(leader, tenant, row))
+        while self._waiting and self._waiting[0][0] <= row.after:
+            self._waiting.popleft()
+        if not self._waiting and not row.held:
+            return EndMigration(tenant, row.workflow_id, row.id, "")
+        target = target_of(leader.state, tenant, row)
+        if target is None:
+            return EndMigration(tenant, row.workflow_id, row.id, f"version {row.to_version} was deleted")
+        if self._ways is None or self._ways.target != target:
+            self._ways = Ways(leader, target)
+        room = min(migration_held_max - len(row.held), TOGETHER_MAX)
+        due = [*self._quiet(row), *islice(self._waiting, room)][:TOGETHER_MAX]
+        return await self._turns(row, self._ways, due) if due else None
+
+    def _quiet(self, row: Migration) -> list[tuple[int, str]]:
+        """Those that it need not, or may not, hold any longer. Number 0: it has ended."""
+        now, found = self._leader.cluster_clock.now(), []
+        for id, until in row.held.items():
+            x = self._leader.state.executions.get(id)
+            if x is None or not x.is_migrating:
+                found.append((0, id))
+            elif not x.active or x.ending or until <= now:
+                found.append((x.number, id))
+        return found
+
+    async def _turns(self, row: Migration, ways: Ways, due: list[tuple[int, str]]) -> MoveExecutions:
+        command, work = MoveExecutions(self._tenant, row.id, ways.target, {}, []), 0
+        for number, id in due:
+            try:
+                found = await ways.prepared(id)
+            except DoesNotFit as error:
+                command.turns.append(Turn(id, number, refusal=error.finding))
+                continue
+            command.turns.append(Turn(id, number, found and found[2]))
+            if found is not None:
+                x, versions, given = found
+                command.bridges[x.plan] = versions.bridge
+                work += len(x.journal) + len(versions.new.ids) + len(encode(given)) // 100
+                if work >= WORK_MAX:
+                    break
+        return command

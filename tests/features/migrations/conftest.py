@@ -1,0 +1,27 @@
+from __future__ import annotations
+
+import pytest
+
+from node.worker.http_client import AiohttpClient
+from tests.ledger import Behaviour, ledger
+
+
+@pytest.fixture(scope="module")
+def _server():
+    with ledger() as opened:
+        opened.behave = lambda attempt: Behaviour(status=400 if attempt.name == "refuses" else 200)
+        yield opened
+
+
+@pytest.fixture
+def sink(_server):
+    """A real server that records every request, and refuses those to /refuses."""
+    _server.attempts.clear()
+    return _server
+
+
+@pytest.fixture
+async def http():
+    client = AiohttpClient()
+    yield client
+    await client.close()

@@ -1,0 +1,191 @@
+"""Migrations through the API and the client, carried out by a real leader in this process."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import pytest
+
+from node.coordinator.state.invariants import check_invariants
+from node.features.migrations.background import Migrator
+from tests.decisions_rig import ask, deciding
+from tests.features.migrations.play import LETTER, signal, value
+from tests.marked import flow
+from thaiyyal.client import ApiError, Start
+
+OLD = flow(signal("go"), value("sum", "1 / 0", LETTER), edges="go>sum")
+MENDED = flow(value("A"), signal("go"), value("sum", "7"), edges="go>sum")
+WITHOUT = flow(signal("go"))
+PATH = "/v1/workflows/w/migrations"
+ALL = {"from": 1, "to": 2}
+
+
+@pytest.fixture
+async def node(tmp_path):
+    async with deciding(tmp_path) as node:
+        for workflow in (OLD, MENDED, WITHOUT):
+            await node.level2.register("w", workflow)
+        migrator = asyncio.create_task(Migrator(node.level2.engine).run())
+        yield node
+        migrator.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await migrator
+        check_invariants(node.level2.engine.state)
+
+
+@pytest.fixture
+async def client(node):
+    async with node.client("olga", "operators") as client:
+        yield client
+
+
+async def until(condition) -> None:
+    async with asyncio.timeout(20):
+        while not condition():
+            await asyncio.sleep(0.005)
+
+
+def live(node):
+    return list(node.level2.engine.state.executions.values())
+
+
+async def started(node, client, count: int, *, stuck: int = 0) -> list[str]:
+    ids = [each.id for each in await client.batch([Start(workflow_id="w", version=1)] * count)]
+    for id in ids[:stuck]:
+        await client.signal(id, "go")
+    await until(lambda: not any(x.active for x in live(node)))
+    return ids
+
+
+async def migrated(client, **asked):
+    return await client.migrations.wait("w", (await client.migrations.start("w", **asked)).id)
+
+
+async def test_a_dry_run_groups_by_reason_and_step_and_changes_nothing(node, client):
+    ids = await started(node, client, 9, stuck=6)
+    tried = await client.migrations.start("w", from_version=1, to="live", dry_run=True)
+    assert (tried.to_version, tried.total, tried.moved, tried.refused) == (3, 9, 3, 6)
+    [group] = tried.refusals
+    assert (group.reason, group.step, group.count, group.executions) == ("step_gone", "sum", 6, ids[:5])
+    assert ({x.workflow_version for x in live(node)}, await client.migrations.list("w")) == ({1}, ())
+    assert (await migrated(client, from_version=1, to=3)).refusals == tried.refusals
+
+
+async def test_dead_letters_complete_and_a_watcher_sees_every_event_once(node, client):
+    ids = await started(node, client, 20, stuck=20)
+    events = node.level2.engine.events(ids[0])
+    watched = [await anext(events)]
+    done = await migrated(client, from_version=1, to=2, reason="mended")
+    assert (done.status, done.moved, done.effects[0].count) == ("completed", 20, 20)
+    assert {(await client.wait(id)).node_results["sum"] for id in ids} == {7}
+    watched += [event async for event in events]
+    assert watched == await node.level2.engine.history(ids[0])
+    [moved] = [event.detail for event in watched if event.type == "execution_migrated"]
+    assert moved == {
+        "from_version": 1,
+        "to_version": 2,
+        "migration": done.id,
+        "by": done.by,
+        "reason": "mended",
+    }
+    assert (await migrated(client, from_version=1, to=2)).total == 0
+
+
+async def test_only_those_that_are_named_move(node, client):
+    ids = await started(node, client, 2)
+    await migrated(client, executions=ids[1:] * 2, to=2)
+    assert [x.workflow_version for x in live(node)] == [1, 2]
+
+
+async def test_what_no_worker_has_taken_moves_without_one(node, client):
+    node.level2.engine.leader.set_capacity("w1", 0)
+    await client.start(workflow_id="w", version=1)
+    assert (await migrated(client, from_version=1, to=2)).moved == 1
+
+
+async def running_for_ever(node, client, count: int) -> None:
+    node.level2.workers.behave = lambda task: None
+    node.level2.engine.leader.set_capacity("w1", count)
+    await client.batch([Start(workflow_id="w", version=1)] * count)
+    await until(lambda: len(node.level2.workers.running) == count)
+
+
+async def test_a_hundred_are_held_at_once_and_a_stop_lets_them_go(node, client):
+    await running_for_ever(node, client, 110)
+    begun = await client.migrations.start("w", from_version=1, to=2)
+    await until(lambda: sum(x.is_migrating for x in live(node)) >= 100)
+    with pytest.raises(ApiError, match=f"{begun.id} of w runs"):
+        await client.migrations.start("w", from_version=1, to=3)
+    assert "is to migrate" in str(await client.why(live(node)[0].id))
+    assert (await client.migrations.get("w", begun.id)).held == 100
+    await client.terminate(live(node)[0].id)
+    await until(lambda: live(node)[99].is_migrating)
+    stopped = await client.migrations.stop("w", begun.id)
+    assert (stopped.status, stopped.ended, stopped.moved) == ("stopped", 1, 0)
+    assert not any(x.is_migrating for x in live(node))
+
+
+async def test_an_execution_is_not_held_for_longer_than_was_asked(node, client):
+    await running_for_ever(node, client, 1)
+    [group] = (await migrated(client, from_version=1, to=2, wait_s=1)).refusals
+    assert (group.reason, group.step, live(node)[0].is_migrating) == ("still_running", "go", False)
+
+
+async def test_a_migration_whose_version_is_deleted_stops_and_lets_go(node, client):
+    await running_for_ever(node, client, 1)
+    begun = await client.migrations.start("w", from_version=1, to=2)
+    await until(lambda: live(node)[0].is_migrating)
+    await node.level2.engine.delete_workflow("w")
+    assert (await client.migrations.wait("w", begun.id)).outcome == "version 2 was deleted"
+    assert not live(node)[0].is_migrating
+
+
+async def test_wrong_requests_are_told_why(node):
+    for body, status, text in [
+        ({"to": 2}, 400, "say which executions"),
+        ({"from": 2, "to": 2}, 422, "both version 2"),
+        ({"from": 1, "to": "Nine!"}, 400, "no version and no label"),
+        ({"from": 1, "to": 9}, 404, "no version 9"),
+        ({"from": 9, "to": 1}, 404, "no version 9"),
+        ({"from": 1, "to": "staging"}, 404, "staging"),
+        ({"executions": ["nobody"], "to": 2}, 404, "no live execution"),
+    ]:
+        got, problem = await ask(node, "olga operators", "POST", PATH, body)
+        assert (got, text in problem["detail"]) == (status, True), problem
+
+
+async def test_a_repeated_request_is_the_same_migration(node):
+    key = {"Idempotency-Key": "k"}
+    answers = [await ask(node, "olga operators", "POST", PATH, ALL, **key) for _ in range(2)]
+    assert answers[0][1]["id"] == answers[1][1]["id"]
+
+
+async def test_viewers_only_read_and_other_tenants_are_not_touched(node, client):
+    [id] = await started(node, client, 1)
+    assert (await ask(node, "fay finance", "POST", PATH, ALL))[0] == 403
+    root, other = "root admins everywhere", {"X-Thaiyyal-Tenant": "other"}
+    for workflow in (OLD, MENDED):
+        await ask(node, root, "POST", "/v1/workflows", {"id": "w", "workflow": workflow}, **other)
+    assert (await ask(node, root, "POST", PATH, {"executions": [id], "to": 2}, **other))[0] == 404
+    _, theirs = await ask(node, root, "POST", PATH, ALL, **other)
+    assert theirs["total"] == 0
+    assert await ask(node, "fay finance", "GET", PATH) == (200, {"migrations": []})
+    assert (await ask(node, "fay finance", "GET", f"{PATH}/{theirs['id']}"))[0] == 404
+
+
+async def test_where_a_rule_asks_for_an_agreement_only_the_dry_run_goes_without(node, client):
+    await started(node, client, 1)
+    rule = '@id("two") @agree("1 of finance") forbid (principal, action == Action::"executions:operate", resource);'
+    assert (await ask(node, "root admins", "PUT", "/v1/access/rules", {"text": rule}))[0] == 200
+    assert (await ask(node, "olga operators", "POST", f"{PATH}:dry-run", ALL))[0] == 200
+    status, waits = await ask(node, "olga operators", "POST", PATH, ALL)
+    assert (status, await client.migrations.list("w")) == (202, ())
+    assert (await ask(node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree"))[0] == 200
+    await until(lambda: live(node)[0].workflow_version == 2)
+
+
+async def test_nothing_migrates_before_all_members_speak_the_level(tmp_path):
+    async with deciding(tmp_path, level=9) as node:
+        status, problem = await ask(node, "olga operators", "POST", PATH, ALL)
+    assert (status, "feature level 10" in problem["detail"]) == (409, True)

@@ -1,0 +1,292 @@
+"""What a migration does to each kind of step, and what it refuses."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+import pytest
+
+from node.coordinator.run import commands as c
+from node.coordinator.run.operations import forked
+from node.coordinator.state.effects import Refused
+from node.coordinator.state.state import Stage, encode_execution
+from tests.features.migrations.play import ALONE, LETTER, TENANT, Play, delay, found, signal, value, write
+from tests.marked import flow, step
+
+LOOP = step("each", "for_each", items=[1, 2, 3], max_concurrency=1)
+ON_42 = {"labels": {"code": "42"}}
+
+
+@pytest.fixture
+def play(http):
+    return Play(http)
+
+
+async def begun(play, *versions, **inputs):
+    play.register(*versions)
+    play.start(**inputs)
+    await play.rest()
+
+
+def chain(*steps, **more):
+    ids = [each["id"] for each in steps]
+    return flow(*steps, edges=" ".join(f"{a}>{b}" for a, b in pairwise(ids)), **more)
+
+
+def shifted(workflow):
+    """All its steps and segments have other numbers."""
+    return {**workflow, "nodes": [value("A"), *workflow["nodes"]]}
+
+
+def keys(sink):
+    return [attempt.key for attempt in sink.attempts]
+
+
+COUNT = step("n", "counter", counter_op="increment")
+GO = signal("go")
+REFUSED = [
+    ("step_before", "go", chain(value("a"), GO), chain(value("a"), value("new"), GO)),
+    ("step_before", "a", chain(value("a"), GO), chain(value("new"), value("a"), GO)),
+    ("step_gone", "a", chain(value("a"), GO), chain(GO)),
+    ("step_gone", "go", chain(value("a"), GO), chain(value("a"))),
+    (
+        "step_gone",
+        "a",
+        flow(LOOP, value("a"), GO, edges="each.item>a each>go"),
+        flow(LOOP, value("b"), GO, value("a"), edges="each.item>b each>go go>a"),
+    ),
+    ("type_changed", "go", chain(GO), chain(delay("go"))),
+    ("language", "", chain(delay("d")), chain(delay("d"), language=1)),
+    ("not_reached", "go", chain(value("a"), GO), flow(value("a"), GO, edges="a.error>go")),
+    (
+        "loop_changed",
+        "each",
+        flow(LOOP, GO, value("a"), edges="each.item>go go>a"),
+        flow(LOOP, GO, value("a", "2"), edges="each.item>go go>a"),
+    ),
+    ("failure_unhandled", "f", flow(step("f", "fail"), GO, edges="f.error>go"), flow(step("f", "fail"), GO)),
+    ("state_not_kept", "n", flow(COUNT, GO), flow(COUNT, GO, COUNT | {"id": "m"}, edges="n>m")),
+    ("inputs", "", chain(GO), chain(GO, inputs={"tax": {"required": True}})),
+    (
+        "default_unseen",
+        "",
+        chain(COUNT, GO),
+        chain(COUNT, GO, value("a", "context.tax"), inputs={"tax": {"default": 7}}),
+    ),
+    ("policy_key", "", chain(GO), chain(GO, policy={"concurrency": {"max": 1, "key": "inputs.missing"}})),
+    ("marks", "", chain(GO), chain(GO, inputs={"name": {"class": "personal"}})),
+    ("marks", "a", chain(GO), chain(GO, value("a", beside={"class": "personal"}))),
+]
+
+
+@pytest.mark.parametrize(("reason", "id", "old", "new"), REFUSED)
+async def test_what_does_not_fit_is_refused_with_its_step_and_stays_as_it_is(play, reason, id, old, new):
+    await begun(play, old, new)
+    before = encode_execution(play.x())
+    assert found((await play.migrate()).refusals) == [(reason, id)]
+    assert encode_execution(play.x()) == before
+
+
+@pytest.mark.parametrize(
+    ("new", "ends_after_s"),
+    [
+        (shifted(chain(delay("d"))), 3600),
+        (chain(delay("d"), policy=ON_42), 3600),
+        (chain(step("d", "delay", duration="1h", label="Cool off")), 3600),
+        (chain(delay("d", "2h")), 600 + 7200),
+    ],
+)
+async def test_an_unchanged_wait_keeps_its_time_and_a_changed_one_begins_anew(play, new, ends_after_s):
+    await begun(play, chain(delay("d")), new)
+    play.now += 600
+    assert (await play.migrate()).moved == 1
+    await play.run()
+    assert play.x().finished_at - play.x().created_at == ends_after_s
+    assert play.now == play.x().finished_at, "no timer is left behind"
+
+
+@pytest.mark.parametrize("kind", ["dead_letter", "pause"])
+async def test_a_dead_letter_completes_with_the_mended_step(play, sink, kind):
+    stuck = write(sink, "pay", {"policy": {"on_exhausted": kind}}, to="refuses")
+    before = write(sink, "book"), value("sum")
+    await begun(play, chain(*before, stuck), chain(*before, write(sink, "pay")))
+    assert found((await play.migrate()).effects) == [("redriven", "pay")]
+    await play.rest()
+    assert play.statuses() == dict.fromkeys(["book", "sum", "pay"], "completed")
+    assert keys(sink) == ["x:book", "x:pay", "x:pay:r1"]
+    assert play.ran["x", "sum", ()] == 1, "though it shares a task with the mended step"
+
+
+async def test_a_dead_letter_inside_an_unchanged_loop_runs_anew_on_the_new_nodes(play, sink):
+    old = flow(LOOP, write(sink, "a"), value("b", "1 / (item - 2)", LETTER), edges="each.item>a a>b")
+    await begun(play, old, shifted(old) | {"policy": ON_42})
+    assert found((await play.migrate()).effects) == [("redriven", "b")]
+    [again] = [ready for ready in play.ready if ready.scope.path]
+    assert again.program.policies[again.attempt.segment].labels == ON_42["labels"]
+    await play.rest()
+    play.do(c.ResolveLetter(2, b"\xc0"))
+    await play.rest()
+    assert (play.x().status, keys(sink)) == ("completed", ["x:a:0", "x:a:1", "x:a:2"])
+
+
+async def test_a_failed_loop_that_has_written_stays_a_dead_letter_and_keeps_its_rounds(play, sink):
+    old = flow(LOOP | LETTER, write(sink, "a"), value("b", "1 / (item - 2)"), edges="each.item>a a>b")
+    await begun(play, old, shifted(old))
+    assert found((await play.migrate()).effects) == [("letter_stays", "each")]
+    play.do(c.RedriveLetters([1], None))
+    await play.rest()
+    assert (list(play.state.deadletters.letters), keys(sink)) == ([2], ["x:a:0", "x:a:1"])
+
+
+async def test_a_write_with_an_unknown_outcome_holds_its_execution_back_until_somebody_decides(play, sink):
+    play.register(chain(write(sink, "pay", LETTER)), shifted(chain(write(sink, "pay"))))
+    play.start()
+    await play.step()
+    sent = play.reports.pop()
+    play.do(c.Lost(sent.id, sent.segment, sent.path, sent.attempt, "worker_lost", "gone", False))
+    assert found((await play.migrate()).refusals) == [("outcome_unknown", "pay")]
+    assert (await play.migrate(resend_unknown=True)).moved == 1
+    play.do(sent)
+    assert play.results() == {}, "its late report has the numbers of another step by now"
+    await play.rest()
+    assert keys(sink) == ["x:pay", "x:pay"]
+
+
+def calls(**data):
+    return chain(step("call", "sub_workflow", workflow_id="child", **data))
+
+
+async def test_parent_and_child_find_each_other_when_both_have_moved(play):
+    play.register(chain(GO), shifted(chain(GO)), id="child")
+    await begun(play, calls(version=1), shifted(calls(version=1)))
+    [_, child] = play.state.executions
+    assert [(await play.migrate(id=id)).moved for id in ("x", child)] == [1, 1]
+    play.send("go", id=child)
+    await play.rest()
+    assert play.results()["call"]["execution_id"] == child
+
+
+async def test_a_changed_call_begins_anew_unless_its_child_has_written(play, sink):
+    play.register(chain(GO, write(sink, "pay"), signal("end")), id="child")
+    await begun(play, calls(), calls(inputs={"n": 1}))
+    [_, first] = play.state.executions
+    assert found((await play.migrate()).effects) == [("begins_anew", "call")]
+    await play.rest()
+    [_, second] = play.state.executions
+    assert play.x(first).status == "cancelled"
+    play.send("go", id=second)
+    await play.rest()
+    assert found((await play.migrate(1)).refusals) == [("child_writes", "call")]
+
+
+@pytest.mark.parametrize(("title", "status"), [("Pay?", "completed"), ("Pay twice?", "")])
+async def test_agreements_so_far_count_for_an_unchanged_question_only(play, title, status):
+    def asks(title):
+        return chain(step("ask", "approval", name="ok", needed=2, title=title))
+
+    await begun(play, asks("Pay?"), shifted(asks(title)))
+    play.send("ok", {"approved": True, "by": "jwt:ann"}, by="jwt:ann")
+    await play.migrate()
+    await play.rest()
+    play.send("ok", {"approved": True, "by": "jwt:bob"}, by="jwt:bob")
+    await play.rest()
+    assert play.x().status == status
+    assert [asked.segment for asked in play.x().closed] == [1]
+
+
+async def test_a_signal_that_came_early_decides_no_approval_that_it_was_not_judged_for(play):
+    asks = step("ask", "approval", name="ok", approvers=["boss"])
+    await begun(play, chain(GO, signal("ok")), chain(GO, asks))
+    play.send("ok", {"approved": True})
+    assert found((await play.migrate()).refusals) == [("signal_kept", "ask")]
+
+
+async def test_commands_that_name_steps_by_their_old_numbers_are_refused(play):
+    await begun(play, chain(GO, signal("b"), signal("c")), chain(GO))
+    await play.migrate()
+    assert type(play.do(c.Signal("x", "c", b"\xc0", segments=[2]))) is Refused
+    assert type(play.do(c.SkipStep("x", 2, (), b"\xc0", "", "", ""))) is Refused
+
+
+async def test_a_paused_execution_moves_stays_paused_and_loses_no_signal(play):
+    await begun(play, chain(GO), shifted(chain(GO)), chain(signal("go", name="other")))
+    play.do(c.Pause("x", "ann", "", ""))
+    play.send("go", 5)
+    assert found((await play.migrate(3)).refusals) == [("wait_ended", "go")]
+    assert (await play.migrate()).moved == 1
+    await play.rest()
+    assert (play.view().status, play.results()) == ("paused", {})
+    play.do(c.Resume("x", "ann", "", ""))
+    await play.rest()
+    assert play.results()["go"]["payload"] == 5
+
+
+async def test_an_execution_that_is_ending_is_left_alone(play):
+    play.register(chain(value("a")), chain(value("b")))
+    play.start()
+    play.do(c.Cancel("x", ""))
+    assert found((await play.migrate()).refusals) == [("ending", "")]
+
+
+ONE = {"policy": {"concurrency": {"max": 1}}}
+
+
+@pytest.mark.parametrize("old", [chain(GO) | ONE, chain(GO | ONE)])
+async def test_slots_and_places_in_line_stay_and_a_limit_that_is_gone_lets_in(play, old):
+    def waiting():
+        return [id for id in "xyz" if any(a.stage == Stage.SIGNAL for a in play.x(id).attempts.values())]
+
+    await begun(play, old, shifted(old), shifted(chain(GO)))
+    for id in "yz":
+        play.start(id)
+    for id in "zxy":
+        play.now += 1
+        await play.migrate(id=id)
+    await play.rest()
+    assert waiting() == ["x"]
+    await play.migrate(3)
+    await play.rest()
+    assert waiting() == ["x", "y"]
+    await play.migrate(3, "z")
+    await play.rest()
+    assert waiting() == ["x", "y", "z"]
+
+
+async def test_inputs_keep_their_defaults_and_get_new_ones_with_new_policy_keys(play):
+    inputs = {"a": {"default": 10}, "b": {"default": 2}}
+    limit = {"concurrency": {"max": 1, "key": "inputs.b"}}
+    new = chain(GO, value("sum", "inputs.a + inputs.b"), inputs=inputs, policy=limit)
+    await begun(play, chain(GO, inputs={"a": {"default": 1}}), new)
+    await play.migrate()
+    play.send("go")
+    await play.rest()
+    assert (play.results()["sum"], play.x().keys) == (3, ["2"])
+
+
+async def test_a_new_step_on_a_branch_that_was_not_taken_is_skipped(play):
+    both = step("if", "condition", condition="true"), GO
+    new = flow(*both, value("new"), edges="if.true>go if.false>new new>go")
+    await begun(play, flow(*both, edges="if.true>go"), new)
+    await play.migrate()
+    assert play.statuses() == {"if": "completed", "new": "skipped", "go": "waiting"}
+
+
+async def test_a_wait_that_gets_another_input_begins_anew(play):
+    steps = value("a"), value("b"), GO
+    await begun(play, flow(*steps, edges="a>go"), flow(*steps, edges="b>go"))
+    assert found((await play.migrate()).effects) == [("begins_anew", "go")]
+
+
+async def test_a_retry_and_a_fork_go_on_with_the_new_version(play, sink):
+    old = chain(value("a"), write(sink, "b"), value("c"), step("end", "fail", LETTER))
+    await begun(play, old, chain(value("a", beside=ALONE), write(sink, "b"), value("c"), step("end", "fail")))
+    await play.migrate()
+    await play.rest()
+    play.do(c.Revive("x", encode_execution(play.x()), "ann", "", ""))
+    await play.rest()
+    assert (play.x().status, set(play.ran.values()), keys(sink)) == ("failed", {1}, ["x:b"])
+    fork = forked(
+        play.x(), play.state.definitions[play.plan(2)].program, "b", id="y", inputs=None, results={}
+    )
+    play.do(c.Fork("y", encode_execution(fork), "b", TENANT, "ann", ""))
+    assert play.statuses("y") == {"a": "completed", "b": "queued", "c": "pending", "end": "pending"}
