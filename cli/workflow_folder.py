@@ -48,6 +48,7 @@ def export_command(
     """Write the live version of each workflow, or of those named, to a file in FOLDER."""
     found = ask(addresses, lambda client: _with_payloads(client, ids))
     paths = _paths_for(folder, found)
+    _check_letter_case(addresses, paths, found)
     texts = {id: _text_for(paths[id], as_received(each.payload)) for id, each in found.items()}
     taken = [paths[id] for id, text in texts.items() if text is not None and os.path.exists(paths[id])]
     if not force:
@@ -65,6 +66,8 @@ def export_command(
             click.echo(one_line(str(path)))
         if found[id].signers or os.path.exists(f"{path}.sig"):
             note(one_line(f"{path} has other bytes than the file that was signed: sign it again"))
+        if found[id].live_version is None and found[id].newest_version is not None:
+            note(f"{id} has no live version: apply makes this file live, unless --hold is given")
     if as_json:
         rows = [
             {"id": id, "version": each.version, "file": str(paths[id]), "written": texts[id] is not None}
@@ -96,6 +99,20 @@ def _paths_for(folder: Path, found: dict[str, Workflow]) -> dict[str, Path]:
         if paths.setdefault(id, path) != path and id in found:
             stop_at([f"{paths[id]} and {path} are both named after the workflow {id}: keep one"])
     return paths | {id: folder / name for id, name in file_names(found.keys() - paths, paths).items()}
+
+
+def _check_letter_case(addresses: list[str], paths: dict[str, Path], found: dict[str, Workflow]) -> None:
+    """`register Order.json` makes the id `order`: with a second file, `apply` would make two workflows of it."""
+    new = {id.lower(): id for id in found if not os.path.exists(paths[id])}
+    alike = {id for id in paths.keys() - found.keys() if id.lower() in new}
+
+    async def registered(client: Client) -> set[str]:
+        return {each.id async for each in all_of(client.list_workflows)}
+
+    if alike:
+        advice = "name the file so, letter for letter, or move it away"
+        strays = sorted(alike - ask(addresses, registered))
+        stop_at([f"{paths[id]} seems to be the registered {new[id.lower()]}: {advice}" for id in strays])
 
 
 def _text_for(path: Path, tree: Tree) -> str | None:
@@ -238,6 +255,8 @@ def _print_plan(items: list[Item]) -> None:
             print_lines([head, *(f"  {line}" for line in lines)])
     counts = Counter(_word(item) for item in items if item.file or item.differs)
     note(", ".join(f"{count} {word}" for word, count in counts.items()))
+    if adopted := [item.id for item in items if item.action == "adopt"]:
+        note(f"apply registers again, to note them as those of their files: {some(adopted)}")
     if spare := [item.id for item in items if not item.file and not item.differs]:
         note(f"registered without a file: {some(spare)}; --prune deletes them")
 

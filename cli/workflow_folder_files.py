@@ -3,10 +3,12 @@ its version, and may be anything."""
 
 from __future__ import annotations
 
+import os
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote
@@ -24,7 +26,9 @@ from workflow.versions.difference import Tree
 _ID: Final = re.compile(r"[A-Za-z0-9._~:-]{1,200}")
 _DEVICE: Final = re.compile(r"(con|prn|aux|nul|com\d|lpt\d)(\.|$)", re.IGNORECASE)
 """Names that Windows keeps for itself."""
+_NEARLY: Final = re.compile(r"(.+)\.(json[c5]?|ya?ml)(\.txt)?", re.IGNORECASE)
 _problems_max: Final = 100
+_subfolders_max: Final = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +86,16 @@ def entries(folder: Path) -> list[Path]:
         return sorted(each for each in folder.iterdir() if each.name[0] != "." and not each.is_dir())
     except OSError as error:
         raise exits.Stop(f"{folder}: {error.strerror or error}", exits.USAGE) from None
+
+
+def unread_files(folder: Path) -> dict[str, Path]:
+    """By id, what may be meant as the file of a workflow that has none: `shop/eu/order.json`, `order.json.txt`."""
+    found: dict[str, Path] = {}
+    for place, folders, names in islice(os.walk(folder, followlinks=True), _subfolders_max):
+        folders[:] = sorted(name for name in folders if name[0] != ".")
+        for name in filter(None, map(_NEARLY.fullmatch, names)):
+            found.setdefault(unquote(name[1]), Path(place, name[0]))
+    return found
 
 
 def source_in(path: Path) -> Source:

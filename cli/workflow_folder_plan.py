@@ -9,9 +9,9 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Any, Literal, NamedTuple, TypeVar
 
 from cli.output import some
-from cli.workflow_folder_files import Folder, WorkflowFile, id_of, stop_at
+from cli.workflow_folder_files import Folder, WorkflowFile, stop_at, unread_files
 from cli.workflow_git import broken_callers, input_fit
-from cli.workflow_git_files import as_received, form_of
+from cli.workflow_git_files import as_received
 from thaiyyal.client import ApiError, Client, Workflow
 from workflow.versions.calls import calls_in, input_changes, why_broken
 from workflow.versions.difference import Change, Tree, difference, summary
@@ -83,7 +83,7 @@ async def make_plan(client: Client, folder: Folder, wishes: Wishes) -> list[Item
             item.state, item.action = "no_file", "delete" if wishes.prune else "none"
             continue
         if item.seen is None:
-            _as_new(item, item.file, spare)
+            _as_new(item, item.file, spare, wishes)
         else:
             await _compare(client, item, item.file, wishes)
         if item.action == "register":
@@ -107,8 +107,9 @@ async def all_of(page: Callable[..., Awaitable[tuple[Sequence[T], Any]]]) -> Asy
 
 
 def in_order(items: list[Item]) -> list[Item]:
-    """Those with an action: the called before their callers, deletions last."""
-    sent = {item.id: item for item in items if item.file and item.action != "none"}
+    """Those with an action: the called before their callers, then deletions. What is only adopted comes last,
+    where its wait for an agreement holds nothing back."""
+    sent = {item.id: item for item in items if item.action == "register"}
     called = {
         id: sorted({call.workflow_id for call in calls_in(item.file.tree)} & sent.keys())
         for id, item in sent.items()
@@ -121,14 +122,19 @@ def in_order(items: list[Item]) -> list[Item]:
             callee, caller = circle.args[1][:2]
             called[caller].remove(callee)
         else:
-            return order + [item for item in items if item.action == "delete"]
+            return order + [item for action in ("delete", "adopt") for item in items if item.action == action]
 
 
-def _as_new(item: Item, file: WorkflowFile, spare: dict[str, str]) -> None:
+def _as_new(item: Item, file: WorkflowFile, spare: dict[str, str], wishes: Wishes) -> None:
+    """`register Order.json` makes the id `order`, and a registration without a name takes the `workflow_id`."""
     item.state, item.action = "new", "register"
     for name in (item.id, str(file.tree.get("workflow_id", ""))):
         if other := spare.get(name.lower()):
             item.detail = f"if {file.path.name} is meant as the registered {other}, name the file so"
+            if name == item.id or wishes.prune:
+                fate = "be deleted with all its versions" if wishes.prune else "stay as it is"
+                item.doubts.append(f"{item.detail}; else {other} would {fate}")
+            return
 
 
 async def _compare(client: Client, item: Item, file: WorkflowFile, wishes: Wishes) -> None:
@@ -277,7 +283,7 @@ async def _guard_deletions(client: Client, items: list[Item], folder: Folder, wi
     except ApiError as refusal:
         if refusal.status != 403:
             raise
-    below = {id_of(path): path for path in folder.path.glob("[!.]*/*") if form_of(path)}
+    unread = unread_files(folder.path)
     is_foreign = not any(item.file and item.seen for item in items)
     for item in items:
         if item.action != "delete" or item.seen is None:
@@ -288,9 +294,9 @@ async def _guard_deletions(client: Client, items: list[Item], folder: Folder, wi
             )
         if item.id in starters:
             item.doubts.append(f"it has no file, but is started by {some(starters[item.id])}")
-        if item.id in below:
+        if item.id in unread:
             item.doubts.append(
-                f"it would be deleted, as {below[item.id]} is in a subfolder, which is not read"
+                f"it would be deleted, as {unread[item.id]} is not read: it is in a subfolder, or has another ending"
             )
         if item.seen.releasing_version:
             item.doubts.append(

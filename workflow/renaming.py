@@ -54,7 +54,7 @@ def renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> Renamed:
 def with_inputs_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> Renamed:
     """The workflow with new names of inputs, all changed at once, also where they are declared and pinned."""
     nodes = workflow.get("nodes")
-    renaming = _InputRenaming(names, 2 if workflow.get("language") == 2 else 1, _set_by_steps(nodes))
+    renaming = _InputRenaming(names, 2 if workflow.get("language") == 2 else 1, names_set_by(nodes))
     changed = renaming.with_keys("policy", renaming.declared(workflow))
     if "subject" in changed:
         changed["subject"] = renaming.subject("subject", changed["subject"])
@@ -254,7 +254,7 @@ class _InputRenaming(_Renaming):
         return re.sub(r"""("[^"]*"|'[^']*')|(?<![\w.])context\.(\w+)""", changed, text)
 
 
-def _set_by_steps(nodes: Any) -> set[str]:
+def names_set_by(nodes: Any) -> set[str]:
     """The names under which steps put values into `variables` and `context`."""
     names: list[Any] = []
     for node in nodes if isinstance(nodes, list) else ():

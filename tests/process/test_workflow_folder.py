@@ -190,9 +190,30 @@ def test_prune_deletes_nothing_by_mistake(run: Run, client: SyncClient) -> None:
     Path("w/old").mkdir()
     moved = Path("w/order.json").rename("w/old/order.json")
     assert "subfolder" in run("apply w --prune", 1)
+    Path("w/old/eu").mkdir()
+    for name in ("w/old/eu/order.json", "w/order.json.txt"):
+        moved = moved.rename(name)
+        assert f"{name} is not read" in run("apply w --prune", 1)
     moved.unlink()
     assert "order is deleted" in run("apply w --prune")
     assert [each.id for each in client.list_workflows()[0]] == ["checkout"]
+
+
+def test_a_file_that_was_registered_under_another_id_is_not_doubled(run: Run, client: SyncClient) -> None:
+    write(Order=flow(1))
+    run("register w/Order.json")
+    for line in ("apply w", "export w"):
+        assert "the registered order" in run(line, 1)
+    run("apply w --force")
+    assert "1 written" in run("export w order")
+    write(pay=flow(1, workflow_id="payment"))
+    client.register_workflow(flow(1, workflow_id="payment"))
+    assert "payment would be deleted" in run("apply w --prune", 1)
+
+
+def test_export_tells_of_a_workflow_that_apply_would_make_live(run: Run, client: SyncClient) -> None:
+    client.register_workflow(flow(1), workflow_id="draft", hold=True)
+    assert "apply makes this file live" in run("export w")
 
 
 def test_nothing_is_sent_to_a_cluster_that_changed_since_the_plan(
@@ -256,3 +277,9 @@ def test_what_waits_for_an_agreement_holds_back_its_callers_only(
     run(f"agree {items[1]['request']}", group="decisions")
     run(f"wait {items[1]['request']}", group="decisions")
     assert states(run) == {"checkout": "new"}
+
+    write(order=flow(2))
+    run("register w/order.json")
+    assert "those of their files: order" in run("plan w")
+    monkeypatch.setenv("THAIYYAL_API_TOKEN", token)
+    assert "checkout@1 is live" in run("apply w", 7)  # an unchanged one holds back nobody

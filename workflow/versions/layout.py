@@ -77,7 +77,7 @@ def _indent_of(text: str) -> str | None:
 
 def _written(value: Any, own: _Piece | None, other: _Piece | None, indent: str | None, margin: str) -> str:
     own = own or other
-    if own is not None and own.value == value and as_json(own.value) == as_json(value):
+    if own is not None and own.value == value and repr(own.value) == repr(value):
         return own.text
     owns, others = _inside(own, value), _inside(other, value)
     if own is None or not owns or not value:
@@ -104,7 +104,7 @@ def _by_key(value: dict[str, Any] | list[Any]) -> dict[Any, Any]:
         return value
     found, seen = {}, Counter[str]()
     for item in value:
-        name = as_json([item.get(key) for key in ("id", "source", "target")]) if type(item) is dict else ""
+        name = repr([item.get(key) for key in ("id", "source", "target")]) if type(item) is dict else ""
         seen[name] += 1
         found[name, seen[name]] = item
     return found

@@ -11,7 +11,7 @@ from graphlib import CycleError, TopologicalSorter
 from itertools import count
 from typing import Any, Final, NamedTuple, TypeVar
 
-from workflow.renaming import renamed, with_inputs_renamed
+from workflow.renaming import names_set_by, renamed, with_inputs_renamed
 from workflow.versions.difference import (
     ABSENT,
     GRAPH,
@@ -61,7 +61,8 @@ def merged(base: Tree, ours: Tree, theirs: Tree) -> Merged:
     for name, items in graph.items():
         if items or name in rest:
             rest[name] = items or ([] if ours.get(name, []) is not None else None)
-    return Merged(rest, [*merge.conflicts, *_dangling(rest, *sides), *_new_circle(rest, ours, theirs)])
+    together = [*_dangling(rest, *sides), *_of_other_level(*sides), *_new_circle(rest, ours, theirs)]
+    return Merged(rest, merge.conflicts + together)
 
 
 class _Merge:
@@ -129,7 +130,7 @@ class _Merge:
                 elif we_join - they_join and they_join - we_join:
                     self.conflicts.append(Conflict(id, "", "both sides added it, with different edges"))
             elif ABSENT not in (one, other):
-                found[id] = self.value(id, (), had, one, other)
+                found[id] = self._step(id, had, one, other)
             elif (edges := we_join | they_join) or _unplaced(had) != _unplaced(left):
                 remover, keeper = ("ours", "theirs") if one is ABSENT else ("theirs", "ours")
                 deed = f"added the edge {min(edges)}" if edges else "changed it"
@@ -138,6 +139,16 @@ class _Merge:
                     found[id] = one
                     self.rescued.add(id)
         return found
+
+    def _step(self, id: str, base: Tree, ours: Tree, theirs: Tree) -> Any:
+        """Settings that were written for one type may mean something else to another, or nothing."""
+        for retyped, kept in ((ours, theirs), (theirs, ours)):
+            is_retyped = retyped.get("type") != base.get("type") == kept.get("type")
+            if is_retyped and _settings(kept) not in (_settings(base), _settings(retyped)):
+                why = "one side changed its type, the other its data"
+                self.conflicts.append(Conflict(id, "", why, ours, theirs))
+                return ours
+        return self.value(id, (), base, ours, theirs)
 
     def edges(self, steps: dict[str, Tree], *sides: Tree) -> list[Tree]:
         base, ours, theirs = map(edges_of, sides)
@@ -152,13 +163,44 @@ class _Merge:
             elif key not in base or (key in ours and ends & self.rescued):
                 found[key] = ours.get(key) or theirs[key]
         inputs = [by_target(side) for side in (base, ours, theirs)]
-        turns = {
-            step: (
-                key for key in self._inputs(step, *(side.get(step, []) for side in inputs)) if key in found
-            )
-            for step in by_target(found)
-        }
+        fed = {key.target for key in found}
+        for step, keys in inputs[1].items():
+            if (
+                step in steps
+                and step in inputs[2]
+                and step not in fed
+                and {*keys, *inputs[2][step]} <= base.keys()
+            ):
+                why = "together both sides removed all edges to it, so it would run at the start"
+                sources = ([key.source for key in side[step]] for side in inputs[1:])
+                self.conflicts.append(Conflict(step, "inputs", why, *sources))
+                found |= {key: ours[key] for key in keys if key.source in steps}
+        for key in self._led_apart(base, ours, theirs):
+            found.pop(key, None)
+        turns = {}
+        for step in by_target(found):
+            order = self._inputs(step, *(side.get(step, []) for side in inputs))
+            if order is None:
+                order = inputs[1][step]
+                found |= {key: found.get(key, ours[key]) for key in order if key.source not in gone}
+            turns[step] = (key for key in order if key in found)
+        found |= _with_free_ids(found, ours, theirs)
         return [found[turn] for key in found if (turn := next(turns[key.target], None))]
+
+    def _led_apart(self, *sides: dict[EdgeKey, Tree]) -> Iterator[EdgeKey]:
+        """Their edges in the place of one that we lead to another step: else both steps would run."""
+        base, ours, theirs = (side.keys() for side in sides)
+        news = ours - base - theirs, theirs - base - ours
+        fed_by_both = by_target(news[0]).keys() & by_target(news[1]).keys()  # `_inputs` names those
+        one, other = map(_by_outlet, news)
+        replaced = (key for key in base - ours - theirs if key.target not in fed_by_both)
+        for outlet, (key, *_) in _by_outlet(replaced).items():
+            if outlet in one and outlet in other:
+                targets = ([each.target for each in side[outlet]] for side in (one, other))
+                self.conflicts.append(
+                    Conflict(key.source, "outputs", f"both sides replaced the edge {key}", *targets)
+                )
+                yield from other[outlet]
 
     def _edge(self, key: EdgeKey, base: Tree, ours: Tree, theirs: Tree) -> Tree:
         """Nobody is asked about its id and its looks."""
@@ -173,18 +215,24 @@ class _Merge:
 
     def _inputs(
         self, step: str, base: list[EdgeKey], ours: list[EdgeKey], theirs: list[EdgeKey]
-    ) -> list[EdgeKey]:
-        """The edges to one step. Their order is that of its operands, so each step has a merge of its own."""
+    ) -> list[EdgeKey] | None:
+        """The edges to one step, in the order of its operands. None: a conflict."""
+        if ours == theirs:
+            return ours
         had, one, other = set(base), set(ours), set(theirs)
         if had - one - other and one - had - other and other - had - one:
             why = f"both sides replaced the edge {min(had - one - other)}"
         elif _is_moved(base, ours) and _is_moved(base, theirs) and _is_moved(ours, theirs):
             why = "both sides changed their order"
+        elif any(
+            had - new and new - had and _is_moved(base, side) for new, side in ((one, theirs), (other, ours))
+        ):
+            why = "one side changed their order, the other replaced one"
         else:
             return _in_order(base, ours, theirs)
         sources = ([key.source for key in side] for side in (ours, theirs))
         self.conflicts.append(Conflict(step, "inputs", why, *sources))
-        return ours
+        return None
 
 
 def _identical(one: Any, other: Any) -> bool:
@@ -194,6 +242,35 @@ def _identical(one: Any, other: Any) -> bool:
 
 def _unplaced(thing: Any) -> Any:
     return thing if thing is ABSENT else {name: each for name, each in thing.items() if name not in _PLACE}
+
+
+def _settings(step: Tree) -> Tree:
+    return {name: value for name, value in _part(step, "data").items() if name != "label"}
+
+
+def _level(tree: Tree) -> int:
+    return 2 if str(tree.get("language")) == "2" else 1
+
+
+def _by_outlet(edges: Iterable[EdgeKey]) -> dict[tuple[str, str], list[EdgeKey]]:
+    found: dict[tuple[str, str], list[EdgeKey]] = {}
+    for key in sorted(edges):
+        found.setdefault((key.source, key.handle), []).append(key)
+    return found
+
+
+def _with_free_ids(
+    found: dict[EdgeKey, Tree], ours: dict[EdgeKey, Tree], theirs: dict[EdgeKey, Tree]
+) -> dict[EdgeKey, Tree]:
+    """Their new edges whose id one of our new ones has, too: the Thaiyyal editor draws one edge for an id."""
+    ids = {key: edge["id"] for key, edge in found.items() if type(edge.get("id")) is str}
+    taken, own = set(ids.values()), {id for key, id in ids.items() if key not in theirs}
+    changed = {}
+    for key, id in ids.items():
+        if key not in ours and id in own:
+            taken.add(free := next(name for n in count(2) if (name := f"{id}_{n}") not in taken))
+            changed[key] = found[key] | {"id": free}
+    return changed
 
 
 def _is_moved(before: Iterable[Key], after: Iterable[Key]) -> bool:
@@ -277,16 +354,30 @@ def _dangling(tree: Tree, base: Tree, ours: Tree, theirs: Tree) -> Iterator[Conf
 
 def _reads_of_gone(tree: Tree, base: Tree) -> Iterator[tuple[str, str, str]]:
     """A field reads a name if renaming changes it: that goes by the parsers of both language levels."""
-    plain = tree | {"language": 2 if str(tree.get("language")) == "2" else 1, "edges": [], _PINNED: {}}
+    plain = tree | {"language": _level(tree), "edges": [], _PINNED: {}}
+    unset = names_set_by(base.get("nodes")) - names_set_by(tree.get("nodes")) - _part(tree, "inputs").keys()
     for kind, gone, rename in (
         ("step", steps_of(base).keys() - steps_of(tree).keys(), renamed),
         ("input", _part(base, "inputs").keys() - _part(tree, "inputs").keys(), with_inputs_renamed),
+        ("variable", unset, with_inputs_renamed),
     ):
         marks = {name: f"{_GONE}{number}_" for number, name in enumerate(sorted(gone))}
         for change in difference(plain, rename(plain, marks).workflow) if marks else ():
             text = repr(change.after)
             for name in (name for name, mark in marks.items() if mark in text):
                 yield change.name, change.field, f"the {kind} {name}"
+
+
+def _of_other_level(base: Tree, ours: Tree, theirs: Tree) -> Iterator[Conflict]:
+    """Steps that one side wrote while the other changed the language level, and with it what they mean."""
+    if _level(ours) == _level(theirs):
+        return
+    old, new = (ours, theirs) if _level(ours) == _level(base) else (theirs, ours)
+    known = steps_of(base), steps_of(new)
+    why = f"it was written for language level {_level(old)}, and the other side went to {_level(new)}"
+    for id, step in steps_of(old).items():
+        if not any(id in side and _settings(side[id]) == _settings(step) for side in known):
+            yield Conflict(id, "", why)
 
 
 def _new_circle(tree: Tree, ours: Tree, theirs: Tree) -> Iterator[Conflict]:

@@ -68,6 +68,7 @@ def test_a_conflict_keeps_ours_and_merges_the_rest() -> None:
     assert conflicts == [("a", "data.expression", "changed on both sides", "2", ABSENT)]
 
 
+SETS = {"type": "variable", "data": {"var_name": "v", "var_op": "set"}}
 LEVEL1, INPUT = {"language": 1}, {"inputs": {"n": {"type": "number"}}}
 
 
@@ -90,6 +91,13 @@ LEVEL1, INPUT = {"language": 1}, {"inputs": {"n": {"type": "number"}}}
         (flow("ab", "ab"), flow("axb", "ax xb"), flow("ayb", "ay yb"), "b", "replaced the edge a -> b"),
         (flow("abcd", "ad bd cd"), flow("abcd", "bd ad cd"), flow("abcd", "ad cd bd"), "d", "order"),
         (flow("ab"), flow("ab", "ab"), flow("ab", "ba"), "ab", "circle"),
+        (flow("abs", "as bs"), flow("abs", "bs as"), flow("abxs", "ax xs bs"), "s", "replaced one"),
+        (flow("abs", "as bs"), flow("abs", "as"), flow("abs", "bs"), "s", "run at the start"),
+        (flow("abs", "as bs"), flow("as", "as"), flow("bs", "bs"), "s", "run at the start"),
+        (flow("abcd", "ab"), flow("abcd", "ac"), flow("abcd", "ad"), "a", "replaced the edge a -> b"),
+        (flow("a"), flow("a", a={"type": "map"}), flow("a", a=says("input")), "a", "its type"),
+        (flow("a", "", LEVEL1), flow("a"), flow("ab", "", LEVEL1), "b", "language level 1"),
+        (flow("a", a=SETS), flow("a"), flow("ab", a=SETS, b=says("variables.v")), "b", "the variable v"),
     ],
 )
 def test_changes_that_do_not_go_together_conflict(
@@ -99,6 +107,13 @@ def test_changes_that_do_not_go_together_conflict(
         (conflict,) = merged(base, *sides).conflicts
         assert conflict.step in list(step)
         assert why in conflict.why
+
+
+@pytest.mark.parametrize("edges", [("ab", "ac", "ad"), ("ac bc", "ac", "bc"), ("ac bc", "bc ac", "dc bc")])
+def test_edges_in_conflict_stay_ours(edges: tuple[str, ...]) -> None:
+    base, one, other = (flow("abcd", each) for each in edges)
+    assert merged(base, one, other).tree == one
+    assert merged(base, other, one).tree == other
 
 
 def test_a_text_that_only_looks_like_a_removed_step_is_no_conflict() -> None:
@@ -116,6 +131,11 @@ def test_operands_keep_their_places_when_each_side_replaces_one() -> None:
     base, one, other = flow("abs", "as bs"), flow("axbs", "ax xs bs"), flow("abys", "as by ys")
     for sides in ((one, other), (other, one)):
         assert [key.source for key in edges_of(clean(base, *sides)) if key.target == "s"] == ["x", "y"]
+
+
+def test_new_edges_of_one_id_get_two() -> None:
+    one, other = (flow("abc", "", {"edges": [{"id": "e1", "source": "a", "target": to}]}) for to in "bc")
+    assert [edge["id"] for edge in clean(flow("abc"), one, other)["edges"]] == ["e1_2", "e1"]
 
 
 def test_new_notes_of_one_id_both_stay() -> None:
