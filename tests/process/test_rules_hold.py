@@ -189,6 +189,8 @@ def body_of(route: Route, about: Things) -> Any:
         "putSchedule": {"workflow": about.name, "when": {"cron": "0 3 1 1 *"}},
         "previewSchedule": {"when": {"cron": "0 3 1 1 *"}},
         "startBackfill": {"from": "2019-01-01", "to": "2020-01-01", "dry_run": True},
+        "tryMigration": {"from": 1, "to": 2},
+        "startMigration": {"from": 1, "to": 2},
         "resolveDeadLetter": {"value": 1},
         "redriveDeadLetters": {"workflow": about.name},
         "purgeDeadLetters": {"workflow": about.name},

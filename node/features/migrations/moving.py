@@ -112,6 +112,9 @@ def _end_waits(t: Transition, x: Execution, versions: Versions, fit: Fit) -> Non
             t.redrive_letter(x, program, scope, attempt, None)
     for segment in [segment for segment in x.attempts if segment not in fit.places]:
         t.unpark(x, x, x.attempts.pop(segment), fired=False)
+    for segment, attempt in x.attempts.items():
+        if attempt.stage == Stage.SLOT and versions.new.program.slots[fit.places[segment]] is None:
+            _hold_instead(t, x, x, attempt)  # the limit was that of another step in its task
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
             if attempt.stage == Stage.BREAKER:  # the leader looks anew where it goes

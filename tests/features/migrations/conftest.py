@@ -9,13 +9,13 @@ from tests.ledger import Behaviour, ledger
 @pytest.fixture(scope="module")
 def _server():
     with ledger() as opened:
-        opened.behave = lambda attempt: Behaviour(status=400 if attempt.name == "refuses" else 200)
+        opened.behave = lambda attempt: Behaviour(status={"refuses": 400, "busy": 503}.get(attempt.name, 200))
         yield opened
 
 
 @pytest.fixture
 def sink(_server):
-    """A real server that records every request, and refuses those to /refuses."""
+    """A real server that records every request, and refuses those to /refuses and /busy."""
     _server.attempts.clear()
     return _server
 

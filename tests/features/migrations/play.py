@@ -15,6 +15,7 @@ from node.coordinator.leader.tasks import task_for
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
+from node.coordinator.state.effects import ROW_TIMER
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.journal import expand
 from node.coordinator.state.state import Stage, State, decode_execution, encode_execution, times_migrated
@@ -117,7 +118,7 @@ class Play:
         elif self.reports:
             self.reported.append(self.reports.pop(at - len(self.ready)))
             self.do(self.reported[-1])
-        elif timers and (due := [timer for timer in self.timers if timer.key.segment >= 0]):
+        elif timers and (due := [timer for timer in self.timers if timer.key.segment != ROW_TIMER]):
             timer = min(due, key=lambda timer: timer.due)
             del self.timers[timer]
             self.now, key = max(self.now, timer.due), timer.key

@@ -104,6 +104,18 @@ async def test_what_no_worker_has_taken_moves_without_one(node, client):
     assert (await migrated(client, from_version=1, to=2)).moved == 1
 
 
+async def test_a_release_counts_no_execution_that_has_moved(node, client):
+    async with node.client("art", "authors") as author:
+        await author.releases.rollback("w")
+        await author.releases.release("w", version=3, steps=[50, 100])
+    ids = [each.id for each in await client.batch([Start(workflow_id="w")] * 20)]
+    with pytest.raises(ApiError, match="points to versions 2 and 3"):
+        await client.migrations.start("w", executions=ids, to="live")
+    await until(lambda: not any(x.active for x in live(node)))
+    await migrated(client, from_version=3, to=2)
+    assert (await client.releases.labels("w")).release.new.under_way == 0
+
+
 async def running_for_ever(node, client, count: int) -> None:
     node.level2.workers.behave = lambda task: None
     node.level2.engine.leader.set_capacity("w1", count)

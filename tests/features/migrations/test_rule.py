@@ -152,6 +152,39 @@ async def test_a_write_with_an_unknown_outcome_holds_its_execution_back_until_so
     assert keys(sink) == ["x:pay", "x:pay"]
 
 
+async def test_a_step_that_waits_for_a_retry_runs_at_once_only_when_it_has_changed(play, sink):
+    retried = {"policy": {"retry": {"max_attempts": 2, "initial_interval_s": 60}}}
+    old = chain(write(sink, "pay", retried, to="busy"))
+    await begun(play, old, shifted(old), shifted(chain(write(sink, "pay", retried))))
+    for version, sent in ((2, 1), (3, 2)):
+        await play.migrate(version)
+        await play.rest()
+        assert keys(sink) == ["x:pay"] * sent
+
+
+@pytest.mark.parametrize("is_of_step", [True, False])
+async def test_a_moment_that_a_rate_has_given_stays(play, is_of_step):
+    rate = {"policy": {"rate": {"per_second": 0.01}}}
+    old = chain(value("a") | rate) if is_of_step else chain(value("a")) | rate
+    await begun(play, old, shifted(old))
+    play.start("y")
+    await play.migrate(id="y")
+    await play.run()
+    assert play.x("y").finished_at - play.x("y").created_at == 100
+
+
+async def test_what_a_breaker_holds_goes_to_the_new_destination(play, sink):
+    play.register(chain(write(sink, "pay", to="busy")), shifted(chain(write(sink, "pay"))))
+    play.start()
+    play.do(c.ForceBreaker(TENANT, "http", "old", "open", "ann", ""))
+    [breaker] = play.state.breakers.rows
+    play.do(c.ParkAttempts(breaker, [("x", 0, (), 1)]))
+    assert play.x().attempts[0].stage == Stage.BREAKER
+    await play.migrate()
+    await play.rest()
+    assert [attempt.name for attempt in sink.attempts] == ["pay"]
+
+
 def calls(**data):
     return chain(step("call", "sub_workflow", workflow_id="child", **data))
 

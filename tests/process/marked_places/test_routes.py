@@ -150,6 +150,7 @@ ELSEWHERE = {
     "tests/features/backup": "getBackup",
 }
 GIVE_NONE = """
+tryMigration startMigration listMigrations getMigration stopMigration
 getHealthz getReadyz getStatus getSbom listStepTypes getOpenApi getWorkflowSchema getMetrics whoAmI getCa
 createApiToken recoverAccess listApiTokens revokeApiToken listQuotas setQuota listAudit exportAudit exportHistory
 validateWorkflow getRoot getConsoleFile followChanges listDrafts getDraft putDraft discardDraft listClasses putClass
