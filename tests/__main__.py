@@ -95,6 +95,7 @@ IN_THE_EDITOR = [
         "fields",
         "inputs",
         "original_files",
+        "releases",
         "running",
         "steps",
     )

@@ -19,7 +19,7 @@ from playwright.sync_api import Page, sync_playwright
 from node.identity.master_keys import new_key_text
 from tests.browser.asking import ask
 from tests.browser.conftest import CHROMIUM, WAIT_MS, login
-from tests.browser.scene import CUSTOMER, OPTIONS, fill, govern, plan, refund, trade
+from tests.browser.scene import CUSTOMER, OPTIONS, fill, govern, plan, refund, release, trade
 from tests.cluster_process import running_cluster
 from tests.ledger import Behaviour, ledger
 
@@ -31,6 +31,7 @@ PAGES = {
     "execution": "executions/{done}",
     "stuck": "executions/{breaker}?step=carrier",
     "workflow": "workflows/checkout?against=1",
+    "release": "workflows/invoice",
     "workflows": "workflows",
     "editor": "editor/checkout?execution={done}",
     "examples": "editor?draft=new",
@@ -77,6 +78,7 @@ def main() -> None:
         with cluster.client() as client:
             ids = {code: execution.id for code, execution in fill(client, sink.url("parcels")).items()}
             plan(client)
+            release(client)
             ids["refund"] = refund(client, cluster.leader().address)
             for day in range(DAYS):
                 ids["done"] = trade(client, day)

@@ -300,3 +300,28 @@ def govern(client: SyncClient, address: str) -> tuple[str, str]:
     with SyncClient(address, token=tokens["olga"]) as olga:
         olga.decisions.agree(held.value.request, comment="as discussed with finance")
     return held.value.request, str(tokens["ann"])
+
+
+def release(client: SyncClient) -> None:
+    """`invoice` is at the second step of a release, after one that was rolled back."""
+
+    def register(tax: str, description: str, *, hold: bool = True) -> None:
+        nodes = [
+            _step("net", "expression", {"expression": "inputs.amount / inputs.parts"}),
+            _step("tax", "expression", {"expression": f"input * {tax}"}),
+            _step("postage", "expression", {"expression": "input + 4"}),
+        ]
+        workflow = {"language": 2, "nodes": nodes, "edges": _edges("net > tax", "tax > postage")}
+        client.register_workflow(workflow, workflow_id="invoice", description=description, hold=hold)
+
+    register("1.19", "", hold=False)
+    register("1.7", "the reduced rate")
+    client.releases.release("invoice@2", steps=[5])
+    client.releases.rollback("invoice", reason="wrong tax")
+    register("1.07", "7 %, not 70")
+    client.releases.set_label("invoice@3", "staging")
+    client.releases.release("invoice@3", steps=[5, 25], reason="due in January")
+    client.releases.go_on("invoice")
+    client.batch(
+        [Start(workflow_id="invoice", inputs={"amount": 90, "parts": n % 60}) for n in range(1, 301)]
+    )

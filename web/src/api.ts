@@ -73,6 +73,8 @@ export interface Step {
 
 export interface Execution extends Omit<Summary, "error_message"> {
   workflow_version: number | null
+  /** By which it got its version. */
+  workflow_label?: string
   node_results: Record<string, Json>
   final_output: Json
   error: StepError | null
@@ -148,6 +150,12 @@ export interface Workflow {
   created_at: string
   steps_total: number
   signers?: string[]
+  /** Those that point to this version. */
+  labels?: string[]
+  turned_back?: boolean
+  live_version?: number | null
+  newest_version?: number
+  releasing_version?: number | null
   workflow?: Definition
 }
 

@@ -13,7 +13,7 @@ export interface Head {
   /** Of what it was begun from; null for a new workflow. */
   workflow_id: string | null
   version: number | null
-  /** Of that version: a workflow that was deleted and made again has the same numbers. */
+  /** Of that version: one that is redrawn keeps its number. */
   hash?: string
   name: string
   steps_total: number

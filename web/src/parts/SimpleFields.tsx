@@ -78,3 +78,28 @@ export function SelectField({ label, value, onText, options, hint, problem, requ
     </div>
   )
 }
+
+interface CheckFieldProps {
+  label: string
+  value: boolean
+  onChange: (value: boolean) => void
+  hint?: ReactNode
+  required?: boolean
+}
+
+export function CheckField({ label, value, onChange, hint, required }: CheckFieldProps) {
+  return (
+    <div className="field">
+      <label>
+        <input
+          type="checkbox"
+          required={required}
+          checked={value}
+          onChange={({ target }) => onChange(target.checked)}
+        />{" "}
+        {label}
+      </label>
+      <small>{hint}</small>
+    </div>
+  )
+}

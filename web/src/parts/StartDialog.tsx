@@ -1,8 +1,19 @@
 /** Start a workflow: a form made of the inputs that it declares. */
 
 import { useState } from "react"
-import { type Definition, type Execution, type Json, type Place, post, type Problem } from "../api"
+import {
+  type Definition,
+  type Execution,
+  type Json,
+  type Place,
+  post,
+  type Problem,
+  type Workflow,
+} from "../api"
 import { sentAhead } from "../files"
+import { useQuery } from "../live"
+import { pinOf, versionAt } from "../releases/labels"
+import { PinField } from "../releases/PinField"
 import { Dialog, Fold } from "./basics"
 import { InputField, inputsOf, isUnfinished, JsonField, Level } from "./Fields"
 import { Form, useKey } from "./Form"
@@ -72,9 +83,10 @@ export function InputFields({ definition, values, onChange, problems, isDefiniti
 const NO_OBJECT = 'Inputs are an object with a name for each: {"amount": 5}'
 
 interface StartDialogProps {
-  definition: Definition
-  /** Of a registered workflow; without it the definition itself is sent. */
-  workflow?: { id: string; version: number }
+  /** The version that is shown, with its definition. */
+  workflow: Workflow
+  /** By which it was asked for. */
+  pin?: string
   onClose: () => void
 }
 
@@ -90,16 +102,27 @@ function tagsOf(text: string): Record<string, string> {
   )
 }
 
-export function StartDialog({ definition, workflow, onClose }: StartDialogProps) {
+export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialogProps) {
+  const { id, version, live_version, newest_version, labels = [] } = workflow
+  // By its number, the live version would pass by a release, and a rollback since the page was drawn.
+  const [first] = useState(() =>
+    typeof pinOf(shownBy) === "string" ? shownBy : version === live_version ? "" : `${version}`,
+  )
+  const [pin, setPin] = useState(first)
+  const other = useQuery<Workflow>(pin === first ? null : versionAt(id, pin), { live: false })
+  const definition = (other.data ?? workflow).workflow!
   const [values, setValues] = useState<Values>({})
   const [refused, setRefused] = useState<Place[]>()
   const [tags, setTags] = useState("")
   const [priority, setPriority] = useState(5)
   const keyOf = useKey()
   const start = async () => {
+    const declared = new Map(inputsOf(definition)) // what was typed for another version has no field
+    const given = Object.entries(values).filter(([name]) => !declared.size || declared.has(name))
     const body = {
-      ...(workflow ? { workflow_id: workflow.id, version: workflow.version } : { workflow: definition }),
-      inputs: await sentAhead(values),
+      workflow_id: id,
+      version: pinOf(pin),
+      inputs: await sentAhead(Object.fromEntries(given)),
       priority,
       tags: tagsOf(tags),
     }
@@ -113,9 +136,12 @@ export function StartDialog({ definition, workflow, onClose }: StartDialogProps)
     return "Started"
   }
   return (
-    <Dialog title={`Start ${workflow?.id ?? definition.name ?? "this workflow"}`} onClose={onClose}>
+    <Dialog title={`Start ${id}`} onClose={onClose}>
       <Form work={start} onDone={onClose}>
         <InputFields definition={definition} values={values} onChange={setValues} problems={refused} />
+        {(newest_version !== 1 || labels.length > 1 || !!pin) && (
+          <PinField id={id} value={pin} onText={setPin} problem={other.error?.message} />
+        )}
         <Fold title="Tags and priority">
           <div className="field">
             <label htmlFor="tags">Tags</label>

@@ -19,7 +19,16 @@ import { href } from "../../route"
 import { nameOf, useSession } from "../../session"
 import { renew } from "./latest"
 import { RequestMark } from "./Marks"
-import { contentOf, executionOf, isToSend, type Request, saidOf, titleOf, type Verb } from "./requests"
+import {
+  contentOf,
+  executionOf,
+  isToSend,
+  type LabelMove,
+  type Request,
+  saidOf,
+  titleOf,
+  type Verb,
+} from "./requests"
 
 export function RequestPage({ id }: { id: string }) {
   const { data: request, error, reload } = useQuery<Request>(at("decisions", id), { by: useReader().get })
@@ -194,6 +203,9 @@ function Content({ request }: { request: Request }) {
     <>
       {content.kind === "workflow" && content.signers && <p>Signed by {content.signers.join(" and ")}</p>}
       {content.kind === "workflow" && <WorkflowChanges {...content} />}
+      {request.move && request.status === "waiting" && !request.urgent && (
+        <LabelChanges move={request.move} />
+      )}
       {content.kind === "text" && (
         <section aria-label="Changes">
           <h3>What would change</h3>
@@ -261,6 +273,21 @@ function FieldChanges({ before, after }: { before: Json; after: Json }) {
         </table>
       )}
     </section>
+  )
+}
+
+function LabelChanges({ move }: { move: LabelMove }) {
+  const { label, from_version: from, to_version: to } = move
+  const [before, after] = useMemo(() => [move.before ?? {}, move.after], [from, to])
+  return (
+    <>
+      <p>
+        <b>{label}</b> would {to ? "move" : "be removed"}
+        {from && ` from version ${from}`}
+        {to && ` to version ${to}`}.
+      </p>
+      {after && <WorkflowChanges before={before} after={after} />}
+    </>
   )
 }
 

@@ -28,6 +28,16 @@ export interface Request {
   answer?: { status: number; body: Json } | null
   request?: { method: string; path: string; body: Json }
   before?: Json
+  move?: LabelMove
+}
+
+/** What a call would do to a label of a workflow. */
+export interface LabelMove {
+  label: string
+  from_version: number | null
+  to_version: number | null
+  before: Definition | null
+  after: Definition | null
 }
 
 /** A step of an execution that whoever looks may decide. */

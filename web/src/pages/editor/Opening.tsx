@@ -7,8 +7,9 @@ import { at, type Definition, type Execution, type Workflow } from "../../api"
 import { useDesk } from "../../drafts/desk"
 import { useQuery } from "../../live"
 import { ProblemNote } from "../../parts/basics"
+import { versionAt } from "../../releases/labels"
 import { go } from "../../route"
-import { isSame } from "./drafts/merge"
+import { meansTheSame } from "./drafts/merge"
 import { NEW, useAddress, useFound } from "./drafts/opening"
 import type { Beginning } from "./drafts/useStory"
 import { Editor } from "./Editor"
@@ -30,10 +31,7 @@ interface VisitProps {
 
 function Visit({ id, query, onDraft }: VisitProps) {
   const [version, execution, example] = ["version", "execution", "example"].map((name) => query.get(name))
-  const registered = useQuery<Workflow>(
-    id ? `${at("workflows", id)}${version ? `?version=${version}` : ""}` : null,
-    { live: false },
-  )
+  const registered = useQuery<Workflow>(id ? versionAt(id, version) : null, { live: false })
   const ran = useQuery<{ workflow: Definition }>(
     execution && !(id && query.has("draft")) ? at("executions", execution, "definition") : null,
     { live: false },
@@ -54,7 +52,7 @@ function Visit({ id, query, onDraft }: VisitProps) {
     !!id &&
     !!ran.data &&
     (registered.data
-      ? !isSame(registered.data.workflow, ran.data.workflow)
+      ? !meansTheSame(registered.data.workflow!, ran.data.workflow)
       : registered.error?.status === 404)
   useEffect(() => {
     if (isGone) go(["editor"], { execution: execution! }, { replace: true })

@@ -89,7 +89,7 @@ export function WorkflowForm() {
         </Fold>
       )}
       {level === 2 && (
-        <Fold title="How many run at once, and how often" open={!!rest.policy}>
+        <Fold title="How many run at once, how often, and where" open={!!rest.policy}>
           <PolicyForm
             isOfWorkflow
             flaws={flawsOf(own, "policy")}

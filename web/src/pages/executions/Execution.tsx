@@ -1,7 +1,7 @@
 /** One execution: its graph in colour, its timeline, its history, and what can be done about it. */
 
-import { useEffect, useMemo, useState } from "react"
-import { at, ENDED, type Definition, type Execution, type HistoryEvent } from "../../api"
+import { useEffect, useMemo, useRef, useState } from "react"
+import { at, ENDED, type Definition, type Execution, type HistoryEvent, type Workflow } from "../../api"
 import { duration, fullMoment, moment, ms, shortId } from "../../format"
 import { Canvas } from "../../graph/Canvas"
 import { edgeLook, portTaken } from "../../graph/FlowEdge"
@@ -10,6 +10,7 @@ import { useNow, useQuery } from "../../live"
 import { useReader } from "../../masks/Showing"
 import { CopyButton, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } from "../../parts/basics"
 import { JsonView } from "../../parts/JsonView"
+import { versionAt } from "../../releases/labels"
 import { go, href, refine, useRoute } from "../../route"
 import { Actions } from "./Actions"
 import { Compare } from "./Compare"
@@ -35,10 +36,16 @@ function useDefinition(
   id: string,
   execution: Execution | undefined,
 ): { definition?: Definition; inputs?: Execution["final_output"] } {
-  const { data, error } = useQuery<{ workflow: Definition; inputs: Execution["final_output"] }>(
+  const { data, error, reload } = useQuery<{ workflow: Definition; inputs: Execution["final_output"] }>(
     at("executions", id, "definition"),
     { live: false, by: useReader().get },
   )
+  const version = execution?.workflow_version
+  const had = useRef(version)
+  useEffect(() => {
+    if (had.current && had.current !== version) reload() // it was migrated
+    had.current = version
+  }, [version, reload])
   const steps = execution?.steps
   return useMemo(() => {
     if (data) return { definition: data.workflow, inputs: data.inputs }
@@ -65,10 +72,18 @@ export function ExecutionPage({ id }: { id: string }) {
   const chosen = query.get("step") ?? undefined
 
   const past = seq !== undefined && events.length > 0 && seq < events.at(-1)!.seq
+  const migrations = useMemo(() => events.filter(({ type }) => type === "execution_migrated"), [events])
+  /** The version that it had at the moment that is shown, if it has left that. */
+  const earlier = past && Number(migrations.find((one) => one.seq > seq)?.detail?.from_version)
+  const { data: then } = useQuery<Workflow>(
+    execution && earlier ? versionAt(execution.workflow_id, earlier) : null,
+    { live: false },
+  )
+  const drawn = then?.workflow ?? definition
   const states = useMemo(() => {
-    const found = replay(events, past ? seq : Infinity)
+    const found = replay(events, past ? seq : Infinity, drawn && new Set(drawn.nodes?.map(({ id }) => id)))
     return past || !execution?.steps ? found : withPresent(found, execution.steps)
-  }, [events, past, seq, execution])
+  }, [events, past, seq, execution, drawn])
   const shown = useMemo(() => byStep(states), [states])
   const critical = useMemo(
     () => (isLive || past || !definition ? new Set<string>() : criticalPath(states, definition.edges ?? [])),
@@ -131,6 +146,12 @@ export function ExecutionPage({ id }: { id: string }) {
             >
               {execution.workflow_version}
             </a>
+            {execution.workflow_label && (
+              <span className="tag" title="The label by which it was started">
+                {execution.workflow_label}
+              </span>
+            )}
+            {migrations.length > 0 && <em>migrated from {`${migrations.at(-1)!.detail?.from_version}`}</em>}
           </Fact>
         )}
         <Fact name="Accepted">
@@ -162,10 +183,10 @@ export function ExecutionPage({ id }: { id: string }) {
       <div className="split">
         <section className="stage" aria-label="Graph">
           <div className="canvas">
-            {definition && (
+            {drawn && (
               <Canvas
-                key={id}
-                definition={definition}
+                key={`${id} ${then?.version ?? execution.workflow_version}`}
+                definition={drawn}
                 chosen={chosen}
                 onChoose={(step) => refine({ step })}
                 look={(step) => {
@@ -245,7 +266,7 @@ export function ExecutionPage({ id }: { id: string }) {
             key={chosen}
             step={chosen}
             execution={execution}
-            definition={definition}
+            definition={drawn}
             inputs={inputs ?? null}
             states={states}
             onClose={() => refine({ step: undefined })}

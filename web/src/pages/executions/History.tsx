@@ -5,10 +5,17 @@ import type { HistoryEvent } from "../../api"
 import { brief, fullMoment, words } from "../../format"
 import { Masked } from "../../masks/Masked"
 import { Table } from "../../parts/Table"
+import { nameOf } from "../../session"
 import { keyOf } from "./replay"
 
 const seqOf = (event: HistoryEvent) => `${event.seq}`
 const clock = (time: string) => time.slice(11, 23)
+
+function toldDetail({ type, detail }: HistoryEvent) {
+  if (type !== "execution_migrated" || !detail) return detail && brief(detail, 160)
+  const { from_version, to_version, by, reason } = detail
+  return `from version ${from_version} to ${to_version}${by ? `, by ${nameOf(`${by}`)}` : ""}${reason ? `: ${reason}` : ""}`
+}
 
 interface HistoryProps {
   events: HistoryEvent[]
@@ -66,7 +73,7 @@ export function History({ events, isWhole, current, onChoose }: HistoryProps) {
               {event.step && keyOf(event.step, event.path)}
             </span>
             <span role="gridcell" className="mono rest" title={JSON.stringify(event.detail)}>
-              <Masked text={event.detail && brief(event.detail, 160)} />
+              <Masked text={toldDetail(event)} />
             </span>
           </>
         )}

@@ -146,3 +146,16 @@ test("within one millisecond the order of the history counts", () => {
   )
   expect([...criticalPath(replay(events), [{ source: "a", target: "b" }])]).toEqual(["b", "a"])
 })
+
+test("a queued step that a migration has taken away does not wait for ever", () => {
+  const events = [
+    { seq: 1, time: "2026-01-01T00:00:00Z", type: "step_scheduled", step: "gone" },
+    { seq: 2, time: "2026-01-01T00:00:00Z", type: "step_scheduled", step: "kept" },
+    { seq: 3, time: "2026-01-01T00:00:05Z", type: "execution_migrated" },
+  ]
+  const states = [...replay(events, Infinity, new Set(["kept"])).values()]
+  expect(states.map(({ status, spans }) => [status, spans[0].to])).toEqual([
+    ["cancelled", Date.parse(events[2].time)],
+    ["queued", null],
+  ])
+})

@@ -183,12 +183,18 @@ function apply(states: States, event: HistoryEvent) {
   }
 }
 
-/** States after the event `upTo`; Infinity: after all of them. */
-export function replay(events: HistoryEvent[], upTo = Infinity): States {
+/** States after the event `upTo`; Infinity: after all of them. `steps`: those of the version that it has then. */
+export function replay(events: HistoryEvent[], upTo = Infinity, steps?: Set<string>): States {
   const states: States = new Map()
   for (const event of events) {
     if (event.seq > upTo) break
     apply(states, event)
+    if (event.type === "execution_migrated" && steps)
+      for (const state of states.values())
+        if (!steps.has(state.id) && ["queued", "waiting"].includes(state.status)) {
+          close(state, Date.parse(event.time)) // no event will come for it
+          state.status = "cancelled"
+        }
   }
   return states
 }

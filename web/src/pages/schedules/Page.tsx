@@ -12,7 +12,7 @@ import { go, href, refine, useRoute } from "../../route"
 import { If, useMay } from "../../session"
 import { shortTime, untilThen } from "./days"
 import { OutcomeMark } from "./marks"
-import { outcomeOf, type Schedule } from "./shapes"
+import { outcomeOf, type Schedule, startedBy } from "./shapes"
 import { SchedulePage } from "./Schedule"
 import { ScheduleForm } from "./ScheduleForm"
 import "./page.css"
@@ -75,7 +75,7 @@ function Schedules() {
     const wanted = text.trim().toLowerCase()
     return known.filter(
       (row) =>
-        `${row.name} ${row.definition.workflow}`.toLowerCase().includes(wanted) &&
+        `${row.name} ${startedBy(row.definition)}`.toLowerCase().includes(wanted) &&
         (STATES.find(([look]) => look === state)?.[2](row) ?? true),
     )
   }, [known, text, state])
@@ -164,7 +164,7 @@ function Schedules() {
                     {name}
                   </a>
                 </span>
-                <span role="gridcell">{definition.workflow}</span>
+                <span role="gridcell">{startedBy(definition)}</span>
                 <span role="gridcell" title={row.in_words}>
                   {row.in_words}
                 </span>

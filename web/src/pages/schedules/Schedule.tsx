@@ -28,7 +28,7 @@ import { Day, Log, type LogLine } from "./Lines"
 import { OutcomeMark, Reason } from "./marks"
 import { Month } from "./Month"
 import { daysOf } from "./sums"
-import { type DueTime, type Line, outcomeOf, type Schedule, zoneOf } from "./shapes"
+import { type DueTime, type Line, outcomeOf, type Schedule, startedBy, zoneOf } from "./shapes"
 
 /** Decisions that are read without being asked for: some days of a schedule that is due each minute. */
 const LINES_MAX = 5000
@@ -246,7 +246,9 @@ function Facts({ schedule, now }: { schedule: Schedule; now: number }) {
       {failures > 1 && <p className="note bad">The last {failures} runs have failed.</p>}
       <dl className="facts">
         <Fact name="Workflow">
-          <a href={href(["workflows", definition.workflow])}>{definition.workflow}</a>
+          <a href={href(["workflows", definition.workflow], { version: `${definition.version ?? ""}` })}>
+            {startedBy(definition)}
+          </a>
         </Fact>
         <Fact name="When">{schedule.in_words}</Fact>
         <Fact name="Next">
@@ -341,7 +343,7 @@ function RunDialog({ schedule, onClose }: { schedule: Schedule; onClose: () => v
     <Dialog title={`Run ${name} now`} onClose={onClose}>
       <Form work={run} onDone={onClose}>
         <p>
-          Starts {definition.workflow} with the inputs of this schedule
+          Starts {startedBy(definition)} with the inputs of this schedule
           {last && `, for the time since ${shortTime(last.time)}`}. The next due time comes all the same.
         </p>
         <footer>

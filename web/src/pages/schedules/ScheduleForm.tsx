@@ -8,6 +8,8 @@ import { Empty, Fold, ProblemNote } from "../../parts/basics"
 import { InputField, inputsOf, JsonField, Level } from "../../parts/Fields"
 import { Form } from "../../parts/Form"
 import { listOf, useAll } from "../../parts/rows"
+import { pinOf, versionAt } from "../../releases/labels"
+import { PinField } from "../../releases/PinField"
 import { go, href } from "../../route"
 import { nameOf } from "../../session"
 import {
@@ -158,9 +160,23 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
                 placeholder="nightly-report"
               />
             )}
-            <WorkflowField label="Workflow" {...own("workflow")} required />
+            <WorkflowField
+              label="Workflow"
+              {...own("workflow")}
+              onText={(workflow) => set({ workflow, version: undefined })}
+              required
+            />
+            {definition.workflow && (
+              <PinField
+                id={definition.workflow}
+                value={`${definition.version ?? ""}`}
+                onText={(pin) => set({ version: pinOf(pin) })}
+                problem={problemAt("version")}
+              />
+            )}
             <Inputs
               workflow={text("workflow")}
+              pin={definition.version}
               inputs={definition.inputs ?? {}}
               onChange={(inputs) => set({ inputs })}
               problem={problemAt("inputs")}
@@ -309,6 +325,7 @@ function WorkflowField({ none, ...field }: Omit<SelectFieldProps, "options"> & {
 
 interface InputsProps {
   workflow: string
+  pin?: number | string | null
   inputs: Record<string, Json>
   onChange: (inputs: Record<string, Json>) => void
   problem?: string
@@ -316,8 +333,8 @@ interface InputsProps {
   isSent: boolean
 }
 
-function Inputs({ workflow, ...props }: InputsProps) {
-  const { data } = useQuery<Workflow>(workflow ? at("workflows", workflow) : null, { live: false })
+function Inputs({ workflow, pin, ...props }: InputsProps) {
+  const { data } = useQuery<Workflow>(workflow ? versionAt(workflow, pin) : null, { live: false })
   return data?.workflow ? <Declared key={workflow} definition={data.workflow} {...props} /> : null
 }
 

@@ -31,12 +31,18 @@ export type When = Record<string, Json>
 /** What somebody has written; the node knows more fields than the form. */
 export interface Definition {
   workflow: string
+  /** A number or a label; without one, what is live. */
+  version?: number | string | null
   when: When
   inputs?: Record<string, Json>
   calendar?: string | null
   after?: string[]
   [other: string]: Json | undefined
 }
+
+/** `order`, `order@staging`, `order@8` */
+export const startedBy = ({ workflow, version }: Definition) =>
+  version ? `${workflow}@${version}` : workflow
 
 export interface Schedule {
   name: string

@@ -22,7 +22,7 @@ import "./page.css"
 
 export const page: Page = { place: 20, title: "Workflows", key: "w", icon: Flow, may: "workflows:read" }
 
-export default ({ id }: { id?: string }) => (id ? <WorkflowPage id={id} /> : <WorkflowsPage />)
+export default ({ id }: { id?: string }) => (id ? <WorkflowPage key={id} id={id} /> : <WorkflowsPage />)
 
 const WORKFLOWS = listOf<Workflow>("workflows")
 const idOf = ({ id }: Workflow) => id
@@ -118,7 +118,7 @@ function WorkflowsPage() {
                   {row.name !== row.id && <em>{row.name}</em>}
                 </span>
                 <span role="gridcell" className="figure">
-                  {row.version}
+                  <VersionCell row={row} />
                 </span>
                 <span role="gridcell" className="figure">
                   {row.steps_total}
@@ -176,6 +176,22 @@ function WorkflowsPage() {
   )
 }
 
+function VersionCell({ row }: { row: Workflow }) {
+  const { version, live_version, newest_version = version, releasing_version } = row
+  return (
+    <>
+      {version}{" "}
+      {releasing_version ? (
+        <span className="tag standing is-being_released">releasing {releasing_version}</span>
+      ) : live_version === null ? (
+        <span className="tag standing is-held">held</span>
+      ) : (
+        newest_version > version && <span className="tag">{newest_version} is not live</span>
+      )}
+    </>
+  )
+}
+
 function OwnDrafts() {
   const desk = useDesk()
   const drafts = useDrafts(desk)
@@ -190,5 +206,5 @@ function OwnDrafts() {
 
 function Starter({ id, onClose }: { id: string; onClose: () => void }) {
   const { data } = useQuery<Workflow>(at("workflows", id), { live: false })
-  return data?.workflow ? <StartDialog definition={data.workflow} workflow={data} onClose={onClose} /> : null
+  return data?.workflow ? <StartDialog workflow={data} onClose={onClose} /> : null
 }

@@ -1,22 +1,28 @@
-/** One workflow: its graph, its versions and what each has changed, how it has done, and the form that starts it. */
+/** One workflow: its graph, its versions and what each has changed, its labels and release, and how it has done. */
 
-import { Pencil, Play, Trash2 } from "lucide-react"
-import { useMemo, useState } from "react"
+import { Pencil, Play, Rocket, Trash2 } from "lucide-react"
+import { useEffect, useMemo, useState } from "react"
 import { at, send, type Summary, type Workflow } from "../../api"
-import { ago, duration, moment } from "../../format"
+import { ago, duration, ms } from "../../format"
 import { Changes } from "../../parts/Changes"
 import { Findings, marksOf, StepFindings } from "../../parts/Findings"
 import { useValidation } from "../../parts/useValidation"
 import { Canvas } from "../../graph/Canvas"
 import { useNow, useQuery } from "../../live"
 import { Bars, type Statistics, sum } from "../../parts/Bars"
-import { Dialog, Empty, ExecutionId, Fact, More, ProblemNote, StatusMark } from "../../parts/basics"
+import { Dialog, Empty, ExecutionId, Fact, ProblemNote, StatusMark } from "../../parts/basics"
 import { Form } from "../../parts/Form"
 import { JsonView } from "../../parts/JsonView"
 import { go, href, refine, useRoute } from "../../route"
 import { If } from "../../session"
 import { difference, edgeKey, lookOf, told } from "../../parts/difference"
 import { StartDialog } from "../../parts/StartDialog"
+import { labelOf, type Labels, LIVE, underWay, versionAt } from "../../releases/labels"
+import { type Versions, versionsAt } from "../../releases/PinField"
+import { LabelList, MoveList, StandingTag, type Use, UseList, VersionList } from "./Lists"
+import { MigrateDialog, MigrationDialog, MigrationList } from "./Migrate"
+import { type Asked, Moving } from "./Moving"
+import { ReleaseCard } from "./Release"
 import { drawnWay, type Way, WayTable } from "./Way"
 
 export function WorkflowPage({ id }: { id: string }) {
@@ -24,16 +30,34 @@ export function WorkflowPage({ id }: { id: string }) {
   const version = query.get("version") ?? ""
   const against = query.get("against") ?? ""
   const step = query.get("step") ?? undefined
+  const migration = query.get("migration")
   const path = at("workflows", id)
-  const { data: workflow, error } = useQuery<Workflow>(`${path}${version && `?version=${version}`}`, {
-    live: !version,
+  const { data, error } = useQuery<Workflow>(versionAt(id, version), {
+    gap_ms: version ? 2000 : 500,
   })
-  const { data: older } = useQuery<Workflow>(against ? `${path}?version=${against}` : null, { live: false })
-  const { data: versions } = useQuery<{ versions: Workflow[]; next_before: number | null }>(
-    `${path}/versions?limit=100`,
-  )
-  const [dialog, setDialog] = useState<"start" | "delete">()
-  const definition = workflow?.workflow
+  // Until another version has come, the page stays: with its place in the lists, and the keyboard where it was.
+  const [last, setLast] = useState(data)
+  if (data && data !== last) setLast(data)
+  const workflow = data ?? (error ? undefined : last)
+  const { data: older } = useQuery<Workflow>(against ? versionAt(id, against) : null, { live: false })
+  const { data: versions } = useQuery<Versions>(versionsAt(id))
+  const { data: known, error: unknown, reload } = useQuery<Labels>(`${path}/labels`)
+  const { data: use } = useQuery<Use>(`${path}/use`, { gap_ms: 2000 })
+  const [dialog, setDialog] = useState<"start" | "delete" | "migrate">()
+  const [asked, ask] = useState<Asked>()
+  const isReleasing = !!known && !!underWay(known)
+  useEffect(() => {
+    if (!isReleasing) return
+    const timer = setInterval(() => document.hidden || reload(), 3000) // what it waits for changes with time alone
+    return () => clearInterval(timer)
+  }, [isReleasing, reload])
+  const toRelease = Number(query.get("release")) // the editor leads here
+  useEffect(() => {
+    if (!toRelease) return
+    ask({ verb: "release", label: LIVE, version: toRelease })
+    refine({ release: undefined })
+  }, [toRelease])
+  const definition = useMemo(() => workflow?.workflow, [workflow?.hash])
   const verdict = useValidation(definition)
   const marks = useMemo(() => marksOf(verdict), [verdict])
   const changed = useMemo(
@@ -50,16 +74,25 @@ export function WorkflowPage({ id }: { id: string }) {
   )
   if (!workflow || !definition)
     return error?.status === 404 ? (
-      <Empty title={`There is no workflow ${id}`}>
-        <a href={href(["workflows"])}>All workflows</a>
-      </Empty>
+      version && known ? (
+        <Empty title={`${id} has no version ${version}`}>
+          <a href={href(["workflows", id])}>Its versions</a>
+        </Empty>
+      ) : (
+        <Empty title={`There is no workflow ${id}`}>
+          <a href={href(["workflows"])}>All workflows</a>
+        </Empty>
+      )
     ) : (
       <ProblemNote problem={error} />
     )
   const shown = changed?.union ?? definition
   const node = shown.nodes?.find((one) => one.id === step)
+  const isLive = workflow.version === workflow.live_version
+  const hasOthers = !!versions && versions.versions.length > 1
+  const release = known && releaseShown(known, version)
   return (
-    <div className="page fixed execution">
+    <div className="page fixed execution workflow">
       <header className="top">
         <div>
           <a className="crumb" href={href(["workflows"])}>
@@ -67,6 +100,8 @@ export function WorkflowPage({ id }: { id: string }) {
           </a>
           <h1>{id}</h1>
           {workflow.name && workflow.name !== id && <em>{workflow.name}</em>}
+          <span className="tag">version {workflow.version}</span>
+          <StandingTag known={known} version={workflow} />
         </div>
         <div className="actions">
           <If may="workflows:write">
@@ -76,6 +111,15 @@ export function WorkflowPage({ id }: { id: string }) {
             <a className="button" href={href(["editor", id], { version })}>
               <Pencil size={13} aria-hidden="true" /> Edit
             </a>
+            {known && !isReleasing && (hasOthers || !labelOf(known)) && (
+              <button
+                onClick={() =>
+                  ask({ verb: "release", label: LIVE, version: isLive ? undefined : workflow.version })
+                }
+              >
+                <Rocket size={14} aria-hidden="true" /> Release…
+              </button>
+            )}
           </If>
           <If may="executions:start">
             <button className="primary" onClick={() => setDialog("start")}>
@@ -85,6 +129,9 @@ export function WorkflowPage({ id }: { id: string }) {
         </div>
       </header>
       <Lately id={id} />
+      {/* 409: some members know no labels yet. */}
+      {unknown?.status !== 409 && <ProblemNote problem={unknown} />}
+      {release && <ReleaseCard release={release} ask={ask} />}
       <div className="split">
         <section className="stage" aria-label="Graph">
           <div className="canvas">
@@ -114,7 +161,7 @@ export function WorkflowPage({ id }: { id: string }) {
             </div>
           )}
         </section>
-        <aside className={`panel ${node ? "" : "beside"}`} aria-label="Versions">
+        <aside className={`panel ${node ? "" : "beside"}`} aria-label="Labels and versions">
           {node ? (
             <>
               <header>
@@ -133,41 +180,31 @@ export function WorkflowPage({ id }: { id: string }) {
             </>
           ) : (
             <>
-              <h2>Versions</h2>
-              <ol className="versions">
-                {versions?.versions.map((one) => (
-                  <li key={one.version} aria-current={one.version === workflow.version}>
-                    <button
-                      className="link strong"
-                      onClick={() => refine({ version: `${one.version}`, against: undefined })}
-                    >
-                      Version {one.version}
-                    </button>
-                    <small>{moment(one.created_at)}</small>
-                    {one.version !== workflow.version && (
-                      <button
-                        aria-pressed={against === `${one.version}`}
-                        onClick={() =>
-                          refine({ against: against === `${one.version}` ? undefined : `${one.version}` })
-                        }
-                      >
-                        Compare
-                      </button>
-                    )}
-                    {!!one.signers?.length && <p className="hint">Signed by {one.signers.join(" and ")}</p>}
-                    {one.description && <p className="hint">{one.description}</p>}
-                  </li>
-                ))}
-              </ol>
-              <More left={(versions?.next_before ?? 1) - 1} of="version" />
+              {known && <LabelList known={known} shown={workflow.version} ask={ask} />}
+              <VersionList newest={versions} known={known} shown={workflow} against={against} />
+              {use && <UseList use={use} onMove={hasOthers ? () => setDialog("migrate") : undefined} />}
+              <MigrationList id={id} />
+              {known && <MoveList known={known} />}
               <Recent id={id} />
             </>
           )}
         </aside>
       </div>
-      {dialog === "start" && (
-        <StartDialog definition={definition} workflow={workflow} onClose={() => setDialog(undefined)} />
+      {dialog === "start" && data && (
+        <StartDialog workflow={workflow} pin={version} onClose={() => setDialog(undefined)} />
       )}
+      {asked && known && versions && (
+        <Moving {...asked} known={known} versions={versions.versions} onClose={() => ask(undefined)} />
+      )}
+      {dialog === "migrate" && known && versions && use && (
+        <MigrateDialog
+          known={known}
+          versions={versions.versions}
+          use={use}
+          onClose={() => setDialog(undefined)}
+        />
+      )}
+      {migration && <MigrationDialog id={id} migration={migration} />}
       {dialog === "delete" && (
         <Dialog title={`Delete ${id}`} onClose={() => setDialog(undefined)}>
           <Form
@@ -177,7 +214,9 @@ export function WorkflowPage({ id }: { id: string }) {
               return "Deleted"
             }}
           >
-            <p>All versions go. Executions under way keep the definition that they started with.</p>
+            <p>
+              All versions and labels go. Executions under way keep the definition that they started with.
+            </p>
             <footer>
               <button className="danger">Delete it</button>
             </footer>
@@ -186,6 +225,14 @@ export function WorkflowPage({ id }: { id: string }) {
       )}
     </div>
   )
+}
+
+/** One that has ended is shown for a day unless its label moves on, and always with its version. */
+function releaseShown({ release, moves }: Labels, version: string) {
+  if (!release?.ended_at || +version === release.new.version) return release
+  const ended = ms(release.ended_at)
+  const hasMoved = moves.some(({ label, at }) => label === release.label && ms(at) > ended)
+  return hasMoved || Date.now() - ended > 86_400_000 ? null : release
 }
 
 function Lately({ id }: { id: string }) {

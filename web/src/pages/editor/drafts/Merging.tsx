@@ -4,10 +4,13 @@ import { useEffect, useMemo, useState } from "react"
 import { at, type Definition, get, type Json, type Problem, type Workflow } from "../../../api"
 import { brief, moment, several } from "../../../format"
 import { ProblemNote } from "../../../parts/basics"
+import { difference } from "../../../parts/difference"
+import { everLive, type Labels, versionAt } from "../../../releases/labels"
 import { renamed } from "../canvas/renaming"
-import { definitionAt, drawable, type Story } from "../story"
+import { definitionAt, drawable, STEPS_BACK_MAX, type Story } from "../story"
 import { Changed } from "./Changed"
-import { type Clash, merged, otherIds, sentAs, type Side } from "./merge"
+import { isVersion } from "./meeting"
+import { type Clash, meansTheSame, merged, otherIds, sentAs, type Side } from "./merge"
 
 const ASKED_MAX = 50 // more are shown when these are answered
 const LOOKED_MAX = 20 // of the newest versions, for a save of this draft
@@ -22,10 +25,6 @@ interface Sides {
   names: Record<string, string>
 }
 
-/** A draft that a program has written has no hash. */
-export const isVersion = (one: Workflow, base: Workflow) =>
-  one.version === base.version && (!base.hash || one.hash === base.hash)
-
 async function sidesOf(story: Story, definition: Definition, newest: Workflow): Promise<Sides> {
   const theirs = drawable(newest.workflow)
   const common = await commonOf(story, newest)
@@ -39,17 +38,44 @@ async function sidesOf(story: Story, definition: Definition, newest: Workflow): 
 async function commonOf({ base, past }: Story, newest: Workflow): Promise<Definition | undefined> {
   const { id, version, hash } = base!
   if (newest.hash === hash) return drawable(newest.workflow)
-  const numbered = (number: number) =>
-    number === newest.version ? newest : get<Workflow>(`${at("workflows", id)}?version=${number}`)
+  const numbered = async (number: number) =>
+    number === newest.version
+      ? newest
+      : get<Workflow>(versionAt(id, number)).catch((problem: Problem) => {
+          if (problem.status !== 404) throw problem // numbers have gaps
+          return undefined
+        })
   const begun = version <= newest.version ? await numbered(version) : undefined
-  if (!begun || !isVersion(begun, base!)) return undefined
-  // A later one may be a save of this draft, that others had to agree to.
+  if (!begun) return undefined
   const moments = past.map(definitionAt)
+  let common = drawable(begun.workflow)
+  if (!isVersion(begun, base!)) {
+    // It was redrawn, and only the draft may still have it as it was.
+    const isWhole = past.length < STEPS_BACK_MAX && past[0]?.base?.hash === hash
+    const was = base!.workflow ? drawable(base!.workflow) : isWhole ? moments[0] : common
+    if (!meansTheSame(was, common)) return undefined
+    common = sentAs(common, moments) ?? was
+  }
+  // A later one may be a save of this draft, that others had to agree to.
   for (let number = newest.version; number > Math.max(version, newest.version - LOOKED_MAX); number--) {
-    const sent = sentAs(drawable((await numbered(number)).workflow), moments)
+    const later = await numbered(number)
+    const sent = later && sentAs(drawable(later.workflow), moments)
     if (sent) return sent
   }
-  return drawable(begun.workflow)
+  // Theirs may have passed by a version that was held or turned back: they have not removed what that has added.
+  const lives = await get<Labels>(at("workflows", id, "labels")).then(everLive, (problem: Problem) => {
+    if (problem.status !== 409) throw problem // some members know no labels yet
+    return [version]
+  })
+  const earlier = Math.max(0, ...lives.filter((number) => number < version))
+  const mayBePassed = version < newest.version && (begun.turned_back || !lives.includes(version))
+  const other = mayBePassed && earlier ? await numbered(earlier) : undefined
+  if (!other) return common
+  const distance = (from: Definition) => {
+    const { changes, steps, edges } = difference(from, drawable(newest.workflow))
+    return changes.length + steps.size + edges.size
+  }
+  return distance(common) < distance(drawable(other.workflow)) ? common : drawable(other.workflow)
 }
 
 /** `newest`: undefined where there is nothing to merge. */
@@ -77,6 +103,7 @@ export function useMerge(story: Story, definition: Definition, newest: Workflow 
   /** `done`: the merged workflow, once all is chosen. */
   return {
     sides,
+    isRedrawn: newest?.version === story.base?.version && !sides?.isRemade,
     problem: found.problem,
     merge,
     chosen,
@@ -87,17 +114,23 @@ export function useMerge(story: Story, definition: Definition, newest: Workflow 
 }
 
 export function Merging({ of, newest }: { of: ReturnType<typeof useMerge>; newest: Workflow }) {
-  const { sides, problem, merge, chosen, open, choose } = of
+  const { sides, isRedrawn, problem, merge, chosen, open, choose } = of
   const theirs = `Version ${newest.version}`
   const later = new Set(open.slice(ASKED_MAX))
   return (
     <>
       <p className="note wait" role="status">
-        {sides?.isRemade
-          ? `${newest.id} was deleted and made again since you began: its version ${newest.version}`
-          : `${theirs} is newer than the one that you have changed: it`}{" "}
-        was saved at {moment(newest.created_at)}
-        {newest.description && ` (“${brief(newest.description, 200)}”)`}.{" "}
+        {isRedrawn ? (
+          `${theirs} was redrawn since you began.`
+        ) : (
+          <>
+            {sides?.isRemade
+              ? `${newest.id} was deleted and made again since you began: its version ${newest.version}`
+              : `${theirs} is newer than the one that you have changed: it`}{" "}
+            was saved at {moment(newest.created_at)}
+            {newest.description && ` (“${brief(newest.description, 200)}”)`}.
+          </>
+        )}{" "}
         {merge &&
           (merge.clashes.length
             ? `Both are merged, but for ${several(merge.clashes.length, "place")} where you choose.`

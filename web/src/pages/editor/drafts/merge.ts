@@ -49,6 +49,23 @@ const unplaced = (thing: unknown) =>
 
 export const withoutPins = ({ [PINNED]: _, ...rest }: Definition): Definition => rest
 
+const OF_BOXES = ["position", "positionAbsolute", "width", "height", "selected", "measured", "dragging"]
+const OF_CANVAS = [...OF_BOXES, "viewport", NOTES]
+
+function withoutDrawing(definition: Definition) {
+  const without = (names: string[], thing: object | null) =>
+    Object.fromEntries(Object.entries(thing ?? {}).filter(([name]) => !names.includes(name)))
+  return {
+    ...without(OF_CANVAS, definition),
+    nodes: definition.nodes?.map((node) => without(OF_BOXES, node)),
+    edges: definition.edges?.map((edge) => edge && edgeKey(edge)),
+  }
+}
+
+/** Whether both are one version, as workflow/versions/meaning.py decides. */
+export const meansTheSame = (one: Definition, other: Definition) =>
+  isSame(withoutDrawing(one), withoutDrawing(other))
+
 /** The one of a draft's `moments` that a version was saved from, with its pinned values or without. Of several the
  * first: what was pinned since is then new. */
 export const sentAs = (version: Definition, moments: Definition[]) =>

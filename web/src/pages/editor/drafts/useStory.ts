@@ -9,6 +9,7 @@ import type { Fault } from "../../../parts/useValidation"
 import { definitionOf, type Drawing } from "../drawing"
 import { begun, changed, redone, redrawn, undone } from "../story"
 import { Keeper } from "./keeper"
+import { isVersion } from "./meeting"
 import { isSame } from "./merge"
 import { NEW } from "./opening"
 
@@ -74,7 +75,7 @@ export function useStory({ latest, beginning, copy, onDraft }: Opened) {
 
 /** As after a save that others had to agree to. */
 function isSavedAs({ isDraft, story: { base, present } }: Keeper, latest: Workflow): boolean {
-  if (!isDraft || base?.version === latest.version) return false
+  if (!isDraft || (base && isVersion(latest, base))) return false
   return isSame(definitionOf(present), latest.workflow)
 }
 

@@ -58,7 +58,7 @@ const WORDS: Record<string, Schema> = {
     },
   },
   priority: rare("Priority", "From 0 to 9; 9 goes first."),
-  labels: rare("Labels", "Only nodes that have all of them run the step."),
+  labels: rare("Node labels", "Only nodes that have all of them run the step."),
   effect: rare("Effect", "Whether it may run twice after a crash: pure and read may."),
   schedule_to_start_s: rare("Wait for a worker, in seconds"),
   heartbeat_s: rare("Heartbeat, in seconds", "An attempt that is silent for so long is lost."),
@@ -71,6 +71,11 @@ const WORDS: Record<string, Schema> = {
 }
 
 const OF_WORKFLOW: Record<string, Schema> = {
+  labels: {
+    title: "Node labels",
+    description:
+      "Only nodes that have all of them run its steps: `code` and `42` for those with `--labels code=42`.",
+  },
   concurrency: {
     ...WORDS.concurrency,
     properties: { ...WORDS.concurrency.properties, max: { title: "Executions at once" } },

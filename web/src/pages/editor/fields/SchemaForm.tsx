@@ -197,7 +197,8 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
       text: textOf(value),
       isLine: takes === "expression" ? !!schema["x-names"] : !isLong,
       hasFiles: isLong,
-      hint: isNumber && typeof value === "number" ? hintWith("A number is seconds.") : hint,
+      hint:
+        isNumber && name !== "version" && typeof value === "number" ? hintWith("A number is seconds.") : hint,
       onText: (next: string) =>
         onChange(next === "" && !isRequired ? undefined : isNumber ? valueOf(next, value) : next),
     }

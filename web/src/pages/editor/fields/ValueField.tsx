@@ -4,6 +4,7 @@ import { Plus, X } from "lucide-react"
 import { type ReactNode, use, useId, useRef, useState } from "react"
 import type { Json } from "../../../api"
 import { changedNumber, isFile } from "../../../json"
+import { coded } from "../../../parts/coded"
 import { isUnfinished, Level } from "../../../parts/Fields"
 import { Shortened } from "../../../parts/shortened"
 import { isObject, type Path, pathText } from "./paths"
@@ -141,7 +142,7 @@ export function ValueField(props: ValueFieldProps) {
           onChange={(next) => put(next, { isRows: true })}
           {...{ flaws, hasTemplates, holds, depth }}
         />
-        <small className={problem ? "bad" : ""}>{problem || about.hint}</small>
+        <small className={problem ? "bad" : ""}>{problem ? coded(problem) : about.hint}</small>
       </div>
     )
   }

@@ -1,0 +1,231 @@
+/** Move executions under way to another version: what would happen first, and then how far it is. */
+
+import { useState } from "react"
+import { at, post, type Workflow } from "../../api"
+import { count, moment, several } from "../../format"
+import { askAgain, useQuery } from "../../live"
+import { attempt, coded, Dialog, ExecutionId, Fact, ProblemNote, StatusMark } from "../../parts/basics"
+import { Form } from "../../parts/Form"
+import { CheckField, SelectField, TextField } from "../../parts/SimpleFields"
+import { labelOf, type Labels } from "../../releases/labels"
+import { optionsOf } from "../../releases/PinField"
+import { href, refine } from "../../route"
+import { If, nameOf } from "../../session"
+import type { Use } from "./Lists"
+
+const LISTED_MAX = 5
+
+interface Group {
+  reason: string
+  step: string | null
+  message: string
+  count: number
+  /** The first few. */
+  executions: string[]
+}
+
+interface Migration {
+  id: string
+  from_version: number | null
+  to_version: number
+  status: "dry_run" | "running" | "completed" | "stopped"
+  by: string
+  reason: string
+  started_at: string
+  outcome: string
+  total: number
+  moved: number
+  refused: number
+  /** By themselves, before their turn. */
+  ended: number
+  /** They wait for a step that runs. */
+  held: number
+  refusals: Group[]
+  effects: Group[]
+}
+
+const wayOf = ({ from_version: from, to_version: to }: Migration) =>
+  from ? `From version ${from} to ${to}` : `To version ${to}`
+
+interface MigrateProps {
+  known: Labels
+  versions: Workflow[]
+  use: Use
+  onClose: () => void
+}
+
+export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
+  const used = use.versions.filter(({ executions }) => executions)
+  const [asked, setAsked] = useState(() => {
+    const live = labelOf(known)?.version
+    const from = (used.find(({ version }) => version !== live) ?? used[0])?.version
+    const to = live && live !== from ? live : versions.find(({ version }) => version !== from)?.version
+    return { from, to, resend_unknown: false }
+  })
+  const [reason, setReason] = useState("")
+  const [tried, setTried] = useState<{ asked: typeof asked; found: Migration }>()
+  const found = tried?.asked === asked ? tried.found : undefined
+  const path = at("workflows", known.id, "migrations")
+  const work = async (button: string) => {
+    if (button !== "move") {
+      setTried({ asked, found: await post<Migration>(`${path}:dry-run`, asked) })
+      return ""
+    }
+    refine({ migration: (await post<Migration>(path, { ...asked, reason })).id })
+    onClose()
+    return ""
+  }
+  return (
+    <Dialog title={`Move executions of ${known.id}`} onClose={onClose} wide>
+      <Form work={work} onDone={onClose}>
+        <p>
+          Results stay, and a step that has one does not run again. Steps that have not begun are those of the
+          other version.
+        </p>
+        <div className="abreast">
+          <SelectField
+            label="From"
+            value={`${asked.from}`}
+            onText={(text) => setAsked({ ...asked, from: Number(text) })}
+            options={used.map(({ version, executions }) => [
+              `${version}`,
+              `Version ${version} (${count(executions)} under way)`,
+            ])}
+          />
+          <SelectField
+            label="To"
+            value={`${asked.to}`}
+            onText={(text) => setAsked({ ...asked, to: Number(text) })}
+            options={optionsOf(known, versions)}
+          />
+        </div>
+        <TextField label="Reason" placeholder="kept in their histories" value={reason} onText={setReason} />
+        <div role="status" aria-label="Dry run">
+          {found && <Outcome of={found} />}
+        </div>
+        {(asked.resend_unknown || found?.refusals.some((one) => one.reason === "outcome_unknown")) && (
+          <CheckField
+            label="Also those with a write whose outcome is unknown"
+            hint="It is sent again under the same key: a service that does not look at the key does it twice."
+            value={asked.resend_unknown}
+            onChange={(resend_unknown) => setAsked({ ...asked, resend_unknown })}
+          />
+        )}
+        <footer>
+          {/* Both are there from the beginning: a second click on the dry run moves nothing. */}
+          <button className={found?.moved ? "" : "primary"} disabled={asked.from === asked.to}>
+            Dry run
+          </button>
+          <button className={found?.moved ? "primary" : ""} value="move" disabled={!found?.moved}>
+            Move them
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function Outcome({ of }: { of: Migration }) {
+  const isDry = of.status === "dry_run"
+  return (
+    <div className="migration">
+      <dl className="facts">
+        <Fact name={isDry ? "Can move" : "Moved"}>
+          <b>{`${count(of.moved)} of ${count(of.total)}`}</b>
+        </Fact>
+        <Fact name="Cannot move">{count(of.refused)}</Fact>
+        {of.held > 0 && <Fact name="Wait for a step that runs">{count(of.held)}</Fact>}
+        {of.ended > 0 && <Fact name="Ended before their turn">{count(of.ended)}</Fact>}
+      </dl>
+      <Groups title="Why they cannot move" groups={of.refusals} />
+      <Groups title="What happens to those that move" groups={of.effects} />
+    </div>
+  )
+}
+
+const Groups = ({ title, groups }: { title: string; groups: Group[] }) =>
+  groups.length > 0 && (
+    <>
+      <h3>{title}</h3>
+      <ul>
+        {groups.map((one, place) => (
+          <li key={place}>
+            <b>{several(one.count, "execution")}</b>: {coded(one.message)}
+            <div className="line">
+              {one.executions.map((id) => (
+                <ExecutionId key={id} id={id} href={href(["executions", id])} />
+              ))}
+              {one.count > one.executions.length && (
+                <small>and {count(one.count - one.executions.length)} more</small>
+              )}
+            </div>
+          </li>
+        ))}
+      </ul>
+    </>
+  )
+
+export function MigrationDialog({ id, migration }: { id: string; migration: string }) {
+  const path = at("workflows", id, "migrations", migration)
+  const { data, error } = useQuery<Migration>(path)
+  return (
+    <Dialog title={`Migration of ${id}`} onClose={() => refine({ migration: undefined })} wide>
+      <ProblemNote problem={error} />
+      {data && (
+        <>
+          <p className="line" role="status">
+            <StatusMark status={data.status} />
+            {wayOf(data)}, begun {moment(data.started_at)} by {nameOf(data.by)}
+            {data.reason && ` (“${data.reason}”)`}
+          </p>
+          {data.outcome && <p className="note">{coded(data.outcome)}</p>}
+          <Outcome of={data} />
+          {data.status === "running" && (
+            <footer>
+              <small>It goes on when this is closed.</small>
+              <If may="executions:operate">
+                <button
+                  className="danger"
+                  onClick={() =>
+                    void attempt("Stopped: what has moved stays so", () => post(`${path}/stop`)).then(
+                      askAgain,
+                    )
+                  }
+                >
+                  Stop it
+                </button>
+              </If>
+            </footer>
+          )}
+        </>
+      )}
+    </Dialog>
+  )
+}
+
+export function MigrationList({ id }: { id: string }) {
+  const { data } = useQuery<{ migrations: Migration[] }>(at("workflows", id, "migrations"), { gap_ms: 2000 })
+  if (!data?.migrations.length) return null
+  return (
+    <section aria-label="Latest migrations">
+      <h2>Latest migrations</h2>
+      <ol className="versions moves">
+        {data.migrations.slice(0, LISTED_MAX).map((one) => (
+          <li key={one.id}>
+            <span>
+              <button className="link" onClick={() => refine({ migration: one.id })}>
+                {wayOf(one)}
+              </button>
+            </span>
+            {one.status !== "completed" && <StatusMark status={one.status} />}
+            <small>{moment(one.started_at)}</small>
+            <p className="hint">
+              {count(one.moved)} of {count(one.total)} moved by {nameOf(one.by)}
+              {one.reason && `: ${one.reason}`}
+            </p>
+          </li>
+        ))}
+      </ol>
+    </section>
+  )
+}

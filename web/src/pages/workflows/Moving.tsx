@@ -1,0 +1,295 @@
+/** The dialogs that move a label. Each keeps the labels as they were when it was opened, and the node refuses the move
+ * if they are elsewhere by then: a rollback that comes second does not go back twice. */
+
+import { useState } from "react"
+import { at, post, send, type Workflow } from "../../api"
+import { askAgain } from "../../live"
+import { Dialog } from "../../parts/basics"
+import { Form } from "../../parts/Form"
+import { SelectField, TextField } from "../../parts/SimpleFields"
+import { brokenBy, Callers, useCompatibility } from "../../releases/Callers"
+import {
+  labelOf,
+  type Labels,
+  LIVE,
+  percent,
+  secondsOf,
+  seenAt,
+  stepsOf,
+  underWay,
+} from "../../releases/labels"
+import { optionsOf } from "../../releases/PinField"
+import { refine } from "../../route"
+
+export interface Asked {
+  verb: "release" | "label" | "unlabel" | "go-on" | "hold" | "rollback"
+  /** Empty: a new one. */
+  label: string
+  version?: number
+}
+
+export type Ask = (asked: Asked) => void
+
+interface MovingProps extends Asked {
+  known: Labels
+  versions: Workflow[]
+  onClose: () => void
+}
+
+export function Moving(props: MovingProps) {
+  const [known] = useState(props.known)
+  const Shown = props.verb === "release" ? ReleaseDialog : props.verb === "label" ? LabelDialog : TurnDialog
+  return <Shown {...props} known={known} />
+}
+
+const Reason = (field: { value: string; onText: (text: string) => void }) => (
+  <TextField label="Reason" placeholder="kept with the move" maxLength={1000} {...field} />
+)
+
+/** What both dialogs have that point a label to a version. */
+function useTarget({ known, versions, version: first }: MovingProps, label: string) {
+  const [version, setVersion] = useState(first ?? known.newest_version)
+  const [reason, setReason] = useState("")
+  const from = labelOf(known, label)?.version
+  const { found, reload } = useCompatibility(known.id, from && from !== version ? version : undefined, label)
+  const [forced, setForced] = useState<typeof found>()
+  const force = brokenBy(found) > 0 && forced === found
+  const isTurnedBack = versions.some((one) => one.version === version && one.turned_back)
+  return {
+    version,
+    from,
+    move: (method: "POST" | "PUT", path: string, more = {}) =>
+      send<Labels>(method, path, { version, reason, force, if_version: seenAt(known, label), ...more })
+        .catch((problem) => {
+          if (problem.code === "callers_break") reload()
+          throw problem
+        })
+        .finally(askAgain),
+    above: (
+      <SelectField
+        label="Version"
+        value={`${version}`}
+        onText={(text) => setVersion(Number(text))}
+        options={optionsOf(known, versions)}
+        hint={
+          from === version
+            ? `${label} is there already.`
+            : isTurnedBack && <span className="wait">It was turned back before.</span>
+        }
+      />
+    ),
+    below: (
+      <>
+        <Reason value={reason} onText={setReason} />
+        <Callers found={found} isForced={force} onForced={(is) => setForced(is ? found : undefined)} />
+      </>
+    ),
+  }
+}
+
+function ReleaseDialog(props: MovingProps) {
+  const { known, onClose } = props
+  const [label, setLabel] = useState(props.label)
+  const [steps, setSteps] = useState("5, 25, 100")
+  const [every, setEvery] = useState("15m")
+  const [min, setMin] = useState("30")
+  const [key, setKey] = useState("")
+  const { version, from, move, above, below } = useTarget(props, label)
+  const names = [...new Set([LIVE, ...known.labels.map(({ name }) => name)])]
+  const release = async () => {
+    const how = from && {
+      steps: stepsOf(steps),
+      every_s: secondsOf(every),
+      min: Number(min),
+      by_key: key.trim() || undefined,
+    }
+    const begun = underWay(await move("POST", at("workflows", known.id, "release"), { label, ...how }))
+    if (label === LIVE) refine({ version: undefined, against: undefined }) // a start from here goes through live
+    return `Version ${version} gets ${percent(begun?.share ?? 100)} of the starts`
+  }
+  return (
+    <Dialog title={`Release ${known.id}`} onClose={onClose}>
+      <Form work={release} onDone={onClose}>
+        <p>
+          {from
+            ? `Its share of the starts grows while it does no worse than version ${from}. When it surely does worse, ${label} turns back by itself.`
+            : "No version is live yet, so this one gets all starts at once."}
+        </p>
+        <div className="abreast">
+          {above}
+          {names.length > 1 && (
+            <SelectField
+              label="Label"
+              value={label}
+              onText={setLabel}
+              options={names.map((name) => [name, name])}
+            />
+          )}
+        </div>
+        {!!from && (
+          <>
+            <TextField
+              label="Steps"
+              value={steps}
+              onText={setSteps}
+              required
+              hint="Percent of the starts. With 100 alone all move at once, and are watched."
+            />
+            <div className="abreast">
+              <TextField
+                label="Interval"
+                value={every}
+                onText={setEvery}
+                required
+                hint="The least time of a step."
+              />
+              <TextField
+                label="Minimum"
+                type="number"
+                min={1}
+                value={min}
+                onText={setMin}
+                required
+                hint="Judged executions to go on."
+              />
+            </div>
+            <TextField
+              label="Key"
+              value={key}
+              onText={setKey}
+              placeholder="inputs.customer"
+              hint="Starts with the same value stay on one side. Empty: each is drawn alone."
+            />
+          </>
+        )}
+        {below}
+        <footer>
+          <button className="primary" disabled={from === version}>
+            Release
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function LabelDialog(props: MovingProps) {
+  const { known, onClose } = props
+  const [label, setLabel] = useState(props.label)
+  const { version, from, move, above, below } = useTarget(props, label)
+  const put = async () => {
+    await move("PUT", at("workflows", known.id, "labels", label))
+    return `${label} points to version ${version}`
+  }
+  return (
+    <Dialog title={props.label ? `Move the label ${label}` : "New label"} onClose={onClose}>
+      <Form work={put} onDone={onClose}>
+        {!props.label && (
+          <TextField
+            label="Name"
+            required
+            placeholder="staging"
+            value={label}
+            onText={(text) => setLabel(text.trim())}
+            problem={label === LIVE ? "That one is moved by a release." : undefined}
+            hint={
+              from
+                ? `There is such a label: it moves from version ${from}.`
+                : `It is started as ${known.id}@${label || "staging"}.`
+            }
+          />
+        )}
+        {above}
+        {below}
+        <footer>
+          <button className="primary" disabled={label === LIVE || from === version}>
+            {from ? "Move it" : "Add it"}
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+function wordsOf({
+  known,
+  verb,
+  label,
+}: MovingProps): [title: string, about: string, button: string, done: string] {
+  const name = label === LIVE ? known.id : `${known.id}@${label}`
+  const release = underWay(known, label)
+  if (verb === "unlabel")
+    return [
+      `Remove the label ${label}`,
+      `Starts of ${name} are refused from then on. Its version stays.`,
+      "Remove it",
+      "Removed",
+    ]
+  if (verb === "rollback" || !release) {
+    const to = release?.old.version ?? labelOf(known, label)?.before
+    const about = `All starts get version ${to} again, at once. Executions under way go on with version ${seenAt(known, label)} unless you move them.`
+    return [`Roll back ${name}`, about, `Roll back to version ${to}`, `Rolled back to version ${to}`]
+  }
+  const [version, share, next] = [
+    release.new.version,
+    percent(release.share),
+    release.steps[release.step + 1],
+  ]
+  if (verb === "hold")
+    return [
+      "Hold the release",
+      `Version ${version} keeps ${share} of the starts until somebody lets it go on. It still turns back by itself.`,
+      "Hold",
+      "The release is held",
+    ]
+  const title = "Go on with the release"
+  if (release.status === "held")
+    return [
+      title,
+      `It goes on at ${share}, and takes its next steps by itself.`,
+      "Go on",
+      "The release goes on",
+    ]
+  if (!next)
+    return [
+      title,
+      `It ends at once: version ${version} keeps all starts, and is not watched any more.`,
+      "Complete it",
+      "The release is completed",
+    ]
+  const gets = `Version ${version} gets ${percent(next)} of the starts`
+  return [title, `${gets} at once, whatever has been judged so far.`, `Go on to ${percent(next)}`, gets]
+}
+
+function TurnDialog(props: MovingProps) {
+  const { known, verb, label, onClose } = props
+  const [title, about, button, done] = wordsOf(props)
+  const [reason, setReason] = useState("")
+  const turn = async () => {
+    const path = at("workflows", known.id)
+    const seen = { reason, if_version: seenAt(known, label) }
+    if (verb === "unlabel")
+      await send(
+        "DELETE",
+        `${path}/labels/${label}?if_version=${seen.if_version}&reason=${encodeURIComponent(reason)}`,
+      )
+    else if (verb === "rollback") await post(`${path}/rollback`, { ...seen, label })
+    else if (verb === "hold") await post(`${path}/release/hold`, seen)
+    else await post(`${path}/release/go-on`, { ...seen, if_move: known.moves[0]?.number })
+    askAgain()
+    return done
+  }
+  return (
+    <Dialog title={title} onClose={onClose}>
+      <Form work={turn} onDone={onClose}>
+        <p>{about}</p>
+        <Reason value={reason} onText={setReason} />
+        <footer>
+          <button className={verb === "rollback" || verb === "unlabel" ? "danger" : "primary"}>
+            {button}
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

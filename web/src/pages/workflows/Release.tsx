@@ -1,0 +1,149 @@
+/** A release: its steps, both versions side by side, and what it waits for. */
+
+import { Pause, Play, Undo2 } from "lucide-react"
+import { count, duration, moment, ms } from "../../format"
+import { coded, StatusMark } from "../../parts/basics"
+import { LIVE, percent, type Release, type Side } from "../../releases/labels"
+import { refine } from "../../route"
+import { If, nameOf } from "../../session"
+import type { Ask } from "./Moving"
+
+const sentence = (text: string) => text.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".")
+
+export function ReleaseCard({ release, ask }: { release: Release; ask: Ask }) {
+  const { label, status, steps, step, share, ended_at: ended } = release
+  const outcome = release.outcome.replace(/^by (.+?)(?=: |$)/, (_, who) => `by ${nameOf(who)}`)
+  const highs = [release.old, release.new].map((one) => (one.judged ? one.interval[1] : 0))
+  const scale = Math.min(1, 3 * Math.max(...highs)) // a full bar would read as all bad
+  return (
+    <section className={`card release is-${status}`} aria-label="Release">
+      <header>
+        <h2>
+          Release of version {release.new.version}
+          {label !== LIVE && ` to ${label}`}
+        </h2>
+        <StatusMark status={status} />
+        <ol className="shares" aria-label="Steps">
+          {steps.map((one, place) => (
+            <li key={place} className="tag" aria-current={place === step && "step"}>
+              {percent(one)}
+            </li>
+          ))}
+        </ol>
+        <div className="actions">
+          <button
+            className="quiet"
+            onClick={() => refine({ version: `${release.new.version}`, against: `${release.old.version}` })}
+          >
+            What has changed
+          </button>
+          {!ended && (
+            <>
+              <If may="workflows:write">
+                <button onClick={() => ask({ verb: "go-on", label })}>
+                  <Play size={14} aria-hidden="true" /> Go on…
+                </button>
+              </If>
+              <If may="executions:operate">
+                {status === "running" && (
+                  <button onClick={() => ask({ verb: "hold", label })}>
+                    <Pause size={14} aria-hidden="true" /> Hold…
+                  </button>
+                )}
+                <button className="danger" onClick={() => ask({ verb: "rollback", label })}>
+                  <Undo2 size={14} aria-hidden="true" /> Roll back…
+                </button>
+              </If>
+            </>
+          )}
+        </div>
+      </header>
+      <p>
+        {coded(sentence(ended ? outcome : `Waits for ${release.waits_for || "its next step"}`))}
+        {status === "running" && ms(release.next_at) > Date.now() && (
+          <em> It goes on at {moment(release.next_at)} at the earliest.</em>
+        )}
+      </p>
+      <div className="release-sides">
+        <SideOf title="Old" side={release.old} share={ended ? undefined : 100 - share} scale={scale} />
+        <SideOf title="New" side={release.new} share={ended ? undefined : share} scale={scale} />
+      </div>
+      <small>
+        Begun {moment(release.started_at)} by {nameOf(release.started_by)}
+        {release.reason && ` (“${release.reason}”)`}
+        {ended && `, ended ${moment(ended)}`}. A step takes at least {duration(release.every_s * 1000)} and{" "}
+        {count(release.min)} judged.
+        {!!release.slow_after_s && ` Slow is over ${duration(release.slow_after_s * 1000)}.`}
+        {release.by_key && (
+          <>
+            {" "}
+            Sides are drawn by <code>{release.by_key}</code>.
+          </>
+        )}
+      </small>
+    </section>
+  )
+}
+
+interface SideProps {
+  title: string
+  side: Side
+  share: number | undefined
+  /** The right end of both bars. */
+  scale: number
+}
+
+function SideOf({ title, side, share, scale }: SideProps) {
+  const { judged, bad, earlier, under_way } = side
+  const [low, high] = side.interval
+  const kinds = {
+    failed: side.failed,
+    "with a dead letter": side.dead_letters,
+    terminated: side.terminated,
+    slow: side.slow,
+  }
+  const told = (counts: Record<string, number>) =>
+    Object.entries(counts)
+      .filter(([, many]) => many)
+      .map(([what, many]) => `${count(many)} ${what}`)
+      .join(", ")
+  const along = (value: number) => `${(value / scale) * 100}%`
+  return (
+    <div role="group" aria-label={`${title} version`}>
+      <h3>
+        {title}: <b>version {side.version}</b>
+        {share !== undefined && `, ${percent(share)} of starts`}
+      </h3>
+      <dl className="facts">
+        <div className="fact">
+          <dt>Judged</dt>
+          <dd className="strong">{count(judged)}</dd>
+          <dd>
+            <small>
+              {told({ "from before": earlier, "more under way": share === undefined ? 0 : under_way })}
+            </small>
+          </dd>
+        </div>
+        <div className="fact">
+          <dt>Bad</dt>
+          <dd className={`strong ${bad ? "bad" : ""}`}>{count(bad)}</dd>
+          <dd>
+            <small>{told(kinds)}</small>
+          </dd>
+        </div>
+        <div className="fact">
+          <dt>Bad share, 95 % interval</dt>
+          <dd className="strong">{judged ? `${percent(low * 100)} to ${percent(high * 100)}` : "no data"}</dd>
+          {judged > 0 && (
+            <dd>
+              <svg className="interval" aria-hidden="true">
+                <rect width="100%" height="100%" />
+                <rect x={along(low)} width={along(high - low)} height="100%" />
+              </svg>
+            </dd>
+          )}
+        </div>
+      </dl>
+    </div>
+  )
+}

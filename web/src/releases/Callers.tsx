@@ -1,0 +1,78 @@
+/** What another version asks of those who start the workflow, and whom that breaks. */
+
+import { useCallback } from "react"
+import { at, type Definition, post } from "../api"
+import { several } from "../format"
+import { useQuery } from "../live"
+import { coded, More } from "../parts/basics"
+import { CheckField } from "../parts/SimpleFields"
+
+const SHOWN_MAX = 20
+
+export interface Compatibility {
+  required: string[]
+  gone: string[]
+  callers: { caller: string; workflow_id: string | null; step: string; why: string }[]
+  /** Those that whoever asks may not read. */
+  hidden_callers: number
+}
+
+/** Of a version or a drawing in the place of what `label` points to; nothing is asked without one. */
+export function useCompatibility(id: string, next: number | Definition | undefined, label: string) {
+  const by = useCallback(
+    async <T,>(path: string, signal?: AbortSignal) => {
+      const body = { [typeof next === "number" ? "version" : "workflow"]: next, against: label }
+      return { next, label, found: await post(path, body, { signal }) } as T
+    },
+    [next, label],
+  )
+  const { data, reload } = useQuery<{ next: typeof next; label: string; found: Compatibility }>(
+    next ? at("workflows", id, "compatibility") : null,
+    { live: false, by },
+  )
+  return { found: data?.label === label && data.next === next ? data.found : undefined, reload }
+}
+
+export const brokenBy = (found: Compatibility | undefined) =>
+  found ? found.callers.length + found.hidden_callers : 0
+
+interface CallersProps {
+  found: Compatibility | undefined
+  isForced: boolean
+  /** Absent where no label moves yet. */
+  onForced?: (isForced: boolean) => void
+}
+
+export function Callers({ found, isForced, onForced }: CallersProps) {
+  const broken = brokenBy(found)
+  if (!found || !(broken + found.required.length + found.gone.length)) return null
+  const { required, gone, callers } = found
+  return (
+    <>
+      <div className={`note ${broken && onForced ? "bad" : "wait"}`} role="status" aria-label="Who breaks">
+        {required.length > 0 && `Inputs that become required: ${required.join(", ")}. `}
+        {gone.length > 0 && `Inputs that are gone: ${gone.join(", ")}. `}
+        {broken ? (
+          <strong>
+            {onForced ? "This breaks" : "Its release would break"} {several(broken, "caller")}:
+          </strong>
+        ) : (
+          "No workflow or schedule breaks; programs that start it may."
+        )}
+        <ul>
+          {callers.slice(0, SHOWN_MAX).map(({ caller, step, why }, place) => (
+            <li key={place}>
+              <b>{caller}</b>
+              {step && `, step ${step}`}: {coded(why)}
+            </li>
+          ))}
+          {found.hidden_callers > 0 && <li>{found.hidden_callers} that you may not read</li>}
+        </ul>
+        <More left={callers.length - SHOWN_MAX} of="caller" />
+      </div>
+      {broken > 0 && onForced && (
+        <CheckField label="Do it all the same" value={isForced} onChange={onForced} required />
+      )}
+    </>
+  )
+}

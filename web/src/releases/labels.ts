@@ -1,0 +1,164 @@
+/** Labels of a workflow, its release, and the words for them. Pure. */
+
+import { at, type Workflow } from "../api"
+
+export const LIVE = "live"
+
+export interface Label {
+  name: string
+  /** During a release the old one. */
+  version: number
+  /** Where a rollback leads. */
+  before: number | null
+}
+
+export interface Side {
+  version: number
+  judged: number
+  bad: number
+  failed: number
+  dead_letters: number
+  terminated: number
+  slow: number
+  under_way: number
+  /** Of the judged ones: from before the release. */
+  earlier: number
+  interval: [low: number, high: number]
+}
+
+export interface Release {
+  name: string
+  label: string
+  status: "running" | "held" | "completed" | "turned_back" | "rolled_back" | "expired"
+  steps: number[]
+  step: number
+  share: number
+  every_s: number
+  min: number
+  by_key: string | null
+  started_at: string
+  started_by: string
+  reason: string
+  next_at: string | null
+  ended_at: string | null
+  slow_after_s: number | null
+  waits_for: string
+  outcome: string
+  old: Side
+  new: Side
+}
+
+export interface Move {
+  number: number
+  label: string
+  action: string
+  from_version: number | null
+  to_version: number | null
+  share: number
+  at: string
+  /** Empty: the cluster itself. */
+  by: string
+  reason: string
+}
+
+export interface Labels {
+  id: string
+  newest_version: number
+  labels: Label[]
+  /** The running one, or the last. */
+  release: Release | null
+  /** Newest first. */
+  moves: Move[]
+}
+
+/** `pin`: a number or a label; without one, what is live. */
+export const versionAt = (id: string, pin?: string | number | null) =>
+  at("workflows", id) + (pin ? `?version=${encodeURIComponent(pin)}` : "")
+
+/** What a field or an address has, as the node takes it. */
+export const pinOf = (text: string) =>
+  /^\d+$/.test(text) ? Number(text) : text === LIVE ? undefined : text || undefined
+
+export const labelOf = ({ labels }: Labels, name = LIVE) => labels.find((one) => one.name === name)
+
+/** The release that has not ended; with a `label`, only if it moves that. */
+export const underWay = ({ release }: Labels, label?: string) =>
+  release && !release.ended_at && (!label || release.label === label) ? release : undefined
+
+/** The `if_version` of a move: it is made only while the label is where it was shown. */
+export const seenAt = (known: Labels, label: string) =>
+  underWay(known, label)?.new.version ?? labelOf(known, label)?.version ?? 0
+
+/** The versions that are or were live, as far back as moves are kept. */
+export const everLive = (known: Labels) =>
+  known.moves
+    .filter(({ label }) => label === LIVE)
+    .flatMap(({ from_version, to_version }) => [from_version, to_version])
+    .concat(labelOf(known)?.version ?? null)
+    .filter((version) => version !== null)
+
+export type Standing = "live" | "being released" | "held" | "turned back"
+
+/** Nothing for a version that others have followed. */
+export function standingOf(known: Labels, { version, turned_back }: Workflow): Standing | undefined {
+  const live = labelOf(known)?.version ?? 0
+  if (version === underWay(known, LIVE)?.new.version) return "being released"
+  if (version === live) return "live"
+  if (turned_back) return "turned back"
+  return version > live && !everLive(known).includes(version) ? "held" : undefined
+}
+
+/** `5 %`, `33.3 %`; what is nearly none or all is not rounded to that. */
+export function percent(value: number): string {
+  const rounded = Number(value.toFixed(1))
+  return `${rounded % 100 ? rounded : Number(value.toFixed(3))}\u00a0%`
+}
+
+/** `version 7`, `version 7, and 8 for 5 %` */
+export function toldLabel(known: Labels, { name, version }: Label): string {
+  const release = underWay(known, name)
+  if (!release) return `version ${version}`
+  if (release.share === 100) return `version ${release.new.version}, watched`
+  return `version ${version}, and ${release.new.version} for ${percent(release.share)}`
+}
+
+export function toldMove({ action, from_version: from, to_version: to, share }: Move): string {
+  const way = from ? `from ${from} to ${to}` : `to ${to}`
+  const told: Record<string, string> = {
+    register: `${way}, as it was saved`,
+    apply: `${way}, by its file`,
+    label: way,
+    unlabel: `removed from ${from}`,
+    release: from ? `release of ${to} begun at ${percent(share)}` : way,
+    grow: `release of ${to} at ${percent(share)}`,
+    hold: `release of ${to} held at ${percent(share)}`,
+    resume: `release of ${to} goes on at ${percent(share)}`,
+    complete: `release of ${to} completed`,
+    rollback: `rolled back ${way}`,
+    turn_back: `turned back ${way}`,
+    expire: `${way}: the release has expired`,
+  }
+  return told[action] ?? `${action} ${way}`
+}
+
+/** Of `5%, 25%`: 5, 25, 100. Throws for what are no growing shares. */
+export function stepsOf(text: string): number[] {
+  const steps = text
+    .split(/[\s,;%]+/)
+    .filter(Boolean)
+    .map(Number)
+  if (steps.some((share, place) => !(share > (steps[place - 1] ?? 0) && share <= 100)))
+    throw new Error("Steps are shares in percent, each above the one before and up to 100: 5, 25, 100")
+  return steps.at(-1) === 100 ? steps : [...steps, 100]
+}
+
+const SECONDS: Record<string, number> = { s: 1, m: 60, h: 3600, d: 86_400 }
+
+/** Of `15m`, `1h 30m`. Throws for what is no time. */
+export function secondsOf(text: string): number {
+  const part = /(\d+(?:\.\d+)?) *(s|min|m|h|d)/g
+  const seconds = [...text.matchAll(part)].reduce((sum, [, size, unit]) => sum + +size * SECONDS[unit[0]], 0)
+  if (!seconds || text.replace(part, "").trim())
+    throw new Error("The interval is a time with its unit: 90s, 15m, 2h or 1d")
+  return seconds
+}
