@@ -220,7 +220,11 @@ def _difference(decision: Decision) -> Iterable[str]:
         ]
         return [*beside, *_compared(decision.thing, decision.id, move["before"], move["after"])]
     if field is not None and isinstance(after, dict) and field in after:
-        others = {name: value for name, value in after.items() if name not in (field, *_PROOFS) and value}
+        others = {
+            name: value
+            for name, value in after.items()
+            if name not in (field, "check_callers", *_PROOFS) and value
+        }
         beside = [f"{name}: {json_text(value)}" for name, value in others.items()]
         if field == "workflow":
             beside += [f"! {line}" for line in changes_of_marks(before, after[field])]

@@ -137,7 +137,11 @@ def test_every_route_that_changes_something_by_its_name_says_what() -> None:
     for route in routes():
         is_never_held = changes_nothing(route) or route.is_dry_run or route.permission in ("open", "look")
         if "{" in route.path and not is_never_held:
-            assert route.row or route.thing == "Workflow id" or route.name in never_changed, route.request
+            # the leader names the workflow of a release: tests/features/releases
+            is_of_workflow = (
+                route.thing == "Workflow id" or route.handler.__module__ == "node.features.releases.api"
+            )
+            assert route.row or is_of_workflow or route.name in never_changed, route.request
 
 
 async def test_of_two_changes_that_are_agreed_to_at_once_the_second_is_void(node: Deciding) -> None:

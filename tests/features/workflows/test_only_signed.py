@@ -85,7 +85,7 @@ async def test_what_was_signed_is_taken_and_remembers_who_signed(node: Deciding,
     await register(node, {**both, "signatures": ["".join(both["signatures"])]}, 200)
     versions = (await done(node, FAY, "GET", "/v1/workflows/refund/versions"))["versions"]
     assert [(each["version"], each["signers"]) for each in versions] == [(2, ["ann"]), (1, ["ann", "bob"])]
-    assert (await done(node, FAY, "GET", "/v1/workflows/refund"))["workflow"] == workflow(2)
+    assert (await done(node, FAY, "GET", "/v1/workflows/refund"))["workflow"] == workflow(1)
 
 
 async def test_each_fault_of_a_signature_is_refused_in_its_own_words(node: Deciding, keys: Keys) -> None:

@@ -131,8 +131,9 @@ class Plans:
 
     def __call__(self, raw: bytes) -> Compiled:
         self.compiled += 1
-        plan = self.plans[raw.decode().strip()]
-        return Compiled(plan.hash, raw, plan, encode(plan), "w")
+        name = raw.decode().strip().strip('"')
+        plan = self.plans[name]
+        return Compiled(plan.hash, f'"{name}"'.encode(), plan, encode(plan), "w")
 
 
 class Rig:
