@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from typing import Final
+
+import msgspec
 
 from node.api.problems import invalid_value
 from node.api.server import Call
@@ -34,3 +37,12 @@ def key_as_sent(call: Call, in_body: str | None) -> str | None:
     if in_body is not None and plain_key(in_body) != key:
         raise invalid_value("idempotency_key", "differs from the header Idempotency-Key; send one of them")
     return in_header
+
+
+def key_of_call(call: Call, fields: msgspec.Struct) -> str:
+    """The same for the same call under the same Idempotency-Key; "" without one."""
+    key = call.request.headers.get("Idempotency-Key")
+    if not key:
+        return ""
+    said = ascii((key, call.caller.tenant, call.caller.subject, call.route.name, call.parameters))
+    return hashlib.sha256(said.encode() + msgspec.json.encode(fields)).hexdigest()[:32]

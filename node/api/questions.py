@@ -64,10 +64,9 @@ class GetWorkflow(Question[WorkflowView], frozen=True):
     asked_by = "any node"
     workflow_id: str
     version: Pin = None  # a label from feature level 10 on
-    or_lower: bool = False
 
     async def answer(self, leader: Coordinator) -> WorkflowView:
-        return leader.get_workflow(self.workflow_id, self.version, or_lower=self.or_lower)
+        return leader.get_workflow(self.workflow_id, self.version)
 
 
 class ListWorkflows(Question[tuple[list[WorkflowView], str | None]], frozen=True):

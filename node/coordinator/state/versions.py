@@ -54,10 +54,14 @@ def has_changed(state: State, tenant: str, request: Request) -> str:
 
 
 def _workflow(workflow: Workflow) -> str:
-    """Its newest version, and where its labels are. A release that grows, or completes, leaves them there."""
+    """Its newest version, and the last move of a label. A release that grows or completes by itself makes none."""
     newest = workflow.versions[-1]
-    labels = [f" {name}={workflow.seen_at(name)}" for name in sorted(workflow.labels or ())]
-    return f"{newest.version} {newest.plan.hex()}{''.join(labels)}"
+    moves = [
+        f" {each.number}"
+        for each in workflow.moves
+        if each.mover.by or each.action not in ("grow", "complete")
+    ]
+    return f"{newest.version} {newest.plan.hex()}{''.join(moves[-1:])}"
 
 
 def _execution(state: State, tenant: str, id: str) -> object:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import re
 from itertools import pairwise
 from typing import Annotated, Final
@@ -12,7 +11,7 @@ from msgspec import Meta, Raw, Struct
 from msgspec.structs import asdict
 
 from node.api.bodies import Because, WorkflowObject
-from node.api.idempotency import idempotency_key_of
+from node.api.idempotency import key_of_call
 from node.api.openapi.schema import CHANGES, TEXT, query
 from node.api.problems import invalid_query, invalid_value
 from node.api.render import compatibility_object
@@ -115,7 +114,7 @@ async def put_label(call: Call) -> AnyReply:
     """Point a label of one's own to a version."""
     fields = await call.read(LabelBody)
     asked = _asked(call, _own_label(call), fields)
-    return _reply(await call.ask(q.SetLabel(asked, fields.version, fields.force, _key(call, fields))))
+    return _reply(await call.ask(q.SetLabel(asked, fields.version, fields.force, key_of_call(call, fields))))
 
 
 @Route(
@@ -138,7 +137,7 @@ async def delete_label(call: Call) -> AnyReply:
     if len(fields.reason) > 1000:
         raise invalid_query("reason", "has at most 1000 characters")
     asked = _asked(call, _own_label(call), fields)
-    return _reply(await call.ask(q.SetLabel(asked, 0, given.flag("force"), _key(call, fields))))
+    return _reply(await call.ask(q.SetLabel(asked, 0, given.flag("force"), key_of_call(call, fields))))
 
 
 @Route(
@@ -156,7 +155,7 @@ async def release(call: Call) -> AnyReply:
     asked = _asked(call, fields.label, fields)
     return _reply(
         await call.ask(
-            q.BeginRelease(asked, fields.version, _terms(fields), fields.force, _key(call, fields))
+            q.BeginRelease(asked, fields.version, _terms(fields), fields.force, key_of_call(call, fields))
         )
     )
 
@@ -194,7 +193,9 @@ async def go_on(call: Call) -> AnyReply:
 async def _steer(call: Call, *, hold: bool) -> AnyReply:
     fields = await call.read(SteerBody)
     return _reply(
-        await call.ask(q.SteerRelease(_asked(call, LIVE, fields), hold, fields.if_move, _key(call, fields)))
+        await call.ask(
+            q.SteerRelease(_asked(call, LIVE, fields), hold, fields.if_move, key_of_call(call, fields))
+        )
     )
 
 
@@ -214,7 +215,7 @@ async def rollback(call: Call) -> AnyReply:
     Executions under way keep their version.
     """
     fields = await call.read(RollbackBody)
-    return _reply(await call.ask(q.RollBack(_asked(call, fields.label, fields), _key(call, fields))))
+    return _reply(await call.ask(q.RollBack(_asked(call, fields.label, fields), key_of_call(call, fields))))
 
 
 @Route(
@@ -289,15 +290,6 @@ def _own_label(call: Call) -> str:
 
 def _asked(call: Call, label: str, fields: _MoveBody) -> q.Asked:
     return q.Asked(_id(call), label, fields.if_version, fields.reason)
-
-
-def _key(call: Call, fields: _MoveBody) -> str:
-    """The same call under the same Idempotency-Key is carried out once: a second rollback would lead further back."""
-    key = idempotency_key_of(call, None)
-    if key is None:
-        return ""
-    said = (key, call.caller.tenant, call.caller.subject, call.route.name, call.parameters, fields)
-    return hashlib.sha256(ascii(said).encode()).hexdigest()[:32]
 
 
 def _reply(view: q.LabelsView) -> Reply:

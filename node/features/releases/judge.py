@@ -121,8 +121,8 @@ def _waits_for(release: Release, old: Tally, new: Tally, now: float, oldest_at: 
         return f"a clear difference, or none: {both}"
     if now < due:
         return "the end of this step's time"
-    # A short step must not outrun those that hang. The leader counts them within a second.
-    if oldest_at < due and now < due + SLOW_S_MIN + 2:
+    # A step must not outrun those that hang. The leader counts them within a second.
+    if oldest_at < due and now < due + max(release.slow_s, SLOW_S_MIN) + 2:
         return f"the last executions of version {release.new} that began in this step"
     return ""
 

@@ -181,7 +181,16 @@ class RollBack(Change[LabelsView], frozen=True, tag=304):
     async def answer(self, leader: Coordinator, in_doubt: bool) -> LabelsView:
         move = _Move(leader, self.asked, self.key, to=0)
         command = state.RollBack(*move.head)
-        return await move.make(command) if move.is_due(command) else move.view()
+        if not move.is_due(command):
+            return move.view()
+        last = next((each for each in reversed(move.workflow.moves) if each.label == command.label), None)
+        is_back = last is not None and (last.action in ("rollback", judge.TURN_BACK) or last.new < last.old)
+        if is_back and self.asked.seen_at is None and move.workflow.release_of(command.label) is None:
+            raise Conflict(
+                f"{command.id}@{command.label} has gone back to version {command.seen_at} already: to leave that "
+                f"too, say --from {command.seen_at} (`if_version`)"
+            )
+        return await move.make(command)
 
 
 class _Move:

@@ -21,6 +21,7 @@ from node.api.bodies import (
     check_depth,
     without_lone_surrogates,
 )
+from node.api.idempotency import key_of_call
 from node.api.openapi.schema import (
     ADDITIONS,
     COUNT,
@@ -48,7 +49,7 @@ from node.coordinator.run.commands.workflows import late_text
 from node.coordinator.state.workflows import LABELS_LEVEL
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem
 from node.features.workflows.keys import KEY_SCHEMAS, add_key, check_level, list_keys, remove_key
-from node.features.workflows.questions import RegisterSigned, WhoSigned, signatures_max
+from node.features.workflows.questions import GetVersionUpTo, RegisterSigned, WhoSigned, signatures_max
 from node.features.workflows.signed_files import meant_by
 from node.rights.judge import Thing
 from node.rights.permissions import Permission
@@ -119,7 +120,14 @@ async def register(call: Call) -> AnyReply:
     wishes = Wishes(fields.hold, fields.reason, fields.from_file, fields.check_callers)
     workflow_id, about = (
         fields.id,
-        (fields.name, fields.description, fields.if_version, fields.if_hash, wishes),
+        (
+            fields.name,
+            fields.description,
+            fields.if_version,
+            fields.if_hash,
+            wishes,
+            key_of_call(call, fields),
+        ),
     )
     try:
         with acting_as(replace(call.caller, signers=fields.signers)):
@@ -262,8 +270,9 @@ async def versions(call: Call) -> AnyReply:
     oldest = 1 if current.standing is None else current.standing.oldest
     before = min(query.whole("before", current.newest + 1), current.newest + 1)
     views: list[WorkflowView] = []
+    up_to = GetWorkflow if current.standing is None else GetVersionUpTo
     while before > oldest and len(views) < limit:
-        views.append(await call.ask(GetWorkflow(current.id, before - 1, or_lower=True)))
+        views.append(await call.ask(up_to(current.id, before - 1)))
         before = views[-1].version
     more = before if before > oldest else None
     document = {"versions": [workflow_object(view) for view in views], "next_before": more}

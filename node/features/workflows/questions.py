@@ -1,4 +1,4 @@
-"""What nodes ask the leader about signing keys and signed files. Signatures are checked there, by the keys of now."""
+"""What nodes ask the leader about versions, signing keys and signed files. It checks signatures by its keys."""
 
 from __future__ import annotations
 
@@ -31,6 +31,18 @@ if TYPE_CHECKING:
 
 signatures_max: Final = 16
 """Of one file."""
+
+
+class GetVersionUpTo(Question[WorkflowView], frozen=True):
+    """The highest that is not above this number: from feature level 10 on numbers have gaps. Raises NotFound."""
+
+    method = "engine.version_up_to"
+    asked_by = "any node"
+    workflow_id: str
+    version: int
+
+    async def answer(self, leader: Coordinator) -> WorkflowView:
+        return leader.get_workflow(self.workflow_id, self.version, or_lower=True)
 
 
 class KeyView(Struct, frozen=True, array_like=True):

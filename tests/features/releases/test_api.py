@@ -297,3 +297,30 @@ async def test_where_a_rule_asks_for_signers_only_a_signed_version_is_released(n
     await art.releases.release("order@next")
     await art.releases.delete_label("order", "next")
     assert (await art.releases.go_on("order")).release.status == "completed"
+
+
+async def test_a_late_rollback_does_not_throw_out_the_version_that_another_has_led_to(art):
+    for number in (2, 3):
+        await register(art, giving(number))
+    await art.releases.rollback("order")
+    assert "--from 2" in await refused(art.releases.rollback("order"), "conflict")
+    assert (await art.releases.rollback("order", if_version=2)).seen_at() == 1
+
+
+async def test_a_registration_that_is_repeated_or_late_leaves_live_where_it_is(node, art):
+    await refused(register(art, giving(2), if_version=0), "conflict")
+    call = node, ART, "POST", "/v1/workflows", {"id": "order", "workflow": giving(3)}
+    await ask(*call, **{"Idempotency-Key": "k"})
+    await register(art, giving(4))
+    assert (await ask(*call, **{"Idempotency-Key": "k"}))[1]["version"] == 3
+    assert await gets(art) == 4
+
+
+async def test_a_request_that_waited_does_not_release_again_what_was_rolled_back(node, art):
+    await rules(node, f'@id("four eyes") @agree("1 of finance") forbid (principal, {WRITE}, resource);')
+    first, second = [
+        (await ask(node, ART, "POST", f"{ORDER}/release", {"version": 2, "min": n}))[1] for n in (1, 2)
+    ]
+    await ask(node, FAY, "POST", f"/v1/decisions/{first['request']}/agree")
+    await art.releases.rollback("order")
+    assert (await ask(node, FAY, "POST", f"/v1/decisions/{second['request']}/agree"))[1]["status"] == "void"

@@ -69,3 +69,7 @@ def test_slow_is_three_times_the_p95_and_over_ten_seconds():
         long.completed_in(second if second <= 95 else 1e6)
     assert (slow_after_s(Tally()), slow_after_s(fast)) == (0, 10)
     assert 3 * 95 <= slow_after_s(long) <= 3 * 95 * 17 / 16
+
+
+def test_so_does_one_of_a_workflow_that_takes_longer_than_the_step():
+    assert verdict(replace(RELEASE, slow_s=900), Tally(500), Tally(30, under_way=270), 950, 59).action == ""

@@ -74,7 +74,7 @@ def releasing_text(workflow_id: str, release: Release) -> str:
     """For whoever would move a label that is on its way."""
     return (
         f"the release of {workflow_id}@{release.new} is under way ({release.share / 100:g} % of {release.label}): wait "
-        "for its end, or roll it back"
+        "for its end, bring it there (`workflows go-on`), or roll it back"
     )
 
 
@@ -181,7 +181,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
         seen, live = [workflow.current], workflow.pointers.get(LIVE)
         if live is None or workflow.versions[-1].version not in live.before:  # it is held, or was turned back
             seen.append(workflow.versions[-1])
-        if any(each.plan == self.plan for each in seen):
+        if any(each.plan == self.plan for each in (seen if how.hold else seen[:1])):
             return ""
         texts = [
             late_text(name, each.version, each.plan.hex(), self.if_version, self.if_hash) for each in seen
