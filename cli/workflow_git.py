@@ -256,7 +256,8 @@ def merge_command(base: str, ours: str, theirs: str, name: str | None, as_json: 
 
     \b
     As Git's merge driver:
-      git config merge.thaiyyal.driver 'thaiyyal-node workflows merge -- %O %A %B %P'
+      git config merge.thaiyyal.driver \\
+        'thaiyyal-node workflows merge -- %O %A %B %P'
     """
     name = name or ours
     contents = [read_bytes(path, file_bytes_max) for path in (base, ours, theirs)]

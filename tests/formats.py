@@ -51,8 +51,10 @@ from node.coordinator.state import (
     trust,
     usage,
     vault,
+    workflows,
 )
 from node.coordinator.state.invariants import check_invariants
+from node.coordinator.state.releases import Counts
 from node.coordinator.state.store import audit, history, history_copy
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
@@ -64,9 +66,11 @@ from node.features.backup.format import KEYS, Decoder, Encoder, Header, Section,
 from node.features.dead_letters import views as letters
 from node.features.decisions import approvals
 from node.features.decisions import views as requests
+from node.features.decisions.moves import MoveView
 from node.features.kv import questions as values
 from node.features.kv import state as kv
 from node.features.marks import leftovers, older, recipes
+from node.features.releases.nodes import Use
 from node.features.rules import past
 from node.features.schedules import rows as schedules
 from node.features.schedules import views as due_times
@@ -160,12 +164,15 @@ FAMILIES: Final[dict[str, Family]] = {
             audit_voters._Asked,
         ),
     ),
+    "label_answers": Family((), (MoveView, Use)),
     "commands": Family((_COMMANDS, commands.Batch[_COMMANDS] | commands.Part)),
     "state": Family(
         (),
         (
             state.Execution,
-            state.Workflow,
+            workflows.Workflow,
+            workflows.Deleted,
+            Counts,
             state.Limits,
             keyed.Rate,
             members.Member,

@@ -214,6 +214,8 @@ def show_command(
 
     async def whole(client: Client) -> tuple[Workflow, list[str], Use]:
         workflow = await client.get_workflow(id, version=pin)
+        if workflow.newest_version is None:  # the leader is of an earlier release
+            return workflow, [], Use({}, ())
         try:
             labels, use = await client.releases.labels(id), await client.releases.use(id)
         except ApiError as refusal:

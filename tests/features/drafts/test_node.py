@@ -123,13 +123,14 @@ def test_of_saves_at_once_from_one_version_one_is_taken(served: NodeProcess) -> 
     assert ann.ask("POST", "/v1/workflows", saved(9))[1]["version"] == 3
 
 
-def test_a_save_that_names_a_hash_is_refused_behind_another_workflow_of_the_same_number(
+def test_a_save_that_names_a_hash_is_refused_behind_another_drawing_of_the_same_number(
     served: NodeProcess,
 ) -> None:
     ann = Person(served, "ann", "remade")
     seen = ann.ask("POST", "/v1/workflows", saved(1))[1]["hash"]
-    assert ann.ask("DELETE", "/v1/workflows/pay")[0] == 204
-    other = ann.ask("POST", "/v1/workflows", saved(2))[1]["hash"]
+    moved = saved(1)
+    moved["workflow"]["nodes"][0]["position"] = {"x": 1, "y": 2}
+    other = ann.ask("POST", "/v1/workflows", moved)[1]["hash"]
     for named in {"if_version": 1}, {}:
         status, refusal = ann.ask("POST", "/v1/workflows", saved(3, if_hash=seen, **named))
         assert (status, other[:16] in refusal["detail"]) == (409, True)

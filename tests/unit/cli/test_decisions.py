@@ -179,7 +179,7 @@ def test_times_are_told_as_people_say_them() -> None:
 NEVER_HELD = """
 data check, data find, data reads, data class list, data hold list,
 data erasures list, data erasures show, data erasures receipt,
-access reach,
+access reach, workflows diff, workflows labels, workflows plan, workflows export,
 audit status, audit prove, compliance checks, compliance report, audit stream list, audit stream show,
 access rules show, access rules plan, access why, access grants, access list, access whoami, access header, audit list,
 audit export, autoscale, backup, breakers, calendars list, calendars show, cert list, console, dead-letters list,

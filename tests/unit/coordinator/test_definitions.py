@@ -27,7 +27,7 @@ async def test_idle_definitions_are_dropped_and_stored_again_when_needed(tmp_pat
         assert rig.engine.stats()["definitions"] == 0
         view = await rig.run()
         assert view.status == "completed"
-        assert await rig.engine.fetch_plan(ONE.hash) == b"plan"
+        assert await rig.engine.fetch_plan(ONE.hash) == b'"plan"'
 
 
 async def test_of_many_idle_definitions_those_that_were_idle_for_longest_are_dropped(tmp_path):
