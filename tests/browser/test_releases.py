@@ -77,7 +77,8 @@ def test_a_release_whose_version_fails_is_seen_to_turn_back(people: People) -> N
         people.client.start(workflow_id="order")
     expect(release.locator(".status")).to_have_text("turned back")
     expect(fact(old, "Bad")).to_have_text("0")
-    expect(new).to_contain_text(re.compile(r"\d failed.* to 100\s%"))
+    side = people.client.releases.labels("order").release.new  # some may have been under way at the verdict
+    expect(new).to_contain_text(re.compile(rf"{side.judged} failed.* to {side.interval[1] * 100:.3g}\s%"))
     expect(part(page, "Versions").get_by_role("listitem")).to_contain_text(["2turned back", "1live"])
     moves = part(page, "Moves of labels").get_by_role("listitem")
     expect(moves.first).to_contain_text(re.compile("turned back from 2 to 1.*by the cluster"))
