@@ -250,6 +250,8 @@ async def check_compatibility(call: Call) -> AnyReply:
     if bool(fields.workflow) == (fields.version is not None):
         raise invalid_value("workflow", "give either `workflow` (a payload) or `version` (a registered one)")
     payload = bytes(fields.workflow).decode(errors="replace").encode()
+    if payload and not payload.startswith(b"{"):
+        raise invalid_value("workflow", "must be an object")
     found = await call.ask(q.GetCompatibility(_id(call), payload, fields.version, fields.against))
     return Reply(as_json(compatibility_object(found)))
 

@@ -4,7 +4,9 @@ import json
 
 import pytest
 
+from node.api.router import FOUND, Route
 from node.coordinator.leader import registry
+from node.features.releases import api
 from node.features.releases.background import look
 from tests.decisions_rig import ask, deciding
 from tests.releases_rig import FAILS, HANGS, calling, giving, refused
@@ -324,3 +326,28 @@ async def test_a_request_that_waited_does_not_release_again_what_was_rolled_back
     await ask(node, FAY, "POST", f"/v1/decisions/{first['request']}/agree")
     await art.releases.rollback("order")
     assert (await ask(node, FAY, "POST", f"/v1/decisions/{second['request']}/agree"))[1]["status"] == "void"
+
+
+async def test_what_is_no_workflow_is_not_called_compatible(node, art):
+    for sent in (3, None, []):
+        assert (await ask(node, ART, "POST", f"{ORDER}/compatibility", {"workflow": sent}))[0] == 400
+
+
+@pytest.mark.parametrize(
+    "route",
+    [each for each in vars(api).values() if isinstance(each, Route) and each.thing == FOUND],
+    ids=lambda route: route.name,
+)
+async def test_every_move_that_waits_is_void_after_another(node, art, route):
+    await art.releases.set_label("order@1", "staging")
+    if route.name != "releaseWorkflow":
+        await art.releases.release("order@2", steps=[5])
+    changes = 'action in [Action::"workflows:write", Action::"executions:operate"]'
+    await rules(
+        node,
+        f'@id("two") @agree("1 of finance") forbid (principal in Group::"authors", {changes}, resource);',
+    )
+    body = {"version": 2} if route.body and not route.body_optional else None
+    _, waits = await ask(node, ART, route.method, route.path.format(id="order", label="staging"), body)
+    await ask(node, ROOT, "PUT", f"{ORDER}/labels/other", {"version": 2})
+    assert (await ask(node, FAY, "POST", f"/v1/decisions/{waits['request']}/agree"))[1]["status"] == "void"
