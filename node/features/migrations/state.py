@@ -44,7 +44,8 @@ class Group(Struct, array_like=True):
 
 
 class Migration(Struct, array_like=True, kw_only=True):
-    """Executions are taken in the order of their numbers: those in (`after`, `up_to`] have not had their turn."""
+    """Executions are taken in the order of their numbers: those in (`after`, `up_to`] have not had their turn.
+    It belongs to the tenant."""
 
     id: str
     workflow_id: str
