@@ -35,6 +35,12 @@ def test_bad_releases_turn_back_by_themselves_through_a_change_of_leader(tmp_pat
             )
             command("workflows", "release", f"{id}@2", "--steps", "50%,100%", "--every", "1s")
         assert "good version 2" in command("run", "--id", "good@2", "-i", "customer=test")
+        assert "data.expression" in command("workflows", "diff", "good", "good@2")
+        (folder := tmp_path / "workflows").mkdir()
+        (folder / "filed.json").write_text(json.dumps(giving(1)))
+        command("workflows", "plan", str(folder), "--check", status=1)
+        command("workflows", "apply", str(folder))
+        command("workflows", "plan", str(folder), "--check")
         start("hangs", 60), start("good", 20), start("fails", 2), start("sticks", 2)
         before = release("good")
         assert before.old.judged + before.new.judged == 20
