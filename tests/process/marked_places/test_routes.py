@@ -170,6 +170,8 @@ getCalendar deleteCalendar listSecrets putSecret deleteSecret linkSecret unlinkS
 newDataKey newLinkKey getStatistics getUsage getOpenIdConfiguration getTokenKeys getSpiffeBundle getStepsCa
 getIdentity rotateIdentityKeys addSigningKey listSigningKeys removeSigningKey registerWorkflow listWorkflows
 getWorkflow listWorkflowVersions deleteWorkflow renameSteps
+getWorkflowLabels putWorkflowLabel deleteWorkflowLabel releaseWorkflow holdRelease goOnWithRelease
+rollBackWorkflow getWorkflowUse checkCompatibility
 """
 ROUTES = {route.name: route for route in routes()}
 
@@ -226,7 +228,7 @@ def test_without_the_class_comes_the_mask_and_with_it_the_value_and_one_record(
 
 def test_the_other_routes_that_read_show_no_value_and_leave_no_record(admin, scenes):
     given = scenes[admin].failed | {"name": "s", "workflow": "fails", "tenant": "routes", "key": "k"}
-    given |= {"standard": "gdpr", "number": "1"}
+    given |= {"standard": "gdpr", "number": "1", "migration": "0" * 26}
     scenes[admin].repeated_run()
     names = [name for name in GIVE_NONE.split() if ROUTES[name].method == "GET" and name != "followChanges"]
     answers = {name: asked(admin, name, given) for name in names}

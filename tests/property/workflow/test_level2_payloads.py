@@ -29,6 +29,7 @@ FITTING: dict[str, list[Any]] = {
     "address": ["https://example.com/{{ input }}/{{ context.c }}", "{{ node.a }}"],
     "number": [2],
     "integer": [3],
+    "version": [3, "staging"],
     "boolean": [True],
     "any": [1, [1], "{{ node.a }}"],
     "array": [[1]],
