@@ -55,6 +55,7 @@ class Side:
     dead_letters: int
     terminated: int
     slow: int
+    refused: int
     under_way: int
     earlier: int
     interval: Sequence[float]

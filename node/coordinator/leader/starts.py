@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.caller import Caller
+from node.coordinator.definitions import Compiled
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.idempotency import plain_key
 from node.coordinator.leader.calls import Call, refusal_error
@@ -31,7 +32,7 @@ from node.telemetry.trace_ids import from_outside
 from node.tenants import key_of
 from node.values.binding import bind_beside_references
 from node.values.marking import both
-from node.values.policy_keys import DRAW, KeyInvalid, draw_key, given_keys, keys_of
+from node.values.policy_keys import DRAW, KEYS_NEEDED, KeyInvalid, draw_key, given_keys, keys_of
 from node.values.references import ReferenceInvalid
 from node.values.sealed import blanked
 
@@ -187,23 +188,12 @@ async def _submit_start(
                 request,
                 row=with_sources(coordinator.replica.state, request.tenant, request.row, request.sources),
             )
-    inputs = request.inputs
-    keys: list[str] | None = None
-    if compiled.bind is not None:
-        try:
-            inputs = bind_beside_references(compiled.bind, inputs)
-        except ReferenceInvalid as error:
-            raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
-    known = coordinator.replica.state.definitions.get(compiled.plan)
-    expressions = known.program.keys if known is not None else key_expressions(compiled.control)
-    if expressions and request.keys is not None:
-        asked = (*expressions, drawn_by) if drawn_by else expressions  # its sender remembers just these
-        keys = given_keys(asked, request.keys, request.inputs, inputs)[: len(expressions)]
-    elif expressions:
-        try:
-            keys = keys_of(expressions, inputs and blanked(inputs), request.tenant, request.execution_id)
-        except KeyInvalid as error:
-            raise RequestInvalid(str(error)) from None
+    try:
+        inputs, keys = _taken(coordinator, request, compiled, drawn_by)
+    except RequestInvalid as refusal:
+        if draw != NO_DRAW and refusal.detail_code != KEYS_NEEDED:
+            await _count_refused(coordinator, request, workflow_id, version)
+        raise
     size = len(request.claim) + (len(inputs) if inputs is not None else 0)
     first = definition_to_put(coordinator, compiled, anyway=put)
     if first is not None:
@@ -239,6 +229,50 @@ async def _submit_start(
     coordinator._leader.proposing.submit(
         command, size=size, first=first, waiter=call, slot=slot, caller=request.by
     )
+
+
+def _taken(
+    coordinator: Coordinator, request: StartRequest, compiled: Compiled, drawn_by: str = ""
+) -> tuple[bytes | None, list[str] | None]:
+    """(inputs with their defaults, keys of the policies). Raises RequestInvalid."""
+    inputs = request.inputs
+    keys: list[str] | None = None
+    if compiled.bind is not None:
+        try:
+            inputs = bind_beside_references(compiled.bind, inputs)
+        except ReferenceInvalid as error:
+            raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
+    known = coordinator.replica.state.definitions.get(compiled.plan)
+    expressions = known.program.keys if known is not None else key_expressions(compiled.control)
+    if expressions and request.keys is not None:
+        asked = (*expressions, drawn_by) if drawn_by else expressions  # its sender remembers just these
+        keys = given_keys(asked, request.keys, request.inputs, inputs)[: len(expressions)]
+    elif expressions:
+        try:
+            keys = keys_of(expressions, inputs and blanked(inputs), request.tenant, request.execution_id)
+        except KeyInvalid as error:
+            raise RequestInvalid(str(error)) from None
+    return inputs, keys
+
+
+async def _count_refused(
+    coordinator: Coordinator, request: StartRequest, workflow_id: str, version: int | None
+) -> None:
+    """A refused start leaves no execution that the judge could see. What both versions refuse is its sender's fault."""
+    key = key_of(request.tenant, workflow_id)
+    workflow = coordinator.state.workflows.get(key)
+    if (
+        workflow is None
+        or (release := workflow.release_of(request.version)) is None
+        or release.new != version
+    ):
+        return
+    try:
+        _taken(coordinator, request, await coordinator._compiled_version(workflow[release.old]))
+    except RequestInvalid as refusal:
+        if refusal.detail_code != KEYS_NEEDED:
+            return
+    coordinator._leader.proposing.submit(c.CountRefused(key, release.number, request.execution_id))
 
 
 def _choose(state: State, request: StartRequest, workflow_id: str) -> tuple[Chosen, int, str]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from zlib import crc32
 
 from node.coordinator.state.releases import SLICES, Counts, Release, Tally
-from node.coordinator.state.state import Execution
+from node.coordinator.state.state import Execution, State
 from node.coordinator.state.workflows import LABELS_LEVEL
 from node.tenants import key_of
 
@@ -66,6 +66,12 @@ def _counted_in(t: Transition, x: Execution) -> tuple[Release, Tally] | None:
     release = workflow.running if workflow is not None else None
     if release is None or release.number != number:
         return None
-    place = key, number, crc32(x.id.encode()) % SLICES
-    counts = state.release_counts[place] = state.release_counts.get(place) or Counts(Tally(), Tally())
+    counts = counts_of(state, key, number, x.id)
     return release, counts.new if x.workflow_version == release.new else counts.old
+
+
+def counts_of(state: State, key: str, number: int, execution_id: str) -> Counts:
+    """Of this execution's slice in a workflow's release, to be changed."""
+    place = key, number, crc32(execution_id.encode()) % SLICES
+    counts = state.release_counts[place] = state.release_counts.get(place) or Counts(Tally(), Tally())
+    return counts

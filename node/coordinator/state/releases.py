@@ -30,11 +30,12 @@ class Tally(Struct, array_like=True):
     slow: int = 0
     under_way: int = 0  # not judged yet; slices leave it 0
     took: dict[int, int] = {}  # milliseconds -> how many have completed in them
+    refused: int = 0  # starts, for inputs that the old version would take
 
     @property
     def bad(self) -> int:
         """For any reason."""
-        return self.failed + self.dead_letters + self.terminated + self.slow
+        return self.failed + self.dead_letters + self.terminated + self.slow + self.refused
 
     @property
     def judged(self) -> int:
@@ -68,6 +69,7 @@ def summed(tallies: Iterable[Tally]) -> Tally:
         total.dead_letters += each.dead_letters
         total.terminated += each.terminated
         total.slow += each.slow
+        total.refused += each.refused
         total.under_way += each.under_way
         for ms, count in each.took.items():
             total.took[ms] = total.took.get(ms, 0) + count

@@ -149,6 +149,7 @@ def _told(tally: Tally, version: int) -> str:
         (tally.dead_letters, "with dead letters"),
         (tally.terminated, "terminated"),
         (tally.slow, "too slow"),
+        (tally.refused, "refused for their inputs"),
     )
     why = ", ".join([f"{count} {kind}" for count, kind in kinds if count])
     return f"version {version} has {tally.bad} bad of {_begun(tally)}" + (f" ({why})" if why else "")

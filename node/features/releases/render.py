@@ -85,7 +85,7 @@ def _release(id: str, view: ReleaseView) -> dict[str, Any]:
     }
 
 
-_COUNTED: Final = ("judged", "bad", "failed", "dead_letters", "terminated", "slow", "under_way")
+_COUNTED: Final = ("judged", "bad", "failed", "dead_letters", "terminated", "slow", "refused", "under_way")
 
 
 def _side(version: int, tally: Tally, earlier: int) -> dict[str, Any]:

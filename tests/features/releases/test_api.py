@@ -351,3 +351,22 @@ async def test_every_move_that_waits_is_void_after_another(node, art, route):
     _, waits = await ask(node, ART, route.method, route.path.format(id="order", label="staging"), body)
     await ask(node, ROOT, "PUT", f"{ORDER}/labels/other", {"version": 2})
     assert (await ask(node, FAY, "POST", f"/v1/decisions/{waits['request']}/agree"))[1]["status"] == "void"
+
+
+@pytest.mark.parametrize(
+    "more",
+    [{"inputs": {"tax": {"required": True}}}, {"policy": {"concurrency": {"max": 1, "key": "inputs.tax"}}}],
+)
+async def test_a_version_that_refuses_what_the_old_one_takes_is_turned_back(node, art, more):
+    await register(art, giving(3, inputs={"customer": {"required": True}}))
+    await many(art, 50)
+    await register(art, giving(4, **more), hold=True)
+    await art.releases.release("order@4")
+    for inputs in [{}] * 5 + [{"customer": 1}] * 3:
+        body = {"workflow_id": "order", "inputs": inputs}
+        assert (await ask(node, ART, "POST", "/v1/executions", body))[0] == 422
+    assert await gets(art, inputs={"tax": 1}) == 4
+    await look(node.level2.engine)
+    release = (await art.releases.labels("order")).release
+    assert (release.status, release.new.refused) == ("turned_back", 3)
+    assert "3 bad of 4 (3 refused for their inputs)" in release.outcome

@@ -62,6 +62,7 @@ from node.coordinator.run.commands.tenants import (
 from node.coordinator.run.commands.uploads import NoteUploads
 from node.coordinator.run.commands.workflows import (
     Configure,
+    CountRefused,
     DeleteWorkflow,
     DropDefinitions,
     DropVersions,
@@ -94,6 +95,7 @@ __all__ = [
     "Command",
     "Completed",
     "Configure",
+    "CountRefused",
     "CreateApiToken",
     "CreateToken",
     "DeleteNamedClient",

@@ -8,6 +8,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.coordinator.run.judged import counts_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Answer, Refused
@@ -211,6 +212,21 @@ class DropVersions(Own, frozen=True, tag=300):
             state.definitions[version.plan].references -= version.version in going
         workflow.versions = [each for each in workflow.versions if each.version not in going]
         state.workflows[self.workflow_id] = workflow
+        return None
+
+
+class CountRefused(Own, frozen=True, tag=309):
+    """The new version of a release has refused a start that the old one would have taken."""
+
+    feature_level = LABELS_LEVEL
+    workflow_id: str
+    number: int
+    execution_id: str
+
+    def apply(self, t: Transition) -> Answer:
+        workflow = t.state.workflows.get(self.workflow_id)
+        if workflow is not None and workflow.running is not None and workflow.running.number == self.number:
+            counts_of(t.state, self.workflow_id, self.number, self.execution_id).new.refused += 1
         return None
 
 
