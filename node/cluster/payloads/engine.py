@@ -23,8 +23,9 @@ from node.cluster.payloads.opening import Opening, callers_tenant
 from node.cluster.payloads.service import PayloadService
 from node.cluster.questions import A, Change, Question, answer_of, once_key_of
 from node.coordinator.engine import ExecutionEvent, ExecutionView, StartRequest
+from node.coordinator.idempotency import digest_by_name
 from node.coordinator.operations import Fork
-from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError, TooLarge
+from node.errors import Conflict, NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError, TooLarge
 from node.values.fields import mapper_of, values_in
 from node.values.marking import MARKS_NEEDED, both, hidden_keys
 from node.values.names import name_of
@@ -132,9 +133,29 @@ class PayloadEngine(ClusterEngine):
                 told = await self._marks_for(requests[place], is_told=True)
                 [views[place]] = await self._start_marked([requests[place]], [told], wait_s, sealers)
             answer = views[place]
-            if not isinstance(answer, ThaiyyalError) and (answer.error is not None or _is_closed(answer)):
+            if type(answer) is RequestInvalid and answer.detail_code == Conflict.code:
+                views[place] = await self._repeated(requests[place], sealers, wait_s) or answer
+            elif not isinstance(answer, ThaiyyalError) and (answer.error is not None or _is_closed(answer)):
                 views[place] = await self._for_starter(answer, requests[place].by)
         return views
+
+    async def _repeated(
+        self, request: StartRequest, sealers: Mapping[str, Sealer | None], wait_s: float
+    ) -> ExecutionView | ThaiyyalError | None:
+        """Its idempotency key stands for another digest. That of marked inputs is keyed, and a label may have moved
+        between a version with marks and one without. None: that cannot be the cause."""
+        tenant, inputs = request.tenant, request.inputs or b""
+        if request.known_as or request.digest or request.workflow_id is None:
+            return None
+        if sealers[tenant] is not None or not self._opening.may_have_marks(tenant):
+            return None
+        try:
+            marker = await self._marking.marker(tenant)
+        except ThaiyyalError as error:
+            return error
+        known_as = digest_by_name(request, inputs), digest_by_name(request, marker.digest(inputs))
+        [view] = await self.start([msgspec.structs.replace(request, known_as=known_as)], wait_s=wait_s)
+        return view
 
     async def _for_starter(self, view: ExecutionView, by: Caller | None) -> ExecutionView | ThaiyyalError:
         """Starts share batches: the running task works for nobody. Who repeats a start may be somebody else."""

@@ -5,15 +5,14 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
-import msgspec
 from msgspec.structs import replace
 
 from node.caller import Caller
 from node.coordinator.definitions import Compiled
 from node.coordinator.engine import ExecutionView, StartRequest
-from node.coordinator.idempotency import plain_key
+from node.coordinator.idempotency import digest_by_name, plain_key
 from node.coordinator.leader.calls import Call, refusal_error
 from node.coordinator.leader.marking import check_marks, check_sealed, marks_of, with_sources
 from node.coordinator.leader.registry import check_needs, check_written, definition_to_put
@@ -38,8 +37,6 @@ from node.values.sealed import blanked
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
-
-_encode: Final = msgspec.msgpack.Encoder().encode
 
 
 async def start(
@@ -143,12 +140,15 @@ async def _submit_start(
             request, idempotency_key=_key_of(coordinator, request.tenant, request.idempotency_key)
         )
     key = request.idempotency_key
-    is_known = (
-        key is not None and place_of(request.tenant, key, request.starter) in coordinator.replica.state.dedupe
+    earlier = (
+        None
+        if key is None
+        else coordinator.replica.state.dedupe.get(place_of(request.tenant, key, request.starter))
     )
-    if is_known and request.workflow_id is not None:
+    if earlier is not None and request.workflow_id is not None:
         await _check_repeated(coordinator, request, request.workflow_id)
-        _submit_repeated(coordinator, call, slot, request)
+        digest = earlier.digest if earlier.digest in request.known_as else _digest(request, b"", None)
+        _submit_repeated(coordinator, call, slot, request, digest)
         return
     label, draw, drawn_by = "", NO_DRAW, ""
     if request.workflow is not None:
@@ -329,7 +329,9 @@ async def _check_repeated(coordinator: Coordinator, request: StartRequest, id: s
             )
 
 
-def _submit_repeated(coordinator: Coordinator, call: Call, slot: int, request: StartRequest) -> None:
+def _submit_repeated(
+    coordinator: Coordinator, call: Call, slot: int, request: StartRequest, digest: bytes
+) -> None:
     """A start whose key is known, so that it needs no definition. If the key is forgotten until then, the answer is
     that the definition is not known, and the start begins anew."""
     command = c.Start(
@@ -343,7 +345,7 @@ def _submit_repeated(coordinator: Coordinator, call: Call, slot: int, request: S
         request.tenant,
         0.0,
         request.idempotency_key,
-        _digest(request, b"", None),
+        digest,
         starter=request.starter,
         claim=request.claim,
     )
@@ -351,10 +353,9 @@ def _submit_repeated(coordinator: Coordinator, call: Call, slot: int, request: S
 
 
 def _digest(request: StartRequest, plan: bytes, inputs: bytes | None) -> bytes:
-    """Of what an idempotency key stands for: the workflow and its inputs. For a registered one both as they were sent:
-    its version, and with that what inputs default to, may change between two equal requests."""
+    """Of what an idempotency key stands for: the workflow and its inputs."""
     if request.workflow_id is not None:
-        plan, inputs = _encode((request.workflow_id, request.version)), request.inputs
+        return digest_by_name(request, request.digest or request.inputs)
     return hashlib.sha256(plan + (request.digest or inputs or b"")).digest()[:16]
 
 

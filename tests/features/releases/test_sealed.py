@@ -5,7 +5,7 @@ import pytest
 from tests.marks_rig import options
 from tests.node_process import node
 from tests.releases_rig import calling, giving
-from thaiyyal.client import Start
+from thaiyyal.client import ApiError, Start
 
 MARKED = {"inputs": {"customer": {"class": "personal"}}}
 
@@ -35,3 +35,21 @@ def test_a_customer_keeps_their_side_as_a_child_too_and_is_nowhere_readable(tmp_
         if file.is_file():
             with file.open("rb") as opened:
                 assert b"person-1" not in opened.read(1 << 22), file
+
+
+def test_a_repeated_start_stays_what_it_was_when_marks_come_and_go(tmp_path):
+    def run(key, customer="ann"):
+        return client.run(workflow_id="order", inputs={"customer": customer}, idempotency_key=key).id
+
+    with node(tmp_path / "n", *options(tmp_path)) as served, served.client() as client:
+        client.register_workflow(giving(1), workflow_id="order")
+        client.register_workflow(giving(2, **MARKED), workflow_id="order", hold=True)
+        plain = run("plain")
+        client.releases.release("order@2", steps=[50])
+        marked = run("marked")
+        assert run("plain") == plain
+        client.releases.rollback("order")
+        assert (run("marked"), run("plain")) == (marked, plain)
+        for key in ("plain", "marked"):
+            with pytest.raises(ApiError, match="another request"):
+                run(key, "bob")
