@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, Literal, NamedTuple
 
 from workflow.versions.layout import as_json
-from workflow.versions.meaning import without_drawing
+from workflow.versions.meaning import key_orders, without_drawing
 
 Tree = dict[str, Any]
 ABSENT: Final[Any] = object()
@@ -48,10 +48,11 @@ class Change(NamedTuple):
 
 
 def difference(before: Tree, after: Tree) -> list[Change]:
-    """Empty exactly if both are one version: the drawing and the order of keys do not count."""
+    """Empty exactly if both are one version (meaning.py)."""
     before, after = without_drawing(before), without_drawing(after)
     changes = list(_by_steps(before, after)) if is_graph(before) and is_graph(after) else []
-    return changes or [Change("workflow", "", *found) for found in _fields(before, after)]
+    changes = changes or [Change("workflow", "", *found) for found in _fields(before, after)]
+    return [*changes, *_reordered(before, after)]
 
 
 def summary(changes: Iterable[Change]) -> str:
@@ -115,6 +116,15 @@ def _by_steps(before: Tree, after: Tree) -> Iterator[Change]:
     for key in edges | old_edges:
         for found in _fields(old_edges.get(key, ABSENT), edges.get(key, ABSENT)):
             yield Change("edge", str(key), *found)
+
+
+def _reordered(before: Tree, after: Tree) -> Iterator[Change]:
+    orders = key_orders(before)
+    for place, keys in key_orders(after).items():
+        had, (step, *path) = orders.get(place, []), place
+        both = set(had) & set(keys)
+        if [key for key in had if key in both] != [key for key in keys if key in both]:
+            yield Change("step" if step else "workflow", step, f"order of {'.'.join(path)}", had, keys)
 
 
 def _fields(before: Any, after: Any, *path: str) -> Iterator[tuple[str, Any, Any]]:

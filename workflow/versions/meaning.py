@@ -1,7 +1,7 @@
 """What a version is: a definition without what only its drawing has, and without the order of keys.
 
 The hash is stored with each version, so what goes into it is a format. Steps and edges keep their order: that of edges
-is the order of a step's inputs.
+is the order of a step's inputs. So do keys that may become the columns of a table or the elements of XML.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from workflow.decode import NumberText, fold, object_from_pairs, pairs_of
@@ -31,7 +31,45 @@ def parsed(payload: bytes | str) -> Any:
 
 def meaning_of(payload: bytes | str) -> bytes:
     """Equal for two payloads that are one version. Raises as `parsed`."""
-    return hashlib.sha256(_sorted_text(without_drawing(parsed(payload))).encode()).digest()
+    tree = without_drawing(parsed(payload))
+    orders = "".join([json.dumps(keys) for _, keys in sorted(key_orders(tree).items())])
+    return hashlib.sha256((_sorted_text(tree) + orders).encode()).digest()
+
+
+def key_orders(tree: Any) -> dict[tuple[str, ...], list[str]]:
+    """Where the order of keys counts: (step, *path) -> keys; the step of an input's default is "". These are the objects
+    that are written as values, in a workflow that lays values out by their keys."""
+    if not isinstance(tree, dict) or str(tree.get("language")) != "2" or type(tree.get("nodes")) is not list:
+        return {}
+    steps = [step for step in tree["nodes"] if isinstance(step, dict) and isinstance(step.get("data"), dict)]
+    if not any(step.get("type") == "format" and _lays_out_by_keys(step["data"]) for step in steps):
+        return {}
+    found = {
+        place: keys
+        for place, keys in _objects_in(tree.get("inputs"), "", "inputs")
+        if place[3:4] == ("default",)
+    }
+    for step in steps:
+        for field, value in step["data"].items():
+            found.update(_objects_in(value, str(step.get("id")), "data", field))
+    return found
+
+
+def _lays_out_by_keys(data: dict[str, Any]) -> bool:
+    kind = str(data.get("output_type")).upper()
+    if kind in ("CSV", "TSV", "EXCEL"):
+        return data.get("columns") is None
+    return kind not in ("JSON", "JSONL", "YAML")
+
+
+def _objects_in(value: Any, *place: str) -> Iterator[tuple[tuple[str, ...], list[str]]]:
+    if isinstance(value, dict):
+        yield place, list(value)
+        for key, each in value.items():
+            yield from _objects_in(each, *place, key)
+    elif type(value) is list:
+        for index, each in enumerate(value):
+            yield from _objects_in(each, *place, str(index))
 
 
 def without_drawing(tree: Any) -> Any:

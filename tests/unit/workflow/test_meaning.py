@@ -6,6 +6,8 @@ import pytest
 
 from thaiyyal.names import split_name
 from workflow.versions.calls import Call, InputChanges, calls_in, input_changes, why_broken
+from workflow.versions.difference import difference
+from workflow.versions.layout import tree_of
 from workflow.versions.meaning import meaning_of, parsed
 
 BASE = (
@@ -86,3 +88,29 @@ def test_an_input_is_newly_required_when_it_loses_its_default():
 def test_what_is_no_version_and_no_label_is_refused(name):
     with pytest.raises(ValueError, match=r"no version and no label|names no workflow"):
         split_name(name)
+
+
+@pytest.mark.parametrize(
+    ("writes", "counts"),
+    [
+        ('"csv"', True),
+        ('"XML"', True),
+        ('"{{ inputs.kind }}"', True),
+        ('"EXCEL","columns":["a"]', False),
+        ('"JSON"', False),
+    ],
+)
+def test_keys_keep_their_order_where_they_become_columns(writes, counts):
+    base = (
+        '{"language":2,"inputs":{"i":{"type":"array","default":[{"x":1,"y":2}]}},"nodes":[{"id":"row","type":"set",'
+        '"data":{"values":{"a":1,"b":2}}},{"id":"f","type":"format","data":{"sheet":"s","label":"l","output_type":KIND}}]}'
+    ).replace("KIND", writes)
+    for pair, fields in [
+        (('"a":1', '"b":2'), ["order of data.values"] * counts),
+        (('"x":1', '"y":2'), ["order of inputs.i.default.0"] * counts),
+        (('"sheet":"s"', '"label":"l"'), []),
+        (('"id":"row"', '"type":"set"'), []),
+    ]:
+        other = base.replace(",".join(pair), ",".join(reversed(pair)))
+        assert (meaning_of(base) != meaning_of(other)) == bool(fields)
+        assert [each.field for each in difference(tree_of(base), tree_of(other))] == fields
