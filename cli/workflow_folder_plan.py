@@ -13,7 +13,7 @@ from cli.workflow_folder_files import Folder, WorkflowFile, stop_at, unread_file
 from cli.workflow_git import broken_callers, input_fit
 from cli.workflow_git_files import as_received
 from thaiyyal.client import ApiError, Client, Workflow
-from workflow.versions.calls import calls_in, input_changes, why_broken
+from workflow.versions.calls import calls_in, input_changes, surely_fails, why_broken
 from workflow.versions.difference import Change, Tree, difference, summary
 from workflow.versions.layout import as_json
 
@@ -260,7 +260,7 @@ async def _find_broken_callers(client: Client, items: list[Item], wishes: Wishes
                 "workflow_id": id,
                 "step": call.step,
                 "why": why,
-                "certain": call.inputs is not None,
+                "certain": surely_fails(call, inputs),
             }
             for id, caller, call in calls
             if call.workflow_id == item.id and (why := why_broken(call, inputs))

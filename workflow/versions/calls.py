@@ -55,7 +55,7 @@ def input_changes(before: Any, after: Any) -> InputChanges:
 
 
 def why_broken(call: Call, changes: InputChanges) -> str:
-    """Empty where it is not. A call whose inputs are computed only may be: it is named, and stops nobody."""
+    """Empty where it is not, and cannot be."""
     if call.inputs is None:
         return (
             f"its inputs are computed, and have to have {_some(changes.required)}" if changes.required else ""
@@ -65,6 +65,11 @@ def why_broken(call: Call, changes: InputChanges) -> str:
     reasons = [f"does not give {_some(lacking)}"] if lacking else []
     reasons += [f"still gives {_some(spare)}"] if spare else []
     return " and ".join(reasons)
+
+
+def surely_fails(call: Call, changes: InputChanges) -> bool:
+    """Only such a call stops anybody. An input that is gone is passed over, and computed ones may be right."""
+    return call.inputs is not None and not call.inputs.issuperset(changes.required)
 
 
 def declared_inputs(tree: Any) -> dict[str, bool]:

@@ -13,7 +13,7 @@ from node.errors import Problem, RequestInvalid
 from node.rights.judge import Thing
 from node.tenants import name_of
 from thaiyyal.names import LIVE
-from workflow.versions.calls import Call, calls_in, input_changes, why_broken
+from workflow.versions.calls import Call, calls_in, input_changes, surely_fails, why_broken
 from workflow.versions.meaning import parsed
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ async def compatibility(
     if not changes.required and not changes.gone:
         return Compatibility()
     broken = [
-        Broken(each.who, each.workflow_id, each.call.step, why, each.call.inputs is not None)
+        Broken(each.who, each.workflow_id, each.call.step, why, surely_fails(each.call, changes))
         for each in await callers_of(leader, tenant, workflow_id, label)
         if each.workflow_id != workflow_id and (why := why_broken(each.call, changes))
     ]

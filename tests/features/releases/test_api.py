@@ -370,3 +370,11 @@ async def test_a_version_that_refuses_what_the_old_one_takes_is_turned_back(node
     release = (await art.releases.labels("order")).release
     assert (release.status, release.new.refused) == ("turned_back", 3)
     assert "3 bad of 4 (3 refused for their inputs)" in release.outcome
+
+
+async def test_a_caller_that_gives_what_is_gone_is_named_and_goes_on_working(art):
+    await register(art, giving(3, inputs={"tax": {}, "net": {}}))
+    await register(art, calling("order", {"tax": 1}), "shop")
+    [caller] = (await register(art, giving(4, inputs={"net": {}}), check_callers=True)).compatibility.callers
+    assert (caller.why, caller.certain) == ("still gives tax", False)
+    assert (await gets(art, "shop"))["value"] == 4
