@@ -4,10 +4,10 @@ which versions are still needed."""
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.engine import Broken, Compatibility
+from node.coordinator.leader.slowly import slowly
 from node.coordinator.state.state import Definition, Execution, State
 from node.errors import Problem, RequestInvalid
 from node.rights.judge import Thing
@@ -19,11 +19,9 @@ from workflow.versions.meaning import parsed
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-T = TypeVar("T")
 
 callers_named_max: Final = 100
 """Broken callers that one answer names; the rest is counted."""
-_AT_ONCE: Final = 2000  # rows looked at between two turns of the loop
 
 
 class Calling(NamedTuple):
@@ -124,14 +122,6 @@ async def live_of(state: State, tenant: str, workflow_id: str) -> list[Execution
         async for x in slowly(state.executions.values())
         if x.workflow_id == workflow_id and x.tenant == tenant and x.workflow_version
     ]
-
-
-async def slowly(items: Iterable[T]) -> AsyncIterator[T]:
-    """A copy of these, with pauses."""
-    for place, item in enumerate(list(items), 1):
-        if place % _AT_ONCE == 0:
-            await asyncio.sleep(0)
-        yield item
 
 
 def _of_rows(state: State, tenant: str, workflow_id: str) -> list[Calling]:

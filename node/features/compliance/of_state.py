@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Final
 
 from node.caller import Caller
+from node.coordinator.leader.slowly import slowly
 from node.coordinator.state.audit_records import CLUSTER, clean
 from node.coordinator.state.rights import ALL
 from node.coordinator.state.state import State
@@ -36,21 +37,11 @@ from node.values.signal_links import KEY_BYTES as LINK_KEY_BYTES
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-T = TypeVar("T")
 
 _YEAR_MS: Final = 366 * DAY_MS
 _IDLE_MS: Final = 90 * DAY_MS
 _SLACK_MS: Final = 60_000
 """Between the clock by which an end is worked out, and that of the entry which keeps it."""
-_SLICE: Final = 1_000
-
-
-async def slowly(items: Iterable[T]) -> AsyncIterator[T]:
-    """A copy of these, with pauses."""
-    for place, item in enumerate(list(items)):
-        if place % _SLICE == _SLICE - 1:
-            await asyncio.sleep(0)
-        yield item
 
 
 def ms(seconds: float) -> int:

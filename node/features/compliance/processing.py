@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
+from node.coordinator.leader.slowly import slowly
 from node.coordinator.run.marking import marks_of
 from node.coordinator.state.audit_records import clean
 from node.coordinator.state.releases import DRAWS
 from node.coordinator.state.workflows import Version, Workflow
 from node.features.compliance.findings import Activity, span_text
-from node.features.compliance.of_state import Survey, ms, slowly
+from node.features.compliance.of_state import Survey, ms
 from node.rights.permissions import RULES, Permission
 from node.rights.rules import rules_of
 from node.tenants import key_of

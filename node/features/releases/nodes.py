@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from node.coordinator.leader.callers import live_of, slowly
+from node.coordinator.leader.callers import live_of
 from node.coordinator.leader.lanes import Labels
 from node.coordinator.leader.registry import registered
 from node.coordinator.leader.scheduler import labels_of
+from node.coordinator.leader.slowly import slowly
 from node.coordinator.state.state import State
 from node.errors import Conflict
 
