@@ -37,8 +37,8 @@ def meaning_of(payload: bytes | str) -> bytes:
 
 
 def key_orders(tree: Any) -> dict[tuple[str, ...], list[str]]:
-    """Where the order of keys counts: (step, *path) -> keys; the step of an input's default is "". These are the objects
-    that are written as values, in a workflow that lays values out by their keys."""
+    """Where the order of keys counts: (step, *path) -> keys; the step of an input's default is "". These are the
+    objects that are written as values, in a workflow that lays values out by their keys."""
     if not isinstance(tree, dict) or str(tree.get("language")) != "2" or type(tree.get("nodes")) is not list:
         return {}
     steps = [step for step in tree["nodes"] if isinstance(step, dict) and isinstance(step.get("data"), dict)]
