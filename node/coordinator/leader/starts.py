@@ -174,7 +174,9 @@ async def _submit_start(
         or request.marks is not None
         or request.more_marks is not None
         or coordinator.replica.state.marks
-        or (draw != NO_DRAW and coordinator.has_keys)  # the other version may have marks
+        or (
+            draw != NO_DRAW and coordinator.replica.state.vault.has_class_keys
+        )  # the other version may have marks
     ):
         named = request.workflow_id or request.draft_of or compiled.workflow_id
         if label:

@@ -24,8 +24,9 @@ def enrol(t: Transition, x: Execution, label: str, draw: int) -> None:
     x.label, x.draw = intern(label), draw
     if label and state.workflows.releasing:
         workflow = state.workflows.get(key_of(x.tenant, x.workflow_id))
-        release = workflow.release_of(label) if workflow is not None else None
-        if release is not None and x.workflow_version in (release.old, release.new):
+        if workflow is None or (release := workflow.release) is None or release.ended_at:
+            return
+        if release.label == label and x.workflow_version in (release.old, release.new):
             x.release = release.number
             state.add_unjudged(x)
 
@@ -41,9 +42,10 @@ def count_ended(t: Transition, x: Execution) -> None:
     """It is terminal."""
     if (found := _counted_in(t, x)) is not None:
         release, tally = found
-        tally.ended(x.status, t.now - x.created_at, release.slow_s)
+        took_s = t.now - x.created_at
+        tally.ended(x.status, took_s, release.slow_s)
         if x.status == "completed" and x.workflow_version == release.old:
-            tally.completed_in(t.now - x.created_at)
+            tally.completed_in(took_s)
 
 
 def count_dead(t: Transition, x: Execution) -> None:
@@ -59,12 +61,17 @@ def count_slow(t: Transition, x: Execution) -> None:
 
 
 def _counted_in(t: Transition, x: Execution) -> tuple[Release, Tally] | None:
-    """None: it was judged before, or its release is over."""
+    """Of one that its release waits for. None: that is over."""
     state, number, key = t.state, x.release, key_of(x.tenant, x.workflow_id)
-    leave(t, x)
+    state.drop_unjudged(x)
+    x.release = 0
     workflow = state.workflows.get(key)
-    release = workflow.running if workflow is not None else None
-    if release is None or release.number != number:
+    if (
+        workflow is None
+        or (release := workflow.release) is None
+        or release.number != number
+        or release.ended_at
+    ):
         return None
     counts = counts_of(state, key, number, x.id)
     return release, counts.new if x.workflow_version == release.new else counts.old
@@ -72,6 +79,8 @@ def _counted_in(t: Transition, x: Execution) -> tuple[Release, Tally] | None:
 
 def counts_of(state: State, key: str, number: int, execution_id: str) -> Counts:
     """Of this execution's slice in a workflow's release, to be changed."""
-    place = key, number, crc32(execution_id.encode()) % SLICES
-    counts = state.release_counts[place] = state.release_counts.get(place) or Counts(Tally(), Tally())
-    return counts
+    rows, place = state.release_counts, (key, number, crc32(execution_id.encode()) % SLICES)
+    if place not in rows:
+        rows[place] = Counts(Tally(), Tally())
+    rows.changed[place] = None
+    return rows[place]

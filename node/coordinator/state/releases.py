@@ -45,7 +45,7 @@ class Tally(Struct, array_like=True):
     def completed_in(self, seconds: float) -> None:
         """One more duration. Whole numbers only: replicas have to round alike."""
         ms = int(seconds * 1000)
-        ms |= (1 << max(ms.bit_length() - _DURATION_BITS, 0)) - 1
+        ms |= (1 << ms.bit_length()) - 1 >> _DURATION_BITS
         self.took[ms] = self.took.get(ms, 0) + 1
 
     def ended(self, status: str, took_s: float, slow_s: float) -> None:

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable
-from hashlib import sha256
 from operator import attrgetter
 from typing import Final
+from zlib import crc32
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -32,6 +32,7 @@ rollbacks_max: Final = 10
 drawings_max: Final = 10
 """Earlier drawings of a version that are still known as it, when they are sent along."""
 NO_DRAW: Final = -1
+_SCATTER: Final = 0x9E3779B1  # 2^32 by the golden ratio: a CRC alone keeps the patterns of keys that count up
 _NUMBER: Final = attrgetter("version")
 
 
@@ -209,14 +210,21 @@ def resolve(workflow: Workflow | None, workflow_id: str, pin: Pin, draw: int) ->
     label = workflow.labels.get(name) if workflow.labels else None
     if label is None:
         return _lacks(workflow, workflow_id, f"label {name}")
-    release, newest = workflow.release and workflow.release_of(name), workflow.versions[-1]
-    number = release.new if release is not None and draw < release.share else label.version
-    return Chosen(newest if number == newest.version else workflow[number], name)
+    number, release, versions = label.version, workflow.release, workflow.versions
+    is_shared = release is not None and not release.ended_at and release.label == name
+    if release is not None and is_shared and draw < release.terms.shares[release.step]:
+        number = release.new
+    found = versions[-1]
+    if found.version != number and (found := versions[-2]).version != number:  # as a rule it is one of these
+        found = workflow[number]
+    return Chosen(found, name)
 
 
 def draw_of(text: str) -> int:
     """Of an execution's id or of a key: 0 <= draw < DRAWS. Without a key it is the last to get a new version."""
-    return int.from_bytes(sha256(text.encode(errors="replace")).digest()[:8]) % DRAWS if text else DRAWS - 1
+    if not text:
+        return DRAWS - 1
+    return (crc32(text.encode("utf-8", "replace")) * _SCATTER & 0xFFFFFFFF) * DRAWS >> 32
 
 
 def _lacks(workflow: Workflow, workflow_id: str, what: str) -> str:

@@ -1,6 +1,7 @@
 """Labels and releases where the log is applied."""
 
 import random
+from collections import Counter
 
 import pytest
 
@@ -9,7 +10,7 @@ from node.coordinator.run.commands import workflows
 from node.coordinator.run.commands.workflows import Registering
 from node.coordinator.state.effects import Refused
 from node.coordinator.state.releases import Tally, Terms
-from node.coordinator.state.workflows import Mover, resolve
+from node.coordinator.state.workflows import Mover, draw_of, resolve
 from node.features.releases import judge
 from node.features.releases import state as r
 from tests.unit.coordinator.plans import Machine, chain, done, failed
@@ -128,3 +129,10 @@ def test_in_any_order_of_moves_labels_point_to_versions_and_a_number_means_one_t
             c.DeleteWorkflow("w"),
         ]
         m.do(*rng.choices(moves, [5, 8, 10, 4, 3, 1]))
+
+
+@pytest.mark.parametrize("form", ["{}", "customer-{:06}", "{}@example.org", "01019b6a{:018x}"])
+def test_keys_that_count_up_are_shared_out_evenly(form):
+    twentieths = Counter(draw_of(form.format(n)) // 500 for n in range(20_000))
+    assert sorted(twentieths) == list(range(20))
+    assert all(880 < count < 1120 for count in twentieths.values())  # four standard deviations
