@@ -14,8 +14,7 @@ from cli.held import held_options
 from cli.options import Duration, json_option, named, node_option
 from cli.output import age_text, note, one_line, out_console, print_json, print_table
 from cli.questions import ask
-from cli.release_lines import compatibility_lines as compatibility_lines
-from cli.release_lines import label_lines, move_text, release_lines, use_lines
+from cli.release_lines import compatibility_lines, label_lines, move_text, release_lines, use_lines
 from thaiyyal.client import Client, ClientError
 from thaiyyal.names import LIVE
 from thaiyyal.releases import WorkflowLabels
@@ -178,6 +177,10 @@ async def _left_behind(client: Client, found: WorkflowLabels, label: str) -> lis
         if label == LIVE
         else []
     )
+    if label == LIVE:
+        lines.insert(
+            0, f"version {old} is turned back: only `workflows release {found.id}@{old}` makes it live again"
+        )
     lines += use_lines(use)
     if old in use.executions:
         lines.append(

@@ -24,7 +24,7 @@ from cli.release_lines import compatibility_lines, label_lines, release_lines, u
 from cli.signing_keys import read_checked
 from cli.workflow_folder import apply_command, export_command, plan_command
 from cli.workflow_git import diff_command, merge_command
-from thaiyyal.client import ApiError, Client, Workflow
+from thaiyyal.client import ApiError, Client, ClientError, Workflow
 from thaiyyal.marks import Way
 from thaiyyal.releases import Use
 from thaiyyal.signing import check_no_key, signature_text
@@ -119,16 +119,28 @@ def register_command(
     out_console().print(f"{workflow.id} version {workflow.version}{_signed_text(workflow)}")
     for line in compatibility_lines(workflow.compatibility) if workflow.compatibility is not None else ():
         note(line)
-    note(_what_next(workflow))
+    if on and workflow.live_version == workflow.version and ask(addresses, partial(_lacks_nodes, workflow)):
+        labels = ",".join([f"{label}={value}" for label, value in on.items()])
+        note(f"warning: no node can run it, so its executions wait: start one with --labels {labels}")
+    note(_what_next(workflow, is_held=hold))
 
 
-def _what_next(workflow: Workflow) -> str:
+async def _lacks_nodes(workflow: Workflow, client: Client) -> bool:
+    with suppress(ClientError):  # it is registered, also for who may not read it
+        needed = (await client.releases.use(workflow.id)).node_labels
+        return any(workflow.version in each.versions and not each.nodes for each in needed)
+    return False
+
+
+def _what_next(workflow: Workflow, *, is_held: bool) -> str:
     name = f"{workflow.id}@{workflow.version}"
     if workflow.newest_version is None or workflow.live_version == workflow.version:
         return f"run it with: thaiyyal-node run --id {workflow.id}"
     if workflow.releasing_version == workflow.version:
         return f"its release is under way: thaiyyal-node workflows labels {workflow.id}"
     live = f"live stays at version {workflow.live_version}" if workflow.live_version else "no version is live"
+    if not is_held and not workflow.turned_back:
+        return f"{live}: a known version becomes live again once all nodes are upgraded (feature level 10)"
     return (
         f"{'it was turned back' if workflow.turned_back else 'held'}: {live}\n"
         f"try it:      thaiyyal-node run --id {name}\n"

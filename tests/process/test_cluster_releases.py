@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.cluster_process import eventually, running_cluster
-from tests.node_process import run_cli
+from tests.node_process import node, run_cli
 from tests.releases_rig import FAILS, HANGS, STICKS, giving
 from thaiyyal.client import Start
 
@@ -36,8 +36,12 @@ def test_bad_releases_turn_back_by_themselves_through_a_change_of_leader(tmp_pat
             command("workflows", "release", f"{id}@2", "--steps", "50%,100%", "--every", "1s")
         assert "good version 2" in command("run", "--id", "good@2", "-i", "customer=test")
         assert "data.expression" in command("workflows", "diff", "good", "good@2")
+        assert "no node can run it" in command(
+            "workflows", "register", str(tmp_path / "new.json"), "--on", "code=7"
+        )
         (folder := tmp_path / "workflows").mkdir()
         (folder / "filed.json").write_text(json.dumps(giving(1)))
+        client.delete_workflow("new")
         command("workflows", "plan", str(folder), "--check", status=1)
         command("workflows", "apply", str(folder))
         command("workflows", "plan", str(folder), "--check")
@@ -65,7 +69,7 @@ def test_bad_releases_turn_back_by_themselves_through_a_change_of_leader(tmp_pat
         assert "step 1 of 2" in idle
         assert "waits for executions of version 2: 0 of 30 are judged, none has started" in idle
 
-        assert "good@live: version 1" in command(
+        assert "good@live: version 1\nversion 2 is turned back" in command(
             "workflows", "rollback", "good", "--reason", "wrong\x1b[2J tax"
         )
         assert "wrong [2J tax" in command("workflows", "labels", "good")
@@ -77,7 +81,7 @@ def test_bad_releases_turn_back_by_themselves_through_a_change_of_leader(tmp_pat
         ]
 
 
-def test_counts_and_those_not_judged_yet_outlast_a_restart(tmp_path):
+def test_counts_and_those_not_judged_yet_outlast_a_restart_and_a_restore(tmp_path):
     with running_cluster(tmp_path, voters=1, options=("--slots", "1")) as cluster, cluster.client() as client:
         client.register_workflow(giving(1), workflow_id="order")
         client.register_workflow(HANGS, workflow_id="order", hold=True)
@@ -87,6 +91,9 @@ def test_counts_and_those_not_judged_yet_outlast_a_restart(tmp_path):
         [only] = cluster.alive()
         assert only.stop() == 0
         only.start()
+        assert run_cli("backup", str(tmp_path / "copy"), node=only).returncode == 0
+    assert run_cli("restore", str(tmp_path / "copy"), "--data-dir", str(tmp_path / "again")).returncode == 0
+    with node(tmp_path / "again") as restored, restored.client() as client:
         new = client.releases.labels("order").release.new
         assert (new.terminated, new.under_way) == (1, 14)
         for id in ids:

@@ -295,6 +295,7 @@ def test_labels_wait_for_the_last_node_and_then_know_the_versions_and_executions
                 assert f"order version {number}" in register(old, number)
                 assert f"order version {number + 1}" in register(new, number + 1)
                 assert "feature level 10" in register(new, 9, "--hold")
+                assert "held" not in register(new, 1)
                 assert client.run(workflow_id="shop").final_output["value"] == number + 1
                 for node in (old, new):
                     assert len(node.request("GET", "/v1/workflows/order/versions")["versions"]) == number + 1
