@@ -154,7 +154,7 @@ async def _wanted(call: Call) -> q.Wanted:
 
 
 def _object(view: q.MigrationView) -> dict[str, Any]:
-    row = view.row
+    row, counted = view.row, view.counted
     return {
         "id": row.id or None,
         "workflow_id": row.workflow_id,
@@ -167,12 +167,12 @@ def _object(view: q.MigrationView) -> dict[str, Any]:
         "ended_at": time_or_null(row.ended_at or None),
         "outcome": row.outcome,
         "total": row.total,
-        "moved": row.moved,
-        "refused": row.refused,
-        "ended": row.ended,
+        "moved": counted.moved,
+        "refused": counted.refused,
+        "ended": counted.ended,
         "held": view.held,
-        "refusals": _groups(row.refusals),
-        "effects": _groups(row.effects),
+        "refusals": _groups(counted.refusals),
+        "effects": _groups(counted.effects),
     }
 
 
@@ -185,7 +185,7 @@ def _groups(groups: list[Group]) -> list[dict[str, Any]]:
             "count": group.count,
             "executions": group.executions,
         }
-        for group in sorted(groups, key=lambda group: -group.count)
+        for group in sorted(groups, key=lambda group: (-group.count, group.executions))
     ]
 
 

@@ -11,19 +11,25 @@ from typing import Final, Self
 
 from node.cluster.background import Around, Part
 from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.commands import Command
 from node.coordinator.state.tables import encode
 from node.errors import ThaiyyalError
 from node.features.migrations.preparing import Ways, executions_of
 from node.features.migrations.reasons import DoesNotFit
 from node.features.migrations.state import (
     MIGRATIONS,
+    PROGRESS,
     RUNNING,
+    ClearMigration,
     EndMigration,
     Key,
     Migration,
     MoveExecutions,
     Turn,
+    held_by,
     migration_held_max,
+    progress_of,
+    slice_of,
     target_of,
 )
 
@@ -67,17 +73,23 @@ class Migrator(Part):
             self._lines = {
                 key: self._lines.get(key) or _Line(leader, key) for key, row in rows if row.status == RUNNING
             }
-            while self._lines and not self._wake.is_set():
-                if not any([await self._go_on(leader, key) for key in list(self._lines)]):
+            while leader.is_leading and not self._wake.is_set():
+                ended = next(
+                    (key[:2] for key in PROGRESS.of(leader.state) if not _runs(leader, key[:2])), None
+                )
+                if ended is not None:  # first: the next migration may hold the same executions
+                    await _propose(leader, ClearMigration(*ended))
+                elif not self._lines:
+                    break
+                elif not any([await self._go_on(leader, key) for key in list(self._lines)]):
                     await asyncio.sleep(LOOK_S)
 
     async def _go_on(self, leader: Coordinator, key: Key) -> bool:
         """False: there was nothing to do."""
-        row = MIGRATIONS.of(leader.state).get(key)
-        if row is None or row.status != RUNNING:
+        if not _runs(leader, key):
             del self._lines[key]
             return True
-        begun = leader.clock.monotonic()
+        row, begun = MIGRATIONS.of(leader.state)[key], leader.clock.monotonic()
         try:
             command = await self._lines[key].next_command(row)
         except Exception:  # it would end one leader after the other
@@ -87,12 +99,22 @@ class Migrator(Part):
             command = EndMigration(key[0], row.workflow_id, row.id, "an error, which the leader has logged")
         if command is None:
             return False
-        try:
-            await leader.propose(command, size=len(encode(command)))
-        except ThaiyyalError:
-            await asyncio.sleep(AGAIN_S)
+        await _propose(leader, command)
         await asyncio.sleep(min(OTHERS * (leader.clock.monotonic() - begun), OTHERS_S_MAX))
         return True
+
+
+def _runs(leader: Coordinator, key: Key) -> bool:
+    row = MIGRATIONS.of(leader.state).get(key)
+    return row is not None and row.status == RUNNING
+
+
+async def _propose(leader: Coordinator, command: Command) -> None:
+    """The state tells whether it took effect."""
+    try:
+        await leader.propose(command, size=len(encode(command)))
+    except ThaiyyalError:
+        await asyncio.sleep(AGAIN_S)
 
 
 class _Line:
@@ -107,23 +129,25 @@ class _Line:
         leader, tenant = self._leader, self._tenant
         if self._waiting is None:
             self._waiting = deque(await executions_of(leader, tenant, row))
-        while self._waiting and self._waiting[0][0] <= row.after:
+        after = {at: each.after for at, each in progress_of(leader.state, (tenant, row.id)).items()}
+        held = held_by(leader.state, (tenant, row.id))
+        while self._waiting and self._waiting[0][0] <= after.get(slice_of(self._waiting[0][1]), 0):
             self._waiting.popleft()
-        if not self._waiting and not row.held:
+        if not self._waiting and not held:
             return EndMigration(tenant, row.workflow_id, row.id, "")
         target = target_of(leader.state, tenant, row)
         if target is None:
             return EndMigration(tenant, row.workflow_id, row.id, f"version {row.to_version} was deleted")
         if self._ways is None or self._ways.target != target:
             self._ways = Ways(leader, target)
-        room = min(migration_held_max - len(row.held), TOGETHER_MAX)
-        due = [*self._quiet(row), *islice(self._waiting, room)][:TOGETHER_MAX]
+        room = min(migration_held_max - len(held), TOGETHER_MAX)
+        due = [*self._quiet(held), *islice(self._waiting, room)][:TOGETHER_MAX]
         return await self._turns(row, self._ways, due) if due else None
 
-    def _quiet(self, row: Migration) -> list[tuple[int, str]]:
+    def _quiet(self, held: dict[str, float]) -> list[tuple[int, str]]:
         """Those that it need not, or may not, hold any longer. Number 0: it has ended."""
         now, found = self._leader.cluster_clock.now(), []
-        for id, until in row.held.items():
+        for id, until in held.items():
             x = self._leader.state.executions.get(id)
             if x is None or not x.is_migrating:
                 found.append((0, id))

@@ -22,7 +22,7 @@ _LOOK_SLICE: Final = 2000  # executions in one turn of the loop: under 1 ms
 
 
 async def executions_of(leader: Coordinator, tenant: str, migration: Migration) -> list[tuple[int, str]]:
-    """(number, id) of those that have not had their turn, oldest first."""
+    """(number, id) of those that it is about, and that have not moved, oldest first."""
     ids = list(leader.state.executions if migration.executions is None else migration.executions)
     found: list[tuple[int, str]] = []
     for first in range(0, len(ids), _LOOK_SLICE):
@@ -31,12 +31,12 @@ async def executions_of(leader: Coordinator, tenant: str, migration: Migration) 
             for x in map(leader.state.executions.get, ids[first : first + _LOOK_SLICE])
             if x is not None
             and is_of(x, tenant, migration.workflow_id)
-            and migration.after < x.number <= migration.up_to
+            and x.number <= migration.up_to
             and x.workflow_version != migration.to_version
             and migration.from_version in (None, x.workflow_version)
         ]
         await asyncio.sleep(0)
-    return found if migration.executions is None else sorted(found)
+    return sorted(found)
 
 
 def is_of(x: Execution, tenant: str, workflow_id: str) -> bool:

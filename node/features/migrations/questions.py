@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from copy import deepcopy
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -15,7 +14,17 @@ from node.features.migrations.fitting import Fit
 from node.features.migrations.inputs import check_seen
 from node.features.migrations.preparing import Ways, executions_of, is_of
 from node.features.migrations.reasons import DoesNotFit
-from node.features.migrations.state import DRY_RUN, MIGRATIONS, BeginMigration, EndMigration, Migration, count
+from node.features.migrations.state import (
+    DRY_RUN,
+    MIGRATIONS,
+    BeginMigration,
+    Counted,
+    EndMigration,
+    Migration,
+    count,
+    counted_so_far,
+    held_by,
+)
 from node.tenants import key_of, own_tenant
 
 if TYPE_CHECKING:
@@ -38,9 +47,10 @@ class Wanted(Struct, frozen=True, array_like=True):
 
 
 class MigrationView(Struct, frozen=True, array_like=True):
-    """The row, without its lists of executions."""
+    """The row, without its list of executions, and how far it is."""
 
     row: Migration
+    counted: Counted
     held: int
 
 
@@ -54,6 +64,7 @@ class TryMigration(Question[MigrationView], frozen=True, tag=1):
     async def answer(self, leader: Coordinator) -> MigrationView:
         row, target = _planned(leader, "", self.wanted)
         ways, held, turn = Ways(leader, target), 0, leader.clock.monotonic()
+        counted = Counted()
         for _, id in await executions_of(leader, own_tenant(), row):
             if leader.clock.monotonic() - turn > _TURN_S:
                 await asyncio.sleep(0)
@@ -67,14 +78,16 @@ class TryMigration(Question[MigrationView], frozen=True, tag=1):
                 )
                 check_seen(x, given)
             except DoesNotFit as error:
-                count(row.refusals, error.finding, id)
+                count(counted.refusals, error.finding, id)
                 continue
-            row.moved += 1
+            counted.moved += 1
             held += x.active > 0
             for effect in fit.effects:
-                count(row.effects, effect, id)
+                count(counted.effects, effect, id)
         return MigrationView(
-            replace(row, status=DRY_RUN, total=row.moved + row.refused, executions=None), held
+            replace(row, status=DRY_RUN, total=counted.moved + counted.refused, executions=None),
+            counted,
+            held,
         )
 
 
@@ -91,7 +104,7 @@ class ListMigrations(Question[list[MigrationView]], frozen=True, tag=2):
         rows = [row for key, row in MIGRATIONS.of(leader.state).items() if (key[0], row.workflow_id) == own]
         if not rows and key_of(*own) not in leader.state.workflows:
             raise NotFound(f"no workflow {self.workflow_id!r} is registered")
-        return [_view(row) for row in sorted(rows, key=lambda row: -row.started_at)]
+        return [_view(leader, row) for row in sorted(rows, key=lambda row: -row.started_at)]
 
 
 class GetMigration(Question[MigrationView], frozen=True, tag=3):
@@ -117,7 +130,7 @@ class StartMigration(Change[MigrationView], frozen=True, tag=320):
         await leader.read_barrier()
         if (own_tenant(), self.id) not in MIGRATIONS.of(leader.state):
             row, _ = _planned(leader, self.id, self.wanted)
-            row.total = len(await executions_of(leader, own_tenant(), row))
+            row = replace(row, total=len(await executions_of(leader, own_tenant(), row)))
             size = len(row.reason) + sum(map(len, row.executions or ()))
             await leader.propose(BeginMigration(own_tenant(), row), size=size)
         return _found(leader, self.wanted.workflow_id, self.id)
@@ -137,8 +150,11 @@ class StopMigration(Change[MigrationView], frozen=True, tag=321):
         return _found(leader, self.workflow_id, self.id)
 
 
-def _view(row: Migration) -> MigrationView:
-    return MigrationView(deepcopy(replace(row, held={}, executions=None)), len(row.held))
+def _view(leader: Coordinator, row: Migration) -> MigrationView:
+    state, key, brief = leader.state, (own_tenant(), row.id), replace(row, executions=None, counted=None)
+    if row.counted is not None:
+        return MigrationView(brief, row.counted, 0)
+    return MigrationView(brief, counted_so_far(state, key), len(held_by(state, key)))
 
 
 def _found(leader: Coordinator, workflow_id: str, id: str) -> MigrationView:
@@ -146,7 +162,7 @@ def _found(leader: Coordinator, workflow_id: str, id: str) -> MigrationView:
     row = MIGRATIONS.of(leader.state).get((own_tenant(), id))
     if row is None or row.workflow_id != workflow_id:
         raise NotFound(f"workflow {workflow_id!r} has no migration {id[:100]!r}")
-    return _view(row)
+    return _view(leader, row)
 
 
 def _planned(leader: Coordinator, id: str, wanted: Wanted) -> tuple[Migration, bytes]:

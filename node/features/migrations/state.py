@@ -1,9 +1,11 @@
-"""A migration is a row: which executions go where, how far it is, and which of them it holds. Whoever leads goes on
-with it (background.py), and whatever ends it lets go of those."""
+"""A migration is a row of its tenant: which executions go where. How far it is, and which of them it holds, is a row
+in each slice. Whoever leads goes on with it, and lets go of those when it has ended (background.py)."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
+from zlib import crc32
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -13,6 +15,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import ROW_TIMER, TimerKey, TimerSet
 from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.releases import SLICES
 from node.coordinator.state.state import Execution, Stage, State, scopes_of
 from node.coordinator.state.tables import Rows, Table
 from node.features.migrations.bridge import Bridge, Versions
@@ -36,16 +39,37 @@ Key = tuple[str, str]  # (tenant, id)
 
 
 class Group(Struct, array_like=True):
-    """Executions of which the same is to be said, and the first of them."""
+    """Executions of which the same is to be said, and the first of them by id."""
 
     finding: Finding
     count: int
     executions: list[str]
 
 
-class Migration(Struct, array_like=True, kw_only=True):
-    """Executions are taken in the order of their numbers: those in (`after`, `up_to`] have not had their turn.
-    It belongs to the tenant."""
+class Counted(Struct, array_like=True):
+    """What has become of executions that had their turn."""
+
+    moved: int = 0
+    ended: int = 0
+    refusals: list[Group] = []
+    effects: list[Group] = []
+
+    @property
+    def refused(self) -> int:
+        return sum([group.count for group in self.refusals])
+
+
+class Progress(Struct, array_like=True):
+    """Of a migration among the executions of one slice, to which it belongs. They are taken in the order of their
+    numbers: those above `after` have not had their turn."""
+
+    counted: Counted
+    after: int = 0
+    held: dict[str, float] = {}  # execution -> until when
+
+
+class Migration(Struct, array_like=True, kw_only=True, frozen=True):
+    """Of executions with numbers `up_to` that one. It belongs to the tenant."""
 
     id: str
     workflow_id: str
@@ -62,33 +86,62 @@ class Migration(Struct, array_like=True, kw_only=True):
     started_at: float = 0.0
     ended_at: float = 0.0
     outcome: str = ""
-    after: int = 0
-    held: dict[str, float] = {}  # execution -> until when
-    moved: int = 0
-    ended: int = 0
-    refusals: list[Group] = []
-    effects: list[Group] = []
-
-    @property
-    def refused(self) -> int:
-        return sum([group.count for group in self.refusals])
+    counted: Counted | None = None  # of all slices, once it has ended
 
 
 MIGRATIONS: Final = Table(
     "migrations", "tenant TEXT, id TEXT, row BLOB", Rows[Key, Migration], home="tenant", is_big=True
 )
+PROGRESS: Final = Table(
+    "migration_progress",
+    "tenant TEXT, id TEXT, slice INTEGER, row BLOB",
+    Rows[tuple[str, str, int], Progress],
+    home="slice",
+    is_big=True,
+)
+
+
+def slice_of(execution_id: str) -> int:
+    """As for the counts of a release."""
+    return crc32(execution_id.encode()) % SLICES
+
+
+def progress_of(state: State, key: Key) -> dict[int, Progress]:
+    """By slice, of those in which it has begun."""
+    rows = PROGRESS.of(state)
+    return {at: rows[*key, at] for at in range(SLICES) if (*key, at) in rows}
+
+
+def held_by(state: State, key: Key) -> dict[str, float]:
+    """Execution -> until when."""
+    return {id: until for each in progress_of(state, key).values() for id, until in each.held.items()}
+
+
+def counted_so_far(state: State, key: Key) -> Counted:
+    """The sum of all slices, of a migration that runs."""
+    total = Counted()
+    for each in progress_of(state, key).values():
+        total.moved += each.counted.moved
+        total.ended += each.counted.ended
+        for groups, more in ((total.refusals, each.counted.refusals), (total.effects, each.counted.effects)):
+            for group in more:
+                _add(groups, group.finding, group.count, group.executions)
+    return total
 
 
 def count(groups: list[Group], finding: Finding, execution_id: str) -> None:
     """One more."""
+    _add(groups, finding, 1, [execution_id])
+
+
+def _add(groups: list[Group], finding: Finding, more: int, executions: Iterable[str]) -> None:
     if len(groups) >= migration_groups_max - 1 and all(group.finding != finding for group in groups):
         finding = Finding("others")
     group = next((group for group in groups if group.finding == finding), None)
     if group is None:
         groups.append(group := Group(finding, 0, []))
-    group.count += 1
-    if len(group.executions) < SAMPLE:
-        group.executions.append(execution_id)
+    group.count += more
+    group.executions = sorted({*group.executions, *executions})[:SAMPLE]
 
 
 def target_of(state: State, tenant: str, migration: Migration) -> bytes | None:
@@ -118,7 +171,7 @@ class BeginMigration(Command, frozen=True, tag=320):
             raise Refusal("overloaded", f"{len(running)} migrations run", "migrations_running_max")
         if len(own) >= migrations_kept_max:
             del rows[self.tenant, min([(row.ended_at, row.id) for row in own if row.status != RUNNING])[1]]
-        rows[self.tenant, new.id] = replace(new, started_at=t.now, held={}, refusals=[], effects=[])
+        rows[self.tenant, new.id] = replace(new, started_at=t.now)
         t.fx.timers.append(TimerSet(TimerKey(f"{MIGRATIONS.name}/", ROW_TIMER, (), 0), t.now))
 
     def told(self) -> Told:
@@ -129,7 +182,7 @@ class BeginMigration(Command, frozen=True, tag=320):
 
 
 class EndMigration(Command, frozen=True, tag=321):
-    """What has moved stays where it is; what it holds goes on as it is. `outcome` "": all had their turn."""
+    """What has moved stays where it is, and nothing more moves. `outcome` "": all had their turn."""
 
     feature_level = 10
     tenant: str
@@ -142,21 +195,35 @@ class EndMigration(Command, frozen=True, tag=321):
         row = rows.get((self.tenant, self.id))
         if row is None or row.status != RUNNING:
             return
-        for id in row.held:
-            if id in t.state.executions:
-                release(t, t.state.executions[id])
+        counted = counted_so_far(t.state, (self.tenant, self.id))
+        if not self.outcome:
+            counted.ended = max(row.total - counted.moved - counted.refused, 0)
         rows[self.tenant, self.id] = replace(
             row,
             status=STOPPED if self.outcome else COMPLETED,
             outcome=self.outcome,
             ended_at=t.now,
-            ended=row.ended if self.outcome else max(row.total - row.moved - row.refused, 0),
-            held={},
+            counted=counted,
             executions=None,
         )
 
     def told(self) -> Told:
         return Told("stopMigration", self.workflow_id, self.id)
+
+
+class ClearMigration(Own, frozen=True, tag=323):
+    """Slices forget a migration that has ended; what it holds goes on as it is."""
+
+    feature_level = 10
+    tenant: str
+    id: str
+
+    def apply(self, t: Transition) -> None:
+        for at, progress in progress_of(t.state, (self.tenant, self.id)).items():
+            del PROGRESS.of(t.state)[self.tenant, self.id, at]
+            for id in progress.held:
+                if id in t.state.executions:
+                    release(t, t.state.executions[id])
 
 
 class Turn(Struct, frozen=True, array_like=True):
@@ -179,35 +246,43 @@ class MoveExecutions(Own, frozen=True, tag=322):
     turns: list[Turn]
 
     def apply(self, t: Transition) -> None:
-        state, rows = t.state, MIGRATIONS.of(t.state)
-        row = rows.get((self.tenant, self.id))
+        state, rows = t.state, PROGRESS.of(t.state)
+        row = MIGRATIONS.of(state).get((self.tenant, self.id))
         if row is None or row.status != RUNNING or target_of(state, self.tenant, row) != self.target:
             return
-        rows[self.tenant, self.id] = row
         versions = {
             plan: Versions(state.definitions[plan].program, state.definitions[self.target].program, bridge)
             for plan, bridge in self.bridges.items()
             if plan in state.definitions
         }
         for turn in self.turns:
-            if turn.id not in row.held:
-                if turn.number <= row.after or len(row.held) >= migration_held_max:
+            place = self.tenant, self.id, slice_of(turn.id)
+            progress = rows[place] = rows.get(place) or Progress(Counted())
+            if turn.id not in progress.held:
+                if turn.number <= progress.after:
                     continue
-                row.after = turn.number
-            until = row.held.pop(turn.id, t.now + row.wait_s)
+                progress.after = turn.number
+            until = progress.held.pop(turn.id, t.now + row.wait_s)
             t.settle_slots()
             x = state.executions.get(turn.id)
             if x is None or x.number != turn.number:
-                row.ended += 1
+                progress.counted.ended += 1
                 continue
-            refusal = turn.refusal or _take_turn(t, row, x, versions[x.plan], turn.given or Given(), until)
+            given = turn.given or Given()
+            refusal = turn.refusal or _take_turn(t, row, progress, x, versions[x.plan], given, until)
             if refusal is not None:
-                count(row.refusals, refusal, x.id)
+                count(progress.counted.refusals, refusal, x.id)
                 release(t, x)
 
 
 def _take_turn(
-    t: Transition, row: Migration, x: Execution, versions: Versions, given: Given, until: float
+    t: Transition,
+    row: Migration,
+    progress: Progress,
+    x: Execution,
+    versions: Versions,
+    given: Given,
+    until: float,
 ) -> Finding | None:
     try:
         fit = Fit(t.state, x, versions, resend_unknown=row.resend_unknown)
@@ -217,12 +292,12 @@ def _take_turn(
     if not x.active:
         move(t, x, versions, fit, given, row.to_version, migration=row.id, by=row.by, reason=row.reason)
         remember(x, row.id)  # a call about it that waits for an agreement is void
-        row.moved += 1
+        progress.counted.moved += 1
         for effect in fit.effects:
-            count(row.effects, effect, x.id)
+            count(progress.counted.effects, effect, x.id)
     elif t.now < until:
         hold(t, x)
-        row.held[x.id] = until
+        progress.held[x.id] = until
     else:
         active = (
             at for scope in scopes_of(x) for at, each in scope.attempts.items() if each.stage == Stage.ACTIVE

@@ -1,5 +1,5 @@
 """The real state machine and the real runner code, one event at a time: a task is handed out, a report comes, a timer
-rings. Like a leader, it learns of work only by effects. The invariants are checked after each command."""
+rings. Like a leader, it learns of work only by effects. `Machine` checks each command."""
 
 from __future__ import annotations
 
@@ -14,11 +14,9 @@ from node.coordinator.leader.scheduler import is_current, key_of
 from node.coordinator.leader.tasks import task_for
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
-from node.coordinator.run.apply import apply
 from node.coordinator.state.effects import ROW_TIMER
-from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.journal import expand
-from node.coordinator.state.state import Stage, State, decode_execution, encode_execution, times_migrated
+from node.coordinator.state.state import Stage, decode_execution, encode_execution, times_migrated
 from node.features import schema
 from node.features.migrations.bridge import Versions, bridge_of
 from node.features.migrations.inputs import given_for
@@ -26,14 +24,18 @@ from node.features.migrations.reasons import DoesNotFit
 from node.features.migrations.state import (
     MIGRATIONS,
     BeginMigration,
+    ClearMigration,
+    Counted,
     EndMigration,
     Migration,
     MoveExecutions,
     Turn,
+    held_by,
 )
 from node.tenants import key_of as workflow_key
 from tests.level2_rig import results
 from tests.marked import step
+from tests.unit.coordinator.plans import Machine
 from workflow import codec
 from workflow.execute import run_segment
 from workflow.steps.base import Services, Settings
@@ -71,7 +73,8 @@ class Play:
     """`ran`: how often each (execution, step, path) has given a result."""
 
     def __init__(self, http, seed: int = 0) -> None:
-        self.state = State(schema().tables)
+        self.machine = Machine()
+        self.state = self.machine.state
         self.state.level = schema().level
         self.now = 1000.0
         self.rng = random.Random(seed)
@@ -84,8 +87,9 @@ class Play:
         self._services = Services(Settings(allow_http=True, allow_localhost=True), http=http)
 
     def do(self, command):
-        fx = apply(self.state, schema().decode(c.encode(c.Batch(self.now, 0.5, 1, [command]))))
-        check_invariants(self.state)
+        self.machine.now = self.now
+        self.machine.finished.clear()  # a retry ends once more
+        fx = self.machine.do(command)
         self.ready += fx.ready
         for timer in fx.timers_cleared:
             self.timers.pop(timer, None)
@@ -153,7 +157,7 @@ class Play:
         """Until everything waits."""
         await self.run(timers=False)
 
-    async def migrate(self, to=2, id="x", *, resend_unknown=False) -> Migration:
+    async def migrate(self, to=2, id="x", *, resend_unknown=False) -> Counted:
         """As the leader does it, while events go on. Its history has to stay, and old reports to count for nothing."""
         x, rows, events = self.x(id), MIGRATIONS.of(self.state), self.events(id)
         name, target = f"mg-{len(rows)}", self.plan(to, x.workflow_id)
@@ -169,17 +173,18 @@ class Play:
             turn = Turn(id, x.number, refusal=error.finding)
         command = MoveExecutions(TENANT, name, target, {x.plan: bridge}, [turn])
         self.do(command)
-        while rows[TENANT, name].held and x.active:
+        while held_by(self.state, (TENANT, name)) and x.active:
             assert await self.step(timers=False)
         self.do(command)
-        assert not rows[TENANT, name].held
+        assert not held_by(self.state, (TENANT, name))
         row = encode_execution(x)
         assert decode_execution(row) == x
-        for late in (command, *self.reported[-5:], EndMigration(TENANT, x.workflow_id, name, "")):
+        ends = EndMigration(TENANT, x.workflow_id, name, ""), ClearMigration(TENANT, name)
+        for late in (command, *self.reported[-5:], *ends, command):
             self.do(late)
         assert encode_execution(x) == row
         assert self.events(id)[: len(events)] == events
-        return rows[TENANT, name]
+        return rows[TENANT, name].counted
 
     def _compiled(self, plan: bytes):
         return compiled(self.state.definitions[plan].payload)

@@ -9,6 +9,7 @@ import pytest
 
 from node.coordinator.state.invariants import check_invariants
 from node.features.migrations.background import Migrator
+from node.features.migrations.state import PROGRESS
 from tests.decisions_rig import ask, deciding
 from tests.features.migrations.play import LETTER, signal, value
 from tests.marked import flow
@@ -67,7 +68,12 @@ async def test_a_dry_run_groups_by_reason_and_step_and_changes_nothing(node, cli
     tried = await client.migrations.start("w", from_version=1, to="live", dry_run=True)
     assert (tried.to_version, tried.total, tried.moved, tried.refused) == (3, 9, 3, 6)
     [group] = tried.refusals
-    assert (group.reason, group.step, group.count, group.executions) == ("step_gone", "sum", 6, ids[:5])
+    assert (group.reason, group.step, group.count, group.executions) == (
+        "step_gone",
+        "sum",
+        6,
+        sorted(ids[:6])[:5],
+    )
     assert ({x.workflow_version for x in live(node)}, await client.migrations.list("w")) == ({1}, ())
     assert (await migrated(client, from_version=1, to=3)).refusals == tried.refusals
 
@@ -135,7 +141,8 @@ async def test_a_hundred_are_held_at_once_and_a_stop_lets_them_go(node, client):
     await until(lambda: live(node)[99].is_migrating)
     stopped = await client.migrations.stop("w", begun.id)
     assert (stopped.status, stopped.ended, stopped.moved) == ("stopped", 1, 0)
-    assert not any(x.is_migrating for x in live(node))
+    await until(lambda: not any(x.is_migrating for x in live(node)))
+    assert not PROGRESS.of(node.level2.engine.state)
 
 
 async def test_an_execution_is_not_held_for_longer_than_was_asked(node, client):
@@ -150,7 +157,7 @@ async def test_a_migration_whose_version_is_deleted_stops_and_lets_go(node, clie
     await until(lambda: live(node)[0].is_migrating)
     await node.level2.engine.delete_workflow("w")
     assert (await client.migrations.wait("w", begun.id)).outcome == "version 2 was deleted"
-    assert not live(node)[0].is_migrating
+    await until(lambda: not live(node)[0].is_migrating)
 
 
 async def test_wrong_requests_are_told_why(node):
