@@ -63,7 +63,7 @@ def spawn(
         return
     if attempt.resume is None:
         attempt.items_before = 0  # it begins, or begins again: then under the same paths and keys
-        if attempt.failures or attempt.generation:
+        if attempt.failures or attempt.generation or (attempt.is_unsure and t.state.level >= 10):
             x.loops_again += 1  # what still comes of its earlier rounds finds other attempts
     if goes_on and scope.kept is not None:
         del scope.kept[attempt.segment]  # it is held as the loop's from here on
