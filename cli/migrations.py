@@ -156,6 +156,8 @@ def _print(migration: Migration, *, as_json: bool) -> None:
     click.echo(one_line(f"{migration.workflow_id}: {_counts(migration)}{outcome}"))
     for group in migration.effects:
         click.echo(f"{group.count:>7,}  {one_line(group.message)}")
+        if group.reason == "letter_stays":
+            click.echo(f"{'':9}thaiyyal-node dead-letters list --workflow {migration.workflow_id}")
     for group in migration.refusals:
         click.echo(f"{group.count:>7,}  refused ({group.reason}): {one_line(group.message)}")
         click.echo(f"{'':9}{' '.join(group.executions[:2])}{' …' if group.count > 2 else ''}")

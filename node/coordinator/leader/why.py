@@ -136,7 +136,7 @@ def _whole(
         return text, f"thaiyyal-node resume {x.id}"
     if x.is_migrating:
         text = "it is to migrate: nothing more is handed out until what runs has ended"
-        return text, f"thaiyyal-node workflows migrations {x.workflow_id}"
+        return text, f"thaiyyal-node workflows migrations {x.workflow_id} --stop"
     if x.gate == Gate.RATE:
         text = f"its workflow's rate lets it begin at {moment(x.gate_due)}, in {_span(x.gate_due - view.now)}"
         return text, ""
@@ -186,7 +186,8 @@ def _of_attempt(
     until = attempt.due or None
     stage = Stage(attempt.stage)
     if stage == Stage.HELD and x.paused is None:
-        return reason("paused", f"ready since {moment(since)}, and held until it has migrated", since=since)
+        text = f"ready since {moment(since)}, and held until it has migrated"
+        return reason("migration", text, since=since)
     if stage == Stage.HELD:
         return reason(
             "paused",

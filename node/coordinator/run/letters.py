@@ -134,15 +134,23 @@ def take_letter(
 
 
 def redrive_letter(
-    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, edited: bytes | None
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    edited: bytes | None,
+    *,
+    keeps_key: bool = False,
 ) -> None:
-    """Try the step again under a new generation of its key, attempts counted anew; `edited` was checked."""
+    """Try the step again under a new generation of its key, unless it is in doubt or `keeps_key`; attempts are counted
+    anew. `edited` was checked."""
     letter = t.take_letter(x, scope, attempt)
     t.state.deadletters.totals.redriven += 1
     attempt.failures = attempt.losses = attempt.lost = 0
     attempt.heartbeat = None
     attempt.is_unsure = edited is None and leaves_doubt(t, attempt, letter.error)
-    if not attempt.is_unsure:
+    if not attempt.is_unsure and not keeps_key:
         attempt.generation += 1
     if edited is not None:
         t.drop_edit(x, attempt)

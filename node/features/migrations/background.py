@@ -127,6 +127,8 @@ class _Line:
 
     async def next_command(self, row: Migration) -> MoveExecutions | EndMigration | None:
         leader, tenant = self._leader, self._tenant
+        if row.outcome:
+            return EndMigration(tenant, row.workflow_id, row.id, row.outcome)
         if self._waiting is None:
             self._waiting = deque(await executions_of(leader, tenant, row))
         after = {at: each.after for at, each in progress_of(leader.state, (tenant, row.id)).items()}

@@ -109,7 +109,10 @@ def _end_waits(t: Transition, x: Execution, versions: Versions, fit: Fit) -> Non
             t.leave_child(child)
     for scope, attempt in fit.redriven:
         if attempt.dead:  # that of a reminder has gone with its question
-            t.redrive_letter(x, program, scope, attempt, None)
+            # Nobody has looked at this one: what a retry would send under the same key gets no other.
+            error = t.state.deadletters.letters[attempt.dead].error
+            keeps_key = bool(program.writes[attempt.segment]) and error.retryable
+            t.redrive_letter(x, program, scope, attempt, None, keeps_key=keeps_key)
     for segment in [segment for segment in x.attempts if segment not in fit.places]:
         t.unpark(x, x, x.attempts.pop(segment), fired=False)
     for segment, attempt in x.attempts.items():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -62,7 +63,7 @@ class TryMigration(Question[MigrationView], frozen=True, tag=1):
     wanted: Wanted
 
     async def answer(self, leader: Coordinator) -> MigrationView:
-        row, target = _planned(leader, "", self.wanted)
+        row, target = await _planned(leader, "", self.wanted)
         ways, held, turn = Ways(leader, target), 0, leader.clock.monotonic()
         counted = Counted()
         for _, id in await executions_of(leader, own_tenant(), row):
@@ -129,7 +130,7 @@ class StartMigration(Change[MigrationView], frozen=True, tag=320):
     async def answer(self, leader: Coordinator, in_doubt: bool) -> MigrationView:
         await leader.read_barrier()
         if (own_tenant(), self.id) not in MIGRATIONS.of(leader.state):
-            row, _ = _planned(leader, self.id, self.wanted)
+            row, _ = await _planned(leader, self.id, self.wanted)
             row = replace(row, total=len(await executions_of(leader, own_tenant(), row)))
             size = len(row.reason) + sum(map(len, row.executions or ()))
             await leader.propose(BeginMigration(own_tenant(), row), size=size)
@@ -165,11 +166,22 @@ def _found(leader: Coordinator, workflow_id: str, id: str) -> MigrationView:
     return _view(leader, row)
 
 
-def _planned(leader: Coordinator, id: str, wanted: Wanted) -> tuple[Migration, bytes]:
+async def _check_named(leader: Coordinator, wanted: Wanted) -> None:
+    """One that has ended is no mistake: it may have moved and completed since the list was made."""
+    for id in wanted.executions or ():
+        with suppress(NotFound):
+            if is_of((await leader.live_or_ended(id))[0], own_tenant(), wanted.workflow_id):
+                continue
+        raise NotFound(f"workflow {wanted.workflow_id!r} has no execution {id!r}")
+
+
+async def _planned(leader: Coordinator, id: str, wanted: Wanted) -> tuple[Migration, bytes]:
     """The row, and the plan that it leads to."""
-    tenant, name, state = own_tenant(), wanted.workflow_id, leader.state
+    tenant, name = own_tenant(), wanted.workflow_id
     leader.rights.check_workflow(name)
     leader.check_level(BeginMigration.feature_level)
+    await _check_named(leader, wanted)
+    state = leader.state
     version = leader._version(tenant, name, wanted.to)
     workflow = state.workflows[key_of(tenant, name)]
     if len(sides := workflow.sides(wanted.to)) != 1:
@@ -179,12 +191,6 @@ def _planned(leader: Coordinator, id: str, wanted: Wanted) -> tuple[Migration, b
         raise RequestInvalid(f"`from` and `to` are both version {version.version}")
     if wanted.from_version is not None and wanted.from_version > workflow.versions[-1].version:
         leader._version(tenant, name, wanted.from_version)  # a lower one may be deleted, and still run
-    for each in wanted.executions or ():
-        x = state.executions.get(each)
-        if x is None or not is_of(x, tenant, name):
-            raise NotFound(
-                f"workflow {name!r} has no live execution {each!r}; one that has ended is not migrated"
-            )
     row = Migration(
         id=id,
         workflow_id=name,

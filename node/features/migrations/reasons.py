@@ -57,5 +57,6 @@ REFUSALS: Final = {
 EFFECTS: Final = {
     "begins_anew": "{step} has changed, and begins anew",
     "redriven": "the dead letter of {step} runs again",
-    "letter_stays": "the dead letter of {step} stays, since what it starts may have written: redrive it yourself",
+    "letter_stays": "the dead letter of {step} stays, since running it again may repeat writes: see what it has "
+    "written, then redrive or resolve it",
 }

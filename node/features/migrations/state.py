@@ -85,12 +85,23 @@ class Migration(Struct, array_like=True, kw_only=True, frozen=True):
     status: str = RUNNING
     started_at: float = 0.0
     ended_at: float = 0.0
-    outcome: str = ""
+    outcome: str = ""  # while it runs: why the leader is to end it
     counted: Counted | None = None  # of all slices, once it has ended
 
 
+class Migrations(Rows[Key, Migration]):
+    """Of all tenants."""
+
+    __slots__ = ()
+
+    def begin_again(self) -> None:
+        """Its dead letters may have run since the copy was made, or somebody may have stopped it."""
+        for key in sorted([key for key, row in self.items() if row.status == RUNNING]):
+            self[key] = replace(self[key], outcome="the cluster was restored or recovered: migrate again")
+
+
 MIGRATIONS: Final = Table(
-    "migrations", "tenant TEXT, id TEXT, row BLOB", Rows[Key, Migration], home="tenant", is_big=True
+    "migrations", "tenant TEXT, id TEXT, row BLOB", Migrations, home="tenant", is_big=True
 )
 PROGRESS: Final = Table(
     "migration_progress",

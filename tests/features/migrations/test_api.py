@@ -8,6 +8,7 @@ import contextlib
 import pytest
 
 from node.coordinator.state.invariants import check_invariants
+from node.features.backup.state import BeginAgain
 from node.features.migrations.background import Migrator
 from node.features.migrations.state import PROGRESS
 from tests.decisions_rig import ask, deciding
@@ -104,6 +105,14 @@ async def test_only_those_that_are_named_move(node, client):
     assert [x.workflow_version for x in live(node)] == [1, 2]
 
 
+async def test_a_migration_of_named_executions_can_be_repeated_when_some_have_ended(node, client):
+    ids = await started(node, client, 2, stuck=1)
+    await migrated(client, executions=ids[:1], to=2)
+    await client.wait(ids[0])
+    again = await migrated(client, executions=ids, to=2)
+    assert (again.total, again.moved) == (1, 1)
+
+
 async def test_what_no_worker_has_taken_moves_without_one(node, client):
     node.level2.engine.leader.set_capacity("w1", 0)
     await client.start(workflow_id="w", version=1)
@@ -160,6 +169,27 @@ async def test_a_migration_whose_version_is_deleted_stops_and_lets_go(node, clie
     await until(lambda: not live(node)[0].is_migrating)
 
 
+async def test_a_cluster_that_goes_on_from_a_copy_stops_its_migrations(node, client):
+    await running_for_ever(node, client, 1)
+    begun = await client.migrations.start("w", from_version=1, to=2)
+    await until(lambda: live(node)[0].is_migrating)
+    await node.level2.engine.propose(BeginAgain())
+    await until(lambda: not live(node)[0].is_migrating)
+    stopped = await client.migrations.get("w", begun.id)
+    assert (stopped.status, "restored" in stopped.outcome) == ("stopped", True)
+
+
+async def test_a_step_that_a_migration_holds_is_not_said_to_be_paused(node, client):
+    node.level2.workers.behave = lambda task: None
+    node.level2.engine.leader.set_capacity("w1", 1)
+    id = (await client.start(workflow_id="w", version=2)).id
+    await until(lambda: node.level2.workers.running)
+    await client.migrations.start("w", from_version=2, to=1)
+    await until(lambda: live(node)[0].active == 1)
+    codes = {reason.code for reason in (await node.level2.engine.why(id)).reasons}
+    assert codes == {"running", "migration"}
+
+
 async def test_wrong_requests_are_told_why(node):
     for body, status, text in [
         ({"to": 2}, 400, "say which executions"),
@@ -168,7 +198,7 @@ async def test_wrong_requests_are_told_why(node):
         ({"from": 1, "to": 9}, 404, "no version 9"),
         ({"from": 9, "to": 1}, 404, "no version 9"),
         ({"from": 1, "to": "staging"}, 404, "staging"),
-        ({"executions": ["nobody"], "to": 2}, 404, "no live execution"),
+        ({"executions": ["nobody"], "to": 2}, 404, "no execution"),
     ]:
         got, problem = await ask(node, "olga operators", "POST", PATH, body)
         assert (got, text in problem["detail"]) == (status, True), problem

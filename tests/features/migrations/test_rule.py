@@ -117,6 +117,30 @@ async def test_a_dead_letter_completes_with_the_mended_step(play, sink, kind):
     assert play.ran["x", "sum", ()] == 1, "though it shares a task with the mended step"
 
 
+async def test_a_write_that_was_not_refused_for_good_keeps_its_key(play, sink):
+    """A gateway answers so also when the service behind it has done the work."""
+    old = chain(write(sink, "pay", LETTER, to="busy"))
+    await begun(play, old, shifted(old))
+    await play.migrate()
+    await play.rest()
+    play.do(c.RedriveLetters([2], None))
+    await play.rest()
+    assert keys(sink) == ["x:pay", "x:pay", "x:pay:r1"]
+
+
+async def test_a_late_report_does_not_count_for_a_loop_that_was_redriven_in_doubt(play, sink):
+    play.register(flow(LOOP | LETTER, write(sink, "a"), edges="each.item>a"))
+    play.start()
+    while not sink.attempts:
+        await play.step()
+    sent = play.reports.pop()
+    play.do(c.Lost(sent.id, sent.segment, sent.path, sent.attempt, "worker_lost", "gone", False))
+    play.do(c.RedriveLetters([1], None))
+    while len(sink.attempts) < 2:
+        await play.step()
+    assert (play.reports[0].attempt > sent.attempt, keys(sink)) == (True, ["x:a:0"] * 2)
+
+
 async def test_a_dead_letter_inside_an_unchanged_loop_runs_anew_on_the_new_nodes(play, sink):
     old = flow(LOOP, write(sink, "a"), value("b", "1 / (item - 2)", LETTER), edges="each.item>a a>b")
     await begun(play, old, shifted(old) | {"policy": ON_42})
