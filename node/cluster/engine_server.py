@@ -22,6 +22,7 @@ from node.cluster.questions import COMMAND, Change, Kind, Question, answered, by
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest
 from node.errors import (
+    Conflict,
     NotFound,
     NotLeader,
     OutcomeUnknown,
@@ -250,8 +251,12 @@ class EngineServer:
             self._decide(request.execution_id, view)
 
     def _decide(self, key: str, result: ExecutionView | ThaiyyalError) -> None:
-        if isinstance(result, RequestInvalid) and result.detail_code in (KEYS_NEEDED, MARKS_NEEDED):
-            self._starts.forget(key, _Begun(error=result))  # it comes again, with what was asked for
+        if isinstance(result, RequestInvalid) and result.detail_code in (
+            KEYS_NEEDED,
+            MARKS_NEEDED,
+            Conflict.code,
+        ):
+            self._starts.forget(key, _Begun(error=result))  # it comes again, with keys, marks or `known_as`
         elif isinstance(result, _NO_EFFECT):
             self._starts.forget(key, _Begun(error=result))
         elif isinstance(result, ThaiyyalError):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.cluster_process import running_cluster
 from tests.marks_rig import options
 from tests.node_process import node
 from tests.releases_rig import calling, giving
@@ -41,7 +42,10 @@ def test_a_repeated_start_stays_what_it_was_when_marks_come_and_go(tmp_path):
     def run(key, customer="ann"):
         return client.run(workflow_id="order", inputs={"customer": customer}, idempotency_key=key).id
 
-    with node(tmp_path / "n", *options(tmp_path)) as served, served.client() as client:
+    with (
+        running_cluster(tmp_path, voters=1, options=("--slots", "1", *options(tmp_path))) as cluster,
+        cluster.add("w").client() as client,  # it hands starts on
+    ):
         client.register_workflow(giving(1), workflow_id="order")
         client.register_workflow(giving(2, **MARKED), workflow_id="order", hold=True)
         plain = run("plain")
