@@ -87,6 +87,23 @@ KEYS_NEEDED: Final = "keys_needed"
 """Who sees sealed inputs only asks for the keys: of the sender of a start, or of a step that starts an execution."""
 
 
+KEY_FAILED: Final = "key_failed"
+"""The answer to a sender who has said that one of them gives none. Only that sender knows why."""
+
+
+def failing_keys(
+    expressions: Sequence[str], context: bytes | None, tenant: str, execution_id: str
+) -> set[str]:
+    """Those of these that give no key."""
+    failing = set()
+    for text in expressions:
+        try:
+            keys_of([text], context, tenant, execution_id)
+        except KeyInvalid:
+            failing.add(text)
+    return failing
+
+
 def given_keys(
     expressions: Sequence[str], given: Mapping[str, str], inputs: bytes | None, bound: bytes | None
 ) -> list[str]:

@@ -29,7 +29,15 @@ from node.errors import Conflict, NotFound, OutcomeUnknown, RequestInvalid, Thai
 from node.values.fields import mapper_of, values_in
 from node.values.marking import MARKS_NEEDED, both, hidden_keys
 from node.values.names import name_of
-from node.values.policy_keys import DRAW, KeyInvalid, defaults_needed, keys_of, missing_keys
+from node.values.policy_keys import (
+    DRAW,
+    KEY_FAILED,
+    KeyInvalid,
+    defaults_needed,
+    failing_keys,
+    keys_of,
+    missing_keys,
+)
 from node.values.references import (
     MARK,
     VALUE_INLINE_MAX,
@@ -234,15 +242,25 @@ class PayloadEngine(ClusterEngine):
         wait_s: float,
     ) -> ExecutionView | ThaiyyalError:
         """Again, while the leader asks for keys: that of a release, those of the version that it draws, and those of
-        another one if the label has moved meanwhile."""
-        for _ in range(3):
+        another one if the label has moved meanwhile. The leader hears of a key that fails, which may count in a
+        release."""
+        why: RequestInvalid | None = None
+        for _ in range(4):
             if not isinstance(answer, RequestInvalid) or (missing := missing_keys(answer)) is None:
                 break
             self._remember_keys(request, missing)
             again = await self._cut_request(request, sealer, defaults_needed(answer))
+            if isinstance(again, RequestInvalid) and request.workflow_id is not None:
+                inputs = _merged(defaults_needed(answer), request.inputs)
+                failing = failing_keys(missing, inputs, request.tenant, request.execution_id)
+                if failed := sorted(failing.difference(request.failed_keys)):
+                    request = msgspec.structs.replace(request, failed_keys=(*request.failed_keys, *failed))
+                    why, again = why or again, await self._cut_request(request, sealer)
             [answer] = (
                 await super().start([again], wait_s=wait_s) if isinstance(again, StartRequest) else [again]
             )
+        if why is not None and isinstance(answer, RequestInvalid) and answer.detail_code == KEY_FAILED:
+            return why
         return answer
 
     def _sealed_request(

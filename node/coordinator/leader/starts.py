@@ -31,7 +31,7 @@ from node.telemetry.trace_ids import from_outside
 from node.tenants import key_of
 from node.values.binding import bind_beside_references
 from node.values.marking import both
-from node.values.policy_keys import DRAW, KEYS_NEEDED, KeyInvalid, draw_key, given_keys, keys_of
+from node.values.policy_keys import DRAW, KEY_FAILED, KEYS_NEEDED, KeyInvalid, draw_key, given_keys, keys_of
 from node.values.references import ReferenceInvalid
 from node.values.sealed import blanked
 
@@ -194,7 +194,7 @@ async def _submit_start(
         inputs, keys = _taken(coordinator, request, compiled, drawn_by)
     except RequestInvalid as refusal:
         if draw != NO_DRAW and refusal.detail_code != KEYS_NEEDED:
-            await _count_refused(coordinator, request, workflow_id, version)
+            await _count_refused(coordinator, request, workflow_id, version, drawn_by)
         raise
     size = len(request.claim) + (len(inputs) if inputs is not None else 0)
     first = definition_to_put(coordinator, compiled, anyway=put)
@@ -234,7 +234,7 @@ async def _submit_start(
 
 
 def _taken(
-    coordinator: Coordinator, request: StartRequest, compiled: Compiled, drawn_by: str = ""
+    coordinator: Coordinator, request: StartRequest, compiled: Compiled, drawn_by: str
 ) -> tuple[bytes | None, list[str] | None]:
     """(inputs with their defaults, keys of the policies). Raises RequestInvalid."""
     inputs = request.inputs
@@ -247,6 +247,8 @@ def _taken(
     known = coordinator.replica.state.definitions.get(compiled.plan)
     expressions = known.program.keys if known is not None else key_expressions(compiled.control)
     if expressions and request.keys is not None:
+        if request.failed_keys and not set(request.failed_keys).isdisjoint(expressions):
+            raise RequestInvalid("a key of the workflow's policies fails", code=KEY_FAILED)
         asked = (*expressions, drawn_by) if drawn_by else expressions  # its sender remembers just these
         keys = given_keys(asked, request.keys, request.inputs, inputs)[: len(expressions)]
     elif expressions:
@@ -258,9 +260,10 @@ def _taken(
 
 
 async def _count_refused(
-    coordinator: Coordinator, request: StartRequest, workflow_id: str, version: int | None
+    coordinator: Coordinator, request: StartRequest, workflow_id: str, version: int | None, drawn_by: str
 ) -> None:
-    """A refused start leaves no execution that the judge could see. What both versions refuse is its sender's fault."""
+    """A refused start leaves no execution that the judge could see. What both versions refuse is its sender's fault.
+    Raises RequestInvalid to ask the sender of sealed inputs for the keys of the old version."""
     key = key_of(request.tenant, workflow_id)
     workflow = coordinator.state.workflows.get(key)
     if (
@@ -270,11 +273,13 @@ async def _count_refused(
     ):
         return
     try:
-        _taken(coordinator, request, await coordinator._compiled_version(workflow[release.old]))
+        _taken(coordinator, request, await coordinator._compiled_version(workflow[release.old]), drawn_by)
     except RequestInvalid as refusal:
-        if refusal.detail_code != KEYS_NEEDED:
-            return
-    coordinator._leader.proposing.submit(c.CountRefused(key, release.number, request.execution_id))
+        if refusal.detail_code == KEYS_NEEDED:
+            raise
+        return
+    start = hashlib.sha256(ascii(request.idempotency_key or request.execution_id).encode()).hexdigest()[:8]
+    coordinator._leader.proposing.submit(c.CountRefused(key, release.number, start))
 
 
 def _choose(state: State, request: StartRequest, workflow_id: str) -> tuple[Chosen, int, str]:

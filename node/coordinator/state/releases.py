@@ -116,6 +116,7 @@ class Counts(Struct, array_like=True):
 
     old: Tally
     new: Tally
+    refused: tuple[str, ...] = ()  # the last starts that count as that: a sender may try again and again
 
 
 CountsKey = tuple[str, int, int]  # (workflow, number of the release, slice)

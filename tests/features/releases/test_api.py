@@ -362,8 +362,8 @@ async def test_a_version_that_refuses_what_the_old_one_takes_is_turned_back(node
     await many(art, 50)
     await register(art, giving(4, **more), hold=True)
     await art.releases.release("order@4")
-    for inputs in [{}] * 5 + [{"customer": 1}] * 3:
-        body = {"workflow_id": "order", "inputs": inputs}
+    for inputs, key in [({}, None)] * 5 + [({"customer": 1}, key) for key in (None, None, "k", "k")]:
+        body = {"workflow_id": "order", "inputs": inputs, "idempotency_key": key}
         assert (await ask(node, ART, "POST", "/v1/executions", body))[0] == 422
     assert await gets(art, inputs={"tax": 1}) == 4
     await look(node.level2.engine)

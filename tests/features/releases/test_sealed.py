@@ -57,3 +57,22 @@ def test_a_repeated_start_stays_what_it_was_when_marks_come_and_go(tmp_path):
         for key in ("plain", "marked"):
             with pytest.raises(ApiError, match="another request"):
                 run(key, "bob")
+
+
+def test_a_key_that_fails_counts_only_where_the_old_version_would_start(tmp_path):
+    by_tax, by_customer = (
+        {"policy": {"concurrency": {"max": 9, "key": f"inputs.{name}"}}} for name in ("tax", "customer")
+    )
+    needs_tax = {"inputs": {"tax": {"required": True}}}
+    cases = [({}, by_tax, 2), (by_customer, by_tax, 2), (by_customer, needs_tax, 2)]
+    cases += [(by_tax, by_tax, 0), (by_tax, needs_tax, 0)]
+    with node(tmp_path / "n", *options(tmp_path), "--encrypt-payloads") as served, served.client() as client:
+        for id, (old, new, refused) in zip("abcde", cases, strict=True):
+            client.register_workflow(giving(1, **old), workflow_id=id)
+            client.register_workflow(giving(2, **new), workflow_id=id, hold=True)
+            client.releases.release(f"{id}@2")
+            for _ in range(2):
+                with pytest.raises(ApiError, match="tax"):
+                    client.run(workflow_id=id, inputs={"customer": "ann"})
+            assert client.run(workflow_id=id, inputs={"tax": 1}).final_output == 2
+            assert client.releases.labels(id).release.new.refused == refused, id

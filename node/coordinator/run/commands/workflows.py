@@ -24,6 +24,7 @@ SIGNED_BY: Final = " signed by "
 """In the audit log, between the hash of a version and its signers."""
 deleted_kept_max: Final = 100_000
 """Deleted workflows whose numbers go on, of all tenants. Above, the tenant with the most forgets its oldest."""
+_REFUSED_KNOWN: Final = 16  # by each slice
 
 
 class PutDefinition(Own, frozen=True, tag=9):
@@ -221,12 +222,15 @@ class CountRefused(Own, frozen=True, tag=309):
     feature_level = LABELS_LEVEL
     workflow_id: str
     number: int
-    execution_id: str
+    start: str  # a digest of its idempotency key, or else of its id
 
     def apply(self, t: Transition) -> Answer:
         workflow = t.state.workflows.get(self.workflow_id)
         if workflow is not None and workflow.running is not None and workflow.running.number == self.number:
-            counts_of(t.state, self.workflow_id, self.number, self.execution_id).new.refused += 1
+            counts = counts_of(t.state, self.workflow_id, self.number, self.start)
+            if self.start not in counts.refused:
+                counts.refused = (*counts.refused, self.start)[-_REFUSED_KNOWN:]
+                counts.new.refused += 1
         return None
 
 
