@@ -131,7 +131,7 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class BrokenCaller:
-    """A workflow's step, or a schedule. Not `certain` where its inputs are computed."""
+    """A workflow's step, or a schedule. `certain`: it lacks a required input."""
 
     caller: str
     workflow_id: str | None

@@ -44,5 +44,5 @@ def key_of_call(call: Call, fields: msgspec.Struct) -> str:
     key = call.request.headers.get("Idempotency-Key")
     if not key:
         return ""
-    said = ascii((key, call.caller.tenant, call.caller.subject, call.route.name, call.parameters))
+    said = ascii((plain_key(key), call.caller.tenant, call.caller.subject, call.route.name, call.parameters))
     return hashlib.sha256(said.encode() + msgspec.json.encode(fields)).hexdigest()[:32]

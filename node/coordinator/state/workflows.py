@@ -33,6 +33,7 @@ drawings_max: Final = 10
 """Earlier drawings of a version that are still known as it, when they are sent along."""
 NO_DRAW: Final = -1
 _SCATTER: Final = 0x9E3779B1  # 2^32 by the golden ratio: a CRC alone keeps the patterns of keys that count up
+_IDLE_KEYS_KEPT: Final = 20
 _NUMBER: Final = attrgetter("version")
 
 
@@ -92,6 +93,7 @@ class Workflow(Struct, array_like=True):
     moved: int = 0  # number of the last move
     release: Release | None = None
     applied: int = 0  # the version that came from a folder last
+    idle_keys: tuple[str, ...] = ()  # of the last calls that moved nothing: later they might
 
     @property
     def running(self) -> Release | None:
@@ -187,7 +189,12 @@ class Workflow(Struct, array_like=True):
 
     def has_moved_by(self, key: str) -> bool:
         """Was the call with this key carried out?"""
-        return key != "" and any(move.mover.key == key for move in self.moves)
+        return key != "" and (key in self.idle_keys or any(move.mover.key == key for move in self.moves))
+
+    def note_call(self, key: str) -> None:
+        """The call with this key is carried out, with a move or without."""
+        if key and not self.has_moved_by(key):
+            self.idle_keys = (*self.idle_keys, key)[-_IDLE_KEYS_KEPT:]
 
 
 class Chosen(Struct, frozen=True, gc=False):

@@ -184,7 +184,10 @@ class RollBack(Change[LabelsView], frozen=True, tag=304):
         if not move.is_due(command):
             return move.view()
         last = next((each for each in reversed(move.workflow.moves) if each.label == command.label), None)
-        is_back = last is not None and (last.action in ("rollback", judge.TURN_BACK) or last.new < last.old)
+        is_back = last is not None and (
+            last.action in ("rollback", judge.TURN_BACK)
+            or (last.new < last.old and last.action != judge.COMPLETE)
+        )
         if is_back and self.asked.seen_at is None and move.workflow.release_of(command.label) is None:
             raise Conflict(
                 f"{command.id}@{command.label} has gone back to version {command.seen_at} already: to leave that "

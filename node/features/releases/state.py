@@ -41,6 +41,7 @@ class Moving(Command, frozen=True):
             self.check(workflow)
             workflow.labels = workflow.pointers
             self.move(at, workflow)
+            workflow.note_call(self.mover.key)
             at.state.workflows[self.workflow] = workflow
         return workflow
 

@@ -401,7 +401,7 @@ SCHEMAS: Final[dict[str, Json]] = {
                         "certain": {"type": "boolean"},
                     }
                 ),
-                "description": "Workflows and schedules that break; not `certain` where their inputs are computed.",
+                "description": "Workflows and schedules that may break; `certain`: a required input is lacking.",
             },
             "hidden_callers": {
                 **COUNT,

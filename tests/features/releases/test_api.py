@@ -378,3 +378,26 @@ async def test_a_caller_that_gives_what_is_gone_is_named_and_goes_on_working(art
     [caller] = (await register(art, giving(4, inputs={"net": {}}), check_callers=True)).compatibility.callers
     assert (caller.why, caller.certain) == ("still gives tax", False)
     assert (await gets(art, "shop"))["value"] == 4
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        ("POST", "/v1/workflows", {"id": "order", "workflow": giving(1)}),
+        ("PUT", f"{ORDER}/labels/a", {"version": 1}),
+    ],
+)
+async def test_a_call_that_moved_nothing_moves_nothing_when_it_is_repeated(node, art, call):
+    await art.releases.set_label("order@1", "a")
+    await ask(node, ART, *call, **{"Idempotency-Key": "k"})
+    await art.releases.set_label("order@2", "a")
+    await register(art, giving(2))
+    assert (await ask(node, ART, *call, **{"Idempotency-Key": '"k"'}))[0] < 300
+    assert await gets(art) == await gets(art, "order@a") == 2
+
+
+async def test_the_release_of_a_lower_number_is_rolled_back_like_any(art):
+    await register(art, giving(3))
+    await art.releases.release("order@2")
+    await art.releases.go_on("order")
+    assert (await art.releases.rollback("order")).seen_at() == 3

@@ -139,6 +139,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
             workflow.applied = version.version
         if state.level >= LABELS_LEVEL and not how.hold and not version.is_turned_back:
             workflow.point(LIVE, version.version, "apply" if how.from_file else "register", how.mover, t.now)
+        workflow.note_call(how.mover.key)
         state.workflows[self.workflow_id] = workflow
         return version
 
