@@ -6,11 +6,11 @@ Trees are those of `layout.tree_of`, and need not be valid workflows.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from typing import Any, Final, Literal, NamedTuple
 
 from workflow.versions.layout import as_json
-from workflow.versions.meaning import key_orders, without_drawing
+from workflow.versions.meaning import ordered_values, without_drawing
 
 Tree = dict[str, Any]
 ABSENT: Final[Any] = object()
@@ -52,7 +52,7 @@ def difference(before: Tree, after: Tree) -> list[Change]:
     before, after = without_drawing(before), without_drawing(after)
     changes = list(_by_steps(before, after)) if is_graph(before) and is_graph(after) else []
     changes = changes or [Change("workflow", "", *found) for found in _fields(before, after)]
-    return [*changes, *_reordered(before, after)]
+    return [*changes, *reordered(before, after)]
 
 
 def summary(changes: Iterable[Change]) -> str:
@@ -118,13 +118,29 @@ def _by_steps(before: Tree, after: Tree) -> Iterator[Change]:
             yield Change("edge", str(key), *found)
 
 
-def _reordered(before: Tree, after: Tree) -> Iterator[Change]:
-    orders = key_orders(before)
-    for place, keys in key_orders(after).items():
-        had, (step, *path) = orders.get(place, []), place
-        both = set(had) & set(keys)
-        if [key for key in had if key in both] != [key for key in keys if key in both]:
-            yield Change("step" if step else "workflow", step, f"order of {'.'.join(path)}", had, keys)
+def reordered(before: Tree, after: Tree) -> Iterator[Change]:
+    """Objects whose keys have another order, where that counts."""
+    values = ordered_values(before)
+    for (step, field), value in ordered_values(after).items():
+        for path, had, has in _moved_keys(values.get((step, field)), value, field):
+            yield Change("step" if step else "workflow", step, f"order of {path}", had, has)
+
+
+def is_moved(before: Iterable[Hashable], after: Iterable[Hashable]) -> bool:
+    """Whether what both have is in another order."""
+    both = set(before) & set(after)
+    return [key for key in before if key in both] != [key for key in after if key in both]
+
+
+def _moved_keys(before: Any, after: Any, path: str) -> Iterator[tuple[str, list[str], list[str]]]:
+    if isinstance(before, dict) and isinstance(after, dict):
+        if is_moved(before, after):
+            yield path, list(before), list(after)
+        for key, each in after.items():
+            yield from _moved_keys(before.get(key), each, f"{path}.{key}")
+    elif type(before) is list and type(after) is list:
+        for index, (had, has) in enumerate(zip(before, after, strict=False)):
+            yield from _moved_keys(had, has, f"{path}.{index}")
 
 
 def _fields(before: Any, after: Any, *path: str) -> Iterator[tuple[str, Any, Any]]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, Final
 
 from workflow.decode import NumberText, fold, object_from_pairs, pairs_of
@@ -32,26 +32,27 @@ def parsed(payload: bytes | str) -> Any:
 def meaning_of(payload: bytes | str) -> bytes:
     """Equal for two payloads that are one version. Raises as `parsed`."""
     tree = without_drawing(parsed(payload))
-    orders = "".join([json.dumps(keys) for _, keys in sorted(key_orders(tree).items())])
-    return hashlib.sha256((_sorted_text(tree) + orders).encode()).digest()
+    in_order = [_text(value, sort=False) for _, value in sorted(ordered_values(tree).items())]
+    return hashlib.sha256("".join([_text(tree), *in_order]).encode()).digest()
 
 
-def key_orders(tree: Any) -> dict[tuple[str, ...], list[str]]:
-    """Where the order of keys counts: (step, *path) -> keys; the step of an input's default is "". These are the
-    objects that are written as values, in a workflow that lays values out by their keys."""
+def ordered_values(tree: Any) -> dict[tuple[str, str], Any]:
+    """Those in which the order of keys counts, by step and field: all that is written as a value, in a workflow that
+    lays values out by their keys. The step of the inputs and their defaults is ""."""
     if not isinstance(tree, dict) or str(tree.get("language")) != "2" or type(tree.get("nodes")) is not list:
         return {}
     steps = [step for step in tree["nodes"] if isinstance(step, dict) and isinstance(step.get("data"), dict)]
     if not any(step.get("type") == "format" and _lays_out_by_keys(step["data"]) for step in steps):
         return {}
     found = {
-        place: keys
-        for place, keys in _objects_in(tree.get("inputs"), "", "inputs")
-        if place[3:4] == ("default",)
+        (str(step.get("id")), f"data.{field}"): value
+        for step in steps
+        for field, value in step["data"].items()
     }
-    for step in steps:
-        for field, value in step["data"].items():
-            found.update(_objects_in(value, str(step.get("id")), "data", field))
+    if isinstance(inputs := tree.get("inputs"), dict):
+        found["", "inputs"] = {
+            name: {"default": spec.get("default")} for name, spec in inputs.items() if isinstance(spec, dict)
+        }
     return found
 
 
@@ -60,16 +61,6 @@ def _lays_out_by_keys(data: dict[str, Any]) -> bool:
     if kind in ("CSV", "TSV", "EXCEL"):
         return data.get("columns") is None
     return kind not in ("JSON", "JSONL", "YAML")
-
-
-def _objects_in(value: Any, *place: str) -> Iterator[tuple[tuple[str, ...], list[str]]]:
-    if isinstance(value, dict):
-        yield place, list(value)
-        for key, each in value.items():
-            yield from _objects_in(each, *place, key)
-    elif type(value) is list:
-        for index, each in enumerate(value):
-            yield from _objects_in(each, *place, str(index))
 
 
 def without_drawing(tree: Any) -> Any:
@@ -100,16 +91,16 @@ def _bare_edge(edge: Any) -> Any:
     return object_from_pairs([pair for pair in pairs if is_repeated or pair[1] is not None])
 
 
-def _sorted_text(value: Any) -> str:
+def _text(value: Any, *, sort: bool = True) -> str:
     if type(value) is NumberText:
         return as_stored(value)
     if type(value) is list:
-        return f"[{','.join(map(_sorted_text, value))}]"
+        return f"[{','.join([_text(each, sort=sort) for each in value])}]"
     if not isinstance(value, dict):
         return json.dumps(value)
     # Level 1 reads keys in any letter case, and the last one wins: those keep their order.
-    pairs = sorted(pairs_of(value), key=lambda pair: fold(pair[0]))
-    return "{" + ",".join([f"{json.dumps(key)}:{_sorted_text(each)}" for key, each in pairs]) + "}"
+    pairs = sorted(pairs_of(value), key=lambda pair: fold(pair[0])) if sort else pairs_of(value)
+    return "{" + ",".join([f"{json.dumps(key)}:{_text(each, sort=sort)}" for key, each in pairs]) + "}"
 
 
 def as_stored(number: str) -> str:

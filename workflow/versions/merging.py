@@ -21,6 +21,8 @@ from workflow.versions.difference import (
     difference,
     edges_of,
     has_ids,
+    is_moved,
+    reordered,
     steps_of,
 )
 from workflow.versions.meaning import OF_BOXES, OF_FLOW
@@ -62,7 +64,7 @@ def merged(base: Tree, ours: Tree, theirs: Tree) -> Merged:
         if items or name in rest:
             rest[name] = items or ([] if ours.get(name, []) is not None else None)
     together = [*_dangling(rest, *sides), *_of_other_level(*sides), *_new_circle(rest, ours, theirs)]
-    return Merged(rest, merge.conflicts + together)
+    return Merged(rest, [*merge.conflicts, *together, *_lost_orders(rest, *sides)])
 
 
 class _Merge:
@@ -222,10 +224,10 @@ class _Merge:
         had, one, other = set(base), set(ours), set(theirs)
         if had - one - other and one - had - other and other - had - one:
             why = f"both sides replaced the edge {min(had - one - other)}"
-        elif _is_moved(base, ours) and _is_moved(base, theirs) and _is_moved(ours, theirs):
+        elif is_moved(base, ours) and is_moved(base, theirs) and is_moved(ours, theirs):
             why = "both sides changed their order"
         elif any(
-            had - new and new - had and _is_moved(base, side) for new, side in ((one, theirs), (other, ours))
+            had - new and new - had and is_moved(base, side) for new, side in ((one, theirs), (other, ours))
         ):
             why = "one side changed their order, the other replaced one"
         else:
@@ -273,15 +275,10 @@ def _with_free_ids(
     return changed
 
 
-def _is_moved(before: Iterable[Key], after: Iterable[Key]) -> bool:
-    both = set(before) & set(after)
-    return [key for key in before if key in both] != [key for key in after if key in both]
-
-
 def _in_order(base: Iterable[Key], ours: Iterable[Key], theirs: Iterable[Key]) -> list[Key]:
     """All keys of both: in our order if we have changed it, else in theirs. What only the other side has stays before
     the key that follows it there."""
-    leading, other = (ours, theirs) if _is_moved(base, ours) else (theirs, ours)
+    leading, other = (ours, theirs) if is_moved(base, ours) else (theirs, ours)
     before: dict[Key, list[Key]] = {key: [] for key in leading}
     run: list[Key] = []
     for key in other:
@@ -378,6 +375,15 @@ def _of_other_level(base: Tree, ours: Tree, theirs: Tree) -> Iterator[Conflict]:
     for id, step in steps_of(old).items():
         if not any(id in side and _settings(side[id]) == _settings(step) for side in known):
             yield Conflict(id, "", why)
+
+
+def _lost_orders(tree: Tree, base: Tree, ours: Tree, theirs: Tree) -> Iterator[Conflict]:
+    for name, side in (("ours", ours), ("theirs", theirs)):
+        made = {(each.name, each.field) for each in reordered(base, side)}
+        for each in reordered(side, tree):
+            if (each.name, each.field) in made:
+                why = f"{name} made it {', '.join(each.before)[:200]}, and the other side changed this value too"
+                yield Conflict(each.name, each.field, why)
 
 
 def _new_circle(tree: Tree, ours: Tree, theirs: Tree) -> Iterator[Conflict]:

@@ -11,6 +11,7 @@ from typing import Any, Final
 import yaml
 
 from workflow.source import SourceInvalid, read_source
+from workflow.versions.difference import reordered
 from workflow.versions.layout import Number, as_json, tree_of
 
 _lines_max: Final = 20_000
@@ -32,7 +33,8 @@ def merged_yaml(tree: Any, base: str, ours: str, theirs: str) -> tuple[str, list
     if max(side.count("\n") for side in (base, ours, theirs)) <= _lines_max:
         lines = _merged_lines(*(side.removesuffix("\n").split("\n") for side in (base, ours, theirs)))
         with suppress(SourceInvalid):
-            text = lines if tree_of(read_source(lines, "yaml").json) == tree else None
+            read = tree_of(read_source(lines, "yaml").json)
+            text = lines if read == tree and not any(reordered(read, tree)) else None
     text = text or as_yaml(tree, ours)
     had, one, other = map(remarks_in, (base, ours, theirs))
     return text, sorted(((one & other) | ((one | other) - had)) - remarks_in(text))

@@ -102,12 +102,14 @@ def test_what_is_no_version_and_no_label_is_refused(name):
 )
 def test_keys_keep_their_order_where_they_become_columns(writes, counts):
     base = (
-        '{"language":2,"inputs":{"i":{"type":"array","default":[{"x":1,"y":2}]}},"nodes":[{"id":"row","type":"set",'
+        '{"language":2,"inputs":{"g":{},"h":{},"i":{"type":"array","default":[{"x":1,"y":2}]}},'
+        '"nodes":[{"id":"row","type":"set",'
         '"data":{"values":{"a":1,"b":2}}},{"id":"f","type":"format","data":{"sheet":"s","label":"l","output_type":KIND}}]}'
     ).replace("KIND", writes)
     for pair, fields in [
         (('"a":1', '"b":2'), ["order of data.values"] * counts),
         (('"x":1', '"y":2'), ["order of inputs.i.default.0"] * counts),
+        (('"g":{}', '"h":{}'), ["order of inputs"] * counts),
         (('"sheet":"s"', '"label":"l"'), []),
         (('"id":"row"', '"type":"set"'), []),
     ]:

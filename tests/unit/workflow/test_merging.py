@@ -205,3 +205,21 @@ def test_yaml_keeps_its_comments_or_says_which_are_lost() -> None:
     text, lost = merge(base, ours, base.replace("2", "8"))
     assert read_source(text).value["nodes"][0] == {"id": "a", "p": 7, "q": 8}
     assert lost == ["# größe", "# why"]
+
+
+@pytest.mark.parametrize(
+    ("sides", "gives", "fields"),
+    [
+        (("{a: 1, b: 2}", "{a: 9, b: 2}", "{b: 2, a: 1}"), "{b: 2, a: 9}", []),
+        (("{a, b, c}", "{b, a, c}", "{a, c, b}"), "{b, a, c}", ["order of data.v"]),
+        (("[{a: 1, b}]", "[{a: 9, b}]", "[{b, a: 1}]"), "[{a: 9, b}]", ["order of data.v.0"]),
+    ],
+)
+def test_an_order_of_columns_is_kept_or_a_conflict(sides, gives, fields):
+    text = (
+        "language: 2\nnodes:\n- {id: r, data: {v: %s}}\n- {id: f, type: format, data: {output_type: CSV}}\n"
+    )
+    texts = [text % each for each in sides]
+    tree, conflicts = merged(*[tree_of(read_source(each).json) for each in texts])
+    assert [each.field for each in conflicts] == fields
+    assert read_source(merged_yaml(tree, *texts)[0]).json == read_source(text % gives).json
