@@ -35,3 +35,23 @@ test("an edge that leads elsewhere is a change", () => {
   expect(told(difference(before, { ...before, edges }))).toBe("1 edge added, 1 edge removed")
   expect(told(difference(before, before))).toBe("nothing but the places of steps")
 })
+
+test("operands that have changed places are a change of their step", () => {
+  const nodes = [..."abc"].map((id) => ({ id, type: "log" }))
+  const edges = [..."ab"].map((source) => ({ source, target: "c" }))
+  const found = difference({ nodes, edges }, { nodes, edges: edges.toReversed() })
+  expect(found.changes).toEqual([
+    { step: "c", field: "order of inputs", before: ["a", "b"], after: ["b", "a"] },
+  ])
+  expect([...found.steps]).toEqual([["c", "changed"]])
+})
+
+test("steps and columns in another order are changes", () => {
+  const file = { id: "file", type: "format", data: { output_type: "CSV" } }
+  const row = (value: Record<string, number>) => ({ id: "row", type: "log", data: { value } })
+  const { changes } = difference(
+    { language: 2, nodes: [row({ a: 1, b: 2 }), file] },
+    { language: 2, nodes: [file, row({ b: 2, a: 1 })] },
+  )
+  expect(changes.map(({ field }) => field)).toEqual(["order of steps", "order of data.value"])
+})

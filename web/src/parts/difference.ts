@@ -4,6 +4,7 @@ import { several } from "../format"
 import { isLongNumber } from "../json"
 import type { Definition, Json, WorkflowEdge, WorkflowNode } from "../api"
 import { type MarkChange, markChanges } from "./markChanges"
+import { byTarget, isMoved, keyOrders } from "./orders"
 
 export type Mark = "added" | "removed" | "changed"
 
@@ -28,6 +29,9 @@ const IGNORED = new Set(["nodes", "edges", "position", "width", "height", "selec
 export const edgeKey = (edge: WorkflowEdge) =>
   `${edge.source}\0${edge.sourceHandle ?? edge.condition ?? ""}\0${edge.target}`
 
+/** Of an edge's key: `check`, or with its port `check.true`. */
+export const sourceOf = (key: string) => key.split("\0", 2).filter(Boolean).join(".")
+
 const isObject = (value: unknown): value is Record<string, Json> =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !isLongNumber(value as Json)
 
@@ -47,6 +51,26 @@ export function fields(
   return [{ step, field: path, before: before as Json, after: after as Json }]
 }
 
+/** What stands in another order, where that changes what the workflow does. */
+function* reordered(...sides: [Definition, Definition]): Iterable<Change> {
+  const [oldIds, ids] = sides.map(({ nodes }) => (nodes ?? []).map(({ id }) => id))
+  if (isMoved(oldIds, ids)) yield { step: "", field: "order of steps", before: oldIds, after: ids }
+  const [oldInputs, inputs] = sides.map(({ edges }) =>
+    byTarget((edges ?? []).map((edge) => [edgeKey(edge), edge] as const)),
+  )
+  for (const [step, keys] of inputs) {
+    const had = oldInputs.get(step) ?? []
+    if (isMoved(had, keys))
+      yield { step, field: "order of inputs", before: had.map(sourceOf), after: keys.map(sourceOf) }
+  }
+  const [oldOrders, orders] = sides.map(keyOrders)
+  for (const [place, after] of Object.entries(orders)) {
+    const [step, ...path] = JSON.parse(place) as string[]
+    const before = oldOrders[place] ?? []
+    if (isMoved(before, after)) yield { step, field: `order of ${path.join(".")}`, before, after }
+  }
+}
+
 export function difference(before: Definition, after: Definition): Difference {
   const old = new Map((before.nodes ?? []).map((node) => [node.id, node]))
   const steps = new Map<string, Mark>()
@@ -58,6 +82,10 @@ export function difference(before: Definition, after: Definition): Difference {
     changes.push(...found)
     if (!known) steps.set(node.id, "added")
     else if (found.length) steps.set(node.id, "changed")
+  }
+  for (const change of reordered(before, after)) {
+    changes.push(change)
+    if (change.step && !steps.has(change.step)) steps.set(change.step, "changed")
   }
   const gone: WorkflowNode[] = [...old.values()]
   for (const { id } of gone) steps.set(id, "removed")

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest"
 import type { Definition, WorkflowNode } from "../../../api"
-import { merged, otherIds, sentAs, type Side } from "./merge"
+import { meansTheSame, merged, otherIds, sentAs, type Side } from "./merge"
 
 const step = (id: string, x = 0, data = {}): WorkflowNode => ({
   id,
@@ -163,4 +163,51 @@ test("the order that one side has given to the inputs stays, whatever the other 
     expect(definition.inputs!.a.title).toBe(sides.includes(titled) ? "A" : undefined)
     expect(clashes).toEqual([])
   }
+})
+
+const wired = (ways: string): Definition => ({
+  nodes: [..."abcxyst"].map((id) => step(id)),
+  edges: ways.split(" ").map(edge),
+})
+const operandsOf = ({ edges }: Definition) =>
+  [..."st"].map((id) => edges!.flatMap(({ source, target }) => (target === id ? source : [])).join(""))
+
+test.each([
+  ["one replaces the first", "xs bs at bt", "as bs at bt", ["xb", "ab"]],
+  ["each replaces one", "xs bs at bt", "as ys at bt", ["xy", "ab"]],
+  ["each swaps those of another step", "bs as at bt", "as bs bt at", ["ba", "ba"]],
+  ["one replaces, and one swaps elsewhere", "xs bs at bt", "as bs bt at", ["xb", "ba"]],
+])("operands keep their places where %s", (_, one, other, operands) => {
+  for (const [mine, theirs] of [
+    [one, other],
+    [other, one],
+  ]) {
+    const { definition, clashes } = merged(wired("as bs at bt"), wired(mine), wired(theirs))
+    expect([operandsOf(definition), clashes]).toEqual([operands, []])
+  }
+})
+
+test.each([
+  ["both replace the same", "xs bs cs", "ys bs cs"],
+  ["both change their order", "bs as cs", "as cs bs"],
+  ["one changes their order, and one replaces", "bs as cs", "xs bs cs"],
+])("operands are chosen where %s", (_, mine, theirs) => {
+  const sides = [wired("as bs cs"), wired(mine), wired(theirs)] as const
+  const { definition, clashes } = merged(...sides)
+  expect(clashes).toMatchObject([{ step: "s", field: "inputs" }])
+  expect(definition).toEqual(wired(mine))
+  expect(merged(...sides, { [clashes[0].key]: "theirs" }).definition).toEqual(wired(theirs))
+})
+
+test.each([
+  [{ output_type: "csv" }, false],
+  [{ output_type: "XML" }, false],
+  [{ output_type: "CSV", columns: ["a"] }, true],
+  [{ output_type: "JSON" }, true],
+])("keys in another order are another version only where they are laid out: %j", (data, isOne) => {
+  const writing = (row: object): Definition => ({
+    language: 2,
+    nodes: [step("rows", 0, { value: [row] }), { ...step("file", 0, data), type: "format" }],
+  })
+  expect(meansTheSame(writing({ a: 1, b: 2 }), writing({ b: 2, a: 1 }))).toBe(isOne)
 })

@@ -2,7 +2,8 @@
 
 import type { Definition, WorkflowEdge, WorkflowNode } from "../../../api"
 import { HEIGHT, WIDTH } from "../../../graph/layout"
-import { edgeKey } from "../../../parts/difference"
+import { edgeKey, sourceOf } from "../../../parts/difference"
+import { byTarget, inOrder, isMoved, keyOrders } from "../../../parts/orders"
 import { freeId } from "../drawing"
 import { pinned, withPinned } from "../running/samples"
 import { fieldOf, type Fields, isObject, namesOf } from "./patch"
@@ -64,7 +65,7 @@ function withoutDrawing(definition: Definition) {
 
 /** Whether both are one version, as workflow/versions/meaning.py decides. */
 export const meansTheSame = (one: Definition, other: Definition) =>
-  isSame(withoutDrawing(one), withoutDrawing(other))
+  isSame(withoutDrawing(one), withoutDrawing(other)) && isSame(keyOrders(one), keyOrders(other))
 
 /** The one of a draft's `moments` that a version was saved from, with its pinned values or without. Of several the
  * first: what was pinned since is then new. */
@@ -84,12 +85,16 @@ function edgesOf({ edges }: Definition): Map<string, WorkflowEdge> {
   return found
 }
 
-/** All keys of both: in my order if I have changed it, else in theirs. Steps get their inputs in the order of edges. */
-function inOrder(...[base, mine, theirs]: Iterable<string>[]): string[] {
-  const [had, have] = [new Set(base), new Set(mine)]
-  const left = [...had].filter((key) => have.has(key))
-  const isMoved = [...have].filter((key) => had.has(key)).some((key, place) => key !== left[place])
-  return [...new Set(isMoved ? [...have, ...theirs] : [...theirs, ...have])]
+/** Of the edges to one step: whether no order of operands does what both sides want. */
+function areAtOdds(base: string[], mine: string[], theirs: string[]): boolean {
+  const [had, have, has] = [base, mine, theirs].map((keys) => new Set(keys))
+  const hasOwn = (keys: string[], ...others: Set<string>[]) =>
+    keys.some((key) => !others.some((other) => other.has(key)))
+  if (hasOwn(base, have, has) && hasOwn(mine, had, has) && hasOwn(theirs, had, have)) return true
+  const [iMove, theyMove] = [isMoved(base, mine), isMoved(base, theirs)]
+  if (iMove && theyMove && isMoved(mine, theirs)) return true
+  const replaces = (keys: string[]) => hasOwn(base, new Set(keys)) && hasOwn(keys, had)
+  return !isSame(mine, theirs) && ((iMove && replaces(theirs)) || (theyMove && replaces(mine)))
 }
 
 /** Free ids for my new steps that are called like new ones of theirs. They are given before the merge. */
@@ -172,6 +177,12 @@ class Merge {
     return notes.length ? notes : undefined
   }
 
+  /** The edges to a step, as the chosen side has them. */
+  private inputs(step: string, mine: string[], theirs: string[]): string[] {
+    const own = mine.map(sourceOf)
+    return this.choose(step, ["inputs"], own, theirs.map(sourceOf)) === own ? mine : theirs
+  }
+
   graph(...sides: Definition[]): Pick<Definition, "nodes" | "edges"> {
     const [base, mine, theirs] = sides.map(stepsOf)
     const [baseEdges, myEdges, theirEdges] = sides.map(edgesOf)
@@ -191,13 +202,30 @@ class Merge {
     })
     const ids = new Set(nodes.map(({ id }) => id))
     const isGone = (id: string) => base.has(id) && !ids.has(id)
-    const edges = inOrder(baseEdges.keys(), myEdges.keys(), theirEdges.keys()).flatMap((key) => {
-      const [had, one, other] = [baseEdges.get(key), myEdges.get(key), theirEdges.get(key)]
-      const edge = one && other && isSame(had, one) ? other : (one ?? other)!
-      const ends = [edge.source, edge.target]
-      const wentWithStep = ends.some((id) => rescued.has(id) && !(one ? theirs : mine).has(id))
-      return ends.some(isGone) || (had && !(one && other) && !wentWithStep) ? [] : [edge]
-    })
+    const all = new Map(
+      inOrder(baseEdges.keys(), myEdges.keys(), theirEdges.keys()).flatMap((key) => {
+        const [had, one, other] = [baseEdges.get(key), myEdges.get(key), theirEdges.get(key)]
+        const edge = one && other && isSame(had, one) ? other : (one ?? other)!
+        return [edge.source, edge.target].some(isGone) ? [] : [[key, edge] as const]
+      }),
+    )
+    const stays = (key: string) => {
+      if (!baseEdges.has(key) || (myEdges.has(key) && theirEdges.has(key))) return true
+      const { source, target } = baseEdges.get(key)!
+      return [source, target].some((id) => rescued.has(id) && !(myEdges.has(key) ? theirs : mine).has(id))
+    }
+    const inputs = [baseEdges, myEdges, theirEdges].map(byTarget)
+    const inPlaceOf = new Map<string, WorkflowEdge>()
+    for (const [step, keys] of byTarget(all)) {
+      const [had, one, other] = inputs.map((side) => side.get(step) ?? [])
+      const order = areAtOdds(had, one, other)
+        ? this.inputs(step, one, other)
+        : inOrder(had, one, other).filter(stays)
+      const wanted = new Set(order)
+      const places = keys.filter((key) => wanted.has(key))
+      order.flatMap((key) => all.get(key) ?? []).forEach((edge, place) => inPlaceOf.set(places[place], edge))
+    }
+    const edges = [...all.keys()].flatMap((key) => inPlaceOf.get(key) ?? [])
     return { nodes: apart(nodes, (id) => !base.has(id) && !(mine.has(id) && theirs.has(id)), mine), edges }
   }
 }
