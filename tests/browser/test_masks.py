@@ -238,3 +238,11 @@ def test_the_editor_keeps_marks_but_no_values_and_graphs_show_them(page, admin):
     expect(page.get_by_role("group", name="Changes of classes").get_by_role("listitem")).to_contain_text(
         ["pay: not given → none", "inputs.email → inputs.mail", "iban: payment → health, payment"]
     )
+
+
+def test_a_rollback_says_that_it_takes_marks_away(page, admin):
+    admin.register("repay", flow(PAY))
+    admin.register("repay", flow(PAY, **MARKS))
+    page.goto("/#/workflows/repay")
+    press(page, "Roll back live")
+    expect(page.get_by_label("Changes of classes and subjects")).to_contain_text("payment → not given")

@@ -15,6 +15,9 @@ from tests.browser.drawing import choose, open_drawing, panel, press, step_on
 from tests.browser.hands import Keys
 from tests.browser.people import People, payout, running_people
 from tests.browser.test_drafts import is_accessible, numbers, value
+from tests.cluster_process import eventually
+from tests.ledger import Behaviour, ledger
+from thaiyyal.errors import ApiError
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -261,3 +264,79 @@ def test_a_redraw_keeps_its_number_and_is_merged_without_a_held_version(people: 
     expect(art.locator(".top")).to_contain_text("version 4")
     nodes = people.client.get_workflow("order@4").payload["nodes"]
     assert {node["id"]: node["data"]["value"] for node in nodes} == {"a": 5, "b": 2, "held": 3}
+
+
+def test_a_tick_is_asked_for_just_where_the_node_wants_force(people: People) -> None:
+    register(people, numbers(a=1) | {"inputs": {"note": {"type": "string"}}})
+    register(people, numbers(a=2) | {"inputs": {"remark": {"type": "string"}}}, hold=True)
+    people.client.releases.set_label("order@1", "staging")
+    calls = [
+        {"id": id, "type": "sub_workflow", "data": {"workflow_id": name, "inputs": {"note": "soon"}}}
+        for id, name in (("call", "order"), ("trial", "order@staging"))
+    ]
+    people.client.register_workflow({"language": 2, "nodes": calls, "edges": []}, workflow_id="shop")
+    page = at(people, "art", "workflows/order")
+    tick = page.get_by_label("Do it all the same")
+    press(page, "Release…")
+    expect(page.get_by_label("Who breaks")).to_contain_text("Look at 1 caller:shop@1, step call")
+    expect(tick).to_have_count(0)
+    for key in "inputs.typo", "inputs.customer":  # neither is declared
+        page.get_by_label("Key").fill(key)
+        expect(tick).to_have_count(0)
+        press(page, "Release")
+        tick.check()
+    press(page, "Release")
+    expect(part(page, "Release")).to_contain_text("drawn by inputs.customer")
+
+    press(page, "Remove staging")
+    press(page, "Remove it")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("shop@1, step trial")
+    tick.check()
+    press(page, "Remove it")
+    expect(part(page, "Labels").locator("b")).to_have_text(["live"])
+
+
+def test_a_start_during_a_release_has_the_fields_of_both_versions(people: People) -> None:
+    register(people, numbers(a=1) | {"inputs": {"note": {"type": "string"}}})
+    register(people, numbers(a=2) | {"inputs": {"customer": {"type": "string", "required": True}}}, hold=True)
+    people.client.releases.release("order@2")
+    with pytest.raises(ApiError):
+        people.client.start(workflow_id="order")
+    people.client.releases.hold("order", reason="ask the shop")
+    page = at(people, "otto", "workflows/order")
+    press(page, "Start…")
+    page.get_by_label("customer").fill("acme")
+    page.get_by_label("note").fill("soon")
+    expect(page.locator(".release")).to_contain_text("1 refused for their inputs")
+    expect(page.locator(".release")).to_contain_text("Held by ann: ask the shop")
+    press(page, "Start")
+    expect(fact(page, "Version")).to_have_text("2live")
+
+
+def test_a_migration_proposes_no_version_that_was_turned_back_and_can_be_stopped(people: People) -> None:
+    with ledger() as sink:
+        sink.behave = lambda _: Behaviour(hangs=True)
+        for name in "old", "new":
+            pay = {"id": "pay", "type": "http", "data": {"method": "POST", "url": sink.url(name)}}
+            register(people, {"language": 2, "nodes": [pay], "edges": []})
+        people.client.releases.rollback("order")
+        page = at(people, "otto", "workflows/order")
+        people.client.start(workflow_id="order")
+        eventually(lambda: sink.attempts, timeout_s=30, what="the write")
+        press(page, "Move executions…")
+        expect(page.get_by_role("button", name="Dry run")).to_be_disabled()
+        page.get_by_label("To", exact=True).select_option("2")
+        for button in "Dry run", "Move them", "Stop it":
+            press(page, button)
+        expect(page.get_by_role("dialog").locator(".note")).to_have_text("otto has stopped it")
+        expect(fact(page, "Moved")).to_have_text("0 of 1")
+
+
+def test_the_editor_promises_nothing_of_labels_while_the_cluster_has_none(people: People) -> None:
+    register(people, numbers(a=1))
+    page = at(people, "art", "editor/order")
+    page.route("**/labels", lambda route: route.fulfill(status=409, json={"code": "conflict"}))
+    choose(page, "a")
+    page.keyboard.press("Control+ArrowDown")
+    expect(saving(page)).to_contain_text("It becomes version 2")
+    expect(page.get_by_role("dialog").get_by_role("radio")).to_have_count(0)

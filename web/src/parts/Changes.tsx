@@ -7,29 +7,32 @@ import { type Line, lineDifference } from "./lines"
 
 const CHANGES_MAX = 500
 
+export const MarkChanges = ({ marks }: Pick<Difference, "marks">) =>
+  marks.length > 0 && (
+    <div
+      className={`note ${marks[0].letsGo ? "bad" : "wait"}`}
+      role="group"
+      aria-label="Changes of classes and subjects"
+    >
+      <strong>This changes what is masked, found and erased.</strong>
+      <ul>
+        {marks.slice(0, CHANGES_MAX).map(({ what, before, after, letsGo }) => (
+          <li key={what} className={letsGo ? "" : "wait"}>
+            {before === after
+              ? `${what} is none, and the step has changed`
+              : `${what}: ${before || "not given"} → ${after || "not given"}`}
+            {letsGo && <b>: everybody reads the value, and it is never erased</b>}
+          </li>
+        ))}
+      </ul>
+      <More left={marks.length - CHANGES_MAX} of="change" />
+    </div>
+  )
+
 export function Changes({ of: { changes, marks } }: { of: Difference }) {
   return (
     <>
-      {marks.length > 0 && (
-        <div
-          className={`note ${marks[0].letsGo ? "bad" : "wait"}`}
-          role="group"
-          aria-label="Changes of classes and subjects"
-        >
-          <strong>This changes what is masked, found and erased.</strong>
-          <ul>
-            {marks.slice(0, CHANGES_MAX).map(({ what, before, after, letsGo }) => (
-              <li key={what} className={letsGo ? "" : "wait"}>
-                {before === after
-                  ? `${what} is none, and the step has changed`
-                  : `${what}: ${before || "not given"} → ${after || "not given"}`}
-                {letsGo && <b>: everybody reads the value, and it is never erased</b>}
-              </li>
-            ))}
-          </ul>
-          <More left={marks.length - CHANGES_MAX} of="change" />
-        </div>
-      )}
+      <MarkChanges marks={marks} />
       <table className="plain">
         <tbody>
           {changes.slice(0, CHANGES_MAX).map((change) => (

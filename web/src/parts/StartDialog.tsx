@@ -11,9 +11,9 @@ import {
   type Workflow,
 } from "../api"
 import { sentAhead } from "../files"
-import { useQuery } from "../live"
-import { pinOf, versionAt } from "../releases/labels"
+import { pinOf } from "../releases/labels"
 import { PinField } from "../releases/PinField"
+import { useStarted } from "../releases/useStarted"
 import { Dialog, Fold } from "./basics"
 import { InputField, inputsOf, isUnfinished, JsonField, Level } from "./Fields"
 import { Form, useKey } from "./Form"
@@ -109,8 +109,8 @@ export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialo
     typeof pinOf(shownBy) === "string" ? shownBy : version === live_version ? "" : `${version}`,
   )
   const [pin, setPin] = useState(first)
-  const other = useQuery<Workflow>(pin === first ? null : versionAt(id, pin), { live: false })
-  const definition = (other.data ?? workflow).workflow!
+  const started = useStarted(id, pinOf(pin))
+  const definition = started.data ?? workflow.workflow!
   const [values, setValues] = useState<Values>({})
   const [refused, setRefused] = useState<Place[]>()
   const [tags, setTags] = useState("")
@@ -140,7 +140,7 @@ export function StartDialog({ workflow, pin: shownBy = "", onClose }: StartDialo
       <Form work={start} onDone={onClose}>
         <InputFields definition={definition} values={values} onChange={setValues} problems={refused} />
         {(newest_version !== 1 || labels.length > 1 || !!pin) && (
-          <PinField id={id} value={pin} onText={setPin} problem={other.error?.message} />
+          <PinField id={id} value={pin} onText={setPin} problem={started.error?.message} />
         )}
         <Fold title="Tags and priority">
           <div className="field">

@@ -12,7 +12,8 @@ const SHOWN_MAX = 20
 export interface Compatibility {
   required: string[]
   gone: string[]
-  callers: { caller: string; workflow_id: string | null; step: string; why: string }[]
+  /** Not `certain`: it may still start, and stops nothing. */
+  callers: { caller: string; workflow_id: string | null; step: string; why: string; certain: boolean }[]
   /** Those that whoever asks may not read. */
   hidden_callers: number
 }
@@ -34,7 +35,11 @@ export function useCompatibility(id: string, next: number | Definition | undefin
 }
 
 export const brokenBy = (found: Compatibility | undefined) =>
-  found ? found.callers.length + found.hidden_callers : 0
+  found ? found.callers.filter(({ certain }) => certain).length + found.hidden_callers : 0
+
+export const Force = (field: { value: boolean; onChange: (isForced: boolean) => void }) => (
+  <CheckField label="Do it all the same" required {...field} />
+)
 
 interface CallersProps {
   found: Compatibility | undefined
@@ -56,23 +61,24 @@ export function Callers({ found, isForced, onForced }: CallersProps) {
           <strong>
             {onForced ? "This breaks" : "Its release would break"} {several(broken, "caller")}:
           </strong>
+        ) : callers.length ? (
+          `Nothing is sure to break. Look at ${several(callers.length, "caller")}:`
         ) : (
           "No workflow or schedule breaks; programs that start it may."
         )}
         <ul>
-          {callers.slice(0, SHOWN_MAX).map(({ caller, step, why }, place) => (
+          {callers.slice(0, SHOWN_MAX).map(({ caller, step, why, certain }, place) => (
             <li key={place}>
               <b>{caller}</b>
               {step && `, step ${step}`}: {coded(why)}
+              {broken > 0 && !certain && <em> (may still start)</em>}
             </li>
           ))}
           {found.hidden_callers > 0 && <li>{found.hidden_callers} that you may not read</li>}
         </ul>
         <More left={callers.length - SHOWN_MAX} of="caller" />
       </div>
-      {broken > 0 && onForced && (
-        <CheckField label="Do it all the same" value={isForced} onChange={onForced} required />
-      )}
+      {broken > 0 && onForced && <Force value={isForced} onChange={onForced} />}
     </>
   )
 }

@@ -12,9 +12,9 @@ export interface Versions {
 
 export const versionsAt = (id: string) => `${at("workflows", id, "versions")}?limit=100`
 
-export const optionsOf = (known: Labels, versions: Workflow[]) =>
+export const optionsOf = (known: Labels | undefined, versions: Workflow[]) =>
   versions.map((one): [string, string] => {
-    const standing = standingOf(known, one)
+    const standing = known && standingOf(known, one)
     return [`${one.version}`, `Version ${one.version}${standing ? ` (${standing})` : ""}`]
   })
 
@@ -29,7 +29,7 @@ export function PinField({ id, ...field }: { id: string } & Omit<SelectFieldProp
   if (known) {
     for (const label of known.labels)
       if (label !== live) options.push([label.name, `${label.name}: ${toldLabel(known, label)}`])
-    options.push(...optionsOf(known, data?.versions ?? []))
   }
+  options.push(...optionsOf(known, data?.versions ?? []))
   return <SelectField label="Version" options={options} {...field} />
 }

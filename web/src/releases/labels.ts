@@ -20,6 +20,8 @@ export interface Side {
   dead_letters: number
   terminated: number
   slow: number
+  /** Starts whose inputs the other version would have taken. */
+  refused: number
   under_way: number
   /** Of the judged ones: from before the release. */
   earlier: number

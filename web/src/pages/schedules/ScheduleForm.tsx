@@ -8,8 +8,9 @@ import { Empty, Fold, ProblemNote } from "../../parts/basics"
 import { InputField, inputsOf, JsonField, Level } from "../../parts/Fields"
 import { Form } from "../../parts/Form"
 import { listOf, useAll } from "../../parts/rows"
-import { pinOf, versionAt } from "../../releases/labels"
+import { pinOf } from "../../releases/labels"
 import { PinField } from "../../releases/PinField"
+import { useStarted } from "../../releases/useStarted"
 import { go, href } from "../../route"
 import { nameOf } from "../../session"
 import {
@@ -334,8 +335,8 @@ interface InputsProps {
 }
 
 function Inputs({ workflow, pin, ...props }: InputsProps) {
-  const { data } = useQuery<Workflow>(workflow ? versionAt(workflow, pin) : null, { live: false })
-  return data?.workflow ? <Declared key={workflow} definition={data.workflow} {...props} /> : null
+  const { data } = useStarted(workflow, pin)
+  return data ? <Declared key={workflow} definition={data} {...props} /> : null
 }
 
 /** What the workflow declares, as fields; all else as JSON. */

@@ -59,8 +59,7 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
   const [asked, setAsked] = useState(() => {
     const live = labelOf(known)?.version
     const from = (used.find(({ version }) => version !== live) ?? used[0])?.version
-    const to = live && live !== from ? live : versions.find(({ version }) => version !== from)?.version
-    return { from, to, resend_unknown: false }
+    return { from, to: live ?? from, resend_unknown: false } // any other may be held, or turned back
   })
   const [reason, setReason] = useState("")
   const [tried, setTried] = useState<{ asked: typeof asked; found: Migration }>()
@@ -97,9 +96,16 @@ export function MigrateDialog({ known, versions, use, onClose }: MigrateProps) {
             value={`${asked.to}`}
             onText={(text) => setAsked({ ...asked, to: Number(text) })}
             options={optionsOf(known, versions)}
+            hint={asked.from === asked.to && "They have this one: choose another."}
           />
         </div>
-        <TextField label="Reason" placeholder="kept in their histories" value={reason} onText={setReason} />
+        <TextField
+          label="Reason"
+          placeholder="kept in their histories"
+          maxLength={1000}
+          value={reason}
+          onText={setReason}
+        />
         <div role="status" aria-label="Dry run">
           {found && <Outcome of={found} />}
         </div>
@@ -178,7 +184,9 @@ export function MigrationDialog({ id, migration }: { id: string; migration: stri
             {wayOf(data)}, begun {moment(data.started_at)} by {nameOf(data.by)}
             {data.reason && ` (“${data.reason}”)`}
           </p>
-          {data.outcome && <p className="note">{coded(data.outcome)}</p>}
+          {data.outcome && (
+            <p className="note">{coded(data.outcome.replace(/^.+(?= has stopped it$)/, nameOf))}</p>
+          )}
           <Outcome of={data} />
           {data.status === "running" && (
             <footer>

@@ -2,12 +2,14 @@
  * if they are elsewhere by then: a rollback that comes second does not go back twice. */
 
 import { useState } from "react"
-import { at, post, send, type Workflow } from "../../api"
-import { askAgain } from "../../live"
+import { at, post, type Problem, send, type Workflow } from "../../api"
+import { askAgain, useQuery } from "../../live"
 import { Dialog } from "../../parts/basics"
+import { MarkChanges } from "../../parts/Changes"
 import { Form } from "../../parts/Form"
+import { markChanges } from "../../parts/markChanges"
 import { SelectField, TextField } from "../../parts/SimpleFields"
-import { brokenBy, Callers, useCompatibility } from "../../releases/Callers"
+import { brokenBy, Callers, Force, useCompatibility } from "../../releases/Callers"
 import {
   labelOf,
   type Labels,
@@ -17,6 +19,7 @@ import {
   seenAt,
   stepsOf,
   underWay,
+  versionAt,
 } from "../../releases/labels"
 import { optionsOf } from "../../releases/PinField"
 import { refine } from "../../route"
@@ -46,14 +49,32 @@ const Reason = (field: { value: string; onText: (text: string) => void }) => (
   <TextField label="Reason" placeholder="kept with the move" maxLength={1000} {...field} />
 )
 
+/** In the refusal of a new subject, or of a key that is not declared. */
+const FORCE = "--force (`force`)"
+
+/** A tick that appears when the node has refused what `force` would do. It holds for what was `asked` then. */
+function useForce(...asked: unknown[]) {
+  const about = JSON.stringify(asked)
+  const [refused, setRefused] = useState<{ about: string; isForced: boolean }>()
+  const isOffered = refused?.about === about
+  return {
+    isForced: isOffered && refused.isForced,
+    offer: () => setRefused({ about, isForced: false }),
+    tick: isOffered && (
+      <Force value={refused.isForced} onChange={(isForced) => setRefused({ about, isForced })} />
+    ),
+  }
+}
+
 /** What both dialogs have that point a label to a version. */
-function useTarget({ known, versions, version: first }: MovingProps, label: string) {
+function useTarget({ known, versions, version: first }: MovingProps, label: string, key = "") {
   const [version, setVersion] = useState(first ?? known.newest_version)
   const [reason, setReason] = useState("")
   const from = labelOf(known, label)?.version
   const { found, reload } = useCompatibility(known.id, from && from !== version ? version : undefined, label)
   const [forced, setForced] = useState<typeof found>()
-  const force = brokenBy(found) > 0 && forced === found
+  const doubt = useForce(version, label, key)
+  const force = brokenBy(found) ? forced === found : doubt.isForced
   const isTurnedBack = versions.some((one) => one.version === version && one.turned_back)
   return {
     version,
@@ -62,6 +83,10 @@ function useTarget({ known, versions, version: first }: MovingProps, label: stri
       send<Labels>(method, path, { version, reason, force, if_version: seenAt(known, label), ...more })
         .catch((problem) => {
           if (problem.code === "callers_break") reload()
+          else if (problem.message.includes(FORCE)) {
+            problem.message = problem.message.replace(FORCE, "“Do it all the same”")
+            doubt.offer()
+          }
           throw problem
         })
         .finally(askAgain),
@@ -82,6 +107,7 @@ function useTarget({ known, versions, version: first }: MovingProps, label: stri
       <>
         <Reason value={reason} onText={setReason} />
         <Callers found={found} isForced={force} onForced={(is) => setForced(is ? found : undefined)} />
+        {!brokenBy(found) && doubt.tick}
       </>
     ),
   }
@@ -94,7 +120,7 @@ function ReleaseDialog(props: MovingProps) {
   const [every, setEvery] = useState("15m")
   const [min, setMin] = useState("30")
   const [key, setKey] = useState("")
-  const { version, from, move, above, below } = useTarget(props, label)
+  const { version, from, move, above, below } = useTarget(props, label, key)
   const names = [...new Set([LIVE, ...known.labels.map(({ name }) => name)])]
   const release = async () => {
     const how = from && {
@@ -261,18 +287,29 @@ function wordsOf({
   return [title, `${gets} at once, whatever has been judged so far.`, `Go on to ${percent(next)}`, gets]
 }
 
+/** Marks go back with the version: what is sealed now may be readable from then on. */
+function MarksBack({ known, label }: { known: Labels; label: string }) {
+  const { data: from } = useQuery<Workflow>(versionAt(known.id, seenAt(known, label)), { live: false })
+  const { data: to } = useQuery<Workflow>(versionAt(known.id, labelOf(known, label)?.before), { live: false })
+  return from && to && <MarkChanges marks={markChanges(from.workflow!, to.workflow!)} />
+}
+
 function TurnDialog(props: MovingProps) {
   const { known, verb, label, onClose } = props
   const [title, about, button, done] = wordsOf(props)
   const [reason, setReason] = useState("")
+  const { isForced, offer, tick } = useForce()
   const turn = async () => {
     const path = at("workflows", known.id)
     const seen = { reason, if_version: seenAt(known, label) }
     if (verb === "unlabel")
       await send(
         "DELETE",
-        `${path}/labels/${label}?if_version=${seen.if_version}&reason=${encodeURIComponent(reason)}`,
-      )
+        `${path}/labels/${label}?if_version=${seen.if_version}&reason=${encodeURIComponent(reason)}&force=${isForced}`,
+      ).catch((problem: Problem) => {
+        if (problem.code === "callers_break") offer()
+        throw problem
+      })
     else if (verb === "rollback") await post(`${path}/rollback`, { ...seen, label })
     else if (verb === "hold") await post(`${path}/release/hold`, seen)
     else await post(`${path}/release/go-on`, { ...seen, if_move: known.moves[0]?.number })
@@ -283,7 +320,9 @@ function TurnDialog(props: MovingProps) {
     <Dialog title={title} onClose={onClose}>
       <Form work={turn} onDone={onClose}>
         <p>{about}</p>
+        {verb === "rollback" && <MarksBack known={known} label={label} />}
         <Reason value={reason} onText={setReason} />
+        {tick}
         <footer>
           <button className={verb === "rollback" || verb === "unlabel" ? "danger" : "primary"}>
             {button}

@@ -3,16 +3,17 @@
 import { Pause, Play, Undo2 } from "lucide-react"
 import { count, duration, moment, ms } from "../../format"
 import { coded, StatusMark } from "../../parts/basics"
-import { LIVE, percent, type Release, type Side } from "../../releases/labels"
+import { LIVE, type Move, percent, type Release, type Side } from "../../releases/labels"
 import { refine } from "../../route"
 import { If, nameOf } from "../../session"
 import type { Ask } from "./Moving"
 
 const sentence = (text: string) => text.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".")
 
-export function ReleaseCard({ release, ask }: { release: Release; ask: Ask }) {
+export function ReleaseCard({ release, moves, ask }: { release: Release; moves: Move[]; ask: Ask }) {
   const { label, status, steps, step, share, ended_at: ended } = release
   const outcome = release.outcome.replace(/^by (.+?)(?=: |$)/, (_, who) => `by ${nameOf(who)}`)
+  const hold = status === "held" && moves.find(({ action }) => action === "hold")
   const highs = [release.old, release.new].map((one) => (one.judged ? one.interval[1] : 0))
   const scale = Math.min(1, 3 * Math.max(...highs)) // a full bar would read as all bad
   return (
@@ -63,6 +64,13 @@ export function ReleaseCard({ release, ask }: { release: Release; ask: Ask }) {
         {status === "running" && ms(release.next_at) > Date.now() && (
           <em> It goes on at {moment(release.next_at)} at the earliest.</em>
         )}
+        {hold && (
+          <em>
+            {" "}
+            Held by {nameOf(hold.by)}
+            {hold.reason && `: ${hold.reason}`}
+          </em>
+        )}
       </p>
       <div className="release-sides">
         <SideOf title="Old" side={release.old} share={ended ? undefined : 100 - share} scale={scale} />
@@ -71,8 +79,8 @@ export function ReleaseCard({ release, ask }: { release: Release; ask: Ask }) {
       <small>
         Begun {moment(release.started_at)} by {nameOf(release.started_by)}
         {release.reason && ` (“${release.reason}”)`}
-        {ended && `, ended ${moment(ended)}`}. A step takes at least {duration(release.every_s * 1000)} and{" "}
-        {count(release.min)} judged.
+        {ended && `, ended ${moment(ended)}`}. A step takes at least {duration(release.every_s * 1000)}, the
+        first also {count(release.min)} judged.
         {!!release.slow_after_s && ` Slow is over ${duration(release.slow_after_s * 1000)}.`}
         {release.by_key && (
           <>
@@ -101,6 +109,7 @@ function SideOf({ title, side, share, scale }: SideProps) {
     "with a dead letter": side.dead_letters,
     terminated: side.terminated,
     slow: side.slow,
+    "refused for their inputs": side.refused,
   }
   const told = (counts: Record<string, number>) =>
     Object.entries(counts)

@@ -131,7 +131,7 @@ export function WorkflowPage({ id }: { id: string }) {
       <Lately id={id} />
       {/* 409: some members know no labels yet. */}
       {unknown?.status !== 409 && <ProblemNote problem={unknown} />}
-      {release && <ReleaseCard release={release} ask={ask} />}
+      {release && <ReleaseCard release={release} moves={known.moves} ask={ask} />}
       <div className="split">
         <section className="stage" aria-label="Graph">
           <div className="canvas">

@@ -69,15 +69,18 @@ export function SaveDialog({ draft, definition, onClose }: SaveProps) {
   const behind = before?.version ?? 0
   const drawn = merging.merge?.definition ?? definition
   const pins = drawn._samples
+  const labels = useQuery<Labels>(current ? at("workflows", id, "labels") : null, { live: false })
+  /** Until all members know them, each drawing is a version, and is live at once. */
+  const hasLabels = labels.error?.status !== 409
   const same = [there?.current, there?.newest].find(
-    (one) => one && meansTheSame(one.workflow!, keepsPins ? drawn : withoutPins(drawn)),
+    (one) => hasLabels && one && meansTheSame(one.workflow!, keepsPins ? drawn : withoutPins(drawn)),
   )
   const live = current?.live_version
   const releasing = current?.releasing_version
   const isRedraw = !!same && same.version === live
   const ways: Way[] = releasing
     ? ["hold"]
-    : isRedraw
+    : isRedraw || !hasLabels
       ? ["live"]
       : same?.turned_back
         ? ["steps", "hold"]
