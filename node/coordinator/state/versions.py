@@ -18,7 +18,7 @@ from node.coordinator.state.requests import Request
 from node.coordinator.state.rights import ALL
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
-from node.coordinator.state.workflows import Workflow
+from node.coordinator.state.workflows import Move, Workflow
 from node.tenants import key_of
 
 EXECUTIONS: Final = "executions"
@@ -53,15 +53,24 @@ def has_changed(state: State, tenant: str, request: Request) -> str:
     return f"{request.thing} ({request.target}) has changed since this was asked for: ask for it again"
 
 
+def moves_since(workflow: Workflow, request: Request) -> list[Move]:
+    """Of its labels, since this was asked for; none where the first of them is forgotten."""
+    number = "".join(request.version.split()[2:3])
+    seen = int(number) if number.isdecimal() else 0
+    if workflow.moves and workflow.moves[0].number > seen + 1:
+        return []
+    return [each for each in _moves(workflow) if each.number > seen]
+
+
 def _workflow(workflow: Workflow) -> str:
-    """Its newest version, and the last move of a label. A release that grows or completes by itself makes none."""
-    newest = workflow.versions[-1]
-    moves = [
-        f" {each.number}"
-        for each in workflow.moves
-        if each.mover.by or each.action not in ("grow", "complete")
-    ]
-    return f"{newest.version} {newest.plan.hex()}{''.join(moves[-1:])}"
+    """Its newest version, and the last move of a label."""
+    newest, last = workflow.versions[-1], [str(each.number) for each in _moves(workflow)[-1:]]
+    return " ".join([str(newest.version), newest.plan.hex(), *last])
+
+
+def _moves(workflow: Workflow) -> list[Move]:
+    """A release that grows or completes by itself makes none."""
+    return [each for each in workflow.moves if each.mover.by or each.action not in ("grow", "complete")]
 
 
 def _execution(state: State, tenant: str, id: str) -> object:

@@ -23,7 +23,7 @@ from node.api.problems import ApiError
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.coordinator.state.requests import AGREED
+from node.coordinator.state.requests import AGREED, WAITING
 from node.coordinator.state.workflows import LABELS_LEVEL
 from node.features.decisions.background import Decisions
 from node.features.decisions.earlier import as_listed
@@ -112,7 +112,8 @@ async def get_question(call: Call) -> AnyReply:
 async def get_decision(call: Call) -> AnyReply:
     """One of them, with what would be done, and what is there before."""
     view = await opened(call.node.opening, await call.ask(GetRequest(_number(call))))
-    asked = asked_in(kept_call(view)) if view.sees_before and call.node.level() >= LABELS_LEVEL else None
+    is_open = view.sees_before or (bool(view.urgent) and view.status == WAITING)
+    asked = asked_in(kept_call(view)) if is_open and call.node.level() >= LABELS_LEVEL else None
     if asked is not None and (move := await call.ask(GetMove(view.number, *asked))) is not None:
         return _whole(view, move=move_object(move))
     if view.sees_before and not view.before:

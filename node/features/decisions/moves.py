@@ -67,8 +67,13 @@ def move_of(
             new = at.before[-1] if at is not None and at.before else 0
     if workflow.numbered(old if operation == "deleteWorkflowLabel" else new) is None:
         return None
+    return with_definitions(state, workflow, label, old, new)
+
+
+def with_definitions(state: State, workflow: Workflow, label: str, old: int, new: int) -> MoveView:
+    """A move from one version to another."""
     before, after = (
-        state.definitions[workflow[number].plan].payload if number else b""
+        state.definitions[version.plan].payload if (version := workflow.numbered(number)) else b""
         for number in (old or workflow.pointers.get(LIVE, Label(0)).version, new)
     )
     return MoveView(label, old, new, before, after)

@@ -17,10 +17,10 @@ from node.coordinator.leader.starts import makes_tokens
 from node.coordinator.run import commands as c
 from node.coordinator.run.marking import why_closed
 from node.coordinator.state.requests import AGREED, WAITING, Asked, Request
-from node.coordinator.state.versions import has_changed, version_of
+from node.coordinator.state.versions import has_changed, moves_since, version_of
 from node.errors import Conflict, Forbidden, NotFound, Overloaded, RequestInvalid, TooLarge
 from node.features.decisions.approvals import ApprovalView, approvals_for
-from node.features.decisions.moves import MoveView, move_of
+from node.features.decisions.moves import MoveView, move_of, with_definitions
 from node.features.decisions.views import (
     CHANGES_RULES,
     RequestView,
@@ -29,6 +29,7 @@ from node.features.decisions.views import (
     concerns,
     is_own,
     lost,
+    may_see_before,
     view_of,
     who_asks,
 )
@@ -172,8 +173,13 @@ class GetMove(Question[MoveView | None], frozen=True, tag=7):
         workflow = leader.state.workflows.get(
             key_of(view.caller.tenant, view.thing.removeprefix("workflow "))
         )
-        if workflow is None or not view.sees_before:
+        request = leader.state.requests[who_asks().tenant, self.number]
+        if workflow is None or not may_see_before(leader, who_asks(), request):
             return None
+        if request.was_carried_out:  # any move before its own would have made it void
+            if (own := next(iter(moves_since(workflow, request)), None)) is None:
+                return None
+            return with_definitions(leader.state, workflow, own.label, own.old, own.new)
         return move_of(leader.state, workflow, view.operation, self.label, self.version)
 
 

@@ -12,6 +12,8 @@ from node.coordinator.leader.starts import makes_tokens
 from node.coordinator.run.decisions import names_of, names_of_login
 from node.coordinator.state.requests import AGREED, EXPIRED, WAITING, Agreed, Asked, Request
 from node.coordinator.state.rights import ALL
+from node.coordinator.state.versions import moves_since
+from node.coordinator.state.workflows import Workflow
 from node.errors import NotFound
 from node.features.decisions.moves import MOVES_LABEL
 from node.rights.judge import CLUSTER, TENANT, Thing
@@ -66,7 +68,7 @@ def view_of(leader: Coordinator, number: int, request: Request, *, in_list: bool
     is_over = request.status == WAITING and now >= request.until and not request.urgent
     status = EXPIRED if is_over else request.status
     why_not = _why_not(leader, caller, request) if status == WAITING else f"it is {status}"
-    sees_before = not in_list and status in (WAITING, AGREED) and _sees_before(leader, caller, request)
+    sees_before = not in_list and status in (WAITING, AGREED) and may_see_before(leader, caller, request)
     return RequestView(
         number,
         request.operation,
@@ -199,7 +201,7 @@ def _manages(leader: Coordinator, caller: Caller, thing: str) -> bool:
     return leader.rights.verdict(caller, *right).answer != "no"
 
 
-def _sees_before(leader: Coordinator, caller: Caller, request: Request) -> bool:
+def may_see_before(leader: Coordinator, caller: Caller, request: Request) -> bool:
     """Those who are asked to agree do, and whoever may read it anyway."""
     if asked_of(leader, caller, request.thing, request.asked):
         return True
@@ -219,11 +221,16 @@ def _before(leader: Coordinator, request: Request) -> bytes:
     workflow = state.workflows.get(key_of(tenant, thing.name)) if thing is not None else None
     if workflow is None:
         return b""
-    version = workflow.numbered(_live_in(request.version)) if request.was_carried_out else workflow.current
+    version = (
+        workflow.numbered(_live_before(workflow, request)) if request.was_carried_out else workflow.current
+    )
     return state.definitions[version.plan].payload if version is not None else b""
 
 
-def _live_in(seen: str) -> int:
-    """Of a workflow as `version_of` tells it: the newest version, then its labels. 0: it was not there."""
-    number = (seen.partition(f" {LIVE}=")[2] or seen).partition(" ")[0]
-    return int(number) if number.isdecimal() else 0
+def _live_before(workflow: Workflow, request: Request) -> int:
+    """When this was asked for. 0: it was not there."""
+    if workflow.labels is not None and request.version:
+        moves = [each for each in moves_since(workflow, request) if each.label == LIVE]
+        return moves[0].old if moves else workflow.current.version
+    newest = request.version.partition(" ")[0]
+    return int(newest) if newest.isdecimal() else 0

@@ -401,3 +401,17 @@ async def test_the_release_of_a_lower_number_is_rolled_back_like_any(art):
     await art.releases.release("order@2")
     await art.releases.go_on("order")
     assert (await art.releases.rollback("order")).seen_at() == 3
+
+
+@pytest.mark.parametrize(
+    "call", [("/v1/workflows", {"id": "order", "workflow": giving(2)}), (f"{ORDER}/release", {"version": 2})]
+)
+async def test_who_agrees_after_an_urgent_move_sees_what_was_live_before_it(node, art, call):
+    await rules(
+        node, f'@id("two") @agree("1 of finance") @urgent("1m") forbid (principal, {WRITE}, resource);'
+    )
+    path = f"/v1/decisions/{(await ask(node, ART, 'POST', *call))[1]['request']}"
+    await ask(node, ART, "POST", f"{path}/urgent", {"reason": "now"})
+    assert await gets(art) == 2
+    _, shown = await ask(node, FAY, "GET", path)
+    assert shown.get("move", shown)["before"] == giving(1)

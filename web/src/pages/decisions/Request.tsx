@@ -203,8 +203,8 @@ function Content({ request }: { request: Request }) {
     <>
       {content.kind === "workflow" && content.signers && <p>Signed by {content.signers.join(" and ")}</p>}
       {content.kind === "workflow" && <WorkflowChanges {...content} />}
-      {request.move && request.status === "waiting" && !request.urgent && (
-        <LabelChanges move={request.move} />
+      {request.move && request.status === "waiting" && (
+        <LabelChanges move={request.move} isMade={Boolean(request.urgent)} />
       )}
       {content.kind === "text" && (
         <section aria-label="Changes">
@@ -276,13 +276,13 @@ function FieldChanges({ before, after }: { before: Json; after: Json }) {
   )
 }
 
-function LabelChanges({ move }: { move: LabelMove }) {
+function LabelChanges({ move, isMade }: { move: LabelMove; isMade: boolean }) {
   const { label, from_version: from, to_version: to } = move
   const [before, after] = useMemo(() => [move.before ?? {}, move.after], [from, to])
   return (
     <>
       <p>
-        <b>{label}</b> would {to ? "move" : "be removed"}
+        <b>{label}</b> {isMade ? `was ${to ? "moved" : "removed"}` : `would ${to ? "move" : "be removed"}`}
         {from && ` from version ${from}`}
         {to && ` to version ${to}`}.
       </p>

@@ -208,7 +208,6 @@ function Remedy({
         </a>
       )
     case "paused":
-      if (!reason.to_change) return null // a migration holds it
       return (
         <If may="executions:operate">
           <button onClick={() => void attempt("Resumed", () => post(at("executions", execution, "resume")))}>
