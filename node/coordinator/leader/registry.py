@@ -289,10 +289,12 @@ def version(coordinator: Coordinator, tenant: str, workflow_id: str, version: Pi
 async def check_inputs(
     coordinator: Coordinator, tenant: str, workflow_id: str, number: Pin, inputs: bytes | None
 ) -> None:
-    """Raises what a start with these inputs would: NotFound, RequestInvalid."""
-    compiled = await compiled_version(coordinator, version(coordinator, tenant, workflow_id, number))
-    if compiled.bind is not None:
-        bind_beside_references(compiled.bind, inputs)
+    """Raises what a start with these inputs would, on either side of a release: NotFound, RequestInvalid."""
+    sides = registered(coordinator.state, tenant, workflow_id).sides(number)
+    for side in sides or [version(coordinator, tenant, workflow_id, number)]:
+        compiled = await compiled_version(coordinator, side)
+        if compiled.bind is not None:
+            bind_beside_references(compiled.bind, inputs)
 
 
 async def compiled_version(coordinator: Coordinator, version: Version) -> Compiled:

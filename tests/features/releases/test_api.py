@@ -415,3 +415,10 @@ async def test_who_agrees_after_an_urgent_move_sees_what_was_live_before_it(node
     assert await gets(art) == 2
     _, shown = await ask(node, FAY, "GET", path)
     assert shown.get("move", shown)["before"] == giving(1)
+
+
+async def test_a_schedule_has_to_fit_both_versions_of_a_release(node, art):
+    await register(art, giving(3, inputs={"tax": {"required": True}}), hold=True)
+    await art.releases.release("order@3", steps=[5])
+    schedule = {"workflow": "order", "when": {"cron": "0 0 1 1 *"}}
+    assert "'tax' is required" in (await ask(node, ART, "PUT", "/v1/schedules/s", schedule))[1]["detail"]
