@@ -18,6 +18,7 @@ from cli.release_lines import compatibility_lines, label_lines, move_text, relea
 from thaiyyal.client import Client, ClientError
 from thaiyyal.names import LIVE
 from thaiyyal.releases import WorkflowLabels
+from workflow.classes.changes import changes_of_marks
 
 _LOOK_S: Final = 1.0
 
@@ -181,6 +182,12 @@ async def _left_behind(client: Client, found: WorkflowLabels, label: str) -> lis
         lines.insert(
             0, f"version {old} is turned back: only `workflows release {found.id}@{old}` makes it live again"
         )
+    payloads = [(await client.get_workflow(found.id, version=each)).payload for each in (old, new)]
+    if changes := changes_of_marks(*payloads):
+        lines += [
+            "warning: this changes what is masked, found and erased",
+            *[f"  {one_line(each)}" for each in changes],
+        ]
     lines += use_lines(use)
     if old in use.executions:
         lines.append(

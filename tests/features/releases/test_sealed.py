@@ -4,7 +4,7 @@ import pytest
 
 from tests.cluster_process import running_cluster
 from tests.marks_rig import options
-from tests.node_process import node
+from tests.node_process import node, run_cli
 from tests.releases_rig import calling, giving
 from thaiyyal.client import ApiError, Start
 
@@ -52,7 +52,8 @@ def test_a_repeated_start_stays_what_it_was_when_marks_come_and_go(tmp_path):
         client.releases.release("order@2", steps=[50])
         marked = run("marked")
         assert run("plain") == plain
-        client.releases.rollback("order")
+        said = run_cli("workflows", "rollback", "order", node=cluster.nodes["w"]).stderr
+        assert 'class of input customer: "personal" -> not given' in said
         assert (run("marked"), run("plain")) == (marked, plain)
         for key in ("plain", "marked"):
             with pytest.raises(ApiError, match="another request"):
