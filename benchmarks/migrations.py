@@ -1,10 +1,10 @@
 """What a migration costs others: a cluster of three voters, on which starts are asked for every 20 ms.
 
-    python -m benchmarks.migrations                      10,000 executions that wait for a signal; about a minute
+    python -m benchmarks.migrations                      10,000 executions that wait for a signal; some three minutes
     python -m benchmarks.migrations --executions 2000
 
 The figure is a ratio of one run: the p99 of those starts, until their results, while the executions move, against
-before and after.
+before and after. They move back and forth: a single pause of the machine decides the p99 of one round.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import argparse
 import asyncio
 import contextlib
 import time
+from itertools import chain
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
@@ -54,10 +55,11 @@ def prepare(cluster: Cluster, count: int) -> None:
         client.register_workflow(order("19"), workflow_id="order")
 
 
-async def measure(address: str, count: int) -> dict[str, dict[str, float]]:
+async def measure(address: str, count: int, rounds: int) -> dict[str, dict[str, float]]:
     """Latencies in milliseconds."""
     without: list[float] = []
-    beside: list[float] = []
+    beside: list[list[float]] = [[] for _ in range(rounds)]
+    moved, took_s = 0, 0.0
     into: list[float] = []
 
     async def one(took: list[float]) -> None:
@@ -75,23 +77,25 @@ async def measure(address: str, count: int) -> dict[str, dict[str, float]]:
         await asyncio.sleep(SETTLE_S)
         into = without
         await asyncio.sleep(QUIET_S)
-        into, begun = beside, time.monotonic()
-        migration = await client.migrations.start("order", from_version=1, to=2)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(MOVING_S_MAX):
-                await client.migrations.wait("order", migration.id)
-        migration = await client.migrations.stop("order", migration.id)
-        into, took_s = [], time.monotonic() - begun
-        await asyncio.sleep(SETTLE_S)
-        into = without
-        await asyncio.sleep(QUIET_S)
+        for number, latencies in enumerate(beside):
+            into, begun = latencies, time.monotonic()
+            migration = await client.migrations.start("order", from_version=1 + number % 2, to=2 - number % 2)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(MOVING_S_MAX):
+                    await client.migrations.wait("order", migration.id)
+            migration = await client.migrations.stop("order", migration.id)
+            assert not migration.refused, migration.refusals
+            into, moved, took_s = [], moved + migration.moved, took_s + time.monotonic() - begun
+            await asyncio.sleep(SETTLE_S)
+            into = without
+            await asyncio.sleep(QUIET_S)
         asking.cancel()
-    if migration.refused:
-        raise SystemExit(f"refused: {migration.refusals[0].message}")
-    rows = {"moved": {"executions": migration.moved, "of": count, "took_s": took_s}}
+    rows = {"a round": {"moved": moved / rounds, "of": count, "took_s": took_s / rounds}}
     for name, share in (("p50", 0.5), ("p99", 0.99)):
-        before, during = percentile(sorted(without), share), percentile(sorted(beside), share)
+        before, during = percentile(sorted(without), share), percentile(sorted(chain(*beside)), share)
+        ratios = [percentile(sorted(each), share) / before for each in beside]
         rows[name] = {"without": before, "with": during, "ratio": during / before}
+        rows[name] |= {"best_round": min(ratios), "worst_round": max(ratios)}
     return rows
 
 
@@ -101,6 +105,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--executions", type=int, default=10_000)
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--json", type=Path)
     options = parser.parse_args()
     with (
@@ -108,7 +113,7 @@ def main() -> None:
         running_cluster(Path(directory), workers=0, options=("--slots", "1")) as cluster,
     ):
         prepare(cluster, options.executions)
-        rows = asyncio.run(measure(cluster.leader().address, options.executions))
+        rows = asyncio.run(measure(cluster.leader().address, options.executions, options.rounds))
     rounded = {name: {key: round(value, 2) for key, value in row.items()} for name, row in rows.items()}
     print_table("migrations", [*rounded.items(), ("machine", machine())])
     if options.json:
