@@ -163,12 +163,15 @@ async def _submit_start(
     elif request.workflow_id is not None:
         chosen, draw, drawn_by = _choose(coordinator.replica.state, request, request.workflow_id)
         found, label = chosen.version, chosen.label
-        compiled = await coordinator._compiled_version(found)
+        compiled = coordinator._definitions.known(b"", found.plan) or await coordinator._compiled_version(
+            found
+        )
         workflow_id = request.workflow_id
         version = found.version
     else:
         raise RequestInvalid("a start needs a workflow or a workflow_id", status=400)
-    check_needs(coordinator, compiled)
+    if compiled.needs:
+        check_needs(coordinator, compiled)
     if (
         compiled.control.marks is not None
         or request.marks is not None
@@ -220,7 +223,7 @@ async def _submit_start(
         key,
         _digest(request, compiled.plan, inputs) if key is not None else b"",
         keys,
-        from_outside(request.trace, with_state=coordinator.cluster_level() >= 2),
+        request.trace and from_outside(request.trace, with_state=coordinator.cluster_level() >= 2),
         starter,
         request.claim,
         makes_tokens(coordinator, request.by),

@@ -111,8 +111,8 @@ class Workflow(Struct, array_like=True):
     @property
     def current(self) -> Version:
         """What stands for the workflow: where `live` points, without that the newest."""
-        live = self.labels.get(LIVE) if self.labels else None
-        return self.versions[-1] if live is None else self[live.version]
+        live, newest = self.labels.get(LIVE) if self.labels else None, self.versions[-1]
+        return newest if live is None or live.version == newest.version else self[live.version]
 
     def numbered(self, number: int) -> Version | None:
         """None: there is no such version."""
