@@ -25,11 +25,12 @@ from typing import Any
 import pytest
 
 from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.workflows import LABELS_LEVEL
 from node.features.audit.state import LEVEL as SEGMENTS_LEVEL
 from tests.cluster_load import Load, check_engines, check_logs
 from tests.cluster_process import Cluster, eventually
 from tests.node_process import ROOT, NodeProcess, run_cli
-from tests.releases_rig import calling, giving
+from tests.releases_rig import FAILS, calling, giving
 from thaiyyal.answers import Step
 from thaiyyal.client import Start, SyncClient
 from thaiyyal.errors import ApiError
@@ -408,6 +409,42 @@ def rows_up_to(node: NodeProcess, number: int) -> int:
         return connection.execute("SELECT count(*) FROM audit WHERE number <= ?", (number,)).fetchone()[0]
 
 
+def store_a_release_and_a_migration(client: SyncClient, waits: dict[str, Any]) -> str:
+    """The id of an execution that has moved, and waits."""
+    client.register_workflow(giving(1), workflow_id="gone")
+    client.delete_workflow("gone")
+    client.register_workflow(giving(1), workflow_id="tax")
+    client.register_workflow(FAILS, workflow_id="tax", hold=True)
+    client.releases.set_label("tax@2", "staging")
+    for _ in range(10):
+        client.run(workflow_id="tax")
+    client.releases.release("tax@2", reason="new rates")
+    for _ in range(2):  # one less than turns it back
+        client.start(workflow_id="tax", wait_s=20)
+    client.register_workflow(waits, workflow_id="moved")
+    id = client.start(workflow_id="moved", inputs={"n": 1}).id
+    client.register_workflow(json.loads(json.dumps(waits).replace("* 10", "* 100")), workflow_id="moved")
+    client.migrations.wait("moved", client.migrations.start("moved", from_version=1, to=2).id)
+    return id
+
+
+def check_the_release_and_the_migration(client: SyncClient, moved: str) -> None:
+    assert client.register_workflow(giving(2), workflow_id="gone").version == 2
+    found = client.releases.labels("tax")
+    assert {name: label.version for name, label in found.labels.items()} == {"live": 1, "staging": 2}
+    assert (found.release.status, found.release.new.failed) == ("running", 2)
+    assert "new rates" in [move.reason for move in found.moves]
+    client.start(workflow_id="tax")
+    eventually(
+        lambda: client.releases.labels("tax").release.status == "turned_back",
+        timeout_s=20,
+        what="turned back",
+    )
+    assert [(each.status, each.moved) for each in client.migrations.list("moved")] == [("completed", 1)]
+    client.signal(moved, "approval")
+    assert client.wait(moved, timeout_s=20).final_output == 200
+
+
 @pytest.mark.parametrize("release", WHEELS, ids=version, indirect=True)
 def test_the_data_of_a_release_are_opened_what_was_under_way_goes_on_and_there_is_a_way_back(
     tmp_path: Path, release: Release
@@ -448,6 +485,7 @@ def test_the_data_of_a_release_are_opened_what_was_under_way_goes_on_and_there_i
             done = client.start(order(1).workflow, inputs={"n": 1}, wait_s=20)
             waiting = [client.start(workflow_id="orders", inputs={"n": n}) for n in range(5)]
             keyed = client.start(order(2).workflow, inputs={"n": 2}, idempotency_key="once", wait_s=20)
+            moved = store_a_release_and_a_migration(client, waits) if level(node)[0] >= LABELS_LEVEL else None
         before = node.request("GET", "/v1/cluster")
         audited = node.request("GET", "/v1/audit?limit=500")["records"]
         if before["feature_level"] >= SEGMENTS_LEVEL:
@@ -474,6 +512,8 @@ def test_the_data_of_a_release_are_opened_what_was_under_way_goes_on_and_there_i
                 what="an approval that waits on",
             )
             client.terminate(asked[1].id)
+            if moved is not None:
+                check_the_release_and_the_migration(client, moved)
         assert node.request("GET", "/v1/cluster")["cluster_id"] == before["cluster_id"]
         if level(node) != (before["feature_level"], before["feature_level_max"], []):
             sealed = node.request("POST", "/v1/audit:seal")
