@@ -89,7 +89,7 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     sources: tuple[Plain, ...] = ()  # rows that its inputs were under: it is about the same people
     slot_of: str = ""  # the expression that has given `slot`
     known_as: tuple[Plain, ...] = ()  # what else its idempotency key may stand for; compared, never stored
-    failed_keys: tuple[str, ...] = ()  # expressions that give no key of its sealed inputs
+    failed_keys: tuple[str, ...] = ()  # of its sealed inputs: see policy_keys.failing_keys
 
 
 def usage_object(usage: Usage) -> dict[str, float | int]:

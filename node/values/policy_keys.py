@@ -7,6 +7,7 @@ rules are of the packages of each node, and does bounded work.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
@@ -91,17 +92,33 @@ KEY_FAILED: Final = "key_failed"
 """The answer to a sender who has said that one of them gives none. Only that sender knows why."""
 
 
-def failing_keys(
-    expressions: Sequence[str], context: bytes | None, tenant: str, execution_id: str
-) -> set[str]:
-    """Those of these that give no key."""
+def failing_keys(asked: RequestInvalid, context: bytes | None, tenant: str, execution_id: str) -> set[str]:
+    """For `has_failed`: those that were asked for, and give no key of these inputs with their defaults."""
     failing = set()
-    for text in expressions:
+    for text in missing_keys(asked) or ():
         try:
             keys_of([text], context, tenant, execution_id)
         except KeyInvalid:
-            failing.add(text)
+            failing.add(_failure(text, defaults_needed(asked)))
     return failing
+
+
+def has_failed(
+    expressions: Sequence[str], failed: Sequence[str], inputs: bytes | None, bound: bytes | None
+) -> bool:
+    """Has the sender of sealed inputs found that one of these gives no key, with the defaults that `bound` has?"""
+    defaults = _defaults_in(bound, inputs)
+    return any(_failure(text, defaults) in failed for text in expressions)
+
+
+def _failure(text: str, defaults: bytes) -> str:
+    """With the defaults of another version the same expression may give a key."""
+    return f"{hashlib.sha256(defaults).hexdigest()[:16]} {text}"
+
+
+def _defaults_in(bound: bytes | None, inputs: bytes | None) -> bytes:
+    known = {name for name, _ in fields_of(inputs) or ()} if inputs is not None else set()
+    return object_of([field for field in fields_of(bound) or () if field[0] not in known] if bound else [])
 
 
 def given_keys(
@@ -111,9 +128,8 @@ def given_keys(
     and the defaults that `inputs` lack and `bound` has."""
     if all(text in given for text in expressions):
         return [given[text] for text in expressions]
-    known = {name for name, _ in fields_of(inputs) or ()} if inputs is not None else set()
-    defaults = [(name, value) for name, value in fields_of(bound) or () if name not in known] if bound else []
-    problems = [Problem(object_of(defaults).hex(), text, KEYS_NEEDED) for text in expressions]
+    defaults = _defaults_in(bound, inputs).hex()
+    problems = [Problem(defaults, text, KEYS_NEEDED) for text in expressions]
     raise RequestInvalid(
         "the keys of the workflow's policies are needed", code=KEYS_NEEDED, problems=problems
     )

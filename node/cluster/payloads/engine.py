@@ -252,7 +252,7 @@ class PayloadEngine(ClusterEngine):
             again = await self._cut_request(request, sealer, defaults_needed(answer))
             if isinstance(again, RequestInvalid) and request.workflow_id is not None:
                 inputs = _merged(defaults_needed(answer), request.inputs)
-                failing = failing_keys(missing, inputs, request.tenant, request.execution_id)
+                failing = failing_keys(answer, inputs, request.tenant, request.execution_id)
                 if failed := sorted(failing.difference(request.failed_keys)):
                     request = msgspec.structs.replace(request, failed_keys=(*request.failed_keys, *failed))
                     why, again = why or again, await self._cut_request(request, sealer)

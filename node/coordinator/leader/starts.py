@@ -31,7 +31,16 @@ from node.telemetry.trace_ids import from_outside
 from node.tenants import key_of
 from node.values.binding import bind_beside_references
 from node.values.marking import both
-from node.values.policy_keys import DRAW, KEY_FAILED, KEYS_NEEDED, KeyInvalid, draw_key, given_keys, keys_of
+from node.values.policy_keys import (
+    DRAW,
+    KEY_FAILED,
+    KEYS_NEEDED,
+    KeyInvalid,
+    draw_key,
+    given_keys,
+    has_failed,
+    keys_of,
+)
 from node.values.references import ReferenceInvalid
 from node.values.sealed import blanked
 
@@ -250,7 +259,7 @@ def _taken(
     known = coordinator.replica.state.definitions.get(compiled.plan)
     expressions = known.program.keys if known is not None else key_expressions(compiled.control)
     if expressions and request.keys is not None:
-        if request.failed_keys and not set(request.failed_keys).isdisjoint(expressions):
+        if request.failed_keys and has_failed(expressions, request.failed_keys, request.inputs, inputs):
             raise RequestInvalid("a key of the workflow's policies fails", code=KEY_FAILED)
         asked = (*expressions, drawn_by) if drawn_by else expressions  # its sender remembers just these
         keys = given_keys(asked, request.keys, request.inputs, inputs)[: len(expressions)]

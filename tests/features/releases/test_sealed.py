@@ -67,8 +67,9 @@ def test_a_key_that_fails_counts_only_where_the_old_version_would_start(tmp_path
     needs_tax = {"inputs": {"tax": {"required": True}}}
     cases = [({}, by_tax, 2), (by_customer, by_tax, 2), (by_customer, needs_tax, 2)]
     cases += [(by_tax, by_tax, 0), (by_tax, needs_tax, 0)]
+    cases += [(by_tax | {"inputs": {"tax": {"default": 1}}}, by_tax, 2)]
     with node(tmp_path / "n", *options(tmp_path), "--encrypt-payloads") as served, served.client() as client:
-        for id, (old, new, refused) in zip("abcde", cases, strict=True):
+        for id, (old, new, refused) in zip("abcdef", cases, strict=True):
             client.register_workflow(giving(1, **old), workflow_id=id)
             client.register_workflow(giving(2, **new), workflow_id=id, hold=True)
             client.releases.release(f"{id}@2")
