@@ -52,17 +52,39 @@ _NOT_SENT: Final = frozenset(
 )
 """Codes of attempts that did not get as far as the other side: they say nothing of those before. Nor does a status such
 as 503, which often comes from something in front of it."""
+_NOT_MADE: Final = frozenset(
+    {
+        "erased",
+        "expression",
+        "expression_limit",
+        "http_client_unknown",
+        "http_not_allowed",
+        "invalid_data",
+        "no_case",
+        "no_http_client",
+        "no_input",
+        "secret_denied",
+        "secret_missing",
+        "secret_place_invalid",
+        "secret_unusable",
+        "step_refused",
+        "store_unknown",
+        "subject_invalid",
+        "unknown_step_type",
+        "wrong_type",
+    }
+)
+"""The same from feature level 10 on: after a migration a step may fail to make the request that it has sent before."""
 
 
-def leaves_doubt(t: Transition, attempt: Attempt, error: StepError) -> bool:
+def leaves_doubt(level: int, attempt: Attempt, error: StepError) -> bool:
     """May a write have taken effect under the key of this attempt, the last try of which ended with this error?"""
-    return t.state.level >= 3 and may_have_written(attempt, error)
-
-
-def may_have_written(attempt: Attempt, error: StepError) -> bool:
-    """The same, where the feature level is known to be high enough."""
-    is_silent = error.code in _NOT_SENT or (error.code == "http_status" and error.retryable)
-    return error.code in _LEAVES_DOUBT or (attempt.is_unsure and is_silent)
+    is_silent = (
+        error.code in _NOT_SENT
+        or (error.code == "http_status" and error.retryable)
+        or (error.code in _NOT_MADE and level >= 10)
+    )
+    return level >= 3 and (error.code in _LEAVES_DOUBT or (attempt.is_unsure and is_silent))
 
 
 def key_end(x: Execution, scope: Scope, attempt: Attempt) -> str:
@@ -79,7 +101,7 @@ def note_doubt(
     """The attempts of a segment end with this error; None: before the next of them."""
     if t.state.level < 3 or not program.writes[attempt.segment]:
         return
-    if error is None or leaves_doubt(t, attempt, error):
+    if error is None or leaves_doubt(t.state.level, attempt, error):
         end = key_end(x, scope, attempt)
         scope.doubts = scope.doubts or {}
         scope.doubts[attempt.segment] = end

@@ -48,7 +48,7 @@ def fail_attempt(
     if result is not None and result.retry_after_s > 0:
         delay = max(delay, min(result.retry_after_s, policy.max_interval_s, RETRY_AFTER_S_MAX))
     t.note_failure(program, attempt, error, attempt.failures)
-    attempt.is_unsure = leaves_doubt(t, attempt, error)
+    attempt.is_unsure = leaves_doubt(t.state.level, attempt, error)
     _retry(t, x, program, scope, attempt, error, delay)
 
 

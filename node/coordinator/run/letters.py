@@ -149,9 +149,11 @@ def redrive_letter(
     t.state.deadletters.totals.redriven += 1
     attempt.failures = attempt.losses = attempt.lost = 0
     attempt.heartbeat = None
-    attempt.is_unsure = edited is None and leaves_doubt(t, attempt, letter.error)
+    attempt.is_unsure = edited is None and leaves_doubt(t.state.level, attempt, letter.error)
     if not attempt.is_unsure and not keeps_key:
         attempt.generation += 1
+    elif keeps_key and not attempt.generation:
+        t.note_doubt(x, program, scope, attempt, None)  # nothing else says that it has been tried
     if edited is not None:
         t.drop_edit(x, attempt)
         t.hold(x, len(edited))

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from node.coordinator.run.decisions import APPROVAL
-from node.coordinator.run.doubts import may_have_written
+from node.coordinator.run.doubts import leaves_doubt
 from node.coordinator.run.marking import own_marks
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import (
@@ -165,7 +165,9 @@ class Fit:
     def _look_at_failures(self, scope: Scope, attempt: Attempt, resend_unknown: bool) -> None:
         program = self._old.program
         letter = self._state.deadletters.letters[attempt.dead] if attempt.dead else None
-        is_unsure = attempt.is_unsure if letter is None else may_have_written(attempt, letter.error)
+        is_unsure = (
+            attempt.is_unsure if letter is None else leaves_doubt(self._state.level, attempt, letter.error)
+        )
         if letter is None and not is_unsure:
             return
         id = self._old.ids[self._main_step(attempt.segment)]

@@ -109,9 +109,8 @@ def _end_waits(t: Transition, x: Execution, versions: Versions, fit: Fit) -> Non
             t.leave_child(child)
     for scope, attempt in fit.redriven:
         if attempt.dead:  # that of a reminder has gone with its question
-            # Nobody has looked at this one: what a retry would send under the same key gets no other.
-            error = t.state.deadletters.letters[attempt.dead].error
-            keeps_key = bool(program.writes[attempt.segment]) and error.retryable
+            # Even a 422 may be the answer to a changed request under a key that has had its effect.
+            keeps_key = bool(program.writes[attempt.segment])
             t.redrive_letter(x, program, scope, attempt, None, keeps_key=keeps_key)
     for segment in [segment for segment in x.attempts if segment not in fit.places]:
         t.unpark(x, x, x.attempts.pop(segment), fired=False)

@@ -113,19 +113,54 @@ async def test_a_dead_letter_completes_with_the_mended_step(play, sink, kind):
     assert found((await play.migrate()).effects) == [("redriven", "pay")]
     await play.rest()
     assert play.statuses() == dict.fromkeys(["book", "sum", "pay"], "completed")
-    assert keys(sink) == ["x:book", "x:pay", "x:pay:r1"]
+    assert keys(sink) == ["x:book", "x:pay", "x:pay"]
     assert play.ran["x", "sum", ()] == 1, "though it shares a task with the mended step"
 
 
-async def test_a_write_that_was_not_refused_for_good_keeps_its_key(play, sink):
-    """A gateway answers so also when the service behind it has done the work."""
-    old = chain(write(sink, "pay", LETTER, to="busy"))
+@pytest.mark.parametrize("to", ["busy", "refuses"])
+async def test_a_write_keeps_its_key_until_a_person_redrives_it(play, sink, to):
+    old = chain(write(sink, "pay", LETTER, to=to))
     await begun(play, old, shifted(old))
     await play.migrate()
     await play.rest()
     play.do(c.RedriveLetters([2], None))
     await play.rest()
     assert keys(sink) == ["x:pay", "x:pay", "x:pay:r1"]
+
+
+async def test_a_write_that_waits_to_be_sent_again_has_begun(play, sink):
+    old = chain(write(sink, "pay", LETTER, to="busy"))
+    await begun(play, old, shifted(old), chain(write(sink, "charge", LETTER)))
+    play.do(c.Pause("x", "ann", "", ""))
+    await play.migrate(2)
+    assert found((await play.migrate(3)).refusals) == [("step_gone", "pay")]
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        {"url": "{{ 'ftp:' + '//127.0.0.1/x' }}"},
+        {"client": "unknown"},
+        {"body": {"a": "{{ 1 / 0 }}"}},
+        {"headers": {"a": "{{ secrets.unknown }}"}},
+    ],
+)
+async def test_an_outcome_stays_unknown_through_a_version_that_sends_nothing(play, sink, mistake):
+    pay = write(sink, "pay", LETTER)
+    play.register(chain(pay), chain(pay | {"data": pay["data"] | mistake}))
+    play.start()
+    while not sink.attempts:
+        await play.step()
+    sent = play.reports.pop()
+    play.do(c.Lost(sent.id, sent.segment, sent.path, sent.attempt, "worker_lost", "gone", False))
+    await play.migrate(2, resend_unknown=True)
+    await play.rest()
+    play.do(c.RedriveLetters([2], None))
+    await play.rest()
+    assert found((await play.migrate(1)).refusals) == [("outcome_unknown", "pay")]
+    await play.migrate(1, resend_unknown=True)
+    await play.rest()
+    assert keys(sink) == ["x:pay", "x:pay"]
 
 
 async def test_a_late_report_does_not_count_for_a_loop_that_was_redriven_in_doubt(play, sink):
