@@ -177,8 +177,9 @@ class GetMove(Question[MoveView | None], frozen=True, tag=7):
         if workflow is None or not may_see_before(leader, who_asks(), request):
             return None
         if request.was_carried_out:  # any move before its own would have made it void
-            if (own := next(iter(moves_since(workflow, request)), None)) is None:
-                return None
+            own = next(iter(moves_since(workflow, request)), None)
+            if own is None or own.mover.by != view.caller.subject:
+                return None  # it has moved nothing
             return with_definitions(leader.state, workflow, own.label, own.old, own.new)
         return move_of(leader.state, workflow, view.operation, self.label, self.version)
 

@@ -422,3 +422,16 @@ async def test_a_schedule_has_to_fit_both_versions_of_a_release(node, art):
     await art.releases.release("order@3", steps=[5])
     schedule = {"workflow": "order", "when": {"cron": "0 0 1 1 *"}}
     assert "'tax' is required" in (await ask(node, ART, "PUT", "/v1/schedules/s", schedule))[1]["detail"]
+
+
+async def test_an_urgent_call_that_moved_nothing_is_not_shown_with_a_later_move(node, art):
+    await art.releases.set_label("order@2", "staging")
+    await art.releases.release("order@2")
+    await rules(
+        node, f'@id("two") @agree("1 of finance") @urgent("1m") forbid (principal, {WRITE}, resource);'
+    )
+    _, held = await ask(node, ART, "PUT", f"{ORDER}/labels/staging", {"version": 2})
+    path = f"/v1/decisions/{held['request']}"
+    await ask(node, ART, "POST", f"{path}/urgent", {"reason": "now"})
+    assert (await ask(node, OTTO, "POST", f"{ORDER}/rollback", {}))[0] == 200
+    assert (await ask(node, FAY, "GET", path))[1].get("move") is None
