@@ -59,6 +59,12 @@ class Ledger:
     address: str = ""
     _applied: dict[str, int] = field(default_factory=dict)
     _closing: asyncio.Event = field(default_factory=asyncio.Event)
+    _loop: asyncio.AbstractEventLoop | None = None
+
+    def answer_all(self) -> None:
+        """What hangs or is delayed gets its answer, and so does all that follows."""
+        assert self._loop is not None
+        self._loop.call_soon_threadsafe(self._closing.set)
 
     def url(self, name: str) -> str:
         """Where steps send the effect of this name."""
@@ -128,6 +134,7 @@ class Ledger:
         return web.json_response({"receipt": number, "body": body}, status=behaviour.status)
 
     async def _serve(self, host: str, opened: threading.Event, ended: asyncio.Event) -> None:
+        self._loop = asyncio.get_running_loop()
         server = web.Server(self._handle)  # type: ignore[arg-type]
         runner = web.ServerRunner(server)
         await runner.setup()
