@@ -87,6 +87,11 @@ def leaves_doubt(level: int, attempt: Attempt, error: StepError) -> bool:
     return level >= 3 and (error.code in _LEAVES_DOUBT or (attempt.is_unsure and is_silent))
 
 
+def has_used_its_key(x: Execution, attempt: Attempt) -> bool:
+    """May an attempt that waits for its next try have been sent before? A migration redrives under the same key."""
+    return bool(attempt.failures or attempt.is_unsure or (attempt.generation and x.migrated is not None))
+
+
 def key_end(x: Execution, scope: Scope, attempt: Attempt) -> str:
     """The end of the idempotency key of an attempt: which generation it is of."""
     known = scope.doubts.get(attempt.segment) if scope.doubts else None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.coordinator.run.doubts import has_used_its_key
 from node.coordinator.run.gate import LATE_TIMER
 from node.coordinator.run.judged import count_ended
 from node.coordinator.run.marking import use_rows
@@ -70,7 +71,7 @@ def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once
             t.note_doubt(x, program, scope, attempt, letter.error)
             t.state.deadletters.totals.dropped += 1
         else:
-            if attempt.failures or attempt.is_unsure:
+            if has_used_its_key(x, attempt):
                 t.note_doubt(x, program, scope, attempt, None)
             if attempt.stage == Stage.SIGNAL:
                 t.close_question(x, program, scope, attempt, ENDED)
@@ -86,7 +87,7 @@ def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once
 
 def withdraw(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """The active attempt was never handed out, and its execution (or loop body) is ending."""
-    if attempt.failures or attempt.is_unsure:
+    if has_used_its_key(x, attempt):
         t.note_doubt(x, program, scope, attempt, None)
     t.leave_active(x, program, attempt)
     t.report_late(

@@ -148,6 +148,8 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
     local = program.local[segment]
     scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | Phase.OPEN
     attempt = Attempt(segment, 1 + ((x.generation + x.loops_again) << TRY_BITS))
+    if scope.doubts and t.state.level >= 10:
+        attempt.is_unsure = segment in scope.doubts
     scope.attempts[segment] = attempt
     scheduled = Entry(Kind.SCHEDULED, t.now, segment, scope.path, 1)
     if x.migrated is not None:

@@ -110,7 +110,8 @@ def _end_waits(t: Transition, x: Execution, versions: Versions, fit: Fit) -> Non
     for scope, attempt in fit.redriven:
         if attempt.dead:  # that of a reminder has gone with its question
             # Even a 422 may be the answer to a changed request under a key that has had its effect.
-            keeps_key = bool(program.writes[attempt.segment])
+            may_have_been_a_write = attempt.generation > 0 or attempt.segment in (scope.doubts or ())
+            keeps_key = bool(program.writes[attempt.segment]) or may_have_been_a_write
             t.redrive_letter(x, program, scope, attempt, None, keeps_key=keeps_key)
     for segment in [segment for segment in x.attempts if segment not in fit.places]:
         t.unpark(x, x, x.attempts.pop(segment), fired=False)

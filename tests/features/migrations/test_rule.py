@@ -38,6 +38,14 @@ def shifted(workflow):
     return {**workflow, "nodes": [value("A"), *workflow["nodes"]]}
 
 
+async def lose_the_write(play, sink):
+    while not sink.attempts:
+        await play.step()
+    sent = play.reports.pop()
+    play.do(c.Lost(sent.id, sent.segment, sent.path, sent.attempt, "worker_lost", "gone", False))
+    return sent
+
+
 def keys(sink):
     return [attempt.key for attempt in sink.attempts]
 
@@ -149,10 +157,7 @@ async def test_an_outcome_stays_unknown_through_a_version_that_sends_nothing(pla
     pay = write(sink, "pay", LETTER)
     play.register(chain(pay), chain(pay | {"data": pay["data"] | mistake}))
     play.start()
-    while not sink.attempts:
-        await play.step()
-    sent = play.reports.pop()
-    play.do(c.Lost(sent.id, sent.segment, sent.path, sent.attempt, "worker_lost", "gone", False))
+    await lose_the_write(play, sink)
     await play.migrate(2, resend_unknown=True)
     await play.rest()
     play.do(c.RedriveLetters([2], None))
@@ -163,13 +168,43 @@ async def test_an_outcome_stays_unknown_through_a_version_that_sends_nothing(pla
     assert keys(sink) == ["x:pay", "x:pay"]
 
 
+async def test_a_write_keeps_its_key_through_a_version_in_which_it_reads(play, sink):
+    reads = step("pay", "http", LETTER, method="GET", url=sink.url("busy"))
+    await begun(play, chain(write(sink, "pay", LETTER, to="busy")), chain(reads), chain(write(sink, "pay")))
+    for version in (2, 3):
+        await play.migrate(version)
+        await play.rest()
+    assert (play.x().status, keys(sink)[-1]) == ("completed", "x:pay")
+
+
+async def test_an_outcome_stays_unknown_through_a_retry_of_the_execution(play, sink):
+    old = chain(write(sink, "pay"))
+    play.register(old, shifted(old))
+    play.start()
+    await lose_the_write(play, sink)
+    play.do(c.Revive("x", encode_execution(play.x()), "ann", "", ""))
+    assert found((await play.migrate()).refusals) == [("outcome_unknown", "pay")]
+
+
+async def test_a_key_that_a_migration_has_kept_outlasts_the_time_limit(play, sink):
+    old = chain(write(sink, "pay", LETTER, to="busy"))
+    await begun(play, old, shifted(old))
+    play.do(c.RedriveLetters([1], None))
+    await play.rest()
+    play.do(c.Pause("x", "ann", "", ""))
+    await play.migrate()
+    play.x().deadline = play.now
+    play.do(c.TimerFired("x", -1, (), 0))
+    await play.rest()
+    play.do(c.Revive("x", encode_execution(play.x()), "ann", "", ""))
+    await play.rest()
+    assert keys(sink) == ["x:pay", "x:pay:r1", "x:pay:r1"]
+
+
 async def test_a_late_report_does_not_count_for_a_loop_that_was_redriven_in_doubt(play, sink):
     play.register(flow(LOOP | LETTER, write(sink, "a"), edges="each.item>a"))
     play.start()
-    while not sink.attempts:
-        await play.step()
-    sent = play.reports.pop()
-    play.do(c.Lost(sent.id, sent.segment, sent.path, sent.attempt, "worker_lost", "gone", False))
+    sent = await lose_the_write(play, sink)
     play.do(c.RedriveLetters([1], None))
     while len(sink.attempts) < 2:
         await play.step()
