@@ -113,7 +113,6 @@ class Life:
     begun: float  # and after this it must
     closes: float = NEVER  # up to this it must
     closed: float = NEVER  # and after this it may not
-    is_deleted: bool = False
 
     def may(self, name: str) -> list[int]:
         """Due times that may have a decision."""
@@ -156,7 +155,6 @@ def lives(events: Sequence[Event]) -> dict[str, list[Life]]:
             if life is not None and name.startswith("list") and life.closed == NEVER:
                 life.closes = min(life.closes, settled[name] if act == "delete" else earliest)
                 life.closed = clocks.latest(0.0, at) if is_known else NEVER
-                life.is_deleted = act == "delete"
             settled[name] = earliest
             if act == "put" and (life is None or name.startswith("list")):
                 found[name].append(Life(event["value"], earliest, latest if is_known else NEVER))

@@ -265,7 +265,7 @@ def _decided_once(name: str, found: list[Life], log: list[dict[str, Any]]) -> li
     """Each due time has one line, or is one of the several that a line stands for."""
     wrong = []
     may = [life.may(name) for life in found]
-    must = _must(name, found, log)
+    must = {due for life in found for due in life.must(name)}
     decided: Counter[float] = Counter()
     for line in log:
         first, last = moment_of(line["time"]), moment_of(line.get("until", line["time"]))
@@ -279,16 +279,6 @@ def _decided_once(name: str, found: list[Life], log: list[dict[str, Any]]) -> li
             wrong.append(f"{name}: what was due at {text_of(due)} was decided {count} times")
     missing = sorted(must - decided.keys())
     return wrong + [f"{name}: what was due at {text_of(due)} was never decided" for due in missing]
-
-
-def _must(name: str, found: list[Life], log: list[dict[str, Any]]) -> set[int]:
-    """A changed schedule goes on behind its last decision, which clocks that were ahead have put into the future."""
-    ends = {moment_of(line.get("until", line["time"])) for line in log}
-    must, mark = set[int](), 0.0
-    for life in found:
-        must.update(due for due in life.must(name) if due > mark)
-        mark = 0.0 if life.is_deleted else max([mark, *ends.intersection(life.may(name))])
-    return must
 
 
 def _among(may: list[list[int]], first: float, last: float) -> list[int]:

@@ -94,15 +94,6 @@ def wrong_clocks(count: int) -> list[Any]:
     return [(host, [5.0, 60.0 if host <= count else 0.0, 0.0]) for host in (1, 2, 3)]
 
 
-def changed_after_clocks_were_ahead(count: int, *before: Event) -> list[Event]:
-    """So many due times of the first version are decided, and none of the second."""
-    return scheduled(
-        due(11, "missed", until=text_of(MINUTE + 11 + 60 * (count - 1)), count=count),
-        changes=[*before, *asked("put", 62.0, 2)],
-        clocks=[(host, jump) for host in (1, 2, 3) for jump in ([12.0, 120.0, 0.0], [14.0, 0.0, 0.0])],
-    )
-
-
 def early_while_voting(voters: int, *, at: float, leader: int = 1) -> list[Event]:
     """One clock of three is ahead, a run is early, and at some moment only so many have voted."""
     seen = {"type": "voters", "key": leader, "value": voters, "at": at}
@@ -221,9 +212,6 @@ CANCELLED: list[Event] = [
             ),
             "",
         ),
-        (Schedules, changed_after_clocks_were_ahead(3), ""),
-        (Schedules, changed_after_clocks_were_ahead(2), "was never decided"),
-        (Schedules, changed_after_clocks_were_ahead(3, *asked("delete", 60.0, None)), "was never decided"),
         (Schedules, early_while_voting(1, at=8.0), ""),
         (Schedules, early_while_voting(1, at=8.0, leader=2), "ran 2.000 s early"),
         (Schedules, [{"type": "used_up", "key": LIST, "at": 80.1}], "nothing is due any more"),
