@@ -1,13 +1,17 @@
 """What users of Thaiyyal Node import: a client, and step types of their own. Imports nothing above itself.
 
 `client.py` talks to a node (`Client`, and `SyncClient` for programs without asyncio); `step_types.py` has the decorator
-and says how a function's parameters are filled; `files.py` has files, which both take and give.
+and says how a function's parameters are filled; `files.py` has files, which both take and give. `contract/` has
+what step packages use besides: connections and triggers.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from thaiyyal.contract.connections import Connection, ConnectionFailed
+from thaiyyal.contract.fields import Code, Secret
+from thaiyyal.contract.triggers import Event, Progress, TriggerContext, trigger
 from thaiyyal.files import File
 from thaiyyal.step_types import StepContext, StepFailed, StepTypeError, step_type
 
@@ -28,19 +32,27 @@ if TYPE_CHECKING:
 __all__ = [
     "ApiError",
     "Client",
+    "Code",
+    "Connection",
+    "ConnectionFailed",
+    "Event",
     "ExecutionFailed",
     "File",
     "NotDone",
+    "Progress",
+    "Secret",
     "Start",
     "StepContext",
     "StepFailed",
     "StepTypeError",
     "SyncClient",
+    "TriggerContext",
     "Unreachable",
     "WaitTimeout",
     "WaitsForAgreement",
     "WhenHeld",
     "step_type",
+    "trigger",
 ]
 
 _OF_THE_CLIENT = {

@@ -175,6 +175,7 @@ class UserStepType:
         ""  # the field of `data` that stands in for an input where no edge leads; "": none does
     )
     input_optional: bool = False  # the first parameter has a default
+    repeatable: bool = False
 
     @property
     def fields_named(self) -> tuple[str, ...]:
@@ -238,20 +239,26 @@ def registered() -> Mapping[str, UserStepType]:
 @overload
 def step_type(name: _F, /) -> _F: ...
 @overload
-def step_type(name: str | None = None, /, *, effect: Effect = "write") -> Callable[[_F], _F]: ...
-def step_type(name: Any = None, /, *, effect: Effect = "write") -> Any:
+def step_type(
+    name: str | None = None, /, *, effect: Effect = "write", repeatable: bool = False
+) -> Callable[[_F], _F]: ...
+def step_type(name: Any = None, /, *, effect: Effect = "write", repeatable: bool = False) -> Any:
     """Register the decorated function as a step type; without a name, the function's own is taken.
 
     `effect` says what may happen when a runner is lost in the middle: `pure` (nothing outside changes) and `read` steps
-    are simply run again, a `write` step only if its retry policy allows another attempt. Raises StepTypeError for a bad
-    name, a name that another function has, or a signature that cannot be filled. The function itself is returned
-    unchanged, so it can be called and tested directly.
+    are simply run again, a `write` step only if its retry policy allows another attempt, or if it is `repeatable`: the
+    other side recognises `ctx.idempotency_key`, and does nothing twice.
+
+    Raises StepTypeError for a bad name, a name that another function has, or a signature that cannot be filled. The
+    function itself is returned unchanged, so it can be called and tested directly.
     """
     if callable(name):
         return step_type()(name)
 
     def register(function: _F) -> _F:
-        declared = describe(function, name=name or getattr(function, "__name__", ""), effect=effect)
+        declared = describe(
+            function, name=name or getattr(function, "__name__", ""), effect=effect, repeatable=repeatable
+        )
         other = _registered.get(declared.name)
         if other is not None and _place(other.function) != _place(function):
             raise StepTypeError(
@@ -263,7 +270,9 @@ def step_type(name: Any = None, /, *, effect: Effect = "write") -> Any:
     return register
 
 
-def describe(function: Callable[..., Any], *, name: str, effect: Effect = "write") -> UserStepType:
+def describe(
+    function: Callable[..., Any], *, name: str, effect: Effect = "write", repeatable: bool = False
+) -> UserStepType:
     """How `function` is called as a step; the pure part of `step_type`, registers nothing."""
     if not isinstance(name, str) or not NAME_PATTERN.match(name):
         raise StepTypeError(
@@ -322,6 +331,7 @@ def describe(function: Callable[..., Any], *, name: str, effect: Effect = "write
         description=(inspect.getdoc(function) or "").partition("\n")[0],
         input_field=input_field,
         input_optional=input_optional,
+        repeatable=bool(repeatable),
     )
 
 

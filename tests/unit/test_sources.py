@@ -33,7 +33,7 @@ def having(texts: dict[str, str], *words: str) -> set[str]:
 
 
 def test_no_text_is_run_as_code_but_the_type_hints_of_loaded_steps() -> None:
-    assert having(python(), "eval(", "exec(") == {"workflow/catalogue/hints.py"}
+    assert having(python(), "eval(", "exec(") == {"thaiyyal/contract/hints.py"}
     assert having(console(), "eval(", "new Function(") == set()
 
 

@@ -13,9 +13,9 @@ import sys
 from collections.abc import Mapping
 from typing import Any, Final
 
+from thaiyyal.contract.docstrings import Docstring, read_docstring
+from thaiyyal.contract.hints import MISSING, Json, Reader, default_of
 from thaiyyal.step_types import UserStepType
-from workflow.catalogue.docstrings import Docstring, read_docstring
-from workflow.catalogue.hints import MISSING, Json, Reader, default_of
 
 GROUP: Final = "Your own"
 

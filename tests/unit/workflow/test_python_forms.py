@@ -16,8 +16,8 @@ import msgspec
 import pytest
 
 from thaiyyal import File, StepContext
+from thaiyyal.contract.docstrings import read_docstring, text_chars_max
 from thaiyyal.step_types import StepTypeError, describe
-from workflow.catalogue.docstrings import read_docstring, text_chars_max
 from workflow.catalogue.own import described_own
 from workflow.schema import with_own_types, workflow_schema
 

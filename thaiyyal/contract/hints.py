@@ -21,7 +21,8 @@ import uuid
 from collections.abc import Mapping
 from typing import Any, Final
 
-from workflow.catalogue.docstrings import read_docstring, shortened
+from thaiyyal.contract.docstrings import read_docstring, shortened
+from thaiyyal.contract.fields import Flag
 
 Json = dict[str, Any]
 
@@ -150,6 +151,8 @@ def _of_metadata(metadata: abc.Sequence[Any]) -> Json:
     """A text describes; objects with `description`, `ge`, `le` … are those of annotated-types, msgspec and pydantic."""
     found: Json = {}
     for part in metadata:
+        if isinstance(part, Flag):
+            found[part.key] = True
         inner = getattr(part, "metadata", None)
         for each in (part, *(inner if isinstance(inner, list) else ())):
             texts = (each, getattr(each, "description", None), getattr(each, "documentation", None))

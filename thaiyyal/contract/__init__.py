@@ -1,0 +1,5 @@
+"""What a step package is written against, beside `step_types.py`. It needs nothing but Python.
+
+`fields.py`, `connections.py` and `triggers.py` have what authors use. `describing.py` makes JSON Schema of their
+annotations (`hints.py`) and docstrings (`docstrings.py`).
+"""
