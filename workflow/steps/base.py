@@ -147,6 +147,7 @@ class StepType:
     needs_data: bool = True
     levels: tuple[int, ...] = (1, 2)
     parameters: Parameters | None = None
+    package: str = ""  # `name==version` of the one that it is of
     is_async: bool = field(init=False)
 
     def __post_init__(self) -> None:
@@ -289,6 +290,8 @@ class Services:
     ask_secret: Callable[[str, str], Awaitable[Any]] | None = None
     """(step id, name) -> a secret that was not known to be needed; None: there is none. Raises StepFailed."""
     link: MakesLinks | None = field(default=None, repr=False)
+    call_package: Callable[[Step, Sequence[Value]], Awaitable[Value]] | None = None
+    """(step with its evaluated data, inputs) -> the result of a package's step. Raises StepFailed."""
 
     def rng(self, execution_id: str, step_id: str) -> random.Random:
         """Randomness of one step of one execution: the same on every attempt."""

@@ -1,0 +1,1 @@
+"""Hosts: the processes in which the code of step packages runs, one for each version and tenant."""

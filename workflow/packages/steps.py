@@ -1,0 +1,34 @@
+"""The steps of a package as step types of the language. They run by `Services.call_package`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from workflow.packages.described import Package, StepDescribed
+from workflow.steps.base import Parameters, RunState, Services, Step, StepFailed, StepType
+from workflow.values import Value
+
+
+def step_types_of(package: Package) -> dict[str, StepType]:
+    """By name."""
+    return {name: _step_type(package.pin, name, each) for name, each in package.steps.items()}
+
+
+def _step_type(pin: str, name: str, described: StepDescribed) -> StepType:
+    async def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        if services.call_package is None:
+            text = f"step type {name} is of the package {pin}, and runs only on a node"
+            raise StepFailed(text, code="package_missing", retryable=False)
+        return await services.call_package(step, inputs)
+
+    parameters = Parameters(
+        inputs=described.inputs,
+        input_field=described.input_field,
+        input_optional=described.input_optional,
+        fields=tuple(
+            each for each in described.schema.get("properties", ()) if each != described.input_field
+        ),
+        others=described.schema.get("additionalProperties") is not False,
+        required=tuple(described.schema.get("required", ())),
+    )
+    return StepType(name, (), described.effect, run, needs_data=False, parameters=parameters, package=pin)
