@@ -10,13 +10,13 @@ BIN := $(VENV)/bin
 RUN_STAMP := $(VENV)/.ready-to-run
 TEST_STAMP := $(VENV)/.ready-to-test
 
-.PHONY: help run test check format unit soak bench dist docs clean
+.PHONY: help run test check format unit soak bench dist packages docs clean
 help:
 	@sed -n '2,3p' Makefile | cut -c3-
 	@echo "  make check   ruff, mypy --strict, import rules        make format  rewrite in the house style"
 	@echo "  make unit    unit and conformance tests only          make soak    the long versions (over three hours on two cores)"
 	@echo "  make dist    single file, wheel, source archive, .pyz and bills of materials, in dist/"
-	@echo "  make docs    the documentation site, in build/site"
+	@echo "  make docs    the documentation site, in build/site    make packages  the step packages, in dist/packages"
 	@echo "  make bench   W1-W5 on one node, table and JSON        make clean   remove what these commands made"
 
 # Also when the Python is gone that it was made with: then nothing in it is of use.
@@ -58,6 +58,9 @@ bench: $(RUN_STAMP)
 
 dist: $(TEST_STAMP)
 	@$(BIN)/python deploy/dist.py
+
+packages: $(TEST_STAMP)
+	@$(BIN)/python packages/build.py dist/packages
 
 docs: $(TEST_STAMP)
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --quiet --strict && echo "open build/site/index.html"

@@ -35,6 +35,7 @@ nav:
           - Check an audit log as an auditor: how-to/check-an-audit-log.md
       - Move here from the Thaiyyal server: migration.md
   - Features: [features/README.md] # and every other page in that folder, by docs/hooks.py
+  - Packages: [packages/README.md] # and the README of each, by docs/hooks.py
   - Reference:
       - The workflow language: language.md
       - The command: cli.md

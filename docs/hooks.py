@@ -25,11 +25,18 @@ sys.path.insert(
 
 from tests.unit.docs.openapi import document  # noqa: E402
 
+PACKAGES: Final = {
+    f"packages/{page.parent.name}/README.md": f"packages/{page.parent.name}.md"
+    for page in sorted(ROOT.glob("packages/*/README.md"))
+}
+
 BESIDE: Final = {
     "CHANGELOG.md": "changelog.md",
     "CONTRIBUTING.md": "contributing.md",
     "SECURITY.md": "reporting.md",
     "examples/README.md": "examples.md",
+    "packages/README.md": "packages/README.md",
+    **PACKAGES,
 }
 """Pages of the repository -> where they are on the site."""
 
@@ -41,11 +48,13 @@ _CODE: Final = re.compile(r"`[^`]+`")
 
 
 def on_config(config: MkDocsConfig) -> MkDocsConfig:
-    """Each page in docs/features has its place, without a line in mkdocs.yml."""
+    """Each page in docs/features and each package has its place, without a line in mkdocs.yml."""
     pages = sorted(f"features/{page.name}" for page in (ROOT / "docs" / "features").glob("[!R]*.md"))
     for section in config.nav or ():
         if "Features" in section:
             section["Features"] += pages
+        if "Packages" in section:
+            section["Packages"] += PACKAGES.values()
     return config
 
 
@@ -96,7 +105,7 @@ def for_site(markdown: str, place: str) -> str:
             path = f"docs/{BESIDE[path]}"
         if not path.startswith("docs/") or (ROOT / path).is_dir():
             return text
-        here = posixpath.dirname(place) if place.startswith("docs/") else "docs"
+        here = posixpath.dirname(f"docs/{BESIDE[place]}" if place in BESIDE else place)
         return f"{image}[{text}]({os.path.relpath(path, here)}{anchor})"
 
     return _LINK.sub(led, markdown)

@@ -1,0 +1,49 @@
+"""The fields `tls` and `ca` of a connection."""
+
+from __future__ import annotations
+
+import ssl
+from typing import Final, Literal
+
+from thaiyyal import ConnectionFailed
+
+Tls = Literal["verify", "unverified", "off"]
+
+SAID: Final = {"verify": "TLS verified", "unverified": "TLS not verified", "off": "no TLS"}
+"""For the line that `test` gives."""
+
+
+def context(tls: Tls, ca: str | None) -> ssl.SSLContext | None:
+    """None for `off`. It trusts `ca` alone, or without one the system's authorities. Raises ConnectionFailed."""
+    if tls == "off":
+        return None
+    made = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if tls == "unverified":
+        made.check_hostname, made.verify_mode = False, ssl.CERT_NONE
+    elif not ca:
+        made.load_default_certs()
+    else:
+        try:
+            made.load_verify_locations(cadata=ca)
+        except (ssl.SSLError, TypeError, ValueError) as error:
+            text = "ca is no certificate: give the text of a PEM file, from -----BEGIN CERTIFICATE----- on"
+            raise ConnectionFailed(text, field="ca", retryable=False) from error
+    return made
+
+
+def not_trusted(host: str, reason: object) -> ConnectionFailed:
+    """The server's certificate has not passed."""
+    return ConnectionFailed(
+        f"the certificate of {host} is not trusted ({reason}): give its authority's certificate as ca, "
+        "and as host a name that it is made out to",
+        field="ca",
+        retryable=False,
+    )
+
+
+def not_offered(host: str) -> ConnectionFailed:
+    """The server speaks no TLS."""
+    text = (
+        f'{host} offers no TLS: turn it on there, or set tls to "off" if the network between can be trusted'
+    )
+    return ConnectionFailed(text, field="tls", retryable=False)
