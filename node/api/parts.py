@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from node.api.authentication import Authenticator
 from node.api.issuer import Issuer
 from node.cluster.admin import ClusterAdmin
+from node.cluster.packages import Catalog
 from node.cluster.payloads.opening import Opening
 from node.cluster.payloads.service import PayloadService
 from node.cluster.questions import Ask
@@ -52,6 +53,7 @@ class ApiParts:
     level: Callable[[], int] = lambda: (
         LEVEL
     )  # the feature level of the cluster, as far as this node has heard
+    catalog: Catalog = field(default_factory=Catalog)  # of step packages
     tracer: Tracer | None = None
     judging: Judging | None = None  # rules and grants of tenants; None: there are none
     holding: Holding | None = None  # keeps calls that others have to agree to

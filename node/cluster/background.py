@@ -10,6 +10,7 @@ from typing import Any, Protocol, Self
 
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.name_settings import NameSettings
+from node.cluster.packages import Catalog
 from node.cluster.payloads.service import PayloadService
 from node.cluster.questions import Ask
 from node.cluster.vault_keeper import VaultKeeper
@@ -53,6 +54,7 @@ class Around:
     door: Door  # by which the steps that run here reach what is outside
     vault: VaultKeeper
     payloads: PayloadService
+    catalog: Catalog  # of step packages
     worker: WorkerSettings
     say: Callable[[list[LogLine]], None]  # lines of attempts, as if steps had said them
     chosen: Callable[[], dict[str, str]]  # its settings that are not the defaults, without secrets; blocks

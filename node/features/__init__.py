@@ -101,6 +101,7 @@ def schema() -> Schema:
 def questions() -> list[Kind]:
     """What any node may ask the leader."""
     from node.api import questions as shared
+    from node.cluster import packages
     from node.cluster.payloads import questions as marked
     from node.cluster.questions import Change, Question
 
@@ -110,6 +111,7 @@ def questions() -> list[Kind]:
         for kind in vars(module).values()
         if getattr(kind, "__module__", "") == module.__name__
     ]
+    common += [packages.PackageRevisions, packages.GetPackage]
     return common + [kind for feature in features() for kind in feature.made("questions", Question, Change)]
 
 

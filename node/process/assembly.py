@@ -19,6 +19,7 @@ from node.cluster.autopilot import AutopilotSettings
 from node.cluster.background import Around, Part
 from node.cluster.control import ClusterControl
 from node.cluster.control_settings import ControlSettings
+from node.cluster.packages import Catalog
 from node.cluster.payloads.engine import PayloadEngine
 from node.cluster.payloads.opening import Opening
 from node.cluster.payloads.service import PayloadService
@@ -102,6 +103,7 @@ class Assembly:
             calls=calls,
             watch=watch,
         )
+        self.catalog = Catalog(self.engine.ask, self.cluster_level)
         self.door = Door(self.vault)
         around = Around(
             node_id=links.node_id,
@@ -121,6 +123,7 @@ class Assembly:
             door=self.door,
             vault=self.vault,
             payloads=self.payloads,
+            catalog=self.catalog,
             worker=settings.worker,
             say=self._take_lines,
             chosen=partial(chosen, settings),

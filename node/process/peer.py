@@ -194,6 +194,7 @@ class Peer:
             admin=node.control,
             payloads=node.payloads,
             background=node.background,
+            catalog=node.catalog,
             vault=node.vault,
             opening=node.opening,
             level=node.cluster_level,

@@ -26,6 +26,8 @@ Labels = tuple[tuple[str, str], ...]
 """Sorted (name, value) pairs."""
 WALLS: Final = ("", "walls")
 """Among required labels: the worker has to have walls (walled.py). No label of a worker stands for that."""
+PACKAGE: Final = "="
+"""The name of a required label whose value is a pin: the worker has to have that package."""
 LaneKey = tuple[str, Labels, Labels]
 """(queue, required labels, preferred labels)."""
 Rank = tuple[int, int, int, float, int]

@@ -13,6 +13,7 @@ from typing import Final, Protocol
 
 from node.coordinator.leader.ahead import Window
 from node.coordinator.leader.lanes import (
+    PACKAGE,
     WALLS,
     Labels,
     LaneKey,
@@ -22,6 +23,7 @@ from node.coordinator.state.state import Attempt, AttemptKey
 from node.worker.means import Means
 from node.worker.messages import TaskFrame
 
+UNTOLD: Final = "it has not told this leader yet"
 SHORT_S: Final = 0.0002
 """What sending a task to another node, and its report back, takes of all processors together: a task that takes less
 stays here."""
@@ -57,6 +59,7 @@ class Worker:
         "labels",
         "left",
         "means",
+        "packages",
         "queues",
         "reserved",
         "running",
@@ -84,6 +87,8 @@ class Worker:
         self.queues = queues  # None: all
         self.labels = dict(labels or {})
         self.means: Means | None = None
+        self.packages: Mapping[str, str] = {}
+        """By pin: why it lacks that; "": it has it. Empty for a moment after it has reported."""
         self.running: dict[AttemptKey, Ready] = {}
         self.reserved: dict[AttemptKey, None] = {}  # grants asked for: they will need a slot
         self.window = window  # None: all that it takes
@@ -120,9 +125,16 @@ class Worker:
         """May attempts of this queue that ask for these labels go here?"""
         if self.queues is not None and queue not in self.queues:
             return False
-        return not required or all(
-            self.has_walls if label == WALLS else self.labels.get(label[0]) == label[1] for label in required
-        )
+        return not required or all(map(self._has, required))
+
+    def _has(self, label: tuple[str, str]) -> bool:
+        if label[0] == PACKAGE:
+            return self.packages.get(label[1]) == ""
+        return self.has_walls if label == WALLS else self.labels.get(label[0]) == label[1]
+
+    def why_lacks(self, pin: str) -> str:
+        """Nothing if it has this package."""
+        return self.packages.get(pin, UNTOLD)
 
     @property
     def has_walls(self) -> bool:

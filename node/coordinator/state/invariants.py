@@ -69,7 +69,9 @@ def check_invariants(state: State) -> None:
     assert anew.as_compared() == state.slots.as_compared(), "the index of slots is not what the stages say"
     assert breaker_index(state) == state.breakers.parked, "what breakers hold is not what the stages say"
     state.membership.check_invariants()
-    state.payloads.check_invariants(x.payloads or () for x in state.executions.values())
+    state.payloads.check_invariants(
+        each.payloads or () for rows in (state.executions, state.packages) for each in rows.values()
+    )
     state.deadletters.check_invariants()
     state.vault.check_invariants()
     state.audit_segments.check_invariants()

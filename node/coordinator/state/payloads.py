@@ -5,7 +5,8 @@ then may a command name it. It is kept while a live execution refers to it, and 
 or of the history of the last execution that referred to it. It is deleted by an applied command and by nothing else;
 a replica deletes files only of payloads that are not in this table.
 
-Each payload is of one tenant, and only executions of that tenant may name it.
+Each payload is of one tenant, and only executions of that tenant may name it. The wheels of step packages are the
+cluster's own (`CLUSTER`): no execution can name them, and their packages refer to them (packages.py).
 
 Pure; changed by `apply` only. `references` and `uses` are derived from the executions and the rows.
 """
@@ -45,7 +46,7 @@ class PayloadRow(Struct, array_like=True):
     chunks: bytes
     stored: bool
     keep_until: float  # cluster time
-    references: int = 0  # live executions; not kept on disk
+    references: int = 0  # live executions, or packages; not kept on disk
     tenant: str = DEFAULT_TENANT
 
     @property
@@ -245,7 +246,7 @@ class Payloads:
         self.dropped = before.dropped + gone
 
     def load_references(self, known: Iterable[bytes]) -> None:
-        """Of an execution from the store. Raises KeyError for a payload that is not in the table."""
+        """Of a package, or an execution from the store. Raises KeyError for a payload that is not in the table."""
         for name in known:
             self.rows[name].references += 1
             self.idle.pop(name, None)

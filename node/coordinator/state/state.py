@@ -31,6 +31,7 @@ from node.coordinator.state.keyed import Keyed
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.members import Membership
 from node.coordinator.state.members import Paused as Paused
+from node.coordinator.state.packages import KeptPackages
 from node.coordinator.state.payloads import Payloads
 from node.coordinator.state.program import Program
 from node.coordinator.state.releases import Counts, CountsKey
@@ -341,6 +342,7 @@ class State:
         "membership",
         "more",
         "now",
+        "packages",
         "paused_queues",
         "payloads",
         "queued",
@@ -385,6 +387,7 @@ class State:
         """(table, tenant, name) of a starter -> its live executions, in order of acceptance."""
         self.membership = Membership()
         self.payloads = Payloads()
+        self.packages = KeptPackages()
         self.deadletters = DeadLetters()
         self.breakers = Breakers()
         self.vault = Vault()
@@ -410,6 +413,8 @@ class State:
         """The rows of all tables are in, but for those of executions: compute what is kept beside them."""
         for part in (self.membership, self.payloads, self.deadletters, self.keyed, self.vault, self.usage):
             part.loaded()
+        for package in self.packages.values():
+            self.payloads.load_references(package.payloads)
         for workflow in self.workflows.values():
             for version in workflow.versions:
                 self.definitions[version.plan].references += 1

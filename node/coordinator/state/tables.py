@@ -21,7 +21,9 @@ from msgspec.structs import astuple
 
 if TYPE_CHECKING:
     from node.coordinator.state.effects import TimerSet
+    from node.coordinator.state.packages import Shelf
     from node.coordinator.state.state import State
+    from workflow.packages.described import Package
     from workflow.versions.calls import Call
 
 K = TypeVar("K")
@@ -72,6 +74,10 @@ class Rows(dict[K, R]):
 
     def calls(self, tenant: str) -> Iterable[tuple[str, Call]]:
         """The workflows that rows of this tenant start, each with what people call the row."""
+        return ()
+
+    def needing(self, package: Package, others: Shelf) -> Iterable[tuple[str, str, str]]:
+        """(tenant, what people call such a row, its name) of those that the other packages would not do for."""
         return ()
 
     def begin_again(self) -> None:

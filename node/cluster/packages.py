@@ -1,0 +1,95 @@
+"""What any node knows of the cluster's step packages. The leader has each one look again after a change, and when it
+has reported (node/features/packages/spreading.py): nobody polls."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from node.cluster.questions import Ask, Question
+from node.coordinator.state.packages import PACKAGES_LEVEL, KeptPackage, Shelf
+from node.errors import NotFound, ThaiyyalError
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_PATIENCE_S: Final = 2.0
+
+
+class PackageRevisions(Question[dict[str, str]], frozen=True, tag=1):
+    """By pin."""
+
+    method = "engine.packages"
+    asked_by = "any node"
+
+    async def answer(self, leader: Coordinator) -> dict[str, str]:
+        return {pin: row.revision for pin, row in leader.state.packages.items()}
+
+
+class GetPackage(Question[KeptPackage | None], frozen=True, tag=2):
+    """One at a time: all of them may be more than a message holds."""
+
+    method = "engine.packages"
+    asked_by = "any node"
+    pin: str
+
+    async def answer(self, leader: Coordinator) -> KeptPackage | None:
+        return leader.state.packages.get(self.pin)
+
+
+class Catalog:
+    """`rows` and `known` are what was heard last, and the same objects until that changes."""
+
+    def __init__(self, ask: Ask | None = None, level: Callable[[], int] = lambda: PACKAGES_LEVEL) -> None:
+        """Without somebody to ask it stays empty."""
+        self._ask = ask
+        self._level = level
+        self._fetching = asyncio.Lock()
+        self.rows: Mapping[str, KeptPackage] = {}
+        self.known = Shelf()
+
+    async def shelf(self) -> Shelf:
+        """As the leader has it; when none answers soon, as it was."""
+        with suppress(ThaiyyalError, TimeoutError):
+            async with asyncio.timeout(_PATIENCE_S):
+                await self.refresh()
+        return self.known
+
+    async def row(self, pin: str) -> KeptPackage:
+        """Asks only for one that is not known. Raises NotFound, Unavailable."""
+        if pin not in self.rows:
+            await self.refresh()
+        if pin not in self.rows:
+            raise no_package(pin)
+        return self.rows[pin]
+
+    async def refresh(self) -> None:
+        """Raises Unavailable."""
+        if self._ask is None or self._level() < PACKAGES_LEVEL:
+            return
+        if self._has(await self._ask(PackageRevisions())):
+            return
+        async with self._fetching:
+            revisions = await self._ask(PackageRevisions())  # whoever had the lock may know newer ones
+            if self._has(revisions):
+                return
+            rows = {}
+            for pin, revision in revisions.items():
+                row = self.rows.get(pin)
+                if row is None or row.revision != revision:
+                    row = await self._ask(GetPackage(pin))
+                if row is not None:
+                    rows[pin] = row
+            self.rows, self.known = rows, Shelf(row.described for row in rows.values())
+
+    def _has(self, revisions: dict[str, str]) -> bool:
+        return revisions == {pin: row.revision for pin, row in self.rows.items()}
+
+
+def no_package(name: str) -> NotFound:
+    """`name` may be a pin."""
+    return NotFound(
+        f"the cluster has no package {name[:200]}; `thaiyyal-node packages list` shows those it has"
+    )
