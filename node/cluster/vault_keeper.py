@@ -27,7 +27,7 @@ from node.cluster.asking import Asker
 from node.cluster.vault_rows import Calls, PutCall, VaultRows
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.audit_records import CLUSTER
-from node.coordinator.state.vault import RowKind, VaultRow
+from node.coordinator.state.vault import NOT_SEALED, RowKind, VaultRow
 from node.errors import (
     Conflict,
     RequestInvalid,
@@ -248,6 +248,19 @@ class VaultKeeper(VaultRows):
             if row is not None
         }
 
+    # ---- connections ------------------------------------------------------------------------------------------
+
+    def seal_credentials(self, tenant: str, name: str, value: bytes) -> bytes:
+        """The secret fields of a connection, as its row has them. Raises RequestInvalid without a master key."""
+        if self._masters is None:
+            text = f"the secret fields of a connection are sealed, and {_NO_MASTER}"
+            raise RequestInvalid(text, code="master_key_needed", status=409)
+        return self._wrap(tenant, "credentials", name, value)
+
+    def open_credentials(self, tenant: str, name: str, sealed: bytes) -> bytes:
+        """Raises KeyMissing."""
+        return self._unwrap(tenant, "credentials", name, sealed)
+
     # ---- links ------------------------------------------------------------------------------------------------
 
     def link_key(self) -> bytes | None:
@@ -300,7 +313,7 @@ class VaultKeeper(VaultRows):
         vault = self._coordinator.replica.state.vault
         for tenant in vault.tenants():
             for (kind, name), row in vault.of_tenant(tenant).items():
-                if kind == "link":
+                if kind in NOT_SEALED:
                     continue
                 try:
                     self._unwrap(tenant, kind, name, row.value)  # type: ignore[arg-type]
@@ -315,7 +328,7 @@ class VaultKeeper(VaultRows):
         for tenant in await self._tenants():
             await self.catch_up(tenant)
             for (kind, _), row in self._known(tenant)[1].items():
-                if kind == "link" or _is_plain(tenant, row.value):
+                if kind in NOT_SEALED or _is_plain(tenant, row.value):
                     continue
                 id = row.value[:ID_BYTES].hex()
                 in_use[id] = in_use.get(id, 0) + 1
@@ -335,7 +348,7 @@ class VaultKeeper(VaultRows):
         for tenant in await self._tenants():
             await self.catch_up(tenant)
             for (kind, name), row in list(self._known(tenant)[1].items()):
-                if kind == "link" or self._masters.is_current(row.value):
+                if kind in NOT_SEALED or self._masters.is_current(row.value):
                     continue
                 value = self._unwrap(tenant, kind, name, row.value)  # type: ignore[arg-type]
                 again = self._wrap(tenant, kind, name, value)  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""What the cluster keeps for tenants, as this node knows it: sealed rows, links to stores, and access rules.
+"""What the cluster keeps for tenants, as this node knows it: sealed rows, links, connections, and access rules.
 
 A node reads them of its own replica, or of the leader when that knows better: each batch of tasks says which entry of
 the log had the last change, and a task is not handed to a runner before its node has seen that. Answers to
@@ -100,6 +100,10 @@ class VaultRows:
             if replica.applied_index >= fetched[0]:
                 return replica.applied_index, replica.state.vault.of_tenant(tenant)
         return fetched
+
+    def rows_of(self, tenant: str) -> Rows:
+        """As well as they are known here; to be read only."""
+        return self._known(tenant)[1]
 
     def changed_at(self, index: int) -> None:
         """There was a change up to this entry of the log. 0: a new leader knows of none. It may have begun with a

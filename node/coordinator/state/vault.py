@@ -6,10 +6,12 @@ Nothing here can be opened by a replica: a row is bytes that were sealed under a
 A row of the kind `link` is not sealed: it says where a secret lives outside (from feature level 7 on). One name is one
 secret, so each of the two kinds takes the place of the other. One of the kind `classes` is the tenant's key
 of classes (node/values/class_keys.py; from level 8 on): unlike a data key it seals nothing that is not marked.
+The kinds `connection` and `credentials` (connections.py; from level 11 on) have bounds of their own.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Final, Literal
 
@@ -18,8 +20,10 @@ from msgspec import Struct
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 
-RowKind = Literal["key", "secret", "classes"]
+RowKind = Literal["key", "secret", "classes", "credentials"]
 RowName = tuple[str, str, str]  # (tenant, kind, name)
+NOT_SEALED: Final = frozenset({"link", "connection"})
+_OF_CONNECTIONS: Final = frozenset({"connection", "credentials"})
 _OTHER_KIND: Final = {"secret": "link", "link": "secret"}
 
 
@@ -42,11 +46,22 @@ class VaultRow(Struct, array_like=True, frozen=True):
 class Vault:
     """Owner of the table. `revision` grows with each change, in this process; it is not replicated."""
 
-    __slots__ = ("_by_tenant", "has_class_keys", "revision", "rows")
+    __slots__ = (
+        "_apart",
+        "_by_tenant",
+        "connection_bytes",
+        "connections",
+        "has_class_keys",
+        "revision",
+        "rows",
+    )
 
     def __init__(self) -> None:
         self.rows: Rows[RowName, VaultRow] = Rows()
         self._by_tenant: dict[str, dict[tuple[str, str], VaultRow]] = {}
+        self._apart: Counter[str] = Counter()  # rows of connections, by tenant
+        self.connection_bytes: Counter[str] = Counter()  # of these
+        self.connections = 0  # of all tenants
         self.revision = 0
         self.has_class_keys = False  # some tenant has marked something
 
@@ -71,33 +86,49 @@ class Vault:
         known = self.rows.get(name)
         if name[1] in ("key", "classes") and instead_of is None:
             raise Refusal("conflict", "a data key is only put in the place of a known one, or of none")
+        if name[1] in _OF_CONNECTIONS and not instead_of:
+            raise Refusal("conflict", "credentials come and go with their connection")
         if instead_of is not None and instead_of != (known.value if known is not None else b""):
             raise Refusal("conflict", f"the {name[1]} {name[2]!r} was changed by somebody else")
         if len(value) > limits.value_bytes_max:
             text = f"the {name[1]} has {len(value)} bytes (limit {limits.value_bytes_max})"
             raise Refusal("overloaded", text, limit="value_bytes_max")
-        tenant = self._by_tenant.get(name[0], _NONE)
         other = (name[0], _OTHER_KIND.get(name[1], ""), name[2])
         if other in self.rows:
             known = self.rows[other]
             self.delete(other)
-        elif known is None and (
-            len(tenant) >= limits.rows_per_tenant_max or len(self.rows) >= limits.rows_max
-        ):
-            text = f"the tenant has {len(tenant)} secrets and keys, the cluster {len(self.rows)}; delete some"
-            raise Refusal("overloaded", text, limit="rows_per_tenant_max")
-        row = VaultRow(value, known.created_at if known is not None else now, now)
+        elif known is None:
+            own = len(self.of_tenant(name[0])) - self._apart[name[0]]
+            of_all = len(self.rows) - self._apart.total()
+            if own >= limits.rows_per_tenant_max or of_all >= limits.rows_max:
+                text = f"the tenant has {own} secrets and keys, the cluster {of_all}; delete some"
+                raise Refusal("overloaded", text, limit="rows_per_tenant_max")
+        return self.keep(name, VaultRow(value, known.created_at if known is not None else now, now))
+
+    def keep(self, name: RowName, row: VaultRow) -> VaultRow:
+        """For whoever has checked that it fits."""
+        self._count(name, self.rows.get(name), -1)
+        self._count(name, row, 1)
         self.rows[name] = self._by_tenant.setdefault(name[0], {})[name[1:]] = row
         self.has_class_keys |= name[1] == "classes"
         self.revision += 1
         return row
+
+    def _count(self, name: RowName, row: VaultRow | None, sign: int) -> None:
+        tenant, kind, _ = name
+        if row is not None and kind in _OF_CONNECTIONS:
+            self._apart[tenant] += sign
+            self.connection_bytes[tenant] += sign * len(row.value)
+            self.connections += sign * (kind == "connection")
+            if not self._apart[tenant]:
+                del self._apart[tenant], self.connection_bytes[tenant]
 
     def delete(self, name: RowName) -> None:
         """Forget a secret."""
         if self.rows.drop(name) is None:
             raise Refusal("not_found", f"there is no {name[1]} {name[2]!r}")
         rows = self._by_tenant[name[0]]
-        del rows[name[1:]]
+        self._count(name, rows.pop(name[1:]), -1)
         if not rows:
             del self._by_tenant[name[0]]
         self.revision += 1
@@ -111,6 +142,7 @@ class Vault:
         for name, row in self.rows.items():
             self._by_tenant.setdefault(name[0], {})[name[1:]] = row
             self.has_class_keys |= name[1] == "classes"
+            self._count(name, row, 1)
 
     def check_invariants(self) -> None:
         """Raise AssertionError where the table contradicts itself."""
@@ -119,6 +151,9 @@ class Vault:
         }
         assert found == self.rows
         assert all(self._by_tenant.values()), "a tenant without rows"
+        sizes = [len(row.value) for name, row in found.items() if name[1] in _OF_CONNECTIONS]
+        assert (len(sizes), sum(sizes)) == (self._apart.total(), self.connection_bytes.total())
+        assert self.connections == sum(name[1] == "connection" for name in found)
 
 
 def links_in(rows: Mapping[tuple[str, str], VaultRow]) -> dict[str, str]:

@@ -84,6 +84,11 @@ def _secret(state: State, tenant: str, name: str) -> object:
     return row.changed_at if row is not None else None
 
 
+def _connection(state: State, tenant: str, name: str) -> object:
+    row = state.vault.rows.get((tenant, "connection", name))
+    return row.changed_at if row is not None else None
+
+
 def _breaker(state: State, tenant: str, id: str) -> object:
     row = state.breakers.rows.get(id)
     return (row.state, row.since) if row is not None and row.forced else None
@@ -139,6 +144,7 @@ _ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     EXECUTIONS: _execution,
     "dead_letters": lambda state, tenant, id: None,  # one is never changed: the next failure is another one
     "secrets": _secret,
+    "connections": _connection,
     "breakers": _breaker,
     "members": _members,
     "marks": _marks,

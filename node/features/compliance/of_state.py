@@ -16,6 +16,7 @@ from node.coordinator.leader.slowly import slowly
 from node.coordinator.state.audit_records import CLUSTER, clean
 from node.coordinator.state.rights import ALL
 from node.coordinator.state.state import State
+from node.coordinator.state.vault import NOT_SEALED
 from node.features.compliance.findings import (
     DAY_MS,
     HOUR_MS,
@@ -139,7 +140,9 @@ class Survey:
         async for (tenant, kind, name), row in slowly(sorted(self._state.vault.rows.items())):
             if not self._has(tenant, row.created_at):
                 continue
-            if kind != "link" and (tenant or len(row.value) != LINK_KEY_BYTES):  # that one is not sealed
+            if kind not in NOT_SEALED and (
+                tenant or len(row.value) != LINK_KEY_BYTES
+            ):  # that one is not sealed
                 sealed.append((row.changed_at, row.value[:ID_BYTES], tenant, kind, name))
             if kind == "key":
                 newest[tenant] = max(newest.get(tenant, (0, "")), (ms(row.created_at), name))

@@ -25,7 +25,9 @@ class PutSealed(Command, frozen=True, tag=70):
         return t.state.vault.put(name, self.value, t.now, t.state.limits.vault, instead_of=self.instead_of)
 
     def told(self) -> Told:
-        return Told("putSecret" if self.kind == "secret" else "newDataKey", self.name)
+        return Told(
+            {"secret": "putSecret", "credentials": "rewrapKeys"}.get(self.kind, "newDataKey"), self.name
+        )
 
 
 class DeleteSecret(Command, frozen=True, tag=71):
