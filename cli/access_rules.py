@@ -161,6 +161,7 @@ async def _names(client: Client, *, everywhere: bool) -> list[str]:
 @click.argument("question", nargs=-1, required=True, metavar="[WHO] PERMISSION [WORKFLOW]")
 @click.option("--queue", help="Ask about this queue.")
 @click.option("--secret", help="Ask about this secret.")
+@click.option("--connection", help="Ask about this connection.")
 @click.option("--class", "data_class", help="Ask about this class of data.")
 @click.option("--role", type=ROLES, help="Of WHO, if they log in by an issuer.")
 @click.option("--group", "groups", multiple=True, help="A group that they are in. May be repeated.")
@@ -171,6 +172,7 @@ def why(
     question: tuple[str, ...],
     queue: str | None,
     secret: str | None,
+    connection: str | None,
     data_class: str | None,
     role: Any,
     groups: tuple[str, ...],
@@ -184,7 +186,8 @@ def why(
       thaiyyal-node access why ci workflows:write payout
       thaiyyal-node access why refund/pay_out connect api.bank.example:443
 
-    A step may be asked about `connect HOST:PORT`, `secret NAME`, `identity AUDIENCE` and `write FOLDER`.
+    A step may be asked about `connect HOST:PORT`, `secret NAME`, `use CONNECTION`, `identity AUDIENCE` and
+    `write FOLDER`.
     """
     if not STEP_THINGS.keys().isdisjoint(question[:2]) and set(PERMISSIONS).isdisjoint(question[:2]):
         if (
@@ -192,6 +195,7 @@ def why(
             or question[1] not in STEP_THINGS
             or queue
             or secret
+            or connection
             or data_class
             or role
             or groups
@@ -208,6 +212,7 @@ def why(
             workflow=workflow,
             queue=queue,
             secret=secret,
+            connection=connection,
             data_class=data_class,
             who=who,
             role=role,
@@ -229,7 +234,9 @@ def why(
 
 
 _OF_THING = "query parameter thing: "
-_ABOUT_STEP = "WORKFLOW/STEP_ID and connect HOST:PORT, secret NAME, identity AUDIENCE or write FOLDER"
+_ABOUT_STEP = (
+    "WORKFLOW/STEP_ID and connect HOST:PORT, secret NAME, use CONNECTION, identity AUDIENCE or write FOLDER"
+)
 
 
 def _why_step(step: str, action: str, thing: str, *, addresses: list[str], as_json: bool) -> None:

@@ -148,6 +148,7 @@ class AccessCalls:
         workflow: str | None = None,
         queue: str | None = None,
         secret: str | None = None,
+        connection: str | None = None,
         data_class: str | None = None,
         who: str | None = None,
         role: Role | None = None,
@@ -155,7 +156,14 @@ class AccessCalls:
         signers: Sequence[str] = (),
     ) -> Mapping[str, Any]:
         """May the caller, or `who`, do that: `{"answer": "yes", "no" or "held", "rules", "role", "grants", …}`."""
-        asked = {"permission": permission, "workflow": workflow, "queue": queue, "secret": secret, "who": who}
+        asked = {
+            "permission": permission,
+            "workflow": workflow,
+            "queue": queue,
+            "secret": secret,
+            "connection": connection,
+            "who": who,
+        }
         asked["class"] = data_class
         asked |= {"role": role, "groups": ",".join(groups) or None, "signers": ",".join(signers) or None}
         return cast(

@@ -20,11 +20,13 @@ from node.rights.step_schema import is_about_steps, parts_of
 
 Answer = Literal["no", "yes", "held"]
 
+_OF_TENANTS: Final = ("Workflow", "Secret", "Connection", "Class")
 _NOWHERE: Final = "0.0.0.0"  # noqa: S104 - of a call that came over no network
 
 
 class Thing(NamedTuple):
-    """What something is done to. `kind`: Workflow (with its executions), Secret, Class, Queue, Tenant, Cluster."""
+    """What something is done to. `kind`: Workflow (with its executions), Secret, Connection, Class, Queue, Tenant,
+    Cluster."""
 
     kind: str
     name: str = ""
@@ -198,11 +200,7 @@ def _required(policy: Any) -> Iterator[Any]:
 
 def _things_in(policy: Any) -> Iterator[Thing]:
     for part in parts_of(policy):
-        if (
-            isinstance(part, dict)
-            and part.get("type") in ("Workflow", "Secret", "Class", "Queue")
-            and "id" in part
-        ):
+        if isinstance(part, dict) and part.get("type") in (*_OF_TENANTS, "Queue") and "id" in part:
             yield Thing(part["type"], part["id"])
 
 
@@ -225,9 +223,7 @@ def _question(
     if role in ROLES:
         parents.append({"type": "Role", "id": role})
     tenant = {"type": "Tenant", "id": caller.tenant}
-    above = {"Workflow": [tenant], "Secret": [tenant], "Class": [tenant], "Queue": [_CLUSTER_ENTITY]}.get(
-        thing.kind, []
-    )
+    above = [tenant] if thing.kind in _OF_TENANTS else [_CLUSTER_ENTITY] if thing.kind == "Queue" else []
     what = {"type": thing.kind, "id": thing.name or (caller.tenant if thing.kind == "Tenant" else "")}
     attributes = {"name": name, "login": caller.method, "everywhere": caller.everywhere}
     entities = [*_ROLE_ENTITIES, _entity(who, parents, attributes), _entity(what, above)]

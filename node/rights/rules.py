@@ -48,14 +48,14 @@ GRANTS_RULE: Final = "grants"
 _ID: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9 ._-]{0,79}")
 
 _WORKFLOW, _SECRET, _QUEUE, _TENANT, _CLUSTER = "Workflow", "Secret", "Queue", "Tenant", "Cluster"
-_CLASS: Final = "Class"
+_CLASS, _CONNECTION = "Class", "Connection"
 THINGS: Final[Mapping[Permission, tuple[str, ...]]] = {
     Permission.LOOK: (_TENANT,),
     Permission.READ: (_WORKFLOW, _TENANT),
     Permission.WORKFLOWS: (_WORKFLOW, _TENANT),
     Permission.START: (_WORKFLOW, _TENANT),
     Permission.OPERATE: (_WORKFLOW, _TENANT),
-    Permission.WRITE: (_WORKFLOW, _SECRET, _TENANT),
+    Permission.WRITE: (_WORKFLOW, _SECRET, _CONNECTION, _TENANT),
     Permission.ACCESS: (_TENANT,),
     Permission.AUDIT: (_TENANT,),
     Permission.DATA_READ: (_CLASS,),
@@ -76,7 +76,7 @@ def _schema() -> str:
         "entity User in [Role, Group] { name: String, login: String, everywhere: Bool };",
         "entity Token in [Role] { name: String, login: String, everywhere: Bool };",
         f"entity {_TENANT};",
-        f"entity {_WORKFLOW}, {_SECRET}, {_CLASS} in [{_TENANT}];",
+        f"entity {_WORKFLOW}, {_SECRET}, {_CONNECTION}, {_CLASS} in [{_TENANT}];",
         f"entity {_CLUSTER};",
         f"entity {_QUEUE} in [{_CLUSTER}];",
         "type Call = { address: ipaddr, login_age: Long, signers: Set<String> };",

@@ -25,6 +25,7 @@ rule_folders_max: Final = 100
 """That it names: each may be a mount."""
 _PATH_BYTES_MAX: Final = 4095
 
+CONNECTION_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
 _SECRET_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,99}")
 _WORKFLOW_ID: Final = re.compile(r"[A-Za-z0-9._~:-]{1,200}")
 _PORTS_OF: Final = {
@@ -44,8 +45,9 @@ _WHAT: Final = {
     "secret": 'resource == Secret::"NAME"',
     "identity": 'resource == Audience::"sts.amazonaws.com"',
     "write": 'resource in Folder::"/data/out"',
+    "use": 'resource == Connection::"NAME"',
 }
-_ABOVE: Final = {"connect": "Domain", "secret": "Tenant"}
+_ABOVE: Final = {"connect": "Domain", "secret": "Tenant", "use": "Tenant"}
 _HOLDS_OTHERS: Final = {"Domain": "resource", "Workflow": "principal", "Tenant": "principal"}
 """Nobody who asks, and nothing that is asked for, is one of these."""
 
@@ -240,6 +242,14 @@ def _of_secret(kind: str, id: str) -> str:
     return "the name of a secret is 1 to 100 letters, digits and _; a plain `resource` is every secret"
 
 
+def _of_connection(kind: str, id: str) -> str:
+    if CONNECTION_NAME.fullmatch(id):
+        return ""
+    return (
+        "the name of a connection is 1 to 100 letters, digits and _.-; a plain `resource` is every connection"
+    )
+
+
 def _of_audience(kind: str, id: str) -> str:
     return "" if id == CERTIFICATE_AUDIENCE else why_no_audience(id)
 
@@ -251,5 +261,6 @@ _CHECKS: Final[dict[str, Callable[[str, str], str]]] = {
     "Step": _of_step,
     "Workflow": _of_workflow,
     "Secret": _of_secret,
+    "Connection": _of_connection,
     "Audience": _of_audience,
 }

@@ -5,12 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-STEP_THINGS: Final = {"connect": "Host", "secret": "Secret", "identity": "Audience", "write": "Folder"}
+STEP_THINGS: Final = {
+    "connect": "Host",
+    "secret": "Secret",
+    "identity": "Audience",
+    "write": "Folder",
+    "use": "Connection",
+}
 """What a step may be permitted to do, and to what."""
 STEP_SCHEMA: Final = "\n".join(
     [
         "entity Tenant;",
-        "entity Workflow, Secret in [Tenant];",
+        "entity Workflow, Secret, Connection in [Tenant];",
         "entity Step in [Workflow];",
         "entity Domain, Audience;",
         "entity Host in [Domain];",

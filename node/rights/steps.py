@@ -1,4 +1,4 @@
-"""What may this step reach? The rules that speak of steps: connections, secrets, names and folders.
+"""What may this step reach? The rules that speak of steps: hosts, secrets, connections, names and folders.
 
     permit (principal in Workflow::"refund", action == Action::"connect", resource == Host::"api.bank.example:443");
     permit (principal == Step::"refund/pay_out", action == Action::"secret", resource == Secret::"refund_db");
@@ -19,11 +19,20 @@ from node.rights.hosts import HostInvalid, is_address, place_of, split_place
 from node.rights.judge import SENT_ALONG, Verdict
 from node.rights.rules import merged
 from node.rights.step_faults import normal_folder
-from node.rights.step_schema import STEP_SCHEMA, actions_of, entities_in, is_about_steps, parts_of
+from node.rights.step_schema import (
+    STEP_SCHEMA,
+    STEP_THINGS,
+    actions_of,
+    entities_in,
+    is_about_steps,
+    parts_of,
+)
 from node.rights.wording import rules_named
 from workflow.steps.url_rules import meanings, parse_address
 
-StepAction = Literal["connect", "secret", "identity", "write"]
+StepAction = Literal["connect", "secret", "identity", "write", "use"]
+OPEN_ACTIONS: Final = ("connect", "secret", "use")
+"""Until a rule names them."""
 
 _REMEMBERED_MAX: Final = 10_000  # decisions; then they are made anew
 
@@ -80,8 +89,8 @@ class StepJudge:
         return "connect" in self.ruled
 
     def decide(self, who: StepName, action: StepAction, thing: str, *, is_public: bool = False) -> Verdict:
-        """`thing`: `host:port` in any spelling, the name of a secret, an audience or a folder. `is_public`: all
-        addresses of the host are. Connections and secrets are open until a rule names their action."""
+        """`thing`: `host:port` in any spelling, the name of a secret or connection, an audience or a folder.
+        `is_public`: all addresses of the host are."""
         if action not in self.ruled:
             return open_verdict(action)
         key = who, action, thing, is_public
@@ -172,7 +181,7 @@ class StepJudge:
 
 def open_verdict(action: StepAction) -> Verdict:
     """Where no rule names the action: what steps always could they can, and names and folders need a permit."""
-    return Verdict("yes" if action in ("connect", "secret") else "no")
+    return Verdict("yes" if action in OPEN_ACTIONS else "no")
 
 
 def why_not(verdict: Verdict) -> str:
@@ -234,7 +243,7 @@ def _question(who: StepName, action: str, thing: str, is_public: bool) -> tuple[
     entities = [
         _entity(step, [workflow]),
         _entity(workflow, [tenant]),
-        _entity(what, [tenant] if action == "secret" else above),
+        _entity(what, [tenant] if action in ("secret", "use") else above),
     ]
     request = {"principal": step, "action": {"type": "Action", "id": action}, "resource": what, "context": {}}
     return request, json.dumps(entities)
@@ -253,7 +262,7 @@ def _resource(action: str, thing: str, is_public: bool) -> tuple[dict[str, str],
         return {"type": "Folder", "id": thing}, [
             {"type": "Folder", "id": each} for each in folders if each != thing
         ]
-    return {"type": "Secret" if action == "secret" else "Audience", "id": thing}, []
+    return {"type": STEP_THINGS[action], "id": thing}, []
 
 
 def _entity(uid: Mapping[str, str], parents: Iterable[Mapping[str, str]]) -> Any:

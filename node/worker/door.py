@@ -39,6 +39,7 @@ _WISH: Final[dict[StepAction, str]] = {
     "secret": "read the secret",
     "identity": "show its name to",
     "write": "write to",
+    "use": "use the connection",
 }
 
 

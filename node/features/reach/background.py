@@ -136,7 +136,7 @@ class ReachKeeper(Part):
 
     def _shown(self, use: Use, text: str) -> str:
         secrets = self._secrets_of(use.visit)
-        if use.action == "secret":  # the name of one is often made of the name of its database
+        if use.action in ("secret", "use"):  # the name of one is often made of the name of its database
             secrets = [(name, value) for name, value in secrets if value == use.thing]
         return without_secrets(text, secrets)
 

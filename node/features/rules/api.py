@@ -227,7 +227,13 @@ async def _rules_reply(call: Call, owner: str, found: RuleText) -> Reply:
 
 # ---- why ---------------------------------------------------------------------------------------------------------
 
-_THINGS: Final = {"workflow": "Workflow", "secret": "Secret", "queue": "Queue", "class": "Class"}
+_THINGS: Final = {
+    "workflow": "Workflow",
+    "secret": "Secret",
+    "queue": "Queue",
+    "class": "Class",
+    "connection": "Connection",
+}
 
 
 @Route(
@@ -253,7 +259,7 @@ _THINGS: Final = {"workflow": "Workflow", "secret": "Secret", "queue": "Queue", 
         query(
             "thing",
             {"type": "string"},
-            "With `step`: HOST:PORT, the name of a secret, an audience or a folder.",
+            "With `step`: HOST:PORT, the name of a secret or connection, an audience or a folder.",
         ),
     ),
     problems=(400, 403, 503),
@@ -274,7 +280,9 @@ async def explain(call: Call) -> AnyReply:
             await call.check(Permission.ACCESS, TENANT)
     given = [Thing(kind, asked[name]) for name, kind in _THINGS.items() if asked.get(name)]
     if len(given) > 1:
-        raise invalid_query("workflow", "only one thing can be asked about: workflow, secret, queue or class")
+        raise invalid_query(
+            "workflow", "only one thing can be asked about: workflow, secret, connection, queue or class"
+        )
     thing = given[0] if given else CLUSTER if RULES[permission].everywhere else TENANT
     groups = tuple(group for group in asked.get("groups", "").split(",") if group)[:200]
     signers = tuple(name for name in asked.get("signers", "").split(",") if name)[:200]

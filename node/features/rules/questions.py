@@ -14,6 +14,7 @@ from node.caller import RECOVERY, Caller, current_caller
 from node.cluster.questions import Change, Question
 from node.coordinator.run.decisions import login_of
 from node.coordinator.state.api_tokens import ALL_TENANTS
+from node.coordinator.state.connections import CONNECTIONS_LEVEL
 from node.coordinator.state.rights import ALL, Grant, RuleText
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, Unavailable
 from node.features.rules import state as commands
@@ -121,13 +122,17 @@ async def read_rules(text: str) -> tuple[Rule, ...]:
 
 def _check_level(leader: Coordinator, written: tuple[Rule, ...]) -> None:
     """Raises Conflict, Unavailable."""
-    first = next((rule for rule in written if rule.of_steps or rule.of_signers), None)
-    if first is not None:
-        what = "is about steps" if first.of_steps else "asks who has signed"
+    for rule in written:
+        if "use" in rule.of_steps or 'type": "Connection"' in rule.meaning:
+            what, level = "is about connections", CONNECTIONS_LEVEL
+        elif rule.of_steps or rule.of_signers:
+            what, level = "is about steps" if rule.of_steps else "asks who has signed", STEPS_LEVEL
+        else:
+            continue
         try:
-            leader.check_level(STEPS_LEVEL)
+            leader.check_level(level)
         except (Conflict, Unavailable) as error:
-            raise type(error)(f"the rule {first.id!r} {what}; {error.message}") from None
+            raise type(error)(f"the rule {rule.id!r} {what}; {error.message}") from None
 
 
 def _check_agreed(above: list[str], before: str, written: tuple[Rule, ...], thing: Thing) -> None:
@@ -190,7 +195,7 @@ def _holding_admins(text: str, now: float) -> set[str]:
         TENANT,
         CLUSTER,
         *judge.named,
-        *(Thing(kind, UNNAMED) for kind in ("Workflow", "Secret", "Queue")),
+        *(Thing(kind, UNNAMED) for kind in ("Workflow", "Secret", "Connection", "Queue")),
     }
     verdicts = (
         judge.decide(admin, admin.role, permission, thing, now)

@@ -12,7 +12,7 @@ from node.rights.judge import SENT_ALONG, Verdict
 from node.rights.rules import merged
 from node.rights.step_faults import normal_folder
 from node.rights.step_schema import STEP_THINGS, actions_of, entities_in, is_about_steps
-from node.rights.steps import StepAction, StepJudge, StepName, open_verdict
+from node.rights.steps import OPEN_ACTIONS, StepAction, StepJudge, StepName, open_verdict
 from node.rights.wording import BEHIND_WALLS
 from workflow.steps.base import Settings
 from workflow.steps.url_rules import UrlRefused, check_url
@@ -116,7 +116,7 @@ def notes_on(texts: Sequence[str]) -> list[str]:
         notes.append(_NO_WALLS)
     notes += [
         f"no rule permits `{action}`: beside a forbid, all is refused that no permit names"
-        for action in ("connect", "secret")
+        for action in OPEN_ACTIONS
         if action in ruled - permitted
     ]
     for name, policy in permits.items():
