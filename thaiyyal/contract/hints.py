@@ -21,8 +21,9 @@ import uuid
 from collections.abc import Mapping
 from typing import Any, Final
 
+from thaiyyal.contract.connections import Connection
 from thaiyyal.contract.docstrings import read_docstring, shortened
-from thaiyyal.contract.fields import Flag
+from thaiyyal.contract.fields import Code, Flag, Secret
 
 Json = dict[str, Any]
 
@@ -45,15 +46,17 @@ _BY_CLASS: Final[tuple[tuple[type | tuple[type, ...], Json], ...]] = (
     (abc.Mapping, {"type": "object"}),
     ((abc.Sequence, abc.Set), {"type": "array"}),
 )
+_OURS: Final = {"Code": Code, "Secret": Secret}
+_FLAGS: Final = ("x-code", "x-secret")
 _BOUNDS: Final = {"ge": "minimum", "le": "maximum", "gt": "exclusiveMinimum", "lt": "exclusiveMaximum"}
 _SECRET: Final = re.compile(r"secret|token|passw|pwd|credential|auth|key$|dsn|://[^/]*@", re.IGNORECASE)
 
 
 class _Names(dict[str, Any]):
-    """A name that a module imports only for type checkers is that of `typing`, or stands for any value."""
+    """A name that a module imports only for type checkers is ours or that of `typing`, or stands for any value."""
 
     def __missing__(self, name: str) -> Any:
-        return getattr(builtins, name, None) or getattr(typing, name, Any)
+        return _OURS.get(name) or getattr(builtins, name, None) or getattr(typing, name, Any)
 
 
 class Reader:
@@ -69,16 +72,17 @@ class Reader:
         if depth > depth_max or self._parts > parts_max:
             return {}
         try:
-            return self._read(self._evaluated(hint), depth)
+            return self._read(self.evaluated(hint), depth)
         except (Exception, SystemExit):
             return {}
 
-    def _evaluated(self, hint: Any) -> Any:
+    def evaluated(self, hint: Any) -> Any:
+        """Of one that is a text. Raises what that raises."""
         for _ in range(3):  # quotes in a module whose annotations are all texts
             if isinstance(hint, typing.ForwardRef):
                 hint = hint.__forward_arg__
             if isinstance(hint, str):
-                hint = eval(hint, {}, _Names(self._names))  # noqa: S307 - of a module that --load has run
+                hint = eval(hint, {}, _Names(self._names))  # noqa: S307 - of a module that has run here
         return type(None) if hint is None else hint
 
     def _read(self, hint: Any, depth: int) -> Json:
@@ -88,7 +92,10 @@ class Reader:
         if origin is typing.Literal:
             return _choices(arguments)
         if origin in (typing.Union, types.UnionType):
-            return _union([self.schema(argument, depth) for argument in arguments])
+            members = [self.schema(argument, depth) for argument in arguments]
+            union = _union(members)
+            lost = [key for key in _FLAGS if has_flag(members, key) and not has_flag(union, key)]
+            return union | dict.fromkeys(lost, True)
         if origin in (typing.Required, typing.NotRequired, typing.Final):
             return self.schema(arguments[0], depth)
         if isinstance(hint, typing.NewType):
@@ -99,6 +106,8 @@ class Reader:
         return self._of_class(kind, arguments, depth) if isinstance(kind, type) else {}
 
     def _of_class(self, kind: type, arguments: tuple[Any, ...], depth: int) -> Json:
+        if issubclass(kind, Connection):
+            return {"type": "string", "x-connection": kind.type_name}
         if issubclass(kind, enum.Enum):
             return {"type": "integer"} if issubclass(kind, enum.Flag) else _choices(tuple(kind))
         if dataclasses.is_dataclass(kind) or hasattr(kind, "__required_keys__"):
@@ -145,6 +154,13 @@ class Reader:
                 "Required[" in text or name in kind.__required_keys__
             )
             yield name, hint, MISSING, is_required
+
+
+def has_flag(schema: Any, key: str) -> bool:
+    """Anywhere in it."""
+    if isinstance(schema, dict):
+        return schema.get(key) is True or has_flag(list(schema.values()), key)
+    return isinstance(schema, list) and any(has_flag(each, key) for each in schema)
 
 
 def _of_metadata(metadata: abc.Sequence[Any]) -> Json:

@@ -1,0 +1,203 @@
+"""Tests of a step package that need no node. Its code is called as a host calls it.
+
+async with opened(Acme(host="localhost", token="…")) as acme:
+    assert await run_step(close_ticket, ticket="T-1", connection=acme) == {"id": "T-1", "state": "done"}
+    async with reading(tickets, project="shop", connection=acme) as changes:
+        first, second = await changes.take(2)
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+import socket
+import uuid
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any, NoReturn, TypeVar
+
+from thaiyyal.contract.calling import call_step, call_trigger, checked
+from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded
+from thaiyyal.contract.describing import check_for_package, describe_step
+from thaiyyal.contract.plain import pack, unpack
+from thaiyyal.contract.triggers import Event, TriggerContext
+from thaiyyal.step_types import StepFailed, describe
+
+_C = TypeVar("_C", bound=Connection)
+
+
+@dataclass(kw_only=True)
+class Context:
+    """A `StepContext` that gives what it is made with, and keeps `lines` and `heartbeats`."""
+
+    execution_id: str = "test"
+    step_id: str = "step"
+    attempt: int = 1
+    idempotency_key: str = field(default_factory=lambda: uuid.uuid4().hex)
+    traceparent: str = ""
+    tracestate: str = ""
+    inputs: Sequence[Any] = ()
+    data: Mapping[str, Any] = field(default_factory=dict)
+    heartbeat_details: Any = None
+    cancelled: bool = False
+    secrets: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    tokens: Mapping[str, str] = field(default_factory=dict, repr=False)  # by audience
+    lines: list[tuple[str, dict[str, Any]]] = field(default_factory=list)
+    heartbeats: list[Any] = field(default_factory=list)
+
+    def heartbeat(self, details: Any = None) -> None:
+        self.heartbeats.append(_carried(details))
+
+    def log(self, message: str, /, **fields: Any) -> None:
+        self.lines.append((message, fields))
+
+    def secret(self, name: str, /) -> Any:
+        return self.secrets[name] if name in self.secrets else _lacks(f"secret {name}")
+
+    async def asecret(self, name: str, /) -> Any:
+        return self.secret(name)
+
+    def token(self, audience: str, /) -> str:
+        return self.tokens.get(audience) or _lacks(f"token for {audience}")
+
+    async def atoken(self, audience: str, /) -> str:
+        return self.token(audience)
+
+    def certificate(self) -> NoReturn:
+        _lacks("certificate")
+
+    async def acertificate(self) -> NoReturn:
+        self.certificate()
+
+
+def _lacks(what: str) -> NoReturn:
+    raise StepFailed(f"this context has no {what}", code="not_found", retryable=False)
+
+
+def _carried(value: Any) -> Any:
+    return unpack(pack(value))
+
+
+@dataclass(frozen=True)
+class _Allowed:
+    places: Collection[str] | None
+
+    async def reach(self, host: str, port: int) -> list[str]:
+        if self.places is not None and f"{host}:{port}" not in self.places:
+            raise ConnectionFailed(f"{host}:{port} is not allowed", code="address_refused", retryable=False)
+        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        return list(dict.fromkeys(str(each[4][0]) for each in found))
+
+    async def reach_path(self, path: str) -> str:
+        real = await asyncio.to_thread(os.path.realpath, path)
+        if self.places is not None and not any(map(Path(real).is_relative_to, self.places)):
+            raise ConnectionFailed(f"{path} is not allowed", code="address_refused", retryable=False)
+        return real
+
+
+@asynccontextmanager
+async def opened(connection: _C, *, allowed: Collection[str] | None = None) -> AsyncIterator[_C]:
+    """`allowed`: each `host:port` and folder that it may reach; None: all. Raises ConnectionFailed."""
+    await open_guarded(connection, _Allowed(allowed))
+    try:
+        yield connection
+    finally:
+        await connection.close()
+
+
+async def run_step(
+    function: Callable[..., Any],
+    /,
+    *inputs: Any,
+    connection: Connection | None = None,
+    ctx: Context | None = None,
+    **fields: Any,
+) -> Any:
+    """The result as later steps get it. Raises what the function raises."""
+    declared = describe(function, name="tested")
+    check_for_package(getattr(function, "__name__", "the step"), describe_step(declared))
+    unknown = fields.keys() - {declared.input_field, *declared.fields_named}
+    if unknown and not declared.takes_fields:
+        raise StepFailed(f"the step has no field {min(unknown)}", code="invalid_data", retryable=False)
+    ctx = ctx or Context()
+    ctx.inputs, ctx.data = given, data = _carried([inputs, fields])
+    if declared.is_async:
+        return _carried(await call_step(declared, given, data, connection, ctx))
+    return _carried(await asyncio.to_thread(call_step, declared, given, data, connection, ctx))
+
+
+class Reading:
+    """One call of a trigger. `position` and `behind` are the last that it has told."""
+
+    def __init__(self, position: str | None) -> None:
+        self.position = position
+        self.behind: int | None = None
+        self._taken: list[Event] = []
+        self._wanted = asyncio.Event()
+        self._come: asyncio.Queue[Event | Exception] = asyncio.Queue()
+
+    async def take(self, count: int = 1, *, timeout_s: float = 30.0) -> list[Event]:
+        """The next events. Raises what the trigger raises, EOFError at its end, and TimeoutError, after which it goes
+        on."""
+        before = len(self._taken)
+        async with asyncio.timeout(timeout_s):
+            for _ in range(count):
+                if self._come.empty():
+                    self._wanted.set()
+                found = await self._come.get()
+                if isinstance(found, Exception):
+                    raise found
+                self._taken.append(found)
+        return self._taken[before:]
+
+    async def acknowledge(self) -> None:
+        """All that were taken, as a node does when their starts are durable."""
+        taken, self._taken = self._taken, []
+        await asyncio.gather(*filter(inspect.isawaitable, [each.ack() for each in taken if each.ack]))
+
+    async def _read(self, events: AsyncGenerator[Any, None], has_positions: bool) -> None:
+        try:
+            async with aclosing(events):
+                async for yielded in events:
+                    each = checked(yielded, has_positions=has_positions)
+                    if isinstance(each, Event):
+                        await self._wanted.wait()
+                        self._wanted.clear()
+                        self._come.put_nowait(replace(each, value=_carried(each.value)))
+                    self.position = self.position if each.position is None else each.position
+                    self.behind = self.behind if each.behind is None else each.behind
+            raise EOFError("the trigger has ended")
+        except Exception as error:
+            self._come.put_nowait(error)
+
+
+@asynccontextmanager
+async def reading(
+    function: Callable[..., Any],
+    /,
+    *,
+    connection: Connection | None = None,
+    position: str | None = None,
+    partition: str = "",
+    ctx: TriggerContext | None = None,
+    **fields: Any,
+) -> AsyncIterator[Reading]:
+    """Calls a trigger, and closes it at the end."""
+    events = call_trigger(
+        function,
+        _carried(fields),
+        connection=connection,
+        position=position,
+        partition=partition,
+        ctx=ctx or TriggerContext(),
+    )
+    made = Reading(position)
+    task = asyncio.create_task(made._read(events, "position" in inspect.signature(function).parameters))
+    try:
+        yield made
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
