@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Final
+from typing import Any, Final
 
 from workflow.errors import WorkflowError
 from workflow.policy import NO_POLICY, WorkflowPolicy, required_labels
@@ -90,12 +90,37 @@ class Definition:
     canonical: bytes = field(repr=False)
     limits: WorkflowPolicy = NO_POLICY
     written: Written = UNMARKED
+    packages: tuple[str, ...] = ()  # pins of those that its steps are of, sorted
 
     def parameters_of(self, step: Step) -> tuple[str, Parameters] | None:
         """The name of the user's function that a step runs, and what it takes; None for steps of other types."""
-        name = str((step.data or {}).get("step")) if self.level == 2 and step.type == "task" else step.type
-        step_type = self.step_types.get(name)
-        return None if step_type is None or step_type.parameters is None else (name, step_type.parameters)
+        found = self.type_of(step)
+        return None if found is None or found.parameters is None else (found.name, found.parameters)
+
+    def type_of(self, step: Step) -> StepType | None:
+        """Of a `task`: the one that it names."""
+        is_task = self.level == 2 and step.type == "task"
+        return self.step_types.get(str((step.data or {}).get("step")) if is_task else step.type)
+
+    def package_of(self, step: Step) -> str:
+        """The pin; "" for a step of no package."""
+        found = self.type_of(step) if self.packages else None
+        return "" if found is None else found.package
+
+    def fields_of(self, step: Step) -> tuple[Any, str]:
+        """What the payload gives to the function of a step, and where. A template may stand for all of it."""
+        data, path = step.raw or {}, f"nodes[{step.index}].data"
+        is_task = self.level == 2 and step.type == "task"
+        return (data.get("args") or {}, f"{path}.args") if is_task else (data, path)
+
+    def connection_of(self, step: Step) -> str:
+        """The name of the one that a step uses; "" if none, or if a template gives the `client` of an `http` step."""
+        name = None
+        if step.type == "http":
+            name = (step.data or {}).get("client")
+        elif self.packages and (own := self.parameters_of(step)) is not None and own[1].connection:
+            name = self.fields_of(step)[0].get("connection")
+        return name if type(name) is str and "{{" not in name else ""
 
     @cached_property
     def required_labels(self) -> Mapping[str, str]:

@@ -260,6 +260,8 @@ class SegmentPlan(Struct, frozen=True, array_like=True):
     scope: int = 0  # 0 = root, else the body it belongs to
     policy: StepPolicy | None = None
     error_edges: tuple[int, ...] = ()  # go live when the last step has finally failed, which is then handled
+    package: str = ""  # the pin of its last step, which alone can have one; from level 11 on
+    repeatable: bool = False  # the other side recognises the key of its write; from level 11 on
 
 
 class BodyPlan(Struct, frozen=True, array_like=True):
@@ -298,3 +300,5 @@ class ControlPlan(Struct, frozen=True, array_like=True):
         int, Deciders
     ] = {}  # by step: approvals that ask for more than one decision; from level 5 on
     marks: Marks | None = None  # None: it has no `class` and no `subject`; from level 8 on
+    packages: tuple[str, ...] = ()  # pins, sorted; from level 11 on
+    connections: tuple[str, ...] = ()  # that steps name, also as the `client` of `http`; from level 11 on

@@ -67,6 +67,8 @@ def python_name(step: Step, level: int) -> str:
 
 def effect_to_cut_by(definition: Definition, step: Step, effect: str) -> str:
     """What a step with this effect counts as where segments end."""
+    if definition.packages and definition.package_of(step):
+        return "write"
     return "write" if definition.required_labels and python_name(step, definition.level) else effect
 
 

@@ -13,6 +13,7 @@ import json
 import math
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import lru_cache
 from typing import Any, Final
 
@@ -34,6 +35,9 @@ from workflow.graph import repeated_ids, unknown_targets
 from workflow.infer import infer_type
 from workflow.level2 import load as level2
 from workflow.node_labels import contradictions, labels_in, stand_ins
+from workflow.packages.data import faults_of
+from workflow.packages.pins import HEAD, NO_PACKAGES, Packages, chosen_for, pins_in, with_pins
+from workflow.packages.steps import step_types_of
 from workflow.policy import LEVEL2_FIELDS, PolicyInvalid, WorkflowPolicy, parse_policy, required_labels
 from workflow.steps.base import Step, StepType
 from workflow.steps.json_text import error_text
@@ -61,19 +65,49 @@ def load(
     *,
     registry: Mapping[str, StepType] | None = None,
     for_others: bool = False,
+    packages: Packages = NO_PACKAGES,
 ) -> Definition:
     """The definition that a payload describes.
 
     `registry` has the step types (default: the built-in ones of level 1). Raises LoadError with the original's
     text and every problem found. Accepts parsed JSON too, for callers that have it. `for_others`: it is not to run in
-    this process, whose Python steps then do not count for a workflow that requires node labels.
+    this process, whose Python steps then do not count for a workflow that requires node labels. Of `packages`
+    it gets those that its steps need (packages/pins.py).
     """
     text = _text(payload)
     step_types = LEVEL1 if registry is None else registry
     try:
-        return _Loader(text, step_types, exact=_needs_exact_numbers(text)).load(for_others=for_others)
+        loaded = _Loader(text, step_types, exact=_needs_exact_numbers(text)).load(
+            packages, for_others=for_others
+        )
     except ExactNeeded:
-        return _Loader(text, step_types, exact=True).load(for_others=for_others)
+        loaded = _Loader(text, step_types, exact=True).load(packages, for_others=for_others)
+    return _pinned(loaded, text)
+
+
+def _pinned(loaded: Definition, text: str) -> Definition:
+    """With the packages of its steps. A text that has them where they belong is canonical as it is."""
+    types = [found for found in map(loaded.type_of, loaded.steps) if found is not None and found.parameters]
+    if types:
+        _check_no_code_by_edge(loaded)
+    pins = tuple(sorted({each.package for each in types} - {""}))
+    if not pins and not text.startswith(HEAD):
+        return loaded
+    given = text.encode("utf-8", "replace")
+    canonical = given if pins and pins_in(given) == pins else with_pins(loaded.canonical, pins)
+    if len(canonical) > body_bytes_max:
+        raise _too_large(f"payload too large: more than {body_bytes_max} bytes")
+    return replace(loaded, canonical=canonical, packages=pins)
+
+
+def _check_no_code_by_edge(loaded: Definition) -> None:
+    fed = {edge.target for edge in loaded.edges}
+    for step in loaded.steps:
+        name, takes = loaded.parameters_of(step) or ("", None)
+        if takes is not None and takes.input_field in takes.code and step.id in fed:
+            path = f"nodes[{step.index}]"
+            text = f"an edge would give {takes.input_field} of {name}, which is code: put a `*` before that parameter"
+            raise LoadError(f"{path}: {text}", [Problem(path, text)])
 
 
 def id_of(payload: bytes) -> str:
@@ -215,7 +249,7 @@ class _Loader:
         self._fatal: str | None = None  # what ends the original's decoder at once
         self._payload = Struct("Payload")
 
-    def load(self, *, for_others: bool) -> Definition:
+    def load(self, packages: Packages, *, for_others: bool) -> Definition:
         tree = _parse(self._text, exact=self._exact)
         if tree is None:
             tree = {}
@@ -225,9 +259,12 @@ class _Loader:
             )
         _check_depth(self._text, tree)
         labels = labels_in(tree)
+        chosen = chosen_for(tree, packages, self._step_types) if packages else ()
         if for_others and required_labels(labels):
             self._check_sizes(tree)
             self._step_types = stand_ins(tree)
+        for package in chosen:
+            self._step_types = {**self._step_types, **step_types_of(package)}
         if TRIAL in tree:
             self._step_types = {**self._step_types, **TRIAL_TYPES}
         if self._level(tree.get("language")) == 2:
@@ -373,6 +410,9 @@ class _Loader:
         raw = data
         if raw is not None and (self._exact or type_name not in self._step_types):
             raw = self._plain(raw, "data")
+        own = self._step_types.get(type_name)
+        if own is not None and own.parameters is not None and len(self._problems) < problems_max:
+            self._problems += faults_of(own, decoded or {}, f"nodes[{index}].data", 1)
         step_policy = None
         if policy is not None:
             try:

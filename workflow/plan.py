@@ -16,6 +16,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
+from msgspec.structs import replace
+
 from workflow.classes.way import marks_in
 from workflow.definition import Definition
 from workflow.graph import execution_order, inputs_of
@@ -110,6 +112,8 @@ class Plan:
             rate=self.definition.limits.rate,
             deciders=self._deciders() if self.level > 1 else {},
             marks=self.marks,
+            packages=self.definition.packages,
+            connections=tuple(sorted(set(map(self.definition.connection_of, self.definition.steps)) - {""})),
         )
 
     def _deciders(self) -> dict[int, Deciders]:
@@ -138,7 +142,7 @@ def _compile_level1(definition: Definition, seconds: float) -> Plan:
         level=1,
         workflow_id=definition.workflow_id,
         steps=steps,
-        segments=with_labels(segments, definition.limits.labels),
+        segments=_completed(segments, steps, definition),
         edges=edges,
         bodies=(),
         terminals=_terminals(definition, steps),
@@ -171,7 +175,7 @@ def _compile_level2(definition: Definition) -> Plan:
         level=2,
         workflow_id=definition.workflow_id,
         steps=tuple(steps),
-        segments=with_labels(layout.segments, definition.limits.labels),
+        segments=_completed(layout.segments, steps, definition),
         edges=layout.edges,
         bodies=layout.bodies,
         terminals=layout.terminals,
@@ -180,6 +184,20 @@ def _compile_level2(definition: Definition) -> Plan:
         definition=definition,
         state_uses=layout.state_uses,
     )
+
+
+def _completed(
+    segments: Sequence[SegmentPlan], steps: Sequence[StepPlan], definition: Definition
+) -> tuple[SegmentPlan, ...]:
+    """With what the type of the last step says of each, and with the workflow's labels."""
+    found = list(segments)
+    for segment in segments:
+        last = definition.type_of(steps[segment.steps[-1]].step)
+        if last is not None and last.parameters is not None:
+            found[segment.index] = replace(
+                segment, package=last.package, repeatable=last.parameters.repeatable
+            )
+    return with_labels(tuple(found), definition.limits.labels)
 
 
 def _plan_steps(definition: Definition, order: Sequence[int]) -> tuple[StepPlan, ...]:

@@ -18,6 +18,7 @@ from workflow.inputs import bind_inputs
 from workflow.level2 import questions
 from workflow.level2.children import places_of_labels
 from workflow.messages import ControlPlan
+from workflow.packages.pins import NO_PACKAGES, Packages
 from workflow.plan import Plan, compile_plan
 from workflow.steps.base import Settings, StepType
 from workflow.trials.given import GIVEN, TRIAL
@@ -29,12 +30,14 @@ def language_compiler(
 ) -> Compile:
     """The compiler of the language with these step types (None: the built-in ones) and settings."""
 
-    def whole(raw: bytes) -> Plan:
-        return compile_plan(payload.load(raw, registry=registry, for_others=True), settings)
+    def whole(raw: bytes, packages: Packages) -> Plan:
+        return compile_plan(
+            payload.load(raw, registry=registry, for_others=True, packages=packages), settings
+        )
 
-    def compile_payload(raw: bytes) -> Compiled:
+    def compile_payload(raw: bytes, packages: Packages = NO_PACKAGES) -> Compiled:
         try:
-            definition = payload.load(raw, registry=registry, for_others=True)
+            definition = payload.load(raw, registry=registry, for_others=True, packages=packages)
             plan = compile_plan(definition, settings)
         except LoadError as error:
             raise _refusal(error) from error
@@ -50,7 +53,11 @@ def language_compiler(
             bind,
             needs_of(definition, control),
             plan.state_uses,
-            partial(whole, definition.canonical),
+            partial(
+                whole,
+                definition.canonical,
+                {pin: packages[pin] for pin in control.packages if pin in packages},
+            ),
             definition.written,
             definition.required_labels,
             python_steps(plan),
@@ -100,6 +107,8 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         Need(10, place, "a sub-workflow is named with `@` or by a label")
         for place in places_of_labels(definition)
     ]
+    if control.packages:
+        needs.append(Need(11, "packages", "it has steps of a package"))
     return tuple(needs)
 
 

@@ -134,6 +134,7 @@ class Coordinator:
             bytes_max=self.settings.compiled_bytes_max,
             inline_bytes_max=self.settings.compile_inline_bytes_max,
             thread=run_blocking is None,
+            packages=lambda: self.replica.state.packages.shelf,
         )
         self._operating = Operating(self)
         self.rights = Rights(lambda: self.replica.state, self.clock, self.cluster_clock)

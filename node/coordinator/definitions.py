@@ -2,6 +2,9 @@
 
 A workflow that is sent inline again and again costs one hash and one lookup, a registered one the lookup. Compiling
 itself is handed in as a function (`compiler.py`), so that this file holds nothing but the cache and its bounds.
+
+What is sent gets the newest packages; what is stored keeps those that it has, and gets none that came later. So the
+same bytes may be two plans, and have two keys in a cluster with packages.
 """
 
 from __future__ import annotations
@@ -13,12 +16,14 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from node.coordinator.other_code import PythonStep
+from node.errors import Conflict
 from node.values.binding import Bind
 from workflow.definition import UNMARKED, Written
 from workflow.messages import ControlPlan
+from workflow.packages.pins import NO_PACKAGES, Packages, missing_text, pins_in
 from workflow.plan import Plan
 from workflow.state_uses import StateUse
 
@@ -51,7 +56,13 @@ class Compiled:
 
 
 T = TypeVar("T")
-Compile = Callable[[bytes], Compiled]
+_SENT = b"+"
+
+
+class Compile(Protocol):
+    """Raises RequestInvalid, TooLarge."""
+
+    def __call__(self, raw: bytes, packages: Packages = NO_PACKAGES, /) -> Compiled: ...
 
 
 class Definitions:
@@ -65,7 +76,12 @@ class Definitions:
         bytes_max: int,
         inline_bytes_max: int,
         thread: bool = True,
+        packages: Callable[[], Packages] = lambda: NO_PACKAGES,
     ) -> None:
+        """`packages` gives the same object until one comes or goes."""
+        self._packages_now = packages
+        self._packages = NO_PACKAGES
+        self._sent = b""
         self._compile = compile_payload
         self._count_max = count_max
         self._bytes_max = bytes_max
@@ -81,23 +97,36 @@ class Definitions:
 
     def known(self, raw: bytes, name: bytes | None = None) -> Compiled | None:
         """The compiled form if it is remembered. `name`: as for `compiled`."""
-        name = name or hashlib.sha256(raw).digest()
+        name = self._key(raw, name)
         found = self._by_name.get(name)
         if found is not None:
             self._by_name.move_to_end(name)
         return found
 
     async def compiled(self, raw: bytes, name: bytes | None = None) -> Compiled:
-        """The compiled form; big payloads are compiled off the loop. Raises RequestInvalid, TooLarge.
+        """The compiled form; big payloads are compiled off the loop. Raises RequestInvalid, TooLarge, Conflict.
 
-        `name`: the hash of its plan, where that is known: a start of a registered workflow then hashes nothing."""
-        name = name or hashlib.sha256(raw).digest()
-        found = self.known(raw, name)
+        `name`: the hash of its plan, for one that is stored: a start of a registered workflow then hashes nothing."""
+        key = self._key(raw, name)
+        found = self.known(raw, key)
         if found is not None:
             return found
-        compiled = await self.aside(len(raw), partial(self._compile, raw))
-        self._remember(name, compiled)
+        there = self._packages
+        own = _own(raw, there)
+        compiled = await self.aside(len(raw), partial(self._compile, raw, own if name else there))
+        if there is not self._packages_now():
+            return await self.compiled(raw, name)
+        self._remember(key, compiled)
         return compiled
+
+    def _key(self, raw: bytes, name: bytes | None) -> bytes:
+        packages = self._packages_now()
+        if packages is not self._packages:
+            self._packages, self._sent = packages, _SENT if packages else b""
+            for key, compiled in list(self._by_name.items()):
+                if key[32:] == _SENT or compiled.control.packages:
+                    self._bytes -= _size(self._by_name.pop(key))
+        return name or hashlib.sha256(raw).digest() + self._sent
 
     async def aside(self, size: int, work: Callable[[], T]) -> T:
         """Work on so many bytes of payloads: off the loop, if they are many."""
@@ -118,6 +147,13 @@ class Definitions:
 
     def __len__(self) -> int:
         return len(self._by_name)
+
+
+def _own(definition: bytes, packages: Packages) -> Packages:
+    try:
+        return {pin: packages[pin] for pin in pins_in(definition)}
+    except KeyError as error:
+        raise Conflict(missing_text(error.args[0])) from None
 
 
 def _size(compiled: Compiled) -> int:

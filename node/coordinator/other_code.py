@@ -49,7 +49,7 @@ def python_steps(plan: Plan) -> tuple[PythonStep, ...]:
     found = []
     for segment in plan.segments if plan.definition.required_labels else ():
         step = plan.steps[segment.steps[-1]].step
-        if name := python_name(step, plan.level):
+        if not segment.package and (name := python_name(step, plan.level)):
             data = step.raw or {}
             given = data.get("args") or {} if plan.level == 2 and step.type == "task" else data
             fields = frozenset(given) if isinstance(given, dict) else None

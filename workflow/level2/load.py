@@ -22,6 +22,7 @@ from workflow.level2.templates import Data, Template, compile_template, with_fie
 from workflow.level2.types import LEVEL2, SHAPES
 from workflow.messages import StepPolicy
 from workflow.node_labels import contradictions
+from workflow.packages.data import faults_of, with_code_quoted
 from workflow.policy import (
     KEY_NAMES,
     NO_POLICY,
@@ -174,7 +175,7 @@ class _Loader:
             self.own_fields(f"{path}.data.args", named, data.get("args") or {})
         else:
             self.own_fields(f"{path}.data", type_name, data)
-        fields = self.data(path, shape, data)
+        fields = self.data(path, shape, data, self.with_code(type_name, named))
         if fields.secrets and type_name not in ("http", "task") and type_name in SHAPES:
             named = ", ".join(f"secrets.{name}" for name in sorted(fields.secrets))
             text = f"{named}: only http steps and Python steps may read a secret; a {type_name} step would show it"
@@ -184,6 +185,8 @@ class _Loader:
     def own_fields(self, path: str, name: str, given: Any) -> None:
         """What a Python step cannot do without; a template may give all of it."""
         own = self.own.get(name)
+        if own is not None and len(self.problems) < PROBLEMS_MAX:
+            self.problems += faults_of(own, given, path, 2)
         if own is None or own.check is None or not isinstance(given, dict):
             return
         try:
@@ -191,7 +194,18 @@ class _Loader:
         except ValueError as error:
             self.problem(path, str(error))
 
-    def data(self, path: str, shape: Shape, data: Mapping[str, Any]) -> Data:
+    def with_code(self, type_name: str, named: Any) -> dict[str, Any] | None:
+        """The schema of a step's data, if there is Code in it."""
+        own = self.own.get(named if type(named) is str else type_name)
+        if own is None or own.parameters is None or not own.parameters.code:
+            return None
+        return (
+            {"properties": {"args": own.parameters.schema}} if type_name == "task" else own.parameters.schema
+        )
+
+    def data(
+        self, path: str, shape: Shape, data: Mapping[str, Any], with_code: dict[str, Any] | None
+    ) -> Data:
         fields: dict[str, Any] = from_json(dict(data))
         expressions: list[Compiled] = []
         templated: dict[str, Any] = {}
@@ -212,6 +226,8 @@ class _Loader:
                     templated[name] = value
             except ExpressionError:
                 continue  # problems_of has said so
+        if with_code is not None:
+            templated = with_code_quoted(with_code, templated)
         addresses: dict[str, Template] = {}
         for name, value in list(templated.items()):
             try:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from workflow.packages.data import code_fields, for_function
 from workflow.packages.described import Package, StepDescribed
+from workflow.packages.fields import problems_of
 from workflow.steps.base import Parameters, RunState, Services, Step, StepFailed, StepType
 from workflow.values import Value
 
@@ -19,6 +21,10 @@ def _step_type(pin: str, name: str, described: StepDescribed) -> StepType:
         if services.call_package is None:
             text = f"step type {name} is of the package {pin}, and runs only on a node"
             raise StepFailed(text, code="package_missing", retryable=False)
+        if inputs and described.input_field and described.inputs == "first":
+            _check(name, described, {**(step.data or {}), described.input_field: inputs[0]})
+        elif type(step.data) is dict:  # else it is the `Data` that the loader has checked
+            _check(name, described, step.data)
         return await services.call_package(step, inputs)
 
     parameters = Parameters(
@@ -30,5 +36,15 @@ def _step_type(pin: str, name: str, described: StepDescribed) -> StepType:
         ),
         others=described.schema.get("additionalProperties") is not False,
         required=tuple(described.schema.get("required", ())),
+        schema=described.schema,
+        result=described.result,
+        code=code_fields(described.schema),
+        connection=described.connection,
+        repeatable=described.repeatable,
     )
     return StepType(name, (), described.effect, run, needs_data=False, parameters=parameters, package=pin)
+
+
+def _check(name: str, described: StepDescribed, data: dict[str, Value]) -> None:
+    for problem in problems_of(described.schema, for_function(described.schema, data)):
+        raise StepFailed(f"{name}: {problem.path}: {problem.message}", code="invalid_data", retryable=False)

@@ -124,6 +124,11 @@ class Parameters:
     fields: tuple[str, ...]  # the other parameters
     others: bool  # it may look at fields of any name
     required: tuple[str, ...] = ()  # of `fields`
+    schema: dict[str, Any] = field(default_factory=dict, compare=False)  # of its data; {}: not known
+    result: dict[str, Any] = field(default_factory=dict, compare=False)
+    code: tuple[str, ...] = ()  # the fields that have Code
+    connection: str = ""  # the type that it takes
+    repeatable: bool = False
 
 
 @dataclass(frozen=True)

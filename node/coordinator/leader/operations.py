@@ -40,6 +40,7 @@ from node.values.policy_keys import given_keys, keys_or_shared
 from node.values.references import ReferenceInvalid
 from node.values.sealed import is_opaque
 from workflow.messages import ControlPlan, NewKey
+from workflow.packages.pins import missing_text
 from workflow.state_uses import StateUse
 
 if TYPE_CHECKING:
@@ -151,6 +152,9 @@ class Operating:
         """Propose it, with the definition of `source` when that is not in the state."""
         if size > self._c.settings.value_bytes_max:
             raise TooLarge(f"execution {source.id} holds {size} bytes (limit value_bytes_max)")
+        for pin in plan.packages:
+            if pin not in self._c.state.packages:
+                raise Conflict(f"execution {source.id} cannot run again: {missing_text(pin)}")
         first: c.PutDefinition | None = None
         if not self._c._leader.has_definition(source.plan):
             try:
@@ -229,7 +233,7 @@ class Operating:
         program = Program(plan)
         state_uses: tuple[StateUse, ...] = ()
         if inputs is not None or (program.level > 1 and any(s.shared_state for s in program.segments)):
-            compiled = await self._c._definitions.compiled(await self._c.fetch_plan(origin.plan))
+            compiled = await self._c._definitions.compiled(await self._c.fetch_plan(origin.plan), origin.plan)
             state_uses = compiled.state_uses
             if inputs is not None and compiled.bind is not None:
                 try:

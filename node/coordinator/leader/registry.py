@@ -27,6 +27,7 @@ from node.values.marking import classes_in
 from thaiyyal.names import LIVE, Pin
 from workflow.classes.written import workflow_classes_max
 from workflow.messages import Marks
+from workflow.packages.pins import missing_text
 from workflow.versions.meaning import meaning_of
 
 if TYPE_CHECKING:
@@ -78,7 +79,13 @@ async def register_workflow(
         command = replace(command, if_version=None, if_hash=None)
     first = definition_to_put(coordinator, compiled)
     size = 0 if first is None else len(first.payload) + len(first.control)
-    version: Version = await coordinator.propose(command, size=size + len(encode(command)), first=first)
+    try:
+        version: Version = await coordinator.propose(command, size=size + len(encode(command)), first=first)
+    except ThaiyyalError:
+        for pin in compiled.control.packages:
+            if pin not in coordinator.state.packages:  # it was removed meanwhile
+                raise Conflict(missing_text(pin)) from None
+        raise
     workflow = coordinator.state.workflows.get(row) or Workflow(
         [version], {}
     )  # it may be deleted in the same entry
@@ -208,14 +215,17 @@ def check_written(coordinator: Coordinator, tenant: str, workflow_id: str, compi
 def definition_to_put(
     coordinator: Coordinator, compiled: Compiled, *, anyway: bool = False
 ) -> c.PutDefinition | None:
-    """None: the state has it, with its marks. Below level 8 it has none: older replicas would drop them."""
+    """None: the state has it, with its marks. It has nothing that older replicas would drop."""
     state, marks = coordinator.state, compiled.control.marks
     is_there = not anyway and coordinator._leader.has_definition(compiled.plan)
     if is_there and (marks is None or state.level < 8 or state.definitions[compiled.plan].plan.marks):
         return None
-    control = for_its_nodes(coordinator, compiled).control_bytes
-    if marks is not None and state.level < 8:
-        control = encode(replace(compiled.control, marks=None))
+    compiled = for_its_nodes(coordinator, compiled)
+    control = compiled.control_bytes
+    if state.level < 11:
+        segments = tuple(replace(each, repeatable=False) for each in compiled.control.segments)
+        marks = marks if state.level >= 8 else None
+        control = encode(replace(compiled.control, segments=segments, connections=(), marks=marks))
     return c.PutDefinition(compiled.plan, compiled.payload, control)
 
 

@@ -230,7 +230,7 @@ async def _submit_start(
         request.tenant,
         compiled.control.max_execution_time_s or 0.0,
         key,
-        _digest(request, compiled.plan, inputs) if key is not None else b"",
+        _digest(request, _as_sent(request, compiled), inputs) if key is not None else b"",
         keys,
         request.trace and from_outside(request.trace, with_state=coordinator.cluster_level() >= 2),
         starter,
@@ -369,6 +369,12 @@ def _submit_repeated(
         claim=request.claim,
     )
     coordinator._leader.proposing.submit(command, waiter=call, slot=slot, caller=request.by)
+
+
+def _as_sent(request: StartRequest, compiled: Compiled) -> bytes:
+    """What stands for a workflow when its start is repeated: a newer package may have come in between."""
+    is_pinned_here = compiled.control.packages and request.workflow is not None
+    return hashlib.sha256(request.workflow or b"").digest() if is_pinned_here else compiled.plan
 
 
 def _digest(request: StartRequest, plan: bytes, inputs: bytes | None) -> bytes:

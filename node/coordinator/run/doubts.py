@@ -75,6 +75,17 @@ _NOT_MADE: Final = frozenset(
     }
 )
 """The same from feature level 10 on: after a migration a step may fail to make the request that it has sent before."""
+_NOT_CONNECTED: Final = frozenset(
+    {
+        "address_refused",
+        "connection_failed",
+        "connection_missing",
+        "host_not_started",
+        "key_missing",
+        "package_missing",
+    }
+)
+"""The same from feature level 11 on, of the steps of packages."""
 
 
 def leaves_doubt(level: int, attempt: Attempt, error: StepError) -> bool:
@@ -83,8 +94,14 @@ def leaves_doubt(level: int, attempt: Attempt, error: StepError) -> bool:
         error.code in _NOT_SENT
         or (error.code == "http_status" and error.retryable)
         or (error.code in _NOT_MADE and level >= 10)
+        or (error.code in _NOT_CONNECTED and level >= 11)
     )
     return level >= 3 and (error.code in _LEAVES_DOUBT or (attempt.is_unsure and is_silent))
+
+
+def is_still_away(attempt: Attempt, error: StepError) -> bool:
+    """Nobody knows what came of a write, and its repetition has not reached the other side."""
+    return attempt.is_unsure and error.code in _NOT_CONNECTED
 
 
 def has_used_its_key(x: Execution, attempt: Attempt) -> bool:

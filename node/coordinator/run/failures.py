@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.doubts import leaves_doubt
+from node.coordinator.run.doubts import is_still_away, leaves_doubt
 from node.coordinator.run.marking import note_lost
 from node.coordinator.run.values import RECEIVED, bounded, item_text, noted
 from node.coordinator.state.journal import Entry, Kind
@@ -19,11 +19,14 @@ from workflow.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
+_UNKNOWN: Final = "it is not known whether the step took effect"
 _ITEM_CHARS_MAX: Final = 1000
 """Of the item in an error that a runner reports; sealed, its beginning takes some 400."""
 RETRY_AFTER_S_MAX: Final = 3600.0
 """Whoever refuses a request may ask for so much patience, and no more than the policy's own longest wait. Another
 number is another rule of `apply`."""
+_REPEATS: Final = RetryPolicy(max_attempts=5, initial_interval_s=0.5, jitter=0.25)
+"""Of a repeatable write without an answer, beside the attempts of its policy: they outlast a server's restart."""
 
 
 def fail_attempt(
@@ -39,9 +42,25 @@ def fail_attempt(
 ) -> None:
     """The attempt (no longer active) failed: another one follows if the policy allows, else the step has failed."""
     policy = program.retries[attempt.segment]
+    if (
+        program.segments[attempt.segment].repeatable
+        and attempt.lost < _REPEATS.max_attempts
+        and error.retryable
+        and (error.code == "outcome_unknown" or is_still_away(attempt, error))
+        and error.code not in policy.non_retryable
+    ):
+        attempt.lost += 1
+        attempt.is_unsure = True
+        t.note_failure(program, attempt, error, attempt.failures + 1)
+        delay = retry_delay_s(_REPEATS, attempt.lost, t.draw())
+        _retry(t, x, program, scope, attempt, error, delay, attempt.failures + 1)
+        return
     attempt.failures += 1
     if attempt.failures >= policy.max_attempts or not may_retry(policy, error):
         attempt.failures -= 1
+        if program.segments[attempt.segment].repeatable and is_still_away(attempt, error):
+            error = replace(error, code="outcome_unknown", message=f"{_UNKNOWN}: {error.message}")
+            result = result and replace(result, error=error)
         t.fail_for_good(x, program, scope, attempt, error, result, is_loop=is_loop)
         return
     delay = retry_delay_s(policy, attempt.failures, t.draw())
@@ -49,7 +68,7 @@ def fail_attempt(
         delay = max(delay, min(result.retry_after_s, policy.max_interval_s, RETRY_AFTER_S_MAX))
     t.note_failure(program, attempt, error, attempt.failures)
     attempt.is_unsure = leaves_doubt(t.state.level, attempt, error)
-    _retry(t, x, program, scope, attempt, error, delay)
+    _retry(t, x, program, scope, attempt, error, delay, attempt.failures)
 
 
 def _retry(
@@ -60,6 +79,7 @@ def _retry(
     attempt: Attempt,
     error: StepError,
     delay_s: float,
+    failed: int,
 ) -> None:
     if attempt.resume is not None and not attempt.resume.startswith(RECEIVED):
         # a wait step waits anew; but a signal was acknowledged, and comes only once
@@ -76,7 +96,7 @@ def _retry(
             t.now,
             attempt.segment,
             scope.path,
-            attempt.failures,
+            failed,
             error=noted(x, error),
             number=attempt.due,
             usage=attempt.take_used(),
@@ -98,7 +118,8 @@ def lose(
 ) -> None:
     """The worker of the active attempt is gone, and it may have run.
 
-    A write is in doubt: `outcome_unknown`, followed by another attempt only if its policy has one left.
+    A write is in doubt: `outcome_unknown`, followed by another attempt only if it is repeatable, or if its policy has
+    one left.
     Anything else is handed out again, unless it keeps taking runners with it.
     """
     t.leave_active(x, program, attempt)
@@ -109,7 +130,7 @@ def lose(
         return
     node = program.last_steps[attempt.segment]
     if program.writes[attempt.segment]:
-        text = f"it is not known whether the step took effect: {error.message}"
+        text = f"{_UNKNOWN}: {error.message}"
         t.fail_attempt(x, program, scope, attempt, StepError("outcome_unknown", text, node), None)
         t.bound_journal(x, program)
         return

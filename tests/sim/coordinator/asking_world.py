@@ -71,7 +71,7 @@ class Questions(Workflows):
         notice = inputs[0]["kind"], int(inputs[0]["count"])
         self.sent.setdefault(state.execution_id, {}).setdefault(notice, set()).add(state.idempotency_key)
 
-    def compile(self, raw: bytes) -> Compiled:
+    def compile(self, raw: bytes, packages: object = None) -> Compiled:
         return self._compile(asking(ATTEMPTS[raw.decode()]) if raw[:1] != b"{" else raw)
 
     def behave(self, task: Task) -> SegmentResult:

@@ -149,7 +149,7 @@ class Workflows:
                 segments.append(Seg(after=[first], needs=[first], scope=1))
         self._add(name, segments, kinds, signals)
 
-    def compile(self, raw: bytes) -> Compiled:
+    def compile(self, raw: bytes, packages: object = None) -> Compiled:
         """As `Plans`, with a definition that says what steps wait for: the leader asks it of each signal."""
         name = raw.decode() if raw[:1] != b"{" else json.loads(raw)["name"]
         plan = self.plans[name]

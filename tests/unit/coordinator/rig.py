@@ -129,7 +129,7 @@ class Plans:
         self.plans = dict(plans)
         self.compiled = 0
 
-    def __call__(self, raw: bytes) -> Compiled:
+    def __call__(self, raw: bytes, packages: object = None) -> Compiled:
         self.compiled += 1
         name = raw.decode().strip().strip('"')
         plan = self.plans[name]

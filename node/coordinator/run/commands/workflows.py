@@ -39,7 +39,8 @@ class PutDefinition(Own, frozen=True, tag=9):
         known = t.state.definitions.get(self.plan)
         if known is None:
             plan = decode_control(self.control)
-            t.state.definitions[self.plan] = Definition(self.payload, plan, Program(plan))
+            if all(pin in t.state.packages for pin in plan.packages):  # else what follows is refused
+                t.state.definitions[self.plan] = Definition(self.payload, plan, Program(plan))
         elif t.state.level >= 8 and not known.plan.marks and (marks := decode_control(self.control).marks):
             known.plan = replace(known.plan, marks=marks)
             known.program = Program(known.plan)

@@ -1,0 +1,179 @@
+"""Steps of packages in the language: versions, segments, fields and code."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from node.coordinator.state.packages import Shelf
+from tests.described_packages import acme, one_step, querying
+from workflow.classes.reads import flows_of
+from workflow.definition import Definition, LoadError
+from workflow.execute import Result, run_local
+from workflow.node_labels import stand_in
+from workflow.packages.pins import pins_in
+from workflow.packages.steps import step_types_of
+from workflow.payload import load
+from workflow.plan import compile_plan
+from workflow.steps.base import Services, Step
+from workflow.steps.registry import LEVEL1
+
+SHELF = Shelf([acme("1.9.0", without="acme.send"), acme("1.10.0")])
+
+
+def loaded(workflow: Any, **more: Any) -> Definition:
+    return load(workflow, packages=SHELF, for_others=True, **more)
+
+
+def refusal(workflow: Any) -> str:
+    with pytest.raises(LoadError) as raised:
+        loaded(workflow)
+    return raised.value.text
+
+
+def ran(workflow: Any, **inputs: Any) -> Result:
+    async def call(step: Step, inputs: Sequence[Any]) -> Any:
+        return dict(step.data or {})
+
+    return run_local(loaded(workflow), inputs, Services(call_package=call))
+
+
+def as_task(workflow: dict[str, Any]) -> dict[str, Any]:
+    [node] = workflow["nodes"]
+    return one_step("task", step=node["type"], args=node["data"])
+
+
+def test_a_version_that_is_left_out_is_the_newest_and_part_of_the_hash() -> None:
+    open, newest, older = (
+        loaded(querying() | {"packages": pins}) for pins in (None, {"Acme": "1.10.0"}, {"acme": "1.9.0"})
+    )
+    assert json.loads(open.canonical) == querying() | {"packages": {"acme": "1.10.0"}}
+    assert open.hash == newest.hash != older.hash
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        json.dumps(querying(), indent=2),
+        json.dumps(as_task(querying())),
+        json.dumps(querying() | {"policy": {"labels": {"zone": "a"}}}),
+        '{"NODES": [{"id": "a", "Type": "acme.shout"}], "x": -0, "x": 1.50, "y": 1e400, "z": "\\ud800"}',
+        '{ "packages":{"acme":"1.9.0"},"packages":null,"nodes":[{"id":"a","type":"acme.shout"}]}',
+    ],
+)
+def test_leaders_and_runners_make_the_same_plan_of_what_is_stored(text: str) -> None:
+    first = loaded(text)
+    assert pins_in(first.canonical) == ("acme==1.10.0",)
+    at_runner = load(first.canonical, registry={**LEVEL1, **step_types_of(SHELF["acme==1.10.0"])})
+    for again in (at_runner, loaded(first.canonical)):
+        assert compile_plan(again).control() == compile_plan(first).control()
+
+
+@pytest.mark.parametrize("key", ['{"acme":"7"}', '{"left-pad":"1.0.0"}', "[1]", '"x"'])
+@pytest.mark.parametrize("start", ['{"packages":', '{ "packages":'])
+def test_the_key_means_nothing_in_a_workflow_without_steps_of_a_package(key: str, start: str) -> None:
+    text = start + key + ',"x":-0,"nodes":[{"id":"a","type":"elsewhere"}]}'
+    assert pins_in(loaded(text).canonical) == ()
+    assert json.loads(loaded(text).canonical) == json.loads(text)
+
+
+@pytest.mark.parametrize(
+    ("pins", "said"),
+    [
+        ({"acme": "2.0"}, "packages add acme==2.0`, or name a version that it has: 1.10.0, 1.9.0"),
+        ({"acme": ">=1"}, "must be one version"),
+        ({"acme": 1.9}, "must be one version"),
+        ({"acme": "1.9.0"}, "has no step type acme.send; 1.10.0 has it"),
+        ({"acmee": "1.9.0"}, "has no package 'acmee'"),
+        (["acme==1.9.0"], "must be an object"),
+    ],
+)
+def test_a_wrong_pin_is_refused_with_what_to_do(pins: Any, said: str) -> None:
+    assert said in refusal(one_step("acme.send") | {"packages": pins})
+
+
+def test_a_loaded_type_stays_the_modules_unless_its_package_is_named() -> None:
+    registry = {**LEVEL1, "acme.shout": stand_in("acme.shout", "pure")}
+    assert not loaded(one_step("acme.shout"), registry=registry).packages
+    assert loaded(one_step("acme.shout") | {"packages": {"acme": "1.9.0"}}, registry=registry).packages
+
+
+@pytest.mark.parametrize("level", [1, 2])
+def test_a_pure_step_of_a_package_ends_its_segment_and_stays_pure(level: int) -> None:
+    text, shout = {"type": "text_input", "data": {"text": "x"}}, {"type": "acme.shout"}
+    nodes = [{"id": id, **step} for id, step in zip("abcd", (text, shout, shout, text), strict=True)]  # type: ignore[dict-item]
+    edges = [{"source": a, "target": b} for a, b in pairwise("abcd")]
+    plan = compile_plan(loaded({"language": level, "nodes": nodes, "edges": edges}))
+    assert [(each.steps, each.effect, each.package) for each in plan.segments] == [
+        ((0, 1), "pure", "acme==1.10.0"),
+        ((2,), "pure", "acme==1.10.0"),
+        ((3,), "pure", ""),
+    ]
+    assert flows_of(plan)[2].reads.steps == {1}
+
+
+def test_the_plan_names_connections_and_clients() -> None:
+    workflow = as_task(querying())
+    workflow["nodes"].append({"id": "b", "type": "http", "data": {"url": "/", "client": "crm"}})
+    assert compile_plan(loaded(workflow)).control().connections == ("crm", "shop")
+
+
+@pytest.mark.parametrize(
+    ("workflow", "said"),
+    [
+        (querying(limit="many"), "limit: must be a whole number, not a text"),
+        (querying(limit=True), "limit: must be a whole number"),
+        (querying(limit=1.5), "with a fraction"),
+        (querying(limit=None), "not null"),
+        (querying(limit=0), "at least 1"),
+        (querying(limt=1), "did you mean 'limit'?"),
+        (querying(order="UP"), 'one of "up", "down"'),
+        (querying(connection="{{ inputs.c }}"), "takes no template"),
+        (one_step("acme.query", sql=""), "missing required field: connection"),
+        (one_step("acme.execute", statements=[{"sql": "", "value": []}]), "statements[0].value: unknown"),
+        (one_step("acme.execute", statements=[{"sql": "{{ inputs.x }}"}]), "statements[0].sql: is code"),
+        (one_step("acme.execute", statements=["{{ inputs.x }}"]), "has code in it"),
+        (one_step("acme.execute", statements="{{ inputs.x }}"), "has code in it"),
+        *[
+            (querying(sql=f"select '{each}'"), "sql: is code")
+            for each in ("{{ inputs.x }}", "{{upper(node.b)}}", "{{item}}", "{{ id }}", '{{inputs["x"]}}')
+        ],
+    ],
+)
+def test_wrong_fields_are_refused_at_both_levels_and_in_a_task(workflow: dict[str, Any], said: str) -> None:
+    for each in (workflow, workflow | {"language": 1}, as_task(workflow)):
+        assert said in refusal(each)
+
+
+def test_no_template_gives_all_arguments_where_one_is_fixed() -> None:
+    assert "sql and connection as fixed" in refusal(one_step("task", step="acme.query", args="{{ inputs }}"))
+    assert ran(one_step("task", step="acme.shout", args="{{ inputs }}"), text="x").ok
+
+
+@pytest.mark.parametrize(
+    "sql", ["'{{1,2},{3,4}}'", "'{{{a}}}'", "{{", "{{ range .items }}{{.node.id}}{{ end }}", "{{1 + 1}}"]
+)
+def test_braces_in_code_arrive_as_they_stand(sql: str) -> None:
+    workflow = one_step("acme.execute", statements=[{"sql": sql, "values": ["{{ inputs.x }}"]}])
+    for each in (workflow, as_task(workflow)):
+        assert ran(each, x="y").final_output == {"statements": [{"sql": sql, "values": ["y"]}]}
+        assert flows_of(compile_plan(loaded(each)))[0].reads.inputs == {"x"}
+
+
+def test_a_template_is_checked_when_it_is_filled_in_and_its_value_is_not_shown() -> None:
+    workflow = querying(limit="{{ inputs.n }}", after=None, label="Orders", _box=1)
+    assert ran(workflow, n=3.0).ok
+    error = ran(workflow, n="hunter2").error
+    assert error is not None
+    assert (error.code, error.retryable) == ("invalid_data", False)
+    assert error.message.endswith("acme.query: limit: must be a whole number, not a text")
+
+
+def test_what_an_edge_brings_is_checked_too() -> None:
+    workflow = one_step("acme.shout") | {"edges": [{"source": "n", "target": "a"}]}
+    workflow["nodes"].append({"id": "n", "type": "number", "data": {"value": 1}})
+    assert "text: must be a text" in str(ran(workflow).error)

@@ -1,0 +1,99 @@
+"""What a workflow may write into the data of a step whose function has a schema.
+
+Code, and the name of a connection, are fixed: nothing that an execution is given can change them. Code goes to the
+function as it stands, braces too; what looks like a template in it is refused, since its author expects a value.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from thaiyyal.contract.hints import has_flag
+from workflow.definition import Problem
+from workflow.packages.described import Schema
+from workflow.packages.fields import problems_of
+from workflow.steps.base import StepType
+
+_TEMPLATE: Final = re.compile(
+    r"""\{\{(?:
+        \s+[A-Za-z_]\w*(?:[.\[(][^{}]{0,200})?\s+\}\}                                      # {{ order.id }}
+        | (?:input|item|index)\s*\}\}
+        | [^{}]{0,200}?(?<![\w."])(?:inputs?|node|item|loop|secrets|variables|context|execution)\??[.\[]
+    )""",
+    re.VERBOSE,
+)
+_OF_OTHER_LANGUAGES: Final = re.compile(r"\{\{\s+(?:end|else)\s+\}\}")
+
+
+def faults_of(step_type: StepType, given: Any, path: str, level: int) -> list[Problem]:
+    """Why a step is refused. For one of --load what is merely misspelt or mistyped is a warning (findings.py)."""
+    takes = step_type.parameters
+    if takes is None or not takes.schema:
+        return []
+    if not isinstance(given, dict):
+        fixed = [*takes.code, *(["connection"] if takes.connection else [])]
+        text = f"{step_type.name} takes {' and '.join(fixed)} as fixed text: write the fields out, one by one"
+        return [Problem(path, text)] if fixed else []
+    fields = takes.schema["properties"]
+    found = [
+        each for name in takes.code for each in _in_code(fields[name], given.get(name), f"{path}.{name}")
+    ]
+    name = given.get("connection") if takes.connection else None
+    if type(name) is str and (not name or "{{" in name):
+        text = (
+            f"must be the name of a connection of type {takes.connection}, written out: it takes no template"
+        )
+        found.append(Problem(f"{path}.connection", text))
+    if step_type.package:
+        found += problems_of(takes.schema, for_function(takes.schema, given), path, templates=level > 1)
+    return found
+
+
+def for_function(schema: Schema, data: Mapping[str, Any]) -> dict[str, Any]:
+    """Without the fields that are for people and editors."""
+    known = schema.get("properties", ())
+    return {
+        name: value for name, value in data.items() if name in known or (name != "label" and name[:1] != "_")
+    }
+
+
+def code_fields(schema: Schema) -> tuple[str, ...]:
+    """Those that are Code, or have some inside."""
+    return tuple(name for name, each in schema.get("properties", {}).items() if has_flag(each, "x-code"))
+
+
+def with_code_quoted(schema: Schema, value: Any) -> Any:
+    """As a template that leaves the Code in it as it is."""
+    if type(value) is str:
+        return value.replace("{{", '{{ "{{" }}') if schema.get("x-code") else value
+    if isinstance(value, list):
+        return [with_code_quoted(_part(schema, None), item) for item in value]
+    if isinstance(value, dict):
+        return {name: with_code_quoted(_part(schema, name), item) for name, item in value.items()}
+    return value
+
+
+def _part(schema: Schema, name: str | None) -> Schema:
+    """Of a member, or of the elements of an array."""
+    if schema.get("x-code"):
+        return schema
+    found = schema.get("items" if name is None else "additionalProperties")
+    found = schema.get("properties", {}).get(name, found)
+    return found if isinstance(found, dict) else {}
+
+
+def _in_code(schema: Schema, value: Any, path: str) -> Iterator[Problem]:
+    if isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from _in_code(_part(schema, None), item, f"{path}[{index}]")
+    elif isinstance(value, dict):
+        for name, item in value.items():
+            yield from _in_code(_part(schema, name), item, f"{path}.{name[:200]}")
+    elif type(value) is str and "{{" in value and has_flag(schema, "x-code"):
+        if not schema.get("x-code"):
+            yield Problem(path, "has code in it, which no template may give: write it out")
+        elif _TEMPLATE.search(_OF_OTHER_LANGUAGES.sub("", value)):
+            text = "is code and takes no template, as a value could rewrite it: pass values in the step's other fields"
+            yield Problem(path, text)
