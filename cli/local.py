@@ -15,6 +15,7 @@ from msgspec import json as msgspec_json
 
 from cli import exits
 from cli.options import how_to_give
+from cli.output import note
 from node.api.ids import new_execution_id
 from node.api.render import execution_json, plain, time_text
 from node.coordinator.clock import SystemClock
@@ -35,10 +36,13 @@ from workflow import codec, payload
 from workflow.definition import Definition, LoadError
 from workflow.execute import Result, run_local_async, run_segment, run_segment_now
 from workflow.messages import SegmentResult, Task
+from workflow.packages.pins import OF_A_PACKAGE, where_from
 from workflow.plan import Plan, compile_plan
 from workflow.steps.base import Services, Settings, StepType
 from workflow.steps.registry import LEVEL1
 from workflow.values import from_json
+
+_NO_PACKAGES = "Steps of packages run only on a node: leave out --local."
 
 
 def load_user_types(modules: Sequence[str]) -> Mapping[str, StepType]:
@@ -68,7 +72,10 @@ def run_here(
     try:
         definition = payload.load(text, registry={**LEVEL1, **user_types})
     except LoadError as error:
-        raise _refused(error.text, [(found.path, found.message) for found in error.problems]) from None
+        hint = _NO_PACKAGES if OF_A_PACKAGE in error.text else ""
+        raise _refused(error.text, [(found.path, found.message) for found in error.problems], hint) from None
+    if any(where_from(step.type) and step.type not in definition.step_types for step in definition.steps):
+        note(_NO_PACKAGES)  # level 1 fails only when it comes to such a step
     settings = Settings(allow_http=allow_http, allow_localhost=allow_localhost)
     client = AiohttpClient(proxies=proxies)
     if definition.level == 1:

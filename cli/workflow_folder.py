@@ -23,7 +23,7 @@ from cli.output import note, one_line, print_json, some
 from cli.questions import ask
 from cli.workflow_folder_files import Folder, entries, file_names, id_of, read_folder, source_in, stop_at
 from cli.workflow_folder_plan import Item, Wishes, all_of, in_order, make_plan
-from cli.workflow_git import change_lines, change_object, fit_lines, print_lines, print_tree
+from cli.workflow_git import change_lines, change_object, fit_lines, print_lines, print_tree, with_packages
 from cli.workflow_git_files import as_received, as_sent, check_workflow, form_of, write_like
 from thaiyyal.client import ApiError, Client, WaitsForAgreement, Workflow
 from workflow.versions.calls import calls_in
@@ -122,7 +122,7 @@ def _text_for(path: Path, tree: Tree) -> str | None:
         with suppress(NoDocument):
             source = source_in(path)
             check_workflow(str(path), source)
-            if json_of(as_sent(str(path), source.json)) == json_of(tree):
+            if _says(as_sent(str(path), source.json), tree):
                 return None
             model = source.text
     if form_of(path) == "yaml":
@@ -130,6 +130,14 @@ def _text_for(path: Path, tree: Tree) -> str | None:
 
         return as_yaml(tree, model)
     return json_like(tree, model) if model else json_of(tree, "  ") + "\n"
+
+
+def _says(file: Tree, registered: Tree) -> bool:
+    """A file may leave the versions of packages open."""
+    written, kept = file.get("packages") or {}, registered.get("packages")
+    if isinstance(written, dict) and isinstance(kept, dict):
+        file, registered = with_packages(file, kept | written), with_packages(registered, kept)
+    return json_of(file) == json_of(registered)
 
 
 def _plan_options(command: Command) -> Command:

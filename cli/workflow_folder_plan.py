@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, Literal, NamedTuple, TypeVar
 
 from cli.output import some
 from cli.workflow_folder_files import Folder, WorkflowFile, stop_at, unread_files
-from cli.workflow_git import broken_callers, input_fit
+from cli.workflow_git import as_registered, broken_callers, input_fit
 from cli.workflow_git_files import as_received
 from thaiyyal.client import ApiError, Client, Workflow
 from workflow.versions.calls import calls_in, input_changes, surely_fails, why_broken
@@ -140,6 +140,8 @@ def _as_new(item: Item, file: WorkflowFile, spare: dict[str, str], wishes: Wishe
 async def _compare(client: Client, item: Item, file: WorkflowFile, wishes: Wishes) -> None:
     seen = item.seen = await client.get_workflow(item.id)
     item.tree = as_received(seen.payload)
+    if as_json(item.tree) != as_json(file.tree):
+        file = replace(file, tree=await as_registered(client, file.tree))
     item.changes = difference(item.tree, file.tree)
     item.detail = summary(item.changes)
     has_labels = seen.newest_version is not None

@@ -60,6 +60,8 @@ def diff_command(
         raise click.UsageError("give two workflows, such as: order order@8, or: order order.json")
     is_local = all(map(_is_file, names))
     before, after = (_side(name, addresses, is_local=is_local) for name in names)
+    if any(side.registered and "packages" in side.tree for side in (before, after)):
+        before, after = (_with_pins(side, addresses) for side in (before, after))
     changes = difference(before.tree, after.tree)
     fit = input_fit(before.tree, after.tree)
     if not is_local and (fit["required"] or fit["gone"]):
@@ -99,6 +101,28 @@ def _side(name: str, addresses: list[str], *, is_local: bool) -> _Side:
             refusal.what_to_do = f"For the file of that name, write ./{name}"
         raise
     return _Side(f"{found.id}@{found.version}", as_received(found.payload), found)
+
+
+def _with_pins(side: _Side, addresses: list[str]) -> _Side:
+    if side.registered is not None:
+        return side
+    return side._replace(tree=ask(addresses, lambda client: as_registered(client, side.tree)))
+
+
+async def as_registered(client: Client, tree: Tree) -> Tree:
+    """With the versions of packages that a file would get now; as it is, if it is invalid."""
+    try:
+        answer = await client.validate(json_of(tree))
+    except ApiError as refusal:
+        if refusal.status not in (400, 403, 413, 422):
+            raise
+        return tree
+    return with_packages(tree, answer["packages"]) if "packages" in answer else tree
+
+
+def with_packages(tree: Tree, versions: Tree) -> Tree:
+    """They stand first, as in what is registered."""
+    return {"packages": versions} | {key: value for key, value in tree.items() if key != "packages"}
 
 
 async def _callers(client: Client, before: _Side, after: _Side) -> dict[str, Any]:

@@ -58,7 +58,7 @@ class Unmarked(Missing):
 UNMARKED: Any = Unmarked()
 
 
-def check(payload: bytes) -> CheckReport:
+def check(payload: bytes, **_: object) -> CheckReport:
     """Valid is what is a JSON object without an edge to nowhere."""
     try:
         document = json.loads(payload)

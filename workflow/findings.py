@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
+from itertools import islice
 from typing import Any, Final
 
 from workflow.classes.findings import odd_marks
@@ -31,6 +32,7 @@ from workflow.level2.findings import (
 from workflow.level2.formats.findings import odd_formats
 from workflow.level2.types import SHAPES
 from workflow.node_labels import written_labels
+from workflow.packages.findings import mistyped_fields, unknown_results
 from workflow.plan import Plan
 from workflow.references import ReferenceFinder
 from workflow.steps.base import Step
@@ -67,6 +69,8 @@ def findings(plan: Plan) -> list[Problem]:
         *_unreachable(definition),
         *_without_input(plan),
         *_odd_parameters(plan),
+        *islice(mistyped_fields(definition), findings_max),
+        *islice(unknown_results(definition), findings_max),
         *_no_time(definition),
         *odd_marks(plan),
     ]
@@ -200,9 +204,7 @@ def _odd_parameters(plan: Plan) -> Iterable[Problem]:
         if own is None:
             continue
         name, takes = own
-        data, path = step.step.raw or {}, f"nodes[{step.step.index}].data"
-        if definition.level == 2 and step.type == "task":
-            data, path = data.get("args") or {}, f"{path}.args"
+        data, path = definition.fields_of(step.step)
         if not isinstance(data, Mapping):
             continue  # a template gives all of them
         first = takes.input_field

@@ -269,7 +269,7 @@ class _Loader:
             self._step_types = {**self._step_types, **TRIAL_TYPES}
         if self._level(tree.get("language")) == 2:
             self._check_sizes(tree)
-            return level2.load(self._plain(tree, ""), self._canonical(tree), self._step_types)
+            return level2.load(self._plain(tree, ""), self._canonical(tree), self._step_types, packages)
         workflow_id = ""
         steps: list[Step] = []
         edges: list[FlowEdge] = []

@@ -7,6 +7,7 @@ Keywords for forms, on the fields of a step's data:
 - `x-takes`: `expression`, `template` (a value, in which `{{ }}` may stand) or `plain`.
 - `x-choices`: the values that work, of a field that loads with others too.
 - `x-rare`: few need it. `x-file`: it takes a file. `x-input`: an edge fills it, where there is one.
+- `x-code`: the other side runs it. `x-connection`: it names a connection of this type. Both are `plain`.
 - `x-open`, on the data of a step in Python: whether the function may read fields of any name.
 """
 
@@ -17,6 +18,7 @@ from copy import deepcopy
 from functools import cache
 from typing import Any, Final
 
+from thaiyyal.contract.hints import has_flag
 from workflow import inputs
 from workflow.catalogue import structure
 from workflow.catalogue.entry import Note
@@ -145,13 +147,15 @@ def workflow_schema() -> Json:
 def with_own_types(schema: Json, own: Mapping[str, Mapping[str, Any]]) -> Json:
     """A copy that knows these step types in Python, as `GET /v1/step-types` tells of them.
 
-    Their fields are offered and not demanded: no annotation keeps a workflow from running.
+    The fields of a module's are offered and not demanded, as they keep no workflow from running; a package's are.
     """
     if not own:
         return schema
     defined = dict(schema["$defs"])
     for name, kind in own.items():
         data = {**kind["schema"], "description": kind["does"]}
+        if "package" in kind:
+            data["patternProperties"] = {"^(_|label$)": {}}
         plain = {field: {**each, "x-takes": "plain"} for field, each in data["properties"].items()}
         defined[f"level1.{name}"] = {**data, "properties": plain}
         defined[f"level2.{name}"] = _with_templates(data)
@@ -160,22 +164,33 @@ def with_own_types(schema: Json, own: Mapping[str, Mapping[str, Any]]) -> Json:
     levels = {"then": _level2(), "else": _level1()}
     for level, part in zip(("level2", "level1"), levels.values(), strict=True):
         part["properties"]["nodes"]["items"]["allOf"] += [
-            _by_type(level, name, otherwise={"type": ["object", "null"]}) for name in own
+            _by_type(level, name, otherwise=_NULL if "package" in kind else {"type": ["object", "null"]})
+            for name, kind in own.items()
         ]
     return {**schema, **levels, "$defs": defined}
 
 
-def _with_templates(record: Json) -> Json:
-    """The schema of an object, with a template allowed for each of its fields."""
-    fields = {}
-    for name, field in record["properties"].items():
-        own = {key: value for key, value in field.items() if key not in _FOR_FORMS}
-        fields[name] = {
-            **({"anyOf": [_with_templates(own) if "properties" in own else own, _TEMPLATE]} if own else {}),
-            **{key: field[key] for key in _FOR_FORMS if key in field},
-            "x-takes": "template",
-        }
-    return {**record, "properties": fields}
+def _with_templates(whole: Json) -> Json:
+    """The schema of an object or array, with a template allowed for each of its parts that is not fixed."""
+    parts = {
+        key: _or_template(whole[key])
+        for key in ("items", "additionalProperties")
+        if isinstance(whole.get(key), dict)
+    }
+    if "properties" in whole:
+        parts["properties"] = {name: _or_template(field) for name, field in whole["properties"].items()}
+    return whole | parts
+
+
+def _or_template(field: Json) -> Json:
+    if "x-connection" in field or has_flag(field, "x-code"):
+        return {**_with_templates(field), "x-takes": "plain"}
+    own = {key: value for key, value in field.items() if key not in _FOR_FORMS}
+    return {
+        **({"anyOf": [_with_templates(own), _TEMPLATE]} if own else {}),
+        **{key: field[key] for key in _FOR_FORMS if key in field},
+        "x-takes": "template",
+    }
 
 
 def _told(record: Json, texts: Mapping[str, str]) -> Json:
@@ -216,6 +231,7 @@ def _level1() -> Json:
     payload = {
         "properties": {
             "language": {"enum": [1, None]},
+            "packages": _or_an_editors({"type": "object", "additionalProperties": _TEXT}),
             "workflow_id": {"type": ["string", "null"]},
             "nodes": {"type": ["array", "null"], "items": _told(node, structure.STEP), "maxItems": steps_max},
             "edges": {"type": ["array", "null"], "items": _told(edge, structure.EDGE), "maxItems": edges_max},
@@ -284,6 +300,7 @@ def _level2() -> Json:
         "properties": {
             "policy": limits_schema(),
             "language": {"const": 2},
+            "packages": _or_an_editors({"type": "object", "additionalProperties": _TEXT}),
             "subject": _or_an_editors(_subjects("inputs.email")),
             "workflow_id": {"type": ["string", "null"]},
             "inputs": {"anyOf": [{"$ref": "#/$defs/inputs"}, {"type": "null"}]},

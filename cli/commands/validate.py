@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 SECTION = "Run workflows"
 ORDER = 30
 
+_ASK_A_NODE = {"advice": "With --cluster a node checks it."}
+
 
 @click.command()
 @click.argument("files", metavar="WORKFLOW.json...", nargs=-1, required=True, shell_complete=workflow_files)
@@ -34,7 +36,7 @@ ORDER = 30
 @click.option(
     "--cluster",
     is_flag=True,
-    help="Check as the cluster would start it: with its modules, secrets, queues and rules.",
+    help="Check as the cluster would start it: with its packages, modules, secrets, queues and rules.",
 )
 @node_option
 @json_option
@@ -74,6 +76,7 @@ def _checker(modules: tuple[str, ...]) -> Callable[[str], Mapping[str, Any]]:
     """What answers as a node does, in this process."""
     from cli.local import load_user_types
     from node.coordinator.checking import check_payload
+    from workflow.packages.pins import OF_A_PACKAGE
 
     user_types = load_user_types(modules)
 
@@ -82,7 +85,10 @@ def _checker(modules: tuple[str, ...]) -> Callable[[str], Mapping[str, Any]]:
         return {
             "valid": report.valid,
             "steps_total": report.steps_total,
-            "problems": [asdict(problem) for problem in report.problems],
+            "problems": [
+                asdict(each) | (_ASK_A_NODE if OF_A_PACKAGE in each.message else {})
+                for each in report.problems
+            ],
             "warnings": [{"path": found.path, "message": found.message} for found in report.warnings],
         }
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import difflib
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -17,6 +17,7 @@ from node.errors import Problem
 from workflow import payload
 from workflow.definition import Definition, LoadError
 from workflow.findings import findings
+from workflow.packages.pins import NO_PACKAGES, Packages, step_names, where_from
 from workflow.plan import Plan, compile_plan
 from workflow.steps.base import StepType
 from workflow.steps.registry import LEVEL1
@@ -41,7 +42,14 @@ class CheckReport:
 class Check(Protocol):
     """`check_payload` with the step types of a node."""
 
-    def __call__(self, raw: bytes, /, *, elsewhere: Mapping[str, StepType] | None = None) -> CheckReport: ...
+    def __call__(
+        self,
+        raw: bytes,
+        /,
+        *,
+        elsewhere: Mapping[str, StepType] | None = None,
+        packages: Packages = NO_PACKAGES,
+    ) -> CheckReport: ...
 
 
 def check_payload(
@@ -49,14 +57,15 @@ def check_payload(
     user_types: Mapping[str, StepType] | None = None,
     *,
     elsewhere: Mapping[str, StepType] | None = None,
+    packages: Packages = NO_PACKAGES,
 ) -> CheckReport:
-    """Check a payload against the built-in step types and `user_types`. Never raises for what is in it.
+    """Check a payload against the built-in step types, `user_types` and `packages`. Never raises for what is in it.
 
     `elsewhere`: stand-ins for types that only other nodes have. With it, the Python steps of a workflow that
     requires node labels are left to the caller."""
     registry = {**(elsewhere or {}), **LEVEL1, **(user_types or {})}
     try:
-        definition = payload.load(raw, registry=registry, for_others=elsewhere is not None)
+        definition = payload.load(raw, registry=registry, for_others=elsewhere is not None, packages=packages)
     except LoadError as error:
         return CheckReport(False, error.text, _problems(error), loads=False)
     problems = [Problem(each.path, each.message) for each in definition.written.wrong]
@@ -68,7 +77,7 @@ def check_payload(
     except LoadError as error:
         problems += _problems(error)
     if definition.level == 1:  # level 2 refuses them at load
-        problems += _unknown_types(definition, registry)
+        problems += _unknown_types(definition, {*registry, *step_names(packages)})
     problems = problems[:problems_max]
     steps_total = len(definition.steps)
     if not steps_total:
@@ -96,13 +105,17 @@ def _problems(error: LoadError) -> tuple[Problem, ...]:
     return tuple(Problem(found.path, found.message, error.code) for found in error.problems)
 
 
-def _unknown_types(definition: Definition, registry: Mapping[str, StepType]) -> list[Problem]:
+def _unknown_types(definition: Definition, names: Collection[str]) -> list[Problem]:
     found = []
     for position, step in enumerate(definition.steps):
-        if step.type in definition.step_types or step.type in registry:
+        if step.type in definition.step_types or step.type in names:
             continue
-        near = difflib.get_close_matches(step.type, registry, n=1)
-        hint = f"; did you mean {near[0]!r}?" if near else "; is its module loaded (--load)?"
+        near = difflib.get_close_matches(step.type, names, n=1)
+        hint = (
+            f"; did you mean {near[0]!r}?"
+            if near
+            else f"{where_from(step.type)}; is its module loaded (--load)?"
+        )
         message = f"there is no step type {step.type!r}{hint}" if step.type else "the step has no type"
         found.append(Problem(f"nodes[{position}].type", message, "unknown_step_type"))
     return found

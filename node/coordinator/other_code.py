@@ -68,7 +68,8 @@ def fitted(control: ControlPlan, steps: Sequence[PythonStep], nodes: Sequence[No
         there = [node.means for node in nodes if labels.items() <= node.labels.items()]
         declared = [means.step_types[step.name] for means in there if step.name in means.step_types]
         effect = policy.effect or max(declared, key=_BY_CAUTION.index, default="write")
-        segments[step.segment] = replace(segments[step.segment], effect=effect)
+        repeatable = 0 < len(declared) == sum(step.name in means.repeatable for means in there)
+        segments[step.segment] = replace(segments[step.segment], effect=effect, repeatable=repeatable)
         problems += _problems(step, labels, there, nodes)
         if policy.hedge and declared and effect == "write":
             text = "the step may write: only what computes or reads may run twice"

@@ -37,6 +37,7 @@ class Means(Struct, frozen=True, array_like=True, kw_only=True):
     why_no_walls: str = ""  # what is missing for that; "" of a release that knows none
     stores: dict[str, tuple[str, ...]] = {}  # of secrets, each with its tenants
     fields_required: dict[str, tuple[str, ...]] = {}  # by step type
+    repeatable: tuple[str, ...] = ()  # of `step_types`
 
     def address_rules(self) -> Settings:
         """As `http` steps there have them."""
@@ -68,6 +69,9 @@ def means_of(
         has_walls=not why_no_walls,
         why_no_walls=why_no_walls,
         stores={name: store.tenants for name, store in settings.secret_stores.items()},
+        repeatable=tuple(
+            name for name, each in user_types.items() if each.parameters and each.parameters.repeatable
+        ),
         fields_required={
             name: each.parameters.required
             for name, each in user_types.items()

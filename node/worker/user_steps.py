@@ -24,6 +24,7 @@ from node.errors import NotFound
 from node.telemetry.trace_ids import below, step_span, traceparent, tracestate
 from node.worker.leftovers import end_if_forked
 from node.worker.messages import Asked, Stream
+from thaiyyal.contract.describing import describe_step
 from thaiyyal.files import File
 from thaiyyal.step_types import StepFailed as UserStepFailed
 from thaiyyal.step_types import StepTypeError, UserStepType, registered
@@ -31,6 +32,7 @@ from workflow import codec
 from workflow.errors import StepFailed
 from workflow.level2.types import LEVEL2, SHAPES
 from workflow.messages import Task, try_of
+from workflow.packages.data import code_fields
 from workflow.steps.base import Parameters, RunState, Services, Step, StepType
 from workflow.steps.registry import LEVEL1
 from workflow.values import (
@@ -166,6 +168,7 @@ def adapt(declared: UserStepType) -> StepType:
 
 def _parameters(declared: UserStepType) -> Parameters:
     """What validation knows of the function. Through its context it may see all inputs, and all fields."""
+    described = describe_step(declared)
     takes_all = declared.takes_others or declared.takes_input == "all" or declared.takes_context
     return Parameters(
         inputs="all" if takes_all else declared.takes_input,
@@ -174,6 +177,10 @@ def _parameters(declared: UserStepType) -> Parameters:
         fields=declared.fields_named,
         others=declared.takes_fields or declared.takes_context,
         required=declared.fields_required,
+        schema=described["schema"],
+        result=described["result"],
+        code=code_fields(described["schema"]),
+        repeatable=declared.repeatable,
     )
 
 

@@ -1,21 +1,12 @@
-"""What is told of a step type in Python: its docstring, and a form made of its parameters.
-
-The form is help for who fills it in. Nothing is checked or converted by it: the function gets what the workflow gives.
-"""
+"""What is told of a step type in Python, of a module or of a package: its docstring, and a form of its parameters."""
 
 from __future__ import annotations
 
-import builtins
-import functools
-import inspect
-import re
-import sys
-from collections.abc import Mapping
 from typing import Any, Final
 
-from thaiyyal.contract.docstrings import Docstring, read_docstring
-from thaiyyal.contract.hints import MISSING, Json, Reader, default_of
+from thaiyyal.contract.describing import describe_step
 from thaiyyal.step_types import UserStepType
+from workflow.packages.described import Package, StepDescribed
 
 GROUP: Final = "Your own"
 
@@ -24,93 +15,50 @@ _OUTSIDE: Final = {
     "read": "It only reads, says its author.",
     "write": "It may change something there.",
 }
-_TYPES_BY_WORD: Final = {
-    **dict.fromkeys(("str", "string"), "string"),
-    **dict.fromkeys(("int", "integer"), "integer"),
-    **dict.fromkeys(("float", "number"), "number"),
-    **dict.fromkeys(("bool", "boolean"), "boolean"),
-    **dict.fromkeys(("list", "tuple"), "array"),
-    "dict": "object",
-}
-_ONE_TYPE: Final = re.compile(r"`*(\w+)`*(?:, *(?:optional|default).*)?$")
-_SOME_TEXTS: Final = re.compile(r"""\{((?: *(?:'[^']*'|"[^"]*"),?)+) *\}(?:, *(?:optional|default).*)?$""")
+_REPEATABLE: Final = " It is repeated by itself when its answer is lost, and then does nothing twice."
 
 
 def described_own(declared: UserStepType) -> dict[str, Any]:
-    """Its entry in `GET /v1/step-types`. Never raises: of what cannot be read there are plain fields."""
-    try:
-        function = _written(declared.function)
-        docstring = read_docstring(inspect.getdoc(function) or "")
-        fields = _fields(declared, function, docstring)
-    except (Exception, SystemExit):
-        docstring = Docstring()
-        fields = {name: {} for name in (declared.input_field, *declared.fields_named) if name}
-    if declared.input_field:
-        fields[declared.input_field]["x-input"] = True
-    takes_others = declared.takes_fields or declared.takes_context
+    """Its entry in `GET /v1/step-types`. Never raises. Its fields are offered, and others are not refused."""
+    described = StepDescribed(**describe_step(declared))
+    schema = {key: value for key, value in described.schema.items() if key != "additionalProperties"}
+    return _entry(declared.name, described) | {
+        "group": GROUP,
+        "words": ["python"],
+        "schema": schema | {"x-open": declared.takes_fields or declared.takes_context},
+    }
+
+
+def described_in(package: Package, name: str) -> dict[str, Any]:
+    """The same of a package's step."""
+    described, group = package.steps[name], package.name.removeprefix("thaiyyal-")
+    return _entry(name, described) | {
+        "group": group,
+        "words": [group],
+        "package": package.name,
+        "version": package.version,
+        "connection": described.connection or None,
+        "schema": {"properties": {}}
+        | described.schema
+        | {"x-open": described.schema.get("additionalProperties") is not False},
+    }
+
+
+def _entry(name: str, described: StepDescribed) -> dict[str, Any]:
+    fields = described.schema.get("properties", {})
+    is_repeated = described.repeatable and described.effect == "write"
     return {
-        "name": declared.name,
-        "effect": declared.effect,
+        "name": name,
+        "effect": described.effect,
+        "repeatable": described.repeatable,
         "levels": [1, 2],
         "user": True,
-        "group": GROUP,
         "rank": -1,
-        "words": ["python"],
-        "does": docstring.summary or "A function in Python, which has no docstring.",
-        "outside": _OUTSIDE[declared.effect],
+        "does": described.does or "A function in Python, which has no docstring.",
+        "outside": _OUTSIDE[described.effect] + (_REPEATABLE if is_repeated else ""),
         "ports": [],
         "begins": {},
-        "example": {name: field["default"] for name, field in fields.items() if "default" in field},
-        "returns": docstring.returns,
-        "schema": {
-            "type": "object",
-            "properties": fields,
-            "required": list(declared.fields_required),
-            "x-open": takes_others,
-        },
+        "example": {key: field["default"] for key, field in fields.items() if "default" in field},
+        "returns": described.returns,
+        "result": described.result,
     }
-
-
-def _written(function: Any) -> Any:
-    """The function whose source has the parameters: behind decorators, partials and callable objects."""
-    function = inspect.unwrap(function)
-    if isinstance(function, functools.partial):
-        return _written(function.func)
-    call = type(function).__call__
-    return call if inspect.isfunction(call) and call.__doc__ and not inspect.isclass(function) else function
-
-
-def _fields(declared: UserStepType, function: Any, docstring: Docstring) -> dict[str, Json]:
-    module = sys.modules.get(getattr(function, "__module__", ""), builtins)
-    names = getattr(function, "__globals__", vars(module))
-    return {
-        name: _field(parameter, function, names, docstring)
-        for name, parameter in inspect.signature(declared.function).parameters.items()
-        if name == declared.input_field or name in declared.fields_named
-    }
-
-
-def _field(
-    parameter: inspect.Parameter, function: Any, names: Mapping[str, Any], docstring: Docstring
-) -> Json:
-    name, default = parameter.name, parameter.default
-    if parameter.annotation is not MISSING:
-        schema = Reader(names).schema(parameter.annotation)
-    elif name in docstring.types:
-        schema = _documented(docstring.types[name])
-    else:  # a default of 1 does not say that 1.5 is wrong
-        kind = "number" if type(default) is int else _TYPES_BY_WORD.get(type(default).__name__)
-        schema = {"type": kind} if kind else {}
-    said = {"description": docstring.texts[name]} if docstring.texts.get(name) else {}
-    return said | schema | default_of(name, default, function)
-
-
-def _documented(kind: str) -> Json:
-    """Of a type as docstrings write it: `int, optional`, or `{'left', 'right'}`."""
-    if match := _SOME_TEXTS.match(kind):
-        return {
-            "type": "string",
-            "x-choices": [text[1:-1] for text in re.findall(r"""'[^']*'|"[^"]*\"""", match[1])],
-        }
-    match = _ONE_TYPE.match(kind)
-    return {"type": _TYPES_BY_WORD[match[1]]} if match and match[1] in _TYPES_BY_WORD else {}

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final
 
 from workflow.classes.written import read_marks
@@ -22,7 +22,8 @@ from workflow.level2.templates import Data, Template, compile_template, with_fie
 from workflow.level2.types import LEVEL2, SHAPES
 from workflow.messages import StepPolicy
 from workflow.node_labels import contradictions
-from workflow.packages.data import faults_of, with_code_quoted
+from workflow.packages.data import faults_of, schema_with_code, with_code_quoted
+from workflow.packages.pins import Packages, step_names, where_from
 from workflow.policy import (
     KEY_NAMES,
     NO_POLICY,
@@ -43,13 +44,15 @@ HINT_NAMES_MAX: Final = 1000
 _OPEN: Final = Shape(open=True)
 
 
-def load(tree: Mapping[str, Any], canonical: bytes, step_types: Mapping[str, StepType]) -> Definition:
+def load(
+    tree: Mapping[str, Any], canonical: bytes, step_types: Mapping[str, StepType], packages: Packages
+) -> Definition:
     """The definition of a parsed payload. `step_types` may hold types of the user's beside the built-in ones.
 
-    Raises LoadError with every problem.
+    Raises LoadError with every problem; a type that was meant is looked for in `packages` too.
     """
     own = {name: step_type for name, step_type in step_types.items() if name not in LEVEL1}
-    loader = _Loader(own)
+    loader = _Loader(own, packages)
     definition = loader.load(tree, canonical)
     if loader.problems:
         first = loader.problems[0]
@@ -62,7 +65,8 @@ def _shown(text: str) -> str:
 
 
 class _Loader:
-    def __init__(self, own: Mapping[str, StepType]) -> None:
+    def __init__(self, own: Mapping[str, StepType], packages: Packages) -> None:
+        self.packages = packages
         self.own = own
         self.types = {**LEVEL2, **own}
         self.names = sorted({*SHAPES, *own})
@@ -156,7 +160,8 @@ class _Loader:
             elif not type_name:
                 self.problem(f"{path}.type", "the step has no type, and its data does not tell")
             else:
-                hint = self.hint(type_name, self.names) or "; GET /v1/step-types lists the types"
+                hint = self.hint(type_name, self.types_like(type_name)) or where_from(type_name)
+                hint = hint or "; GET /v1/step-types lists the types"
                 self.problem(f"{path}.type", f"unknown step type {_shown(type_name)}{hint}")
             return None
         shape = SHAPES.get(type_name, _OPEN)
@@ -169,18 +174,24 @@ class _Loader:
         if type(named) is str and named not in self.own and not has_template(named):
             known = ", ".join(sorted(self.own)) or "none; load its module with --load MODULE"
             self.problem(
-                f"{path}.data.step", f"no Python step {_shown(named)} is registered (registered: {known})"
+                f"{path}.data.step",
+                f"no Python step {_shown(named)} is registered (registered: {known}){where_from(named)}",
             )
         if type(named) is str:
             self.own_fields(f"{path}.data.args", named, data.get("args") or {})
         else:
             self.own_fields(f"{path}.data", type_name, data)
-        fields = self.data(path, shape, data, self.with_code(type_name, named))
+        own = self.own.get(named if type(named) is str else type_name)
+        fields = self.data(path, shape, data, None if own is None else schema_with_code(own, type_name))
         if fields.secrets and type_name not in ("http", "task") and type_name in SHAPES:
             named = ", ".join(f"secrets.{name}" for name in sorted(fields.secrets))
             text = f"{named}: only http steps and Python steps may read a secret; a {type_name} step would show it"
             self.problem(f"{path}.data", text)
         return Step(step_id, type_name, fields, raw, self.policy(path, node), index)
+
+    def types_like(self, name: str) -> Iterable[str]:
+        """No built-in type is meant by `mail.send`."""
+        return chain(self.own if "." in name else self.names, step_names(self.packages))
 
     def own_fields(self, path: str, name: str, given: Any) -> None:
         """What a Python step cannot do without; a template may give all of it."""
@@ -193,15 +204,6 @@ class _Loader:
             own.check(given)
         except ValueError as error:
             self.problem(path, str(error))
-
-    def with_code(self, type_name: str, named: Any) -> dict[str, Any] | None:
-        """The schema of a step's data, if there is Code in it."""
-        own = self.own.get(named if type(named) is str else type_name)
-        if own is None or own.parameters is None or not own.parameters.code:
-            return None
-        return (
-            {"properties": {"args": own.parameters.schema}} if type_name == "task" else own.parameters.schema
-        )
 
     def data(
         self, path: str, shape: Shape, data: Mapping[str, Any], with_code: dict[str, Any] | None

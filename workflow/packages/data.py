@@ -36,7 +36,7 @@ def faults_of(step_type: StepType, given: Any, path: str, level: int) -> list[Pr
         fixed = [*takes.code, *(["connection"] if takes.connection else [])]
         text = f"{step_type.name} takes {' and '.join(fixed)} as fixed text: write the fields out, one by one"
         return [Problem(path, text)] if fixed else []
-    fields = takes.schema["properties"]
+    fields = takes.schema.get("properties", {})
     found = [
         each for name in takes.code for each in _in_code(fields[name], given.get(name), f"{path}.{name}")
     ]
@@ -62,6 +62,14 @@ def for_function(schema: Schema, data: Mapping[str, Any]) -> dict[str, Any]:
 def code_fields(schema: Schema) -> tuple[str, ...]:
     """Those that are Code, or have some inside."""
     return tuple(name for name, each in schema.get("properties", {}).items() if has_flag(each, "x-code"))
+
+
+def schema_with_code(step_type: StepType, written_as: str) -> Schema | None:
+    """Of the data of a step, if there is Code in it. `written_as`: its `type`, which may be `task`."""
+    takes = step_type.parameters
+    if takes is None or not takes.code:
+        return None
+    return {"properties": {"args": takes.schema}} if written_as == "task" else takes.schema
 
 
 def with_code_quoted(schema: Schema, value: Any) -> Any:

@@ -27,6 +27,7 @@ NO_PACKAGES: Final[Packages] = MappingProxyType({})
 
 KEY: Final = "packages"
 HEAD: Final = '{ "packages":'
+OF_A_PACKAGE: Final = "; a step of a package needs a cluster that has it (`thaiyyal-node packages list`)"
 _PINNED: Final = re.compile(rb'\{ "packages":\{((?:"[a-z0-9-]+":"[\w.!+-]+",?)+)\},')
 _PAIR: Final = re.compile(r'"([^"]+)":"([^"]+)"')
 _BUILT_IN: Final = frozenset({"", *LEVEL1, *SHAPES, *TRIAL_TYPES})
@@ -86,6 +87,16 @@ def own_names(tree: Mapping[str, Any]) -> set[str]:
             for name in _all(node, "type", str):
                 names.update(_all(node.get("data"), "step", str) if name == "task" else [name])
     return names - _BUILT_IN
+
+
+def step_names(packages: Packages) -> Iterable[str]:
+    """Of all versions."""
+    return (name for package in packages.values() for name in package.steps)
+
+
+def where_from(step_type: str) -> str:
+    """The end of a sentence about an unknown type, if it has the look of a package's."""
+    return OF_A_PACKAGE if "." in step_type else ""
 
 
 def missing_text(pin: str) -> str:

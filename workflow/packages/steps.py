@@ -13,10 +13,12 @@ from workflow.values import Value
 
 def step_types_of(package: Package) -> dict[str, StepType]:
     """By name."""
-    return {name: _step_type(package.pin, name, each) for name, each in package.steps.items()}
+    return {name: step_type_of(package.pin, name, each) for name, each in package.steps.items()}
 
 
-def _step_type(pin: str, name: str, described: StepDescribed) -> StepType:
+def step_type_of(pin: str, name: str, described: StepDescribed) -> StepType:
+    """Without a pin it stands for one of --load."""
+
     async def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
         if services.call_package is None:
             text = f"step type {name} is of the package {pin}, and runs only on a node"

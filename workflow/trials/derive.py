@@ -365,6 +365,8 @@ class _Deriving:
     def _trial(self, corrects: str | None) -> Trial:
         drawing, tree = self.drawing, self.drawing.tree
         definition: dict[str, Any] = {"language": drawing.level}
+        if "packages" in tree:
+            definition["packages"] = tree["packages"]
         if drawing.labels:
             definition["policy"] = {"labels": drawing.labels}
         if self.is_whole:

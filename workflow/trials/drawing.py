@@ -20,6 +20,7 @@ from workflow.inputs import looks_declared, parse_inputs
 from workflow.level2.plan import LOOP_DEPTH_MAX, compile_layout, gather, gather_guarded
 from workflow.level2.types import LEVEL2, SHAPES
 from workflow.node_labels import labels_in
+from workflow.packages.data import schema_with_code, with_code_quoted
 from workflow.policy import required_labels
 from workflow.references import ReferenceFinder
 from workflow.steps.base import Step, StepType
@@ -99,11 +100,14 @@ class Drawn:
 
 class Drawing:
     """Steps and edges of a payload. `own`: the effect of each Python step that is known; others may write.
+    `described`: the types whose fields are known here: those of its packages, and those that have Code.
 
     Raises LoadError for one that is too large.
     """
 
-    def __init__(self, tree: Mapping[str, Any], own: Mapping[str, str]) -> None:
+    def __init__(
+        self, tree: Mapping[str, Any], own: Mapping[str, str], described: Mapping[str, StepType] | None = None
+    ) -> None:
         self.tree = tree
         language = tree.get("language")
         if language is not None and (type(language) is not int or language not in (1, 2)):
@@ -111,6 +115,11 @@ class Drawing:
         self.level = language or 1
         self.labels = labels_in(tree)
         self.own = {} if required_labels(self.labels) else own  # those nodes may have other code
+        self.described = described or {}
+        self.own = {
+            **self.own,
+            **{name: each.effect for name, each in self.described.items() if each.package},
+        }
         self.steps: dict[str, Drawn] = {}
         self.into: dict[str, list[Link]] = {}
         self.out_of: dict[str, list[Link]] = {}
@@ -352,7 +361,7 @@ class Drawing:
 
     def _load(self, drawn: Drawn) -> Step | LoadError:
         name = self.python_step(drawn.id)
-        registry = {**LEVEL1, name: _unseen(name)} if name else LEVEL1
+        registry = {**LEVEL1, name: self.described.get(name) or _unseen(name)} if name else LEVEL1
         try:
             [step] = payload.load({"language": self.level, "nodes": [drawn.node]}, registry=registry).steps
         except LoadError as error:
@@ -378,9 +387,14 @@ class Drawing:
         """What it reads."""
         if step_id not in self._uses:
             drawn = self.steps[step_id]
-            found = uses_of(self.level, drawn.type, drawn.data, self.finder)
+            found = uses_of(self.level, drawn.type, self._templated(drawn), self.finder)
             self._uses[step_id] = found._replace(state=found.state or self.touches_state(step_id))
         return self._uses[step_id]
+
+    def _templated(self, drawn: Drawn) -> Any:
+        own = self.described.get(self.python_step(drawn.id))
+        schema = None if own is None else schema_with_code(own, drawn.type)
+        return drawn.data if schema is None else with_code_quoted(schema, drawn.data)
 
     @cached_property
     def finder(self) -> ReferenceFinder:

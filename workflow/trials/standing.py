@@ -16,7 +16,7 @@ def standing(drawing: Drawing, run: Run, corrected: str | None) -> set[str]:
 
     A loop is kept as a whole or not at all. Guards and steps that share state run again, and give what they gave.
     """
-    before = Drawing(run.drawing, drawing.own)
+    before = Drawing(run.drawing, drawing.own, drawing.described)
     if before.level != drawing.level:
         return set()
     run.bring(each for each in drawing.steps if not drawing.scope[each])
@@ -86,6 +86,12 @@ def _is_same(drawing: Drawing, before: Drawing, run: Run, step_id: str) -> bool:
         return step_id in run.types and is_same_value(drawing.pinned(step_id), run.result(step_id))
     if step_id not in before.steps or (step_id in run.types and not run.has(step_id)):
         return False
+    own = drawing.described.get(drawing.python_step(step_id))
+    pins = before.tree.get("packages")
+    if own is not None and own.package and isinstance(pins, dict):
+        name, _, version = own.package.partition("==")
+        if pins.get(name, version) != version:
+            return False
     return bool(_essence(drawing, step_id) == _essence(before, step_id))
 
 

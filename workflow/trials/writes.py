@@ -39,6 +39,10 @@ def what_it_does(known: Known, step_id: str) -> str:
             text = str(drawn.data.get(field))
         return text if len(text) <= _TOLD_CHARS_MAX else text[:_TOLD_CHARS_MAX] + "…"
 
+    own = drawing.described.get(drawing.python_step(step_id))
+    if own is not None and own.package:
+        where = f" on {told('connection')}" if drawn.data.get("connection") else ""
+        return f"runs {own.name}{where}, which may write"
     if drawing.python_step(step_id):
         return f"runs the Python step {drawing.python_step(step_id)}, which may write"
     if drawing.level == 1:

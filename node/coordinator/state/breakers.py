@@ -296,6 +296,9 @@ def destinations(payload: bytes, plan: ControlPlan) -> tuple[tuple[str, str] | N
         kind = plan.step_types[step]
         if segment.effect not in ("read", "write") or segment.body is not None:
             found.append(None)
+        elif segment.package:
+            data = _data_of_steps(payload) if data is None else data
+            found.append((kind, _connection(kind, data.get(plan.step_ids[step])) or nodes))
         elif kind != "http":
             found.append((kind, nodes))
         else:
@@ -322,6 +325,13 @@ def _data_of_steps(payload: bytes) -> dict[str, Any]:
         return {node["id"]: node.get("data") for node in nodes}
     except (ValueError, TypeError, KeyError):
         return {}
+
+
+def _connection(kind: str, data: object) -> str:
+    """One database that is down must not hold the steps for another."""
+    given = data.get("args") if kind == "task" and isinstance(data, dict) else data
+    name = given.get("connection") if isinstance(given, dict) else None
+    return f"connection:{name}"[:DESTINATION_CHARS_MAX] if isinstance(name, str) else ""
 
 
 def _host(data: object) -> str:

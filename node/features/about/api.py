@@ -13,7 +13,7 @@ from prometheus_client.registry import Collector
 
 from node import features
 from node.api.negotiating import wanted
-from node.api.openapi.schema import TEXT, TEXT_OR_NULL, Json, object_of
+from node.api.openapi.schema import TEXT, TEXT_OR_NULL, Json, object_of, query
 from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
@@ -23,6 +23,7 @@ from node.features.about.sbom import bill_of_materials
 from node.rights.permissions import Permission
 from node.telemetry.collector import registry_of
 from workflow.catalogue.functions import functions
+from workflow.catalogue.own import described_in
 from workflow.schema import with_own_types, workflow_schema
 
 TAG: Final = "node"
@@ -87,11 +88,40 @@ async def sbom(call: Call) -> AnyReply:
     return Reply(as_json(document), content_type=_CYCLONEDX)
 
 
-@Route("GET /v1/step-types", "listStepTypes", Permission.LOOK, {200: "StepTypes"})
+_PINS_QUERY: Final = query(
+    "packages",
+    TEXT,
+    "Versions to tell of in place of the newest, as `a==1.0,b==2.1`. Unknown ones are passed over.",
+)
+
+
+async def _step_types(call: Call) -> list[Mapping[str, Any]]:
+    """As a workflow with these pins gets them (workflow/packages/pins.py)."""
+    shelf, here = await call.node.catalog.shelf(), {each["name"]: each for each in call.node.step_types()}
+    asked = call.query().get("packages", "").split(",") if shelf else ()
+    named = {shelf[pin].name: shelf[pin] for pin in asked if pin in shelf}
+    found = {
+        name: package
+        for name, package in shelf.newest("steps").items()
+        if name not in here and package.name not in named
+    }
+    found |= {name: package for package in named.values() for name in package.steps}
+    here |= {name: described_in(package, name) for name, package in found.items()}
+    return [here[name] for name in sorted(here)]
+
+
+@Route(
+    "GET /v1/step-types",
+    "listStepTypes",
+    Permission.LOOK,
+    {200: "StepTypes"},
+    parameters=(_PINS_QUERY,),
+    problems=(400,),
+)
 async def step_types(call: Call) -> AnyReply:
-    """Step types that this node runs, and the functions of expressions."""
+    """Step types of this node and of the cluster's packages, and the functions of expressions."""
     offered = [function._asdict() for function in functions()]
-    return Reply(as_json({"step_types": call.node.step_types(), "functions": offered}))
+    return Reply(as_json({"step_types": await _step_types(call), "functions": offered}))
 
 
 @Route("GET /v1/openapi.json", "getOpenApi", Permission.LOOK, {200: ""})
@@ -105,12 +135,15 @@ async def openapi(call: Call) -> AnyReply:
     "getWorkflowSchema",
     Permission.LOOK,
     {200: ""},
+    parameters=(_PINS_QUERY,),
+    problems=(400,),
     content="application/schema+json",
 )
 async def get_workflow_schema(call: Call) -> AnyReply:
-    """JSON Schema of payloads of both levels of the language, with this node's step types in Python."""
-    own = {kind["name"]: kind for kind in call.node.step_types() if "schema" in kind}
-    return Reply(as_json(with_own_types(workflow_schema(), own)), content_type="application/schema+json")
+    """JSON Schema of payloads of both levels of the language, with the step types of modules and packages."""
+    own = {kind["name"]: kind for kind in await _step_types(call) if "schema" in kind}
+    document = await asyncio.to_thread(lambda: as_json(with_own_types(workflow_schema(), own)))
+    return Reply(document, content_type="application/schema+json")
 
 
 @Route(
@@ -173,6 +206,14 @@ _TOLD: Final[dict[str, Json]] = {
     "level1": {"type": "object", "description": "Those of these fields that are different at level 1."},
     "returns": {**TEXT, "description": "Of a step in Python: what its docstring says of the result."},
     "schema": {"type": "object", "description": "Of a step in Python: the JSON Schema of its `data`."},
+    "result": {"type": "object", "description": "Of a step in Python: the JSON Schema of its result."},
+    "repeatable": {"type": "boolean", "description": "A write whose answer is lost is run again by itself."},
+    "package": {**TEXT, "description": "The name of the package that it is of."},
+    "version": {**TEXT, "description": "Of that package."},
+    "connection": {
+        **TEXT_OR_NULL,
+        "description": "Of a package's step: the type of connection that it takes.",
+    },
 }
 _STEP_TYPE: Final = object_of({"name": TEXT, "effect": TEXT, **_TOLD}, optional=tuple(_TOLD))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -19,6 +20,7 @@ from node.errors import Problem
 from node.features.checks.places import Finding
 from node.features.checks.starting import Outlook, outlook_of
 from node.rights.permissions import Permission
+from workflow.packages.pins import versions_of
 from workflow.places import Place
 from workflow.source import SourceInvalid, decode_text, read_source
 
@@ -51,13 +53,14 @@ async def validate(call: Call) -> AnyReply:
     cluster from running it at present, for this caller.
     """
     kind = call.request.headers.get("Content-Type", "").partition(";")[0].strip().lower()
+    check = partial(call.node.check, packages=await call.node.catalog.shelf())
     if kind in _YAML_TYPES:
-        answer = await asyncio.to_thread(_checked_text, await call.any_body(), call.node.check)
+        answer = await asyncio.to_thread(_checked_text, await call.any_body(), check)
         return Reply(as_json(answer))
     fields = await call.read(ValidateBody)
     if fields.cluster:
         return Reply(as_json(_outlook_object(await outlook_of(call, bytes(fields.workflow)))))
-    report = await asyncio.to_thread(call.node.check, bytes(fields.workflow))
+    report = await asyncio.to_thread(check, bytes(fields.workflow))
     return Reply(as_json(report_object(report)))
 
 
@@ -101,6 +104,7 @@ def _place_object(place: Place | None) -> dict[str, int | None]:
 
 def report_object(report: CheckReport) -> dict[str, Any]:
     """The answer of the validate route."""
+    pins = report.plan.definition.packages if report.plan is not None else ()
     return {
         "valid": report.valid,
         "error": report.error or None,
@@ -110,6 +114,7 @@ def report_object(report: CheckReport) -> dict[str, Any]:
         ],
         "warnings": [{"path": found.path, "message": found.message} for found in report.warnings],
         "steps_total": report.steps_total,
+        **({"packages": versions_of(pins)} if pins else {}),
     }
 
 
@@ -130,6 +135,11 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "description": "What runs, and hardly does what was meant.",
             },
             "steps_total": COUNT,
+            "packages": {
+                "type": "object",
+                "additionalProperties": TEXT,
+                "description": "The versions that it would be registered with now, if it has steps of packages.",
+            },
             "runs": {"type": "boolean", "description": "With `cluster`: it is valid, and has no obstacle."},
             "obstacles": {
                 "type": "array",
@@ -145,6 +155,6 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "description": "Of a text of YAML: the JSON that it means; null when it cannot be read."
             },
         },
-        optional=("workflow", "runs", "obstacles", "unchecked"),
+        optional=("packages", "workflow", "runs", "obstacles", "unchecked"),
     ),
 }

@@ -13,6 +13,7 @@ from node.coordinator.compiler import needs_of
 from node.coordinator.leader.scheduler import labels_of
 from node.coordinator.leader.walled import is_python
 from node.coordinator.other_code import PythonStep, python_steps
+from node.coordinator.state.connections import HTTP
 from node.features.checks.places import Finding, at_name
 from node.features.checks.questions import Situation, Taker
 from node.worker.means import Means
@@ -173,7 +174,15 @@ class Obstacles:
 
     def _check_step(self, step: Step, takers: Sequence[Taker], everybody: Sequence[Taker]) -> None:
         path, data, level = f"nodes[{step.index}].data", step.raw or {}, self._plan.level
-        if step.type == "http":
+        definition = self._plan.definition
+        connection = definition.connection_of(step)
+        if pin := definition.package_of(step):
+            self._check_package(pin, f"nodes[{step.index}].type", takers)
+            if connection and (own := definition.parameters_of(step)) is not None:
+                self._check_connection(
+                    connection, own[1].connection, f"{definition.fields_of(step)[1]}.connection"
+                )
+        elif step.type == "http":
             self._ask(takers, lambda means: self._of_http(step, means))
         elif level == 2 and str(data.get(_EXCEL_FIELDS.get(step.type, ""))).upper() == "EXCEL":
             advice = "Run `thaiyyal-node python -m pip install 'thaiyyal-node[excel]'` there, and start the node again."
@@ -186,6 +195,24 @@ class Obstacles:
             self._check_module(step.type, f"nodes[{step.index}].type", everybody if level == 2 else takers)
         for name in sorted(getattr(step.data, "secrets", ())):
             self._check_secret(name, at_name(Finding(path, "", ""), data, f"secrets.{name}"), takers)
+
+    def _check_package(self, pin: str, path: str, takers: Sequence[Taker]) -> None:
+        """One node that has it is enough: the others are not given the step."""
+        if takers and all(pin in taker.lacks for taker in takers):
+            why = f": {takers[0].lacks[pin]}" if self._names_nodes else ""
+            text = f"the package {pin} is not ready on {self._named([taker.id for taker in takers])}{why}"
+            advice = f"`thaiyyal-node packages show {pin}` tells of each node."
+            self.found.append(Finding(path, text, "package_missing", advice))
+
+    def _check_connection(self, name: str, wanted: str, path: str) -> None:
+        types = self._situation.connections
+        if types.get(name) == wanted:
+            return
+        text, new = f"there is no connection {name[:100]}", shlex.quote(name[:100])
+        if name in types:
+            text, new = f"the connection {name} is of type {types[name]}, not {wanted}", "NAME"
+        advice = f"`thaiyyal-node connections set {new} --type {wanted}` makes one."
+        self.found.append(Finding(path, text, "connection_missing", advice))
 
     def _check_module(self, name: str, path: str, takers: Sequence[Taker]) -> None:
         """At level 2 a node loads a workflow whole or not at all, whichever of its steps it is given. The leader plans
@@ -238,10 +265,12 @@ class Obstacles:
         if type(url) is not str or has_template(name):
             return
         if name is not None:
+            if self._situation.connections.get(name) == HTTP:
+                return  # `connections test` judges its address, for which it may have an allowance
             client = means.clients.get(name)
             if client is None:
                 known = f", or name one of {', '.join(sorted(means.clients)[:10])}" if means.clients else ""
-                advice = f"Start with `--http-clients FILE` that has it{known}."
+                advice = f"No connection of type http has this name. Start with `--http-clients FILE` that has it{known}."
                 text = f"no such HTTP client is known on {{where}}: {name[:80]}"
                 yield Finding(f"{path}.client", text, "http_client_unknown", advice)
                 return

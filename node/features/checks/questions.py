@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from node.cluster.questions import Question
+from node.coordinator.state.connections import types_in
 from node.coordinator.state.vault import links_in
 from node.identity.master_keys import ID_BYTES
 from node.tenants import own_tenant
@@ -24,6 +25,7 @@ class Taker(Struct, frozen=True, array_like=True):
     labels: dict[str, str]
     means: int | None
     rests: bool = False  # it lives, and is paused or draining
+    lacks: dict[str, str] = {}  # packages by their pins, each with the reason
 
 
 class Situation(Struct, frozen=True, array_like=True, kw_only=True):
@@ -41,6 +43,7 @@ class Situation(Struct, frozen=True, array_like=True, kw_only=True):
     has_walls: bool = False  # the tenant's Python steps run behind them
     links: dict[str, str] = {}  # secrets that live outside, each with the name of its store
     tenant: str = ""
+    connections: dict[str, str] = {}  # each with its type
 
 
 class GetSituation(Question[Situation], frozen=True):
@@ -64,6 +67,7 @@ class GetSituation(Question[Situation], frozen=True):
                 worker.labels,
                 None if worker.means is None else means.index(worker.means),
                 member is not None and (member.draining or member.paused is not None),
+                {pin: why for pin in state.packages if (why := worker.why_lacks(pin))},
             )
             own = taker if worker.is_near else own
             if worker.slots > 0:
@@ -83,4 +87,5 @@ class GetSituation(Question[Situation], frozen=True):
             has_walls=leader.leader.dispatching.ruled.has_walls(state.rights, own_tenant()),
             links={name: place.partition(":")[0] for name, place in links_in(kept).items()},
             tenant=own_tenant(),
+            connections=types_in(kept),
         )

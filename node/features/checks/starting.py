@@ -83,10 +83,12 @@ class _Check:
         self._call = call
         self._situation = situation
         self._names_nodes = names_nodes
+        of_packages = call.node.catalog.known.newest("steps")
         self._elsewhere = {
             name: stand_in(name, effect)
             for means in situation.means
             for name, effect in means.step_types.items()
+            if name not in of_packages
         }
         self._children: dict[tuple[str, Pin], tuple[Outlook, Plan | None] | ThaiyyalError | None] = {}
 
@@ -172,13 +174,15 @@ class _Check:
 
 def _by_itself(call: Call, payload: bytes, elsewhere: Mapping[str, StepType]) -> tuple[Outlook, Plan | None]:
     """With the plan of as much of it as loads."""
-    report = call.node.check(payload, elsewhere=elsewhere)
+    report = call.node.check(payload, elsewhere=elsewhere, packages=call.node.catalog.known)
     plan, problems = report.plan, list(report.problems)
     faults = [Finding(problem.path, problem.message, problem.code) for problem in problems]
     if any(problem.path for problem in problems) and (tree := _of_level_2(payload)) is not None:
         if not report.loads:
             rest = Remainder(tree, problems)
-            second = call.node.check(json.dumps(rest.tree).encode(), elsewhere=elsewhere)
+            second = call.node.check(
+                json.dumps(rest.tree).encode(), elsewhere=elsewhere, packages=call.node.catalog.known
+            )
             plan = second.plan
             problems += rest.own(second.problems) if second.loads else ()
         faults = [fault for problem in problems for fault in placed(problem, tree)][:problems_max]

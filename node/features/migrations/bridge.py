@@ -65,6 +65,7 @@ def _meanings(plan: Plan) -> dict[str, object]:
             policy = step.step.policy if plan.level == 1 else segment.policy  # that has those of guards
             found[step.id] = (
                 step.type,
+                plan.definition.package_of(step.step),
                 _settings(plan, step),
                 replace(policy or StepPolicy(), labels={}),
                 written.steps.get(step.id),

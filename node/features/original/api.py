@@ -243,7 +243,7 @@ async def validate(call: Call) -> AnyReply:
         await check_depth(payload, call.node.settings.json_depth_max)
     except ApiError as error:
         return _failure(400, "Failed to read request body", error.message)
-    report = call.node.check(payload)
+    report = call.node.check(payload, packages=call.node.catalog.known)
     if report.loads:
         return _json({"valid": True})
     return _json({"valid": False, "error": report.error})
@@ -274,7 +274,9 @@ async def save(call: Call) -> AnyReply:
     if not data:
         return _short_failure(400, "Failed to save workflow: workflow data is required")
     workflow_id = new_workflow_id()
-    is_workflow = data.lstrip()[:1] == b"{" and call.node.check(data).valid
+    is_workflow = (
+        data.lstrip()[:1] == b"{" and call.node.check(data, packages=await call.node.catalog.shelf()).valid
+    )
     await call.ask(
         RegisterWorkflow(
             workflow_id=workflow_id,

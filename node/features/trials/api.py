@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import re
 from collections.abc import Iterator
@@ -39,6 +40,8 @@ from node.values.class_keys import ClassKeys
 from node.values.marked import Lock
 from workflow.level2.plan import LOOP_DEPTH_MAX
 from workflow.messages import Marks
+from workflow.packages.data import code_fields
+from workflow.packages.described import Package, Schema
 from workflow.payload import steps_max
 
 TAG: Final = "trials"
@@ -50,6 +53,7 @@ executions_max: Final = 10
 text_chars_max: Final = 100_000
 wait_s_max: Final = 300.0
 
+_NAME: Final = re.compile(rb':\s{0,100}"([a-z][a-z0-9_.-]{0,127})"')
 _PLACE: Final = re.compile(r"\b(?:nodes|edges)\[\d+\]")
 _LOOKS: Final = (400, 404, 408, 413, 415, 422, 429, 503)
 
@@ -255,6 +259,8 @@ async def _computed(
             if fields.inputs is UNSET or bytes(fields.inputs) == b"null"
             else bytes(fields.inputs),
             own=call.server.own(_PythonSteps).effects(call),
+            with_code=call.server.own(_PythonSteps).with_code(call),
+            packages=await _packages_for(call, bytes(fields.workflow)),
             **task,
         )
         who = f"{call.caller.tenant} {call.caller.subject}"
@@ -292,11 +298,37 @@ async def _outline(call: Call, given: str, *, is_copied: bool) -> RunOutline:
     )
 
 
+async def _packages_for(call: Call, workflow: bytes) -> list[Package]:
+    """Each with the steps whose names stand anywhere in the text, which is not parsed in this process."""
+    shelf = await call.node.catalog.shelf()
+    words = (
+        await asyncio.to_thread(lambda: {each[1] for each in _NAME.finditer(workflow)}) if shelf else set()
+    )
+    return [
+        Package(
+            name=package.name,
+            version=package.version,
+            steps={name: each for name, each in package.steps.items() if name.encode() in words},
+        )
+        for package in shelf.values()
+    ]
+
+
 class _PythonSteps:
     """They are loaded when the node starts."""
 
     def __init__(self) -> None:
         self._effects: dict[str, str] | None = None
+        self._with_code: dict[str, Schema] | None = None
+
+    def with_code(self, call: Call) -> dict[str, Schema]:
+        if self._with_code is None:
+            self._with_code = {
+                each["name"]: each["schema"]
+                for each in call.node.step_types()
+                if code_fields(each.get("schema", {}))
+            }
+        return self._with_code
 
     def effects(self, call: Call) -> dict[str, str]:
         if self._effects is None:

@@ -36,6 +36,9 @@ from node.features.trials.questions import Values
 from node.worker.limits import confine
 from workflow import codec
 from workflow.definition import LoadError
+from workflow.packages.described import StepDescribed
+from workflow.packages.pins import chosen_for
+from workflow.packages.steps import step_type_of, step_types_of
 from workflow.trials import sight
 from workflow.trials.asked import Asked, TooMuchWork
 from workflow.trials.derive import derive
@@ -119,13 +122,25 @@ def _asked(job: Job, ask: Callable[[Want], Values]) -> Asked:
         return Fetched(results, inputs if type(inputs) is dict else {}, _drawn(found.definition or b"{}"))
 
     return Asked(
-        drawing=Drawing(tree_of(job.workflow), job.own),
+        drawing=_drawing(job),
         now=lambda: datetime.now(UTC),
         runs=[Run(run.id, run.types, run.is_whole, fetch) for run in job.runs],
         item=job.item,
         inputs=None if job.inputs is None else object_of(job.inputs, "inputs"),
         bounded=_Budget().bounded,
     )
+
+
+def _drawing(job: Job) -> Drawing:
+    tree = tree_of(job.workflow)
+    described = {
+        name: step_type_of("", name, StepDescribed(schema=each)) for name, each in job.with_code.items()
+    }
+    for package in (
+        chosen_for(tree, {each.pin: each for each in job.packages}, job.own) if job.packages else ()
+    ):
+        described |= step_types_of(package)
+    return Drawing(tree, job.own, described)
 
 
 def _drawn(definition: bytes) -> Mapping[str, Any]:

@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from workflow.messages import Marks
+from workflow.packages.described import Package, Schema
 
 HEAD_BYTES: Final = 4
 message_bytes_max: Final = 96 * 1024 * 1024
@@ -40,6 +41,8 @@ class Job(Struct, frozen=True, kw_only=True):
     text: str = ""
     field: str = ""
     send: tuple[str, ...] = ()
+    packages: list[Package] = []  # those whose steps it may have, as `Packages` orders them
+    with_code: dict[str, Schema] = {}  # of the data of those in `own` that have Code
 
 
 class Ready(Struct, frozen=True, tag=True):

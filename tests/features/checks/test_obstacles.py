@@ -9,6 +9,7 @@ import pytest
 from node.features.checks.obstacles import Obstacles
 from node.features.checks.questions import Situation, Taker
 from node.worker.means import ClientMeans, Means
+from tests.described_packages import acme, querying
 from tests.features.checks.test_feature_level import TITLED
 from tests.features.trials.drawings import drawing
 from workflow.payload import load
@@ -24,7 +25,9 @@ def said(flow: Any, *means: Means, names_nodes: bool = True, **more: Any) -> lis
     usual = {"takers": takers, "means": list(means), "leader": takers[0], "level": 6, "levels": {"n0": 6}}
     calm = {"paused_queues": [], "secrets": {}, "sealed_by": [], "is_full": False}
     found = Obstacles(
-        compile_plan(load(flow)), Situation(**usual | calm | more), names_nodes=names_nodes
+        compile_plan(load(flow, packages={"acme==1": acme("1")})),
+        Situation(**usual | calm | more),
+        names_nodes=names_nodes,
     ).found
     return [(each.code, each.path, f"{each.message}. {each.advice}") for each in found]
 
@@ -93,3 +96,22 @@ def test_a_client_is_unknown_or_has_a_secret_that_a_node_cannot_open() -> None:
     ]
     assert "the secret KEY cannot be opened on node n0 " in found[0][2]
     assert found[1][2].endswith("Start with `--http-clients FILE` that has it.")
+
+
+def test_a_step_of_a_package_needs_its_connection_and_one_node_that_has_the_package() -> None:
+    def texts(**more: Any) -> str:
+        usual: dict[str, Any] = {"level": 11, "connections": {"shop": "acme"}}
+        return " ".join(text for _, _, text in said(querying(), Means(), **usual | more))
+
+    lacking = Taker("n1", None, {}, 0, lacks={"acme==1": "no build"})
+    assert texts(takers=[lacking, Taker("n2", None, {}, 0)]) == ""
+    assert "not ready on node n1: no build" in texts(takers=[lacking])
+    assert "connections set shop --type acme" in texts(connections={})
+    assert "is of type http, not acme" in texts(connections={"shop": "http"})
+    assert "feature level 11" in texts(level=10)
+
+
+def test_a_connection_of_type_http_is_a_client() -> None:
+    flow, means = drawing({"a": ("http", {"url": "/", "client": "crm"})}), Means(allowed=("allow_http",))
+    assert not said(flow, means, connections={"crm": "http"})
+    assert said(flow, means, connections={"crm": "acme"})

@@ -37,7 +37,7 @@ def cluster(directory: Path, *outcomes: str, level: int = 11) -> AbstractAsyncCo
             return SegmentResult({0: codec.encode(None)}, (), None, {})
         code = left.pop(0)
         return (
-            Lost(code, "gone", True, False)
+            Lost("runner_died", "gone", True, False)
             if code == "runner_died"
             else error_result(StepError(code, "", "a"))
         )

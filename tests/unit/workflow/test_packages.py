@@ -8,9 +8,19 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
+from jsonschema import Draft202012Validator
 
+from node.coordinator.checking import check_payload
+from node.coordinator.other_code import Node, fitted, python_steps
+from node.coordinator.state.breakers import destinations
 from node.coordinator.state.packages import Shelf
-from tests.described_packages import acme, one_step, querying
+from node.features.migrations.bridge import bridge_of
+from node.worker.means import Means
+from node.worker.user_steps import adapt
+from tests.described_packages import acme, one_step, query, querying
+from thaiyyal.contract.fields import Code
+from thaiyyal.step_types import describe
+from workflow.catalogue.own import described_in
 from workflow.classes.reads import flows_of
 from workflow.definition import Definition, LoadError
 from workflow.execute import Result, run_local
@@ -19,6 +29,7 @@ from workflow.packages.pins import pins_in
 from workflow.packages.steps import step_types_of
 from workflow.payload import load
 from workflow.plan import compile_plan
+from workflow.schema import with_own_types, workflow_schema
 from workflow.steps.base import Services, Step
 from workflow.steps.registry import LEVEL1
 
@@ -161,7 +172,7 @@ def test_braces_in_code_arrive_as_they_stand(sql: str) -> None:
     workflow = one_step("acme.execute", statements=[{"sql": sql, "values": ["{{ inputs.x }}"]}])
     for each in (workflow, as_task(workflow)):
         assert ran(each, x="y").final_output == {"statements": [{"sql": sql, "values": ["y"]}]}
-        assert flows_of(compile_plan(loaded(each)))[0].reads.inputs == {"x"}
+        assert flows_of(compile_plan(loaded(each)))[0].reads.inputs == frozenset("x")
 
 
 def test_a_template_is_checked_when_it_is_filled_in_and_its_value_is_not_shown() -> None:
@@ -177,3 +188,70 @@ def test_what_an_edge_brings_is_checked_too() -> None:
     workflow = one_step("acme.shout") | {"edges": [{"source": "n", "target": "a"}]}
     workflow["nodes"].append({"id": "n", "type": "number", "data": {"value": 1}})
     assert "text: must be a text" in str(ran(workflow).error)
+
+
+def test_a_misspelt_type_is_looked_for_in_the_packages() -> None:
+    for level in (1, 2):
+        text = json.dumps(one_step("acme.qery") | {"language": level})
+        assert "did you mean 'acme.query'" in check_payload(text, packages=SHELF).error
+        assert "needs a cluster that has it" in check_payload(text).error
+
+
+def test_a_field_that_the_result_does_not_have_is_warned_of() -> None:
+    workflow = querying()
+    read = '[node.a.rows[0].x, node["a"].cuont, node.a?.row, node.a.keys(), node.a.error]'
+    workflow["nodes"].append({"id": "b", "type": "expression", "data": {"expression": read}})
+    assert [each.message for each in check_payload(json.dumps(workflow), packages=SHELF).warnings] == [
+        "the result of 'a' has no field 'cuont'; did you mean 'count'?",
+        "the result of 'a' has no field 'row'; did you mean 'rows'?",
+    ]
+
+
+def test_with_load_a_mistyped_field_is_a_warning_and_code_is_as_fixed() -> None:
+    def first(sql: Code) -> None: ...
+
+    own = {"acme.query": adapt(describe(query, name="acme.query", repeatable=True))}
+    report = check_payload(json.dumps(querying(limit="many", sql="{{1,2}}", connection="{{ 1 }}")), own)
+    assert [each.path for each in report.warnings] == ["nodes[0].data.limit"]
+    assert report.plan is not None
+    assert report.plan.segments[0].repeatable
+    assert "is code" in check_payload(json.dumps(querying(sql="{{ inputs.x }}")), own).error
+    fed = querying() | {"edges": [{"source": "a", "target": "b"}]}
+    fed["nodes"].append({"id": "b", "type": "first"})
+    own["first"] = adapt(describe(first, name="first"))
+    assert "an edge would give sql" in check_payload(json.dumps(fed), own).error
+
+
+@pytest.mark.parametrize("say_so", [[], [True], [True, False]])
+def test_with_node_labels_a_step_is_repeatable_if_all_its_nodes_say_so(say_so: list[bool]) -> None:
+    plan = compile_plan(loaded(one_step("own") | {"policy": {"labels": {"a": "b"}}}))
+    nodes = [
+        Node({"a": "b"}, Means(step_types={"own": "write"}, repeatable=("own",) * each)) for each in say_so
+    ]
+    nodes.append(Node({}, Means(step_types={"own": "write"}, repeatable=("own",))))
+    assert fitted(plan.control(), python_steps(plan), nodes).segments[0].repeatable == (say_so == [True])
+
+
+def test_the_schema_agrees_with_the_loader() -> None:
+    own = {name: described_in(acme(), name) for name in acme().steps}
+    schema = Draft202012Validator(with_own_types(workflow_schema(), own))
+    for workflow in (
+        querying(limit="{{ inputs.n }}", label="x", _y=1) | {"packages": {"acme": "1.9.0"}},
+        querying(limit="many"),
+        querying(limt=1) | {"language": 1},
+        one_step("acme.execute", statements=[{"sql": "", "values": "{{ inputs.x }}"}]),
+        one_step("acme.execute", statements="{{ inputs.x }}"),
+    ):
+        assert schema.is_valid(workflow) == check_payload(json.dumps(workflow), packages=SHELF).valid
+
+
+def test_a_migration_counts_a_step_of_another_version_as_changed() -> None:
+    old, new = (compile_plan(loaded(querying() | {"packages": pins})) for pins in ({"acme": "1.9.0"}, {}))
+    assert (bridge_of(old, new).changed, bridge_of(old, old).changed) == (["a"], [])
+
+
+def test_each_connection_has_a_breaker_of_its_own() -> None:
+    found = loaded(querying())
+    assert destinations(found.canonical, compile_plan(found).control()) == (
+        ("acme.query", "connection:shop"),
+    )
