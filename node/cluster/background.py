@@ -21,6 +21,7 @@ from node.errors import ThaiyyalError
 from node.identity.keeper import IdentityKeeper
 from node.links import Calls
 from node.worker.door import Door
+from node.worker.hosts.hosts import Hosts
 from node.worker.messages import LogLine
 from node.worker.settings import WorkerSettings
 
@@ -52,6 +53,7 @@ class Around:
     learners: Callable[[], frozenset[str]]
     level: Callable[[], int]  # of the cluster; 1 also on a worker that no leader has told yet
     door: Door  # by which the steps that run here reach what is outside
+    hosts: Hosts  # in which the code of step packages runs
     vault: VaultKeeper
     payloads: PayloadService
     catalog: Catalog  # of step packages

@@ -45,6 +45,7 @@ from node.process.voter import Voter
 from node.telemetry.tracing import Tracer
 from node.worker.deliveries import log_to_logger
 from node.worker.door import Door
+from node.worker.hosts.hosts import Hosts
 from node.worker.messages import LogLine
 from workflow.steps.base import StepType
 from workflow.steps.registry import LEVEL1
@@ -105,6 +106,7 @@ class Assembly:
         )
         self.catalog = Catalog(self.engine.ask, self.cluster_level)
         self.door = Door(self.vault)
+        self.hosts = Hosts(settings.worker, self.door, self.vault)
         around = Around(
             node_id=links.node_id,
             cluster_id=links.cluster_id,
@@ -121,6 +123,7 @@ class Assembly:
             learners=self.voter.learners if self.voter is not None else frozenset,
             level=self.cluster_level,
             door=self.door,
+            hosts=self.hosts,
             vault=self.vault,
             payloads=self.payloads,
             catalog=self.catalog,
@@ -156,6 +159,7 @@ class Assembly:
             payloads=self.payloads,
             vault=self.vault,
             door=self.door,
+            hosts=self.hosts,
             user_types=user_types,
             api_url=lambda: self.place.for_everybody(links.address),
             tracer=self.tracer,

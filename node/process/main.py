@@ -17,7 +17,7 @@ from node.event_loop import EventLoop
 from node.process.peer import Peer
 from node.process.service_manager import ServiceManager
 from node.process.settings import NodeSettings
-from node.worker.limits import keep_memory_private
+from thaiyyal.host.limits import keep_memory_private
 
 OPEN_FILES_MAX: Final = 65_536
 TEAR_DOWN_S: Final = 10.0

@@ -28,6 +28,7 @@ from node.telemetry.tracing import Tracer
 from node.worker.agent import WorkerAgent
 from node.worker.connections.gate import Gate
 from node.worker.door import Door
+from node.worker.hosts.hosts import Hosts
 from node.worker.means import means_of
 from node.worker.messages import LogLine
 from node.worker.pool import WorkerPool
@@ -55,6 +56,7 @@ class Runners:
         payloads: PayloadService,
         vault: VaultKeeper,
         door: Door,
+        hosts: Hosts,
         user_types: Mapping[str, StepType],
         api_url: Callable[[], str],
         tracer: Tracer | None,
@@ -113,6 +115,7 @@ class Runners:
             fetch_plan=self._fetch_plan,
             opens=vault,
             door=door,
+            hosts=hosts,
             is_unruled=vault.holds_nothing,
             links=self._signal_links,
             may_write_until=lambda: agent.may_write_until,

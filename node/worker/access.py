@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ from workflow.steps import uris
 
 _KEYS_NEEDED: Final = codec.encode({KEYS_NEEDED: []})[:-1]
 _hiding: Final = threading.Lock()
+_of_connection: Final = lru_cache(maxsize=64)(Redactor)  # making one costs more than a query
 
 
 class Access:
@@ -73,6 +75,12 @@ class Access:
             if more := [part for part in parts_of(name, value) if part not in known]:
                 self._hidden += tuple(more)
                 self._redactor = Redactor(self._hidden, self._tokens)
+
+    def hide_connection(self, parts: tuple[tuple[str, str], ...]) -> None:
+        """The same for the secrets of its connection, before the task starts."""
+        assert self is not NO_ACCESS, "a task whose steps can ask has its own"
+        self._redactor = Redactor(self._hidden + parts) if self._hidden else _of_connection(parts)
+        self._hidden += parts
 
     def hide_token(self, token: str) -> None:
         """The same for a token of the step's own name."""

@@ -23,6 +23,7 @@ from workflow.messages import Usage
 if TYPE_CHECKING:
     from node.worker.door import Visit
     from node.worker.handing import Backlog
+    from node.worker.hosts.tasks import HostedTask
     from node.worker.supervisor import Runner
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -66,6 +67,7 @@ class Dispatch:
     requests: dict[str, dict[str, str | int]] | None = None  # step -> what its span says of its HTTP request
     visit: Visit | None = None  # if its steps may want something of the door
     linked: dict[str, Any] | None = None  # the linked secrets that its templates read, once they are fetched
+    hosted: HostedTask | None = None  # if its last step is a package's
 
     @property
     def is_io(self) -> bool:

@@ -152,6 +152,7 @@ class Handing:
         links: dict[int, SignalLinks] = {}
         ruled: set[int] = set()
         marked: dict[int, tuple[bytes, TaskKeys]] = {}
+        hidden: dict[int, tuple[tuple[str, str], ...]] = {}
         is_sealed: dict[str, bool] = {}  # of the tenants in this batch
         now = clocks.awake()
         known_hash = b""
@@ -213,9 +214,11 @@ class Handing:
                 tenants[ticket] = tenant
             if profile.kind.http_step and self._door is not None and self._door.rules_connections(tenant):
                 ruled.add(ticket)
+            if dispatch.hosted is not None and (handle := dispatch.hosted.handle) and handle.hidden:
+                hidden[ticket], process.has_secrets = handle.hidden, True
             tasks.append((ticket, dispatch.wall_s, start_by, task))
         if tasks:
-            frames += encode_frame(ToTasks(tasks, sealed, secrets, tenants, links, ruled, marked))
+            frames += encode_frame(ToTasks(tasks, sealed, secrets, tenants, links, ruled, marked, hidden))
         if has_learned:
             frames += self._plans.frames_to_forget(process)
         process.send(frames)

@@ -17,6 +17,7 @@ from node.values.signal_links import SignalLinks
 from node.worker.proxies import NO_PROXIES, Proxies
 from node.worker.running_as import RunnerUser
 from workflow.messages import SegmentResult, StepError, Task
+from workflow.packages.described import Package
 from workflow.steps.base import NamedClient
 
 Effect = Literal["pure", "read", "write", "wait"]
@@ -29,6 +30,9 @@ Asked = Literal["connect", "secret", "token", "certificate"]
 
 NOT_IN_TIME: Final = "store_unavailable"
 """The code of the answer to an urgent ask, when the store has not given the secret at once."""
+
+NO_PLACE: Final = "a place among the hosts of packages"
+"""What `TaskHeartbeat.waits_for` begins with when that is no store."""
 
 TaskKey = tuple[str, int, tuple[int, ...], int]
 """(execution id, segment, loop path, attempt): names one attempt in the whole cluster."""
@@ -166,6 +170,7 @@ class ToPlan(Struct, frozen=True, array_like=True, tag=1):
 
     plan_hash: bytes
     definition: bytes
+    packages: tuple[Package, ...] = ()  # that it names
 
 
 class ToForget(Struct, frozen=True, array_like=True, tag=2):
@@ -182,6 +187,7 @@ class ToTasks(Struct, frozen=True, array_like=True, tag=3):
     task may read by `secrets.NAME`; it is forgotten with the task. `tenants`: ticket -> tenant, unless it is `default`.
     `links`: ticket -> what makes addresses for signals of its execution, if its steps do. `ruled`: tickets whose `http`
     step has to ask the door before it connects. `marked`: ticket -> (its tenant's key of classes, its rows).
+    `hidden`: ticket -> (name, text) of the secrets of its connection, to be taken out of what its host says.
     """
 
     tasks: list[tuple[int, float, float, Task]]
@@ -191,6 +197,7 @@ class ToTasks(Struct, frozen=True, array_like=True, tag=3):
     links: dict[int, SignalLinks] = {}
     ruled: set[int] = set()
     marked: dict[int, tuple[bytes, TaskKeys]] = {}
+    hidden: dict[int, tuple[tuple[str, str], ...]] = {}
 
 
 class ToStop(Struct, frozen=True, array_like=True, tag=4):
@@ -220,7 +227,13 @@ class ToAnswer(Struct, frozen=True, array_like=True, tag=7):
     retryable: bool = False
 
 
-ToRunner = ToPlan | ToForget | ToTasks | ToStop | ToReturn | ToKeys | ToAnswer
+class ToCalls(Struct, frozen=True, array_like=True, tag=8):
+    """What hosts have said to the calls of these tasks: (ticket, kind, body) as in thaiyyal/host/wire.py."""
+
+    frames: list[tuple[int, int, bytes]]
+
+
+ToRunner = ToCalls | ToPlan | ToForget | ToTasks | ToStop | ToReturn | ToKeys | ToAnswer
 
 
 # ---- runner -> node
@@ -291,6 +304,7 @@ class SegmentKind(Struct, frozen=True, array_like=True):
         tuple[str, str], ...
     ] = ()  # (step, text): what `async def` steps may give to ctx.secret
     http_client: str = ""  # the named one of `http_step`, as it is written
+    hosted: tuple[str, str, str] | None = None  # of its last step: package, connection, the type of that
 
 
 class FromPlan(Struct, frozen=True, array_like=True, tag=8):
@@ -353,8 +367,15 @@ class FromPiece(Struct, frozen=True, array_like=True, tag=31):
     piece: bytes
 
 
+class FromCalls(Struct, frozen=True, array_like=True, tag=40):
+    """For the hosts of these tasks; see ToCalls."""
+
+    frames: list[tuple[int, int, bytes]]
+
+
 FromRunner = (
     FromReady
+    | FromCalls
     | FromFailed
     | FromResults
     | FromHeartbeat

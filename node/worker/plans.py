@@ -17,6 +17,8 @@ from node.worker.messages import FromPlan
 from node.worker.process import RunnerProcess
 from node.worker.settings import WorkerSettings
 from node.worker.supervisor import Runner
+from workflow.packages.described import Package
+from workflow.packages.pins import pins_in
 
 log = logging.getLogger("thaiyyal.worker")
 
@@ -29,6 +31,7 @@ class KnownPlan:
     """A definition, and what a runner said of it: neither `segments` nor `error` means no answer yet."""
 
     definition: bytes
+    packages: tuple[Package, ...] = ()
     segments: list[SegmentProfile] | None = None
     error: str | None = None
 
@@ -42,7 +45,9 @@ class Plans:
         runners: list[Runner],
         fetch_plan: FetchPlan,
         on_unavailable: Callable[[list[Dispatch], str], None],
+        described: Callable[[str], Awaitable[Package]] | None = None,
     ) -> None:
+        self._described = described
         self._settings = settings
         self._runners = runners
         self._fetch_plan = fetch_plan
@@ -96,6 +101,14 @@ class Plans:
             plan.segments = [SegmentProfile(kind) for kind in message.segments]
         return self._waiting.pop(message.plan_hash, [])
 
+    def forget_package(self, pin: str, runners: list[Runner]) -> None:
+        """It is removed, and may come again with other steps."""
+        for plan_hash, plan in list(self._known.items()):
+            if plan_hash not in self._waiting and any(each.pin == pin for each in plan.packages):
+                self._bytes -= len(self._known.pop(plan_hash).definition)
+                for process in filter(None, (runner.process for runner in runners)):
+                    process.forget_plan(plan_hash)
+
     def ask_again(self) -> None:
         """A runner came or went: ask for plans that nobody is asked for."""
         for plan_hash in list(self._waiting):
@@ -108,7 +121,7 @@ class Plans:
         plan = self._known.get(plan_hash)
         if plan is None:
             return bytearray() if plan_hash in process.plans else None
-        return process.frames_for_plan(plan_hash, plan.definition)
+        return process.frames_for_plan(plan_hash, plan.definition, plan.packages)
 
     def frames_to_forget(self, process: RunnerProcess) -> bytearray:
         """What keeps the plans of a runner to the bounds. After the tasks that were sent with them."""
@@ -126,6 +139,8 @@ class Plans:
     async def _fetch(self, plan_hash: bytes) -> None:
         try:
             definition = await self._fetch_plan(plan_hash)
+            described = self._described
+            packages = [] if described is None else [await described(pin) for pin in pins_in(definition)]
         except Exception as error:  # the edge of this task: whoever waits for the plan is told
             log.warning(
                 "plan not available",
@@ -135,7 +150,7 @@ class Plans:
             return
         finally:
             del self._fetching[plan_hash]
-        self._known[plan_hash] = KnownPlan(definition)
+        self._known[plan_hash] = KnownPlan(definition, tuple(packages))
         self._bytes += len(definition)
         self._forget_oldest()
         self._ask(plan_hash)

@@ -6,6 +6,7 @@
 
 Rules (handing.py has which runner gets a task, stopping.py how one is ended):
 - a task that needs a wall waits for a runner of its own rights instead (walls/runners.py), and never goes to another;
+- a task with the step of a package waits for its host first, and ends no sooner than its call there (hosts/tasks.py);
 - what a task is (CPU or I/O) is known from its plan: a runner answers every plan with the kinds of its segments;
 - a task that certainly did not start is handed out again, silently; one that did ends as `Lost`, unless the runner
   was killed because of this very task: then its outcome is the error for which it was killed;
@@ -36,10 +37,13 @@ from node.worker.door import Door, Visit
 from node.worker.frames import encode_frame
 from node.worker.handing import Backlog, Handing, Links, Opens, release
 from node.worker.hints import hear
+from node.worker.hosts.hosts import Hosts
+from node.worker.hosts.tasks import HostedTasks
 from node.worker.load import LoadMeter
 from node.worker.lobby import Lobby
 from node.worker.messages import (
     FromAsk,
+    FromCalls,
     FromHeartbeat,
     FromLog,
     FromPlan,
@@ -94,6 +98,7 @@ class WorkerPool:
         opens: Opens | None = None,
         links: Links | None = None,
         door: Door | None = None,
+        hosts: Hosts | None = None,
         is_unruled: Callable[[], bool] = lambda: False,
         on_traced: OnTraced | None = None,
         may_write_until: Callable[[], float] = lambda: math.inf,
@@ -112,7 +117,8 @@ class WorkerPool:
         self._on_traced = on_traced
         self._supervisor = Supervisor(slots, settings, self)
         self._runners = self._supervisor.runners
-        self._plans = Plans(settings, self._runners, fetch_plan, self._plan_is_unavailable)
+        described = None if hosts is None else lambda pin: hosts.packages.described(pin)
+        self._plans = Plans(settings, self._runners, fetch_plan, self._plan_is_unavailable, described)
         self._tasks: dict[TaskKey, Dispatch] = {}
         self._lobby = None if door is None else Lobby(door, self, self._tasks, settings.io_tasks_max)
         self._stand_ins = 0  # runners beyond the slots
@@ -137,6 +143,13 @@ class WorkerPool:
             again=self._sort_again,
             finish=self._finish,
         )
+        self._hosted: HostedTasks | None = None
+        if hosts is not None:
+            hosts.wall = self.walls.wall
+            hosts.on_forgotten = lambda pin: self._plans.forget_package(pin, self._all_runners())
+            self._hosted = HostedTasks(
+                hosts, again=self._sort_again, finish=self._finish, may_write_until=may_write_until
+            )
         self._deliveries = Deliveries(on_results, on_heartbeats, on_logs or log_to_logger)
         self._is_empty = asyncio.Event()
         self._load = LoadMeter(clocks.awake(), settings.io_tasks_max)
@@ -167,6 +180,8 @@ class WorkerPool:
         await self._plans.close()
         await self._supervisor.close()
         await self.walls.close()
+        if self._hosted is not None:
+            await self._hosted.hosts.close()
         self._stopping.close()
         for dispatch in list(self._tasks.values()):
             self._finish(dispatch, dispatch.lost("pool_closed", "the worker was shut down", started=False))
@@ -271,7 +286,14 @@ class WorkerPool:
         for dispatch in list(self._tasks.values()):
             if dispatch.frame.effect == "write" and dispatch.key not in self._stopping.losing:
                 count += 1
-                self._stopping.losing[dispatch.key] = (code, reason, dispatch.runner is not None)
+                is_in_host = dispatch.hosted is not None and dispatch.hosted.is_running
+                if dispatch.hosted is not None:
+                    dispatch.hosted.stop(self._settings.stop_grace_s)
+                self._stopping.losing[dispatch.key] = (
+                    code,
+                    reason,
+                    dispatch.runner is not None or is_in_host,
+                )
                 if dispatch.stop is None:  # else its stop is being enforced, and has no patience any more
                     self._stop(dispatch, "cancelled", reason)
         return count
@@ -336,6 +358,8 @@ class WorkerPool:
             if kind.python_steps or kind.http_step:
                 dispatch.visit = Visit(dispatch.frame, dispatch.key, kind)
                 dispatch.visit.on_wait = None if self._lobby is None else self._lobby.wait_has_changed
+                if kind.hosted is not None and self._hosted is not None and self._hosted.keeps(dispatch):
+                    return
         if (
             dispatch.visit is None
             or self._lobby is None
@@ -345,7 +369,7 @@ class WorkerPool:
             self._backlog.add(dispatch, in_front=in_front)
 
     def _sort_again(self, dispatches: list[Dispatch]) -> None:
-        """The rules have changed while these waited."""
+        """The rules have changed while these waited, or their host is ready."""
         for dispatch in dispatches:
             self._enqueue(dispatch)
         self._has_waited = True
@@ -397,7 +421,12 @@ class WorkerPool:
         if dispatch.runner is not None:
             self._stopping.ask(dispatch)
             return
-        is_kept = self._lobby is not None and self._lobby.forget(dispatch)
+        hosted = dispatch.hosted
+        if hosted is not None and hosted.is_running:  # its outcome waits for the end of its call
+            return
+        is_kept = (hosted is not None and hosted.is_waiting) or (
+            self._lobby is not None and self._lobby.forget(dispatch)
+        )
         if not is_kept and not self._plans.forget(dispatch):
             assert dispatch.backlog is not None
             dispatch.backlog.remove(dispatch)
@@ -413,6 +442,8 @@ class WorkerPool:
         match message:
             case FromResults():
                 self._take_results(runner, message)
+            case FromCalls() if self._hosted is not None:
+                self._hosted.take(runner, message)
             case FromPlan():
                 runner.plans_asked.discard(message.plan_hash)
                 for dispatch in self._plans.learn(message):
@@ -513,6 +544,10 @@ class WorkerPool:
     # ---- delivery
 
     def _finish(self, dispatch: Dispatch, outcome: TaskOutcome) -> None:
+        if dispatch.hosted is not None:
+            if (ending := dispatch.hosted.ending(outcome)) is None:
+                return
+            outcome = ending
         del self._tasks[dispatch.key]
         self._finished += 1
         if dispatch.visit is not None:

@@ -78,6 +78,11 @@ class Redactor:
         self._forms = {
             form.encode("utf-8", "surrogatepass"): mark.encode() for form, mark in self._in_texts.items()
         }
+        self._beginnings = {form[:_CUT_CHARS_MIN] for form in self._forms}
+
+    def may_be_in(self, encoded: bytes) -> bool:
+        """A quick look: False if it holds none of the secrets."""
+        return any(map(encoded.__contains__, self._beginnings))
 
     def text(self, text: str) -> str:
         """With `[secret NAME]` in the place of each, and of one whose end was cut off with the text's."""
@@ -97,7 +102,7 @@ class Redactor:
 
     def value(self, encoded: bytes) -> bytes:
         """The same for the texts and files of an encoded value, keys of objects included."""
-        if self._tokens is None and not any(form[:_CUT_CHARS_MIN] in encoded for form in self._forms):
+        if self._tokens is None and not self.may_be_in(encoded):
             return encoded
         parts: list[bytes] = []
         last = 0

@@ -46,10 +46,10 @@ from node.worker.attempts import (
 )
 from node.worker.connections.marks import MarkingLoop, end_connections, mark_connections
 from node.worker.frames import FrameInvalid, FrameSplitter
+from node.worker.hosts.in_runner import PackageCalls
 from node.worker.http_on_demand import HttpOnDemand
 from node.worker.io_tasks import IoTasks
 from node.worker.leftovers import Leftovers
-from node.worker.limits import confine
 from node.worker.marking import Marking
 from node.worker.messages import (
     FromFailed,
@@ -60,6 +60,7 @@ from node.worker.messages import (
     FromStuck,
     RunnerSettings,
     ToAnswer,
+    ToCalls,
     ToFit,
     ToForget,
     ToKeys,
@@ -75,6 +76,7 @@ from node.worker.segments import DefinitionInvalid, LoadedPlan, Segments
 from node.worker.usage import bytes_given, full_size, peak_memory_bytes
 from node.worker.user_steps import StepTypesInvalid, ask_secret, current_attempt, load_step_types
 from node.worker.watching import WatchedLoop, watch_steps
+from thaiyyal.host.limits import close_all_but, confine, hand_out_sockets
 from workflow.codec import for_older
 from workflow.messages import SegmentResult, StepError, Usage
 from workflow.steps.base import Services, Settings
@@ -100,7 +102,9 @@ class Runner:
         page: SharedPage,
         segments: Segments,
         leftovers: Leftovers,
+        packages: PackageCalls,
     ) -> None:
+        self._packages = packages
         self._settings = settings
         self._leftovers = leftovers
         self._outbox = outbox
@@ -160,6 +164,8 @@ class Runner:
         match message:
             case ToTasks():
                 self._take(message)
+            case ToCalls():
+                self._packages.receive(message)
             case ToPlan():
                 self._learn(message)
             case ToForget():
@@ -175,7 +181,7 @@ class Runner:
 
     def _learn(self, message: ToPlan) -> None:
         try:
-            loaded = self._segments.load(message.plan_hash, message.definition)
+            loaded = self._segments.load(message.plan_hash, message.definition, message.packages)
         except DefinitionInvalid as error:
             self._outbox.send(FromPlan(message.plan_hash, [], str(error)))
             return
@@ -197,6 +203,8 @@ class Runner:
             )
             if attempt.kind.is_io:
                 attempt.is_ruled = ticket in message.ruled
+                if ticket in message.hidden:
+                    access.hide_connection(message.hidden[ticket])
                 io.append(attempt)
             else:
                 self._cpu_queue.put(attempt)
@@ -435,7 +443,7 @@ def main() -> None:
     if settings.is_walled:
         from node.worker.walls import inside
 
-        inside.close_all_but({inbox.fileno(), outbox_socket.fileno(), page_descriptor, settings.hatch})
+        close_all_but({inbox.fileno(), outbox_socket.fileno(), page_descriptor, settings.hatch})
     page = SharedPage(page_descriptor)
     os.close(page_descriptor)
     outbox = Outbox(outbox_socket)
@@ -448,7 +456,7 @@ def main() -> None:
             parent_pid=settings.parent_pid,
             address_space_bytes_max=settings.address_space_bytes_max,
             open_files_max=settings.open_files_max,
-            user=settings.user,
+            user=None if settings.user is None else settings.user.becoming,
         )
         sys.path[:] = settings.import_path
         keep_path_from_other_pythons(settings.import_path)
@@ -471,8 +479,9 @@ def main() -> None:
         fit, further = receive_first(inbox, splitter, ToFit)
         settings = msgspec.structs.replace(settings, http_clients=fit.http_clients)
         payloads = inside.AskedValues(outbox)
-        inside.hand_out_sockets(settings.hatch, fit.ports)
+        hand_out_sockets(settings.hatch, fit.ports)
         mark_connections(fit.ports)
+    packages = PackageCalls(outbox)
     services = Services(
         settings=language,
         now=lambda: datetime.now(UTC),
@@ -481,8 +490,9 @@ def main() -> None:
         http_clients=settings.http_clients,
         secrets={},  # those of a task come with it
         ask_secret=ask_secret,
+        call_package=packages,
     )
-    runner = Runner(settings, outbox, page, Segments(services, payloads), leftovers)
+    runner = Runner(settings, outbox, page, Segments(services, payloads), leftovers, packages)
     runner.serve(inbox, splitter, further)
 
 

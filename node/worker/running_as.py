@@ -21,6 +21,11 @@ class RunnerUser(Struct, frozen=True):
     gid: int
     home: str
 
+    @property
+    def becoming(self) -> tuple[int, int, str]:
+        """For `confine`."""
+        return self.uid, self.gid, self.home
+
 
 def find_runner_user(name: str) -> RunnerUser:
     """By name. Raises RunnerUserInvalid."""

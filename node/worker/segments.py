@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final
 
@@ -21,6 +21,9 @@ from workflow.level2.http import client_secrets
 from workflow.level2.links import LinkedQuestions
 from workflow.level2.templates import Data
 from workflow.linking import MakesLinks
+from workflow.node_labels import python_name
+from workflow.packages.described import Package
+from workflow.packages.steps import step_types_of
 from workflow.payload import load
 from workflow.plan import Plan, compile_plan
 from workflow.steps.base import Services, Step
@@ -41,6 +44,8 @@ class LoadedPlan:
     plan: Plan
     kinds: list[SegmentKind]
     questions: LinkedQuestions | None = None  # where steps make links
+    hosted: dict[str, tuple[str, str]] = field(default_factory=dict)
+    """Id of each step of a package -> its type, and how many of its inputs that takes."""
 
     @cached_property
     def flows(self) -> tuple[StepFlow, ...]:
@@ -57,21 +62,31 @@ class Segments:
         self._payloads = payloads
         self._step_types = {**LEVEL1, **services.step_types}
 
-    def load(self, plan_hash: bytes, definition: bytes) -> LoadedPlan:
+    def load(self, plan_hash: bytes, definition: bytes, packages: Iterable[Package] = ()) -> LoadedPlan:
         """Raises DefinitionInvalid when the bytes are not what the hash names, or do not make a plan here."""
         if hashlib.sha256(definition).digest() != plan_hash:
             raise DefinitionInvalid("the definition does not have the hash by which it was asked for")
+        registry, package_of = dict(self._step_types), dict[str, Package]()
+        for package in packages:
+            registry |= step_types_of(package)
+            package_of |= dict.fromkeys(package.steps, package)
         try:
-            plan = compile_plan(load(definition, registry=self._step_types), self._services.settings)
+            plan = compile_plan(load(definition, registry=registry), self._services.settings)
         except LoadError as error:
             raise DefinitionInvalid(error.text) from error
         async_segments = plan.async_segments
-        kinds = []
+        kinds, hosted = [], {}
         for segment in plan.segments:
             last, is_io = plan.steps[segment.steps[-1]], segment.index in async_segments
             steps = [plan.steps[index].step for index in segment.steps]
             secrets = self._secrets_of(steps)
             named = [(index, plan.steps[index]) for index in segment.steps[-NAMES_MAX:]]
+            needs = None
+            if (name := python_name(last.step, plan.level)) in package_of:
+                described = package_of[name].steps[name]
+                hosted[last.id] = name, described.inputs
+                connection = plan.definition.connection_of(last.step)
+                needs = package_of[name].pin, connection, described.connection
             kinds.append(
                 SegmentKind(
                     is_io,
@@ -84,15 +99,16 @@ class Segments:
                     segment.scope,
                     tuple([(index, step.id, step.type) for index, step in named]),
                     any(getattr(plan.steps[index].step.data, "has_links", False) for index in segment.steps),
-                    tuple([step.id for step in steps if self._is_python(step)]),
+                    tuple([step.id for step in steps if self._is_python(step) or step.id in hosted]),
                     next((step.id for step in steps if step.type == "http"), ""),
                     tuple(self._reads_of(steps)) if secrets else (),
                     http_client=next((_client_of(step) for step in steps if step.type == "http"), ""),
                     secret_hints=secret_hints(filter(self._is_python, steps)) if is_io else (),
+                    hosted=needs,
                 )
             )
         has_links = any(kind.has_links for kind in kinds)
-        return LoadedPlan(plan, kinds, LinkedQuestions(plan) if has_links else None)
+        return LoadedPlan(plan, kinds, LinkedQuestions(plan) if has_links else None, hosted)
 
     def _is_python(self, step: Step) -> bool:
         return step.type == "task" or step.type in self._services.step_types

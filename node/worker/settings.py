@@ -73,6 +73,10 @@ class WorkerSettings:
     wall_tmp_bytes_max: int = 512 * MIB  # of /tmp, and of /dev/shm, of each: they are in memory
     wall_processes_max: int = 1024  # with their threads, behind each wall: a fork loop ends there
 
+    hosts_max: int = 32  # processes of step packages on a node; then steps wait
+    host_idle_s: float = 300.0  # then a host ends, and a connection that nobody has used is closed
+    host_stop_grace_s: float = 2.0  # between asking a call to stop and killing its host, with its other calls
+
     task_wall_s_max: float = 300.0  # a task without a timeout of its own: what a level-1 execution may take
     loop_stall_s_max: float = 10.0  # an async step that does not yield: all I/O of its runner waits for it
     stop_grace_s: float = 0.1  # between asking a task to stop and killing its runner; a cancel takes <= 0.2 s

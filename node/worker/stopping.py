@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from node import clocks
+from node.worker.child import exit_text
 from node.worker.dispatch import Dispatch
 from node.worker.frames import encode_frame
 from node.worker.messages import (
@@ -25,7 +26,6 @@ from node.worker.messages import (
     ToStop,
 )
 from node.worker.outside_errors import was_cancelled
-from node.worker.process import exit_text
 from node.worker.settings import WorkerSettings
 from node.worker.supervisor import LostRunner, Runner, Sentence
 from node.worker.watchdog import Verdict, blocks_loop, look

@@ -19,11 +19,12 @@ from typing import Protocol
 
 from node import clocks
 from node.errors import ThaiyyalError
+from node.worker.child import exit_text
 from node.worker.dispatch import Dispatch
 from node.worker.load import BusyTime
 from node.worker.messages import FromFailed, FromReady, FromRunner, LostCode, RunnerSettings, StepError
 from node.worker.page import CPU_LAST_STARTED, CPU_TICKET, LOOP_TICKET
-from node.worker.process import RunnerProcess, exit_text
+from node.worker.process import RunnerProcess
 from node.worker.settings import WorkerSettings, language_settings_to_plain
 
 log = logging.getLogger("thaiyyal.worker")

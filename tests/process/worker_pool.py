@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from node.worker.door import Door
+from node.worker.hosts.hosts import Hosts
 from node.worker.messages import (
     LogLine,
     SegmentResult,
@@ -34,7 +35,9 @@ WAIT_S = 20.0  # for what takes milliseconds: only a failing test waits so long
 class PoolUnderTest:
     """A pool, what it was given, and what it has delivered."""
 
-    def __init__(self, *, slots: int = 1, door: Door | None = None, **settings: Any) -> None:
+    def __init__(
+        self, *, slots: int = 1, door: Door | None = None, hosts: Hosts | None = None, **settings: Any
+    ) -> None:
         self.definitions: dict[bytes, bytes] = {}
         self.fetched: list[bytes] = []
         self.outcomes: dict[TaskKey, TaskOutcome] = {}
@@ -53,6 +56,7 @@ class PoolUnderTest:
             on_heartbeats=self._on_heartbeats,
             on_logs=self._on_logs,
             door=door,
+            hosts=hosts,
             may_write_until=lambda: self.may_write_until,
         )
 

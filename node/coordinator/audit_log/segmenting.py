@@ -24,7 +24,7 @@ from node.coordinator.audit_log.merkle import leaves_of, root_of
 from node.coordinator.state.audit_chain import chained
 from node.coordinator.state.audit_records import DONE, REPEATED
 from node.coordinator.state.audit_segments import Segment
-from node.worker.limits import keep_memory_private
+from thaiyyal.host.limits import keep_memory_private
 
 T = TypeVar("T")
 

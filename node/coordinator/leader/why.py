@@ -36,6 +36,7 @@ from node.coordinator.state.state import (
     State,
     scopes_of,
 )
+from node.worker.messages import NO_PLACE
 from workflow.durations import format_duration
 from workflow.level2.questions import example_of
 from workflow.messages import StepError
@@ -363,6 +364,9 @@ def _of_ready(
             return reason("stopping", text, since=since, detail={"worker": worker})
         if store := view.waits_for(key):
             text = f"attempt {attempt.failures + 1} waits at worker {worker} for {store}"
+            if store.startswith(NO_PLACE):
+                change = "when the steps of another host there have ended; or add a node"
+                return reason("running", text, since=since, to_change=change, detail={"worker": worker})
             change = "when the store answers; or link the secret to another place, or set it"
             return reason("secret_store", text, since=since, to_change=change, detail={"worker": worker})
         text = f"attempt {attempt.failures + 1} runs at worker {worker} since about {moment(since)}"

@@ -108,7 +108,7 @@ class ReachKeeper(Part):
             text = without_secrets(text, self._secrets_of(visit))
             text = text if sealer is None else sealer.seal_text(text)
             self._node.say(
-                [LogLine(text, "stderr", 0, execution_id, segment, path, try_of(attempt), {}, step)]
+                [LogLine(text, "stderr", 0, execution_id or None, segment, path, try_of(attempt), {}, step)]
             )
 
     def _take(self, use: Use) -> None:
@@ -173,7 +173,7 @@ class ReachKeeper(Part):
             text,
             "stderr",
             0,
-            execution_id,
+            execution_id or None,
             segment,
             path,
             try_of(attempt),

@@ -33,7 +33,7 @@ from node.features.trials.messages import (
     framed,
 )
 from node.features.trials.questions import Values
-from node.worker.limits import confine
+from thaiyyal.host.limits import confine
 from workflow import codec
 from workflow.definition import LoadError
 from workflow.packages.described import StepDescribed

@@ -103,8 +103,11 @@ class Gate:
         """Tell the listeners. Raises StepRefused."""
         raise StepRefused(self._tell_refusal(visit, step, thing, verdict))
 
-    async def admit(self, visit: Visit, step: str, host: str, port: int, scheme: str) -> Way:
-        """`scheme`: whose proxy it would take. Tells the door's listeners. Raises StepRefused, Unreachable."""
+    async def admit(
+        self, visit: Visit, step: str, host: str, port: int, scheme: str, checked: list[str] | None = None
+    ) -> Way:
+        """`scheme`: whose proxy it would take. `checked`: its addresses, where a connection has had the operator's
+        rules asked. Tells the door's listeners. Raises StepRefused, Unreachable."""
         place, language = place_for(host, port), self._settings.language
         hoped = self.at_best(visit, step, host, port)
         if hoped.answer != "yes":
@@ -112,13 +115,15 @@ class Gate:
         self.count_name(visit, step, host, place)
         proxy = self._settings.proxies.for_host(scheme, host, port)
         try:
-            check_host(host, language)
+            if not checked:
+                check_host(host, language)
             find = outside.addresses_behind_proxy if proxy else outside.addresses_of
-            addresses = await find(host, port, self._addresses)
+            addresses = checked or await find(host, port, self._addresses)
             verdict = self.verdict(visit, step, host, port, addresses)
             if verdict.answer != "yes":
                 self.refuse(visit, step, place, verdict)
-            outside.check_addresses(host, addresses, language)
+            if not checked:
+                outside.check_addresses(host, addresses, language)
         except UrlRefused as error:
             text = self._tell_refusal(visit, step, place, Verdict("no", problem=f"{BY_THE_NODE}{error}"))
             raise AddressRefused(text, str(error)) from None

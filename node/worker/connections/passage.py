@@ -5,7 +5,7 @@ Whose is a connection? Of the attempts that run in that runner at the moment, an
    of its own attempts, which it could anyway;
 2. those that the rules permit it. It lasts until the last of them is over, and counts for the one that has the fewest.
 What has no owner is reset, as is all that is refused or fails outside: inside it was accepted before anybody was asked.
-When the rules change, open connections are judged again.
+When the rules change, open connections are judged again. Those of a host outlast their attempts.
 """
 
 from __future__ import annotations
@@ -78,8 +78,11 @@ class Passage:
         listeners: list[socket.socket],
         visits: Callable[[], list[Visit]],
         lookup: Lookup = lookup_for_steps,
+        of_host: Callable[[str, int], list[str] | None] | None = None,
     ) -> None:
-        """`visits`: the attempts that have started in the runner and have no outcome yet."""
+        """`visits`: the attempts that have started in the runner and have no outcome yet. `of_host`: of a host, the
+        checked addresses of what its connections have asked for."""
+        self._of_host = of_host
         self._loop = asyncio.get_running_loop()
         self._door = door
         self._gate = Gate(door, settings, lookup)
@@ -167,7 +170,7 @@ class Passage:
         return [
             _Asker(visit, step)
             for visit in self._visits()
-            if not visit.is_over
+            if not visit.is_over or self._of_host is not None
             for step in (visit.kind.http_step, *reversed(visit.kind.python_steps))
             if step
         ]
@@ -273,7 +276,8 @@ class Passage:
         for visit, _ in owners:
             if visit not in self._owned:
                 self._owned[visit] = set()
-                visit.at_end(partial(self._over, visit))
+                if self._of_host is None:
+                    visit.at_end(partial(self._over, visit))
             self._owned[visit].add(relay)
 
     def _too_many(self, visit: Visit) -> str:
@@ -290,7 +294,8 @@ class Passage:
         host, port = opened.host, opened.port
         place = place_for(host, port)
         try:
-            way = await self._gate.admit(*payer, host, port, "http" if port == 80 else "https")
+            checked = self._of_host(host, port) if self._of_host is not None else None
+            way = await self._gate.admit(*payer, host, port, "http" if port == 80 else "https", checked)
             opened.addresses = way.addresses
             for visit, step in owners:
                 if visit is not payer.visit:
@@ -339,6 +344,8 @@ class Passage:
         self._door.connections -= 1
         for visit in self._open.pop(relay).owners:
             self._owned[visit].discard(relay)
+            if self._of_host is not None and not self._owned[visit]:
+                del self._owned[visit]
 
 
 @lru_cache(maxsize=4096)

@@ -8,8 +8,8 @@ import socket
 from collections.abc import Sequence
 from typing import Final
 
-RESOLVER: Final = ("127.0.0.1", 53)
-EVERY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - of a network that has nothing but a loopback
+from thaiyyal.host.limits import EVERY_ADDRESS, RESOLVER
+
 ports_max: Final = 250
 """That the rules name for one task: their listeners come in one message."""
 

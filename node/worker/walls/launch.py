@@ -1,8 +1,9 @@
-"""The first program of a wall: `python -I -S launch.py PARENT UID GID PROCESSES COMMAND…`.
+"""The first program of a wall: `python -I -S launch.py PARENT UID GID PROCESSES PACKAGE COMMAND…`.
 
 It makes a network of nothing but a loopback, and becomes COMMAND, which is bubblewrap. That takes a further user
 namespace, so nothing behind the wall ever has a capability over this network. bubblewrap can make such a network too,
 but none in which every address is local and every port may be bound. PROCESSES: how many there may be; 0: no bound.
+PACKAGE, unless it is empty, is a folder that COMMAND finds at STAGE, even if its user cannot enter the way to it.
 
 Run by its path, with little of the standard library and nothing of ours: its start is part of every wall's.
 """
@@ -14,6 +15,8 @@ import os
 import resource
 import struct
 import sys
+
+STAGE = "/dev/shm"  # noqa: S108 - no view has it
 
 _CLONE_NEWNS, _CLONE_NEWUSER, _CLONE_NEWNET = 0x20000, 0x10000000, 0x40000000
 _PR_SET_PDEATHSIG, _PR_SET_DUMPABLE, _SIGKILL = 1, 4, 9
@@ -30,9 +33,12 @@ _libc = ctypes.CDLL(None, use_errno=True)
 def main() -> None:
     """Says on standard error what failed, and ends with status 1."""
     parent, uid, gid, processes_max = map(int, sys.argv[1:5])
-    command = sys.argv[5:]
-    doing = "another user"
+    package, *command = sys.argv[5:]
+    doing = "package"
     try:
+        if package:
+            os.chdir(package)
+        doing = "another user"
         if uid != os.geteuid():
             os.setgroups([])
             os.setresgid(gid, gid, gid)
@@ -40,7 +46,10 @@ def main() -> None:
             _checked(_libc.prctl(_PR_SET_DUMPABLE, 1, 0, 0, 0))  # else /proc/self stays root's
             _leave_out_what_is_closed(command)
         doing = "namespaces"
-        _enter_namespaces(uid, gid)
+        _enter_namespaces(uid, gid, mounts=uid == 0 or bool(package))
+        if package:
+            _checked(_libc.mount(b".", STAGE.encode(), None, ctypes.c_ulong(_MS_BIND), None))
+            os.chdir("/")
         _checked(_libc.prctl(_PR_SET_PDEATHSIG, _SIGKILL, 0, 0, 0))
         if os.getppid() != parent:
             sys.exit(1)
@@ -63,8 +72,8 @@ def _leave_out_what_is_closed(command: list[str]) -> None:
             del command[at : at + 3]
 
 
-def _enter_namespaces(uid: int, gid: int) -> None:
-    _checked(_libc.unshare(_CLONE_NEWUSER | _CLONE_NEWNET | (_CLONE_NEWNS if uid == 0 else 0)))
+def _enter_namespaces(uid: int, gid: int, *, mounts: bool) -> None:
+    _checked(_libc.unshare(_CLONE_NEWUSER | _CLONE_NEWNET | (_CLONE_NEWNS if mounts else 0)))
     _write("/proc/self/setgroups", "deny")
     _write("/proc/self/uid_map", f"{uid} {uid} 1")
     _write("/proc/self/gid_map", f"{gid} {gid} 1")

@@ -110,6 +110,12 @@ class Walls:
             self._one_died.clear()
             await self._one_died.wait()
 
+    def wall(self) -> Wall:
+        """For a host. Raises OSError."""
+        if self.why_not:
+            raise OSError(f"it must run behind a wall, and this node has none: {self.why_not}")
+        return self._wall
+
     def runners(self) -> list[Runner]:
         """Those that have a cell."""
         return [each.runner for lane in self._lanes.values() for each in lane.walled]
@@ -189,8 +195,8 @@ class Walls:
 
     def _ruling_for(self, dispatch: Dispatch) -> Ruling | None:
         visit = dispatch.visit
-        if visit is None or self._door is None or not visit.kind.python_steps:
-            return None
+        if visit is None or self._door is None or len(visit.kind.python_steps) <= bool(visit.kind.hosted):
+            return None  # the step of a package is behind the wall of its host
         return ruling_of(self._door, visit.tenant)
 
     def _is_current(self, lane: Lane) -> bool:

@@ -15,16 +15,19 @@ from functools import cached_property
 from typing import Final
 
 from node.descriptors import open_memory
-from node.worker.process import Launch
+from node.worker.child import Launch
 from node.worker.settings import WorkerSettings
 from node.worker.walls import view
 from node.worker.walls.folders import Folders, fixed_part
+from node.worker.walls.launch import STAGE
 from node.worker.walls.system_calls import MACHINES, filter_for
 from node.worker.walls.view import View
 
 HOST_NAME: Final = "localhost"
 """Programs look their own name up, and must not be refused for it."""
 TMP: Final = "/tmp"  # noqa: S108 - the runner's own
+PACKAGE: Final = "/package"  # where a host finds its own
+FIRST_PROCESS: Final = 1  # behind a wall: bubblewrap's, the parent of the runner
 
 _LAUNCH: Final = os.path.join(os.path.dirname(os.path.abspath(__file__)), "launch.py")
 _APART: Final = """
@@ -70,9 +73,12 @@ class Wall:
             settings.wall_write, View(self._code, settings.hidden), self.import_path, settings.user
         )
 
-    def launch(self, folders: Mapping[str, int]) -> contextlib.AbstractContextManager[Launch]:
-        """To start one runner within. `folders`: descriptors, by where they are to be. Raises OSError."""
-        return self._launch(self._view, folders)
+    def launch(
+        self, folders: Mapping[str, int], package: str = ""
+    ) -> contextlib.AbstractContextManager[Launch]:
+        """To start one runner within. `folders`: descriptors, by where they are to be; `package`: the folder of a
+        host. Raises OSError."""
+        return self._launch(self._view, folders, package)
 
     async def measure(self) -> str:
         """Start Python behind a wall. Why that fails, and what to do; "" if it works."""
@@ -110,7 +116,7 @@ class Wall:
         return words if process.returncode else ""
 
     @contextlib.contextmanager
-    def _launch(self, seen: View, folders: Mapping[str, int]) -> Iterator[Launch]:
+    def _launch(self, seen: View, folders: Mapping[str, int], package: str = "") -> Iterator[Launch]:
         descriptors: list[int] = []
 
         def holding(content: bytes) -> str:
@@ -122,7 +128,7 @@ class Wall:
             size = str(self._settings.wall_tmp_bytes_max)
             processes = self._settings.wall_processes_max if counts_processes_apart(os.uname().release) else 0
             command = [sys.executable, "-I", "-S", _LAUNCH]
-            command += map(str, (os.getpid(), self._uid, self._gid, processes))
+            command += map(str, (os.getpid(), self._uid, self._gid, processes, package))
             command += [self._program or "bwrap", *_APART.split(), "--hostname", HOST_NAME]
             command += ["--seccomp", holding(filter_for(os.uname().machine))]
             command += ["--proc", "/proc", "--dev", "/dev"]
@@ -130,6 +136,7 @@ class Wall:
             for path, text in self._own_files().items():
                 command += ["--perms", "0644", "--file", holding(text.encode()), path]
             command += _showing(seen)
+            command += ["--ro-bind", STAGE, PACKAGE] if package else []
             command += ["--dir", self._directory, "--chdir", self._directory]
             for folder, descriptor in folders.items():
                 command += ["--bind-fd", str(descriptor), folder]

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from node import clocks
 from node.rights.judge import Verdict
+from node.worker.child import exit_text
 from node.worker.door import BY_THE_NODE, Door, Use, Visit
 from node.worker.messages import (
     FromAsk,
@@ -32,7 +33,7 @@ from node.worker.messages import (
     FromRunner,
 )
 from node.worker.page import CPU_LAST_STARTED
-from node.worker.process import RunnerProcess, encode_frame_of_settings, exit_text
+from node.worker.process import RunnerProcess, encode_frame_of_settings
 from node.worker.proxies import NO_PROXIES
 from node.worker.settings import MIB, WorkerSettings
 from node.worker.supervisor import LostRunner, Runner, Sentence, SupervisorEvents, runner_settings
@@ -41,7 +42,7 @@ from node.worker.walls.folders import FolderRefused
 from node.worker.walls.hatch import SocketsInvalid, take_sockets
 from node.worker.walls.values import Values
 from node.worker.walls.view import is_within
-from node.worker.walls.wall import Wall
+from node.worker.walls.wall import FIRST_PROCESS, Wall
 
 if TYPE_CHECKING:
     from node.worker.connections.passage import Passage
@@ -52,7 +53,6 @@ folders_max: Final = 200
 """That one runner is given."""
 _UNREAD_BYTES_MAX: Final = 256 * MIB  # beyond it a runner asks for what it does not read
 _WHAT_IS_THERE: Final = "a module has no network there while it loads, and no files but those of --wall-read"
-_FIRST_PROCESS: Final = 1  # behind a wall: bubblewrap's, the parent of the runner
 
 
 class Walled:
@@ -93,7 +93,7 @@ class Walled:
             stack.enter_context(theirs)
             blank = replace(
                 runner_settings(settings, wall.import_path),
-                parent_pid=_FIRST_PROCESS,
+                parent_pid=FIRST_PROCESS,
                 http_clients={},
                 proxies=NO_PROXIES,
                 user=None,

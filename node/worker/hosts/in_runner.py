@@ -1,0 +1,129 @@
+"""Inside a runner: the step of a package, which its host runs. Its values, lines and questions pass here, so that they
+are opened, sealed and rid of secrets as those of any step. All but `receive` runs on the io thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from node.worker.attempts import Outbox, RunningAttempt
+from node.worker.frames import in_parts
+from node.worker.messages import FromCalls, Stream, ToCalls
+from node.worker.user_steps import Context, current_attempt, from_result, to_plain
+from thaiyyal.contract.plain import NotPlain, pack, unpack
+from thaiyyal.host import wire
+from thaiyyal.step_types import StepFailed as UserStepFailed
+from workflow.errors import StepFailed
+from workflow.steps.base import Step
+from workflow.values import Value
+
+_OF_A_CERTIFICATE: Final = ("spiffe_id", "certificate_pem", "key_pem", "authorities_pem", "expires_at")
+
+
+class PackageCalls:
+    """Those of one runner that are under way."""
+
+    def __init__(self, outbox: Outbox) -> None:
+        self._outbox = outbox
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._calls: dict[int, tuple[asyncio.Future[tuple[int, bytes]], RunningAttempt, Context]] = {}
+        self._held: list[tuple[int, int, bytes]] = []
+        self._asking: set[asyncio.Task[None]] = set()
+
+    async def __call__(self, step: Step, inputs: Sequence[Value]) -> Value:
+        """See `Services.call_package`. When it is cancelled, the node sees to the host."""
+        attempt = current_attempt.get()
+        assert isinstance(attempt, RunningAttempt)
+        attempt.step, ticket = step.id, attempt.ticket
+        name, takes = attempt.loaded.hosted[step.id]
+        context = Context(step.id, (), {}, attempt)
+        given = [to_plain(value) for value in (inputs if takes == "all" else inputs[: takes == "first"])]
+        data = {field: to_plain(value) for field, value in step.data.items()} if step.data else {}
+        facts = [getattr(context, each) for each in wire.StepFacts._fields] if takes == "all" else None
+        loop = self._loop = self._loop or asyncio.get_running_loop()
+        self._send(ticket, wire.CALL, _packed([name, given, data, facts]))
+        answer: asyncio.Future[tuple[int, bytes]] = loop.create_future()
+        self._calls[ticket] = answer, attempt, context
+        try:
+            kind, body = await answer
+        finally:
+            del self._calls[ticket]
+        if kind == wire.RESULT:
+            return from_result(unpack(body), f"step type {name}")
+        if kind == wire.LATE:
+            raise StepFailed(
+                "the task is lost", code="internal"
+            )  # the node knows why, and says so in our place
+        failure = msgspec.convert(unpack(body), wire.Failure)
+        raise StepFailed(failure.message, code=failure.code, retryable=failure.retryable, type=failure.type)
+
+    def receive(self, message: ToCalls) -> None:
+        """From the reader thread."""
+        if self._loop is not None:
+            self._loop.call_soon_threadsafe(self._take, message.frames)
+
+    def _send(self, ticket: int, kind: int, body: bytes) -> None:
+        assert self._loop is not None
+        if not self._held:
+            self._loop.call_soon(self._flush)
+        self._held.append((ticket, kind, body))
+
+    def _flush(self) -> None:
+        held, self._held = self._held, []
+        for part in in_parts(held):
+            self._outbox.send(FromCalls(part))
+
+    def _take(self, frames: list[tuple[int, int, bytes]]) -> None:
+        for ticket, kind, body in frames:
+            call = self._calls.get(ticket)
+            if call is None or call[0].done():
+                continue
+            answer, attempt, context = call
+            try:
+                if kind == wire.SAY:
+                    self._hear(attempt, context, unpack(body))
+                else:
+                    answer.set_result((kind, body))
+            except Exception as error:
+                answer.set_exception(error)
+
+    def _hear(self, attempt: RunningAttempt, context: Context, said: Any) -> None:
+        match said:
+            case ["log", *line]:
+                attempt.report_log(*msgspec.convert(line, tuple[Stream, str, dict[str, Any]]))
+            case ["heartbeat", details]:
+                context.heartbeat(details)
+            case ["connects", str(host)]:
+                attempt.connects(host)
+            case ["ask", int(question), str(what), thing]:
+                task = asyncio.create_task(self._ask(attempt.ticket, context, question, what, thing))
+                self._asking.add(task)
+                task.add_done_callback(self._asking.discard)
+
+    async def _ask(self, ticket: int, context: Context, question: int, what: str, thing: Any) -> None:
+        value: Any = None
+        failure = None
+        try:
+            if what == "certificate":
+                certificate = await context.acertificate()
+                value = {name: getattr(certificate, name) for name in _OF_A_CERTIFICATE}
+            else:
+                value = await (context.asecret if what == "secret" else context.atoken)(thing)
+        except UserStepFailed as error:
+            failure = wire.Failure(error.message, error.code, error.retryable)
+        self._send(ticket, wire.ANSWER, pack([question, value, failure]))
+
+
+def _packed(call: list[Any]) -> bytes:
+    try:
+        body = pack(call)
+    except NotPlain as error:
+        raise StepFailed(f"the step cannot be given {error}", code="invalid_data", retryable=False) from None
+    if len(body) > wire.body_bytes_max:
+        text = f"the step is given {len(body)} bytes (limit: {wire.body_bytes_max}); pass them in parts"
+        raise StepFailed(text, code="invalid_data", retryable=False)
+    return body

@@ -1,0 +1,159 @@
+"""What the node itself asks of a host: something with one answer, or the events of a trigger."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+import msgspec
+
+from node.worker.door import Visit
+from node.worker.hosts.host import Host, Lease, failed, shown
+from node.worker.hosts.terms import HostFailed, Opened, Read
+from node.worker.user_steps import from_result
+from thaiyyal.contract.plain import pack, unpack
+from thaiyyal.host import wire
+from workflow import codec
+from workflow.errors import StepFailed
+
+answer_s_max: Final = 90.0
+"""For a host to test a connection, name partitions or acknowledge messages, with its start."""
+_CLOSING_S: Final = 30.0  # for a trigger to close, before all others of its host end with it
+
+
+class Operation(Lease):
+    """It begins as soon as its host is ready."""
+
+    def __init__(
+        self, host: Host, visit: Visit | None, opened: Opened | None, what: str, *arguments: Any
+    ) -> None:
+        super().__init__(host, visit, opened)
+        self._body = pack([what, 0 if self.handle is None else self.handle.number, *arguments])
+        self._ended: Final = asyncio.Event()
+        self._value: Any = None
+        self._error: HostFailed | None = None
+        if host.error is not None:
+            self._end(host.error)
+        elif host.is_ready:
+            self.on_ready()
+
+    async def answer(self, kind: Any) -> Any:
+        """Of this type. Raises HostFailed."""
+        try:
+            async with asyncio.timeout(answer_s_max):
+                await self._ended.wait()
+            if self._error is not None:
+                raise self._error
+            return msgspec.convert(self._value, kind)
+        except TimeoutError:
+            why = (
+                "has not answered"
+                if self.host.is_ready
+                else "has found no place among the hosts of this node"
+            )
+            raise HostFailed(
+                f"{self.host.purpose.pin} {why} within {answer_s_max:g} s", code="timeout"
+            ) from None
+        except msgspec.ValidationError as error:
+            raise HostFailed(
+                f"{self.host.purpose.pin} has answered wrongly: {error}", retryable=False
+            ) from None
+        finally:
+            self.give_up()
+
+    def give_up(self) -> None:
+        """Nobody waits for it any more."""
+        if self.is_running:
+            self.stop(_CLOSING_S)
+        else:
+            self._end(None)
+
+    def on_ready(self) -> None:
+        self.begin(wire.DO, self._body)
+
+    def on_frame(self, kind: int, body: bytes) -> None:
+        if kind == wire.SAY:
+            raise ValueError("nothing is said to this")
+        self._value = unpack(body)
+        self._end(None if kind == wire.RESULT else failed(body, self.handle))
+
+    def on_gone(self, error: HostFailed, *, was_running: bool) -> None:
+        self._end(error)
+
+    def _end(self, error: HostFailed | None) -> None:
+        self._error = self._error or error
+        self._ended.set()
+        self.release()
+        if self.visit is not None:
+            self.visit.end()
+
+
+class HostReading(Operation):
+    """See `terms.Reading`."""
+
+    def __init__(
+        self, host: Host, visit: Visit, opened: Opened | None, *arguments: Any, prefetch: int
+    ) -> None:
+        self._come: list[Read] = []
+        self._changed = asyncio.Event()
+        self._room = prefetch
+        self._is_at_end = False
+        super().__init__(host, visit, opened, "read", *arguments)
+
+    async def take(self) -> list[Read]:
+        while not self._come and not self._is_at_end:
+            if self._error is not None:
+                raise self._error
+            self._changed.clear()
+            await self._changed.wait()
+        taken, self._come = self._come, []
+        return taken
+
+    async def acknowledge(self, count: int) -> None:
+        self._room += count
+        try:
+            await Operation(self.host, None, None, "acknowledge", self.number, count).answer(None)
+        except HostFailed as error:
+            said = HostFailed(shown(error.message, self.handle), code=shown(error.code, self.handle))
+            raise self._error or said from None
+
+    def fail(self, error: HostFailed) -> None:
+        """Nothing more is taken in. What has come can still be acknowledged."""
+        self._error = self._error or error
+        self._changed.set()
+
+    async def close(self) -> None:
+        """Waits a moment for the trigger to let go of its server."""
+        self.give_up()
+        try:
+            async with asyncio.timeout(self.host.owner.settings.host_stop_grace_s):
+                await self._ended.wait()
+        except TimeoutError:
+            return
+
+    def on_frame(self, kind: int, body: bytes) -> None:
+        if kind != wire.SAY:
+            super().on_frame(kind, body)
+        elif body == b"null":
+            self._is_at_end = True
+        elif self._room <= 0:
+            raise ValueError("more events than there is room for")
+        elif self._error is None:
+            self._room -= 1
+            self._come.append(self._read(body))
+        self._changed.set()
+
+    def _end(self, error: HostFailed | None) -> None:
+        super()._end(error or HostFailed("the trigger is closed"))
+        self._changed.set()
+
+    def _read(self, body: bytes) -> Read:
+        is_message, value, position, id, redelivered, behind, problem = msgspec.convert(unpack(body), Read)
+        try:
+            value = from_result(value, "the message")
+        except StepFailed as error:
+            value, problem = None, str(error)
+        if self.handle is not None and self.handle.redactor.may_be_in(body):
+            value = codec.decode(self.handle.redactor.value(codec.encode(value)))
+        problem = problem and shown(problem, self.handle)
+        return Read(is_message, value, position, id, redelivered, behind and min(behind, 2**53), problem)

@@ -1,0 +1,28 @@
+"""Which hosts start, and which make room for others. Pure.
+
+Those that wait are served in order. An idle host makes room at once; a busy one that has had its turn gets no new work,
+and ends with its last. Nothing that runs is ended, and a host that reads triggers stays.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, Literal, NamedTuple
+
+TURN_S: Final = 2.0
+
+
+class Place(NamedTuple):
+    """Of a host that has a process. `since`: it is idle, or it was ready."""
+
+    state: Literal["idle", "busy", "stays", "leaving"]
+    since: float
+
+
+def leaving(places: Sequence[Place], *, waiting: int, idle_s: float, now: float) -> list[int]:
+    """Which of these are to leave, for so many that find no place."""
+    by_age = sorted(range(len(places)), key=lambda at: places[at].since)
+    idle = [at for at in by_age if places[at].state == "idle"]
+    busy = [at for at in by_age if places[at].state == "busy" and now - places[at].since >= TURN_S]
+    needed = waiting - sum(each.state == "leaving" for each in places)
+    return [*idle, *busy][: max(needed, sum(now - places[at].since >= idle_s for at in idle))]

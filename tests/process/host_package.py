@@ -1,0 +1,101 @@
+"""The source of the package that test_hosts.py runs. No test imports it."""
+
+import asyncio
+import importlib.util
+import logging
+import os
+import time
+from pathlib import Path
+
+from thaiyyal import Connection, ConnectionFailed, Event, Secret, step_type, trigger
+
+
+class Echo(Connection):
+    host: str
+    port: int
+    password: Secret
+
+    async def open(self):
+        if self.password.startswith("wrong"):
+            raise ConnectionFailed(f"{self.password} is refused", field="password", retryable=False)
+        (address,) = await self.reach(self.host, self.port)
+        self.reader, self.writer = await asyncio.open_connection(address, self.port)
+        self.turn = asyncio.Lock()
+
+    async def close(self):
+        self.writer.close()
+
+    async def test(self):
+        return await say(text=f"hello {self.password}", connection=self)
+
+
+@step_type("t.say")
+async def say(*, text: str, connection: Echo):
+    async with connection.turn:
+        connection.writer.write(text.encode() + b"\n")
+        line = await connection.reader.readline()
+    if not line:
+        raise ConnectionFailed("the server has gone")
+    return line.decode().strip()
+
+
+@step_type("t.blab")
+def blab(*, fails: bool, connection: Echo, ctx):
+    print("printed", connection.password, end="")
+    logging.getLogger("echo").warning("logged %s", connection.password)
+    os.write(2, connection.password.encode() + b"\n")
+    ctx.heartbeat(connection.password)
+    if fails:
+        raise ValueError(connection.password)
+    return [connection.password, ctx.secret("other"), ctx.idempotency_key]
+
+
+@step_type("t.about")
+async def about():
+    found = [name for name in ("msgspec", "node", "tests", "thaiyyal") if importlib.util.find_spec(name)]
+    return {"pid": os.getpid(), "uid": os.getuid(), "found": found, "may_write": os.access(__file__, os.W_OK)}
+
+
+@step_type("t.make")
+async def make(*, what: str):
+    return {
+        "file": lambda: bytes(100_000),
+        "set": set,
+        "huge": lambda: bytes(64 << 20),
+        "whole": lambda: 2**70 + 1,
+    }[what]()
+
+
+@step_type("t.wait")
+async def wait(*, how: str, path: str = "", ctx):
+    ctx.log("waiting")
+    if how == "dies":
+        os._exit(3)
+    if how == "blocks":
+        time.sleep(60)
+    try:
+        await asyncio.sleep(60)
+    finally:
+        await asyncio.sleep(0.3 if how == "tidies" else 0)
+        if path:
+            Path(path).touch()
+
+
+@step_type("t.dial")
+async def dial(*, port: int):
+    await asyncio.open_connection("127.0.0.1", port)
+
+
+async def halves(*, count):
+    return [f"{count}a", f"{count}b"]
+
+
+@trigger("t.numbers", partitions=halves)
+async def numbers(*, count: int = 5, connection: Echo, partition: str, position: str | None):
+    for number in range(int(position or 0) + 1, count + 1):
+        value = {4: connection.password, 5: set()}.get(number, number)
+        yield Event(
+            value,
+            position=str(number),
+            ack=lambda number=number: say(text=f"ack {number}", connection=connection),
+        )

@@ -1,0 +1,299 @@
+"""A real pool whose runners hand the steps of a package to real hosts."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import zipfile
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from node.worker.door import Door
+from node.worker.hosts.hosts import Hosts
+from node.worker.hosts.places import Place, leaving
+from node.worker.hosts.terms import HostFailed, Opened, Source, Wanted
+from node.worker.running_as import find_runner_user
+from node.worker.settings import WorkerSettings
+from tests.process.worker_pool import PoolUnderTest, definition_of, is_alive, until
+from tests.walls import needs_walls
+from tests.wheels import make_wheel
+from thaiyyal import TriggerContext
+from workflow import codec
+from workflow.packages.pins import with_pins
+
+PIN = "t==1.0.0"
+PASSWORD = "sesame-4711"
+HIDDEN = "[secret echo.password]"
+ECHO = {"connection": "echo"}
+
+
+def unpacked(folder, source, **options):
+    with zipfile.ZipFile(make_wheel(folder, "t", source, **options)) as wheel:
+        wheel.extractall(folder / "t")
+    return folder / "t"
+
+
+class Rig(PoolUnderTest):
+    """It is also the node around the pool, with one package, and one connection to a server that echoes."""
+
+    package = None
+
+    def __init__(self, folder, **settings):
+        self.unpacked = unpacked(folder, Path(__file__).with_name("host_package.py").read_text())
+        self.rules, self.told, self.heard, self.accepted, self.closed = "", [], [], 0, 0
+        door = Door(self)
+        self.hosts = Hosts(WorkerSettings(**settings), door, self)
+        self.hosts.use_packages(self)
+        self.hosts.use_connections(self)
+        super().__init__(door=door, hosts=self.hosts, load=(), **settings)
+
+    def frame(self, step_type, *, tenant="shop", data=None, **options):
+        definition = with_pins(definition_of(step_type, data or {}), (PIN,))
+        frame = super().frame(step_type, definition=definition, level=11, **options)
+        return msgspec.structs.replace(frame, tenant=tenant, workflow="refund")
+
+    async def waiting(self, how, path="", **options):
+        key = self.submit("t.wait", data={"how": how, "path": str(path)}, **options)
+        await self.until(lambda: any(line.execution_id == key[0] for line in self.logs))
+        return key
+
+    def change(self, **fields):
+        self.echo = replace(self.echo, fields={**self.echo.fields, **fields})
+
+    async def serve(self, reader, writer):
+        self.accepted += 1
+        try:
+            while (line := await reader.readline()) not in (b"", b"bye\n"):
+                self.heard.append(line.decode().strip())
+                writer.write(line)
+        except ConnectionError:
+            pass
+        finally:
+            self.closed += 1
+            writer.close()
+
+    def rule_texts(self, tenant):
+        return (self.rules,) if self.rules else ()
+
+    def secrets(self, tenant, names):
+        return {"other": "another-secret"}
+
+    def is_behind(self, tenant):
+        return False
+
+    async def described(self, pin):
+        Rig.package = Rig.package or await self.hosts.describe(self.unpacked, "t", "1.0.0")
+        return Rig.package
+
+    async def folder(self, pin):
+        return self.unpacked
+
+    def opened(self, tenant, name):
+        return self.echo
+
+    async def reach(self, connection, host, port):
+        if host not in ("127.0.0.1", "echo.test"):
+            raise HostFailed(f"allow {host}", code="address_refused", field="host", retryable=False)
+        return ["127.0.0.1"]
+
+    def tell(self, connection, error):
+        self.told.append(error and error.field)
+
+
+@asynccontextmanager
+async def running(folder, **settings):
+    rig = Rig(folder, **settings)
+    async with await asyncio.start_server(rig.serve, "127.0.0.1", 0) as server:
+        rig.port = server.sockets[0].getsockname()[1]
+        rig.echo = Opened(
+            "shop",
+            "echo",
+            "echo",
+            {"host": "127.0.0.1", "port": rig.port, "password": PASSWORD},
+            ("password",),
+        )
+        await rig.pool.start()
+        try:
+            yield rig
+        finally:
+            pids = rig.hosts.pids()
+            await rig.pool.close()
+            await until(lambda: rig.closed == rig.accepted)
+        assert not any(map(is_alive, pids))
+
+
+@pytest.fixture
+async def rig(tmp_path):
+    async with running(tmp_path) as made:
+        yield made
+
+
+async def test_a_host_serves_one_tenant_and_has_nothing_of_the_node_but_the_contract(rig):
+    first, again, other = [await rig.value("t.about", tenant=each) for each in ("shop", "shop", "bank")]
+    assert first["pid"] == again["pid"] != other["pid"]
+    assert first["found"] == ["thaiyyal"]
+    assert (await rig.value("t.make", data={"what": "file"})).data == bytes(100_000)
+    assert await rig.value("t.make", data={"what": "whole"}) == 2**70 + 1
+    for what, code in (("set", "result_not_encodable"), ("huge", "output_too_large")):
+        assert (await rig.run("t.make", data={"what": what})).error.code == code
+
+
+async def test_a_connection_is_shared_until_it_fails_or_changes(rig):
+    texts = [str(number) for number in range(20)]
+    assert await asyncio.gather(*(rig.value("t.say", data={"text": each, **ECHO}) for each in texts)) == texts
+    assert rig.accepted == 1
+    assert (await rig.run("t.say", data={"text": "bye", **ECHO})).error.code == "connection_failed"
+    assert await rig.value("t.say", data={"text": "a", **ECHO}) == "a"
+    rig.change(host="elsewhere.test")
+    error = (await rig.run("t.say", data={"text": "a", **ECHO})).error
+    assert (error.code, error.retryable) == ("address_refused", False)
+    await until(lambda: rig.closed == 2)
+    assert (rig.accepted, rig.told) == (2, [None, "", None, "host"])
+
+
+async def test_the_password_is_taken_out_of_all_that_a_host_says(rig, caplog):
+    assert await rig.value("t.blab", data={"fails": False, **ECHO}) == [HIDDEN, "[secret other]", "key-0"]
+    assert [line.text for line in rig.logs] == [f"logged {HIDDEN}", f"printed {HIDDEN}"]
+    assert codec.decode(rig.heartbeats[0].details) == HIDDEN
+    assert (await rig.run("t.blab", data={"fails": True, **ECHO})).error.message.endswith(
+        f"ValueError: {HIDDEN}"
+    )
+    assert await rig.hosts.test(PIN, rig.echo) == f"hello {HIDDEN}"
+    rig.change(password="wrong-" + PASSWORD)
+    with pytest.raises(HostFailed) as raised:
+        await rig.hosts.test(PIN, rig.echo)
+    assert (raised.value.message, raised.value.field) == (f"{HIDDEN} is refused", "password")
+    assert "withheld" in caplog.text
+    assert PASSWORD not in caplog.text + repr(rig.logs)
+
+
+async def test_a_task_has_no_outcome_before_its_call_has_ended(rig, tmp_path):
+    host = await rig.value("t.about")
+    cancelled = await rig.waiting("tidies", tmp_path / "cancelled")
+    rig.pool.cancel(*cancelled)
+    assert (await rig.result(cancelled)).error.code == "cancelled"
+    assert (tmp_path / "cancelled").exists()
+    orphan = await rig.waiting("tidies", tmp_path / "orphan")
+    os.kill(rig.pool.stats().runner_pids[0], 9)
+    assert (await rig.outcome(orphan)).lost.started
+    assert (tmp_path / "orphan").exists()
+    assert await rig.value("t.about") == host
+
+
+async def test_a_host_that_dies_or_hangs_loses_its_calls_and_no_runner(tmp_path):
+    async with running(tmp_path, host_stop_grace_s=0.1) as rig:
+        lost = (await rig.outcome(await rig.waiting("dies"))).lost
+        assert (lost.started, lost.at_fault, lost.reason) == (
+            True,
+            True,
+            f"the host of {PIN} ended by itself: exit status 3",
+        )
+        beside, hanging = await rig.waiting("sleeps"), await rig.waiting("blocks", deadline_s=1.0)
+        assert (await rig.result(hanging)).error.code == "timeout"
+        lost = (await rig.outcome(beside)).lost
+        assert (lost.started, lost.at_fault, rig.pool.stats().runners_lost) == (True, False, 0)
+
+
+async def test_without_a_leader_writes_are_stopped_in_their_host_and_none_begins(tmp_path):
+    async with running(tmp_path, host_stop_grace_s=600.0) as rig:
+        key = await rig.waiting("blocks")
+        host = rig.hosts.pids()[-1]
+        rig.pool.lose_writes("no_leader", "gone")
+        assert (await rig.outcome(key)).lost.started
+        assert not is_alive(host)
+        await rig.value("t.say", data={"text": "a", **ECHO})
+        key = rig.submit("t.say", data={"text": "a", **ECHO})
+        rig.may_write_until = 0.0  # its runner has it already
+        lost = (await rig.outcome(key)).lost
+        assert (lost.code, lost.started, rig.heard) == ("no_leader", False, ["a"])
+
+
+async def test_steps_wait_for_a_place_and_an_idle_host_ends(tmp_path):
+    async with running(tmp_path, hosts_max=1, host_idle_s=0.1) as rig:
+        busy = await rig.waiting("sleeps")
+        given_up, waiting = rig.submit("t.about", tenant="a"), rig.submit("t.about", tenant="b")
+        await rig.until(
+            lambda: any(
+                each.execution_id == waiting[0] and "hosts_max=1" in each.waits_for for each in rig.heartbeats
+            )
+        )
+        rig.pool.cancel(*given_up)
+        assert (await rig.result(given_up)).error.code == "cancelled"
+        assert len(rig.hosts.pids()) == 1
+        rig.pool.cancel(*busy)
+        assert (await rig.result(waiting)).error is None
+        await until(lambda: not rig.hosts.pids())
+
+
+@pytest.mark.parametrize(("waiting", "expected"), [(0, [2]), (2, [2]), (3, [2, 1]), (9, [2, 1, 0])])
+def test_idle_hosts_make_room_first_and_busy_ones_after_their_turn(waiting, expected):
+    places = [("busy", 0), ("idle", 99), ("idle", 1), ("busy", 99), ("stays", 0), ("leaving", 0)]
+    assert leaving([Place(*each) for each in places], waiting=waiting, idle_s=60, now=100) == expected
+
+
+async def test_a_package_that_does_not_load_says_where(rig, tmp_path):
+    await rig.described(PIN)
+    rig.unpacked = unpacked(tmp_path / "broken", "\nimport msgspec")
+    error = (await rig.run("t.about")).error
+    assert error.code == "host_not_started"
+    assert "No module named 'msgspec' (t/__init__.py:2); add its library" in error.message
+    with pytest.raises(HostFailed, match="no step package"):
+        await rig.hosts.describe(unpacked(tmp_path / "library", "", has_steps=False), "t", "1.0.0")
+
+
+async def test_a_trigger_runs_ahead_by_its_prefetch_and_is_acknowledged_by_the_node(rig):
+    source = Source(PIN, "t.numbers", "shop", "refund", ECHO)
+    assert await rig.hosts.partitions(source) == ["5a", "5b"]
+    async with rig.hosts.read(source, Wanted("5a", "1", TriggerContext(prefetch=2))) as reading:
+        assert [each.position for each in await reading.take()] == ["2", "3"]
+        assert rig.heard == []
+        await reading.acknowledge(2)
+        assert rig.heard == ["ack 2", "ack 3"]
+        secret, broken = await reading.take()
+        assert (secret.value, broken.value, "type set" in broken.problem) == (HIDDEN, None, True)
+        await reading.acknowledge(1)
+        assert await reading.take() == []
+        await reading.acknowledge(1)
+    async with rig.hosts.read(source, Wanted("5a", None, TriggerContext(prefetch=1))) as reading:
+        await reading.take()
+        rig.change(password="another-one")
+        with pytest.raises(HostFailed, match="have changed"):
+            await reading.take()
+
+
+@needs_walls
+@pytest.mark.parametrize("host", ["127.0.0.1", "echo.test"])
+async def test_behind_a_wall_a_host_keeps_what_the_rules_permit_and_reaches_nothing_else(rig, host):
+    await rig.pool.walls.measure()
+    rig.change(host=host)
+    place = f'Host::"{host}:{rig.port}"'
+    rig.rules = f'permit (principal in Workflow::"refund", action == Action::"connect", resource == {place});'
+    assert [await rig.value("t.say", data={"text": each, **ECHO}) for each in "ab"] == ["a", "b"]
+    assert (rig.accepted, rig.pool.stats().walled) == (1, 0)
+    assert not (await rig.value("t.about"))["may_write"]
+    rig.rules = rig.rules.replace("refund", "other")
+    await until(lambda: rig.closed == 1)
+    error = (await rig.run("t.say", data={"text": "c", **ECHO})).error
+    assert error.message.endswith(f"step refund/it may not connect to {host}:{rig.port}: no rule permits it")
+    assert (await rig.run("t.dial", data={"port": rig.port})).error.type == "ConnectionRefusedError"
+    with pytest.raises(HostFailed, match="no rule permits it"):
+        await rig.hosts.test(PIN, rig.echo)
+    assert rig.accepted == 1
+
+
+@needs_walls
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root gives runners another user")
+async def test_a_host_is_the_runners_user_and_finds_its_package_in_a_closed_directory(tmp_path):
+    nobody = find_runner_user("nobody")
+    tmp_path.chmod(0o700)
+    async with running(tmp_path, user=nobody) as rig:
+        assert (await rig.value("t.about"))["uid"] == nobody.uid
+        await rig.pool.walls.measure()
+        if rig.pool.walls.why_not:
+            pytest.skip(f"no walls for another user: {rig.pool.walls.why_not}")
+        rig.rules = 'permit (principal, action == Action::"connect", resource == Host::"echo.test:7");'
+        assert (await rig.value("t.about"))["uid"] == nobody.uid

@@ -1,0 +1,25 @@
+"""`python -I -S …/thaiyyal/host/__main__.py INBOX OUTBOX SETUP`.
+
+Run by its path, so that of all that is installed beside the node only `thaiyyal` can be imported.
+"""
+
+import importlib.util
+import os
+import sys
+
+
+def main() -> None:
+    folder = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+    spec = importlib.util.spec_from_file_location("thaiyyal", os.path.join(folder, "__init__.py"))
+    assert spec is not None
+    assert spec.loader is not None
+    sys.modules["thaiyyal"] = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(sys.modules["thaiyyal"])
+
+    from thaiyyal.host.starting import start
+
+    start(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3])
+
+
+if __name__ == "__main__":
+    main()

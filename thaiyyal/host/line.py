@@ -1,0 +1,125 @@
+"""A host's way to its node. Any thread may send; what one turn of the loop has to say goes in one system call."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import socket
+import threading
+import traceback
+from concurrent.futures import Future
+from typing import Any, Final
+
+from thaiyyal.contract.connections import ConnectionFailed
+from thaiyyal.contract.plain import NotPlain, pack, unpack
+from thaiyyal.host.wire import HEAD, Failure, body_bytes_max
+from thaiyyal.step_types import StepFailed
+
+_HELD_BYTES_MAX: Final = 256 * 1024
+_MESSAGE_CHARS_MAX: Final = 16_384
+_TRACEBACK_LINES_MAX: Final = 40
+_OURS: Final = os.path.dirname(os.path.dirname(__file__)) + os.sep
+
+
+class Line:
+    """Made on the thread of the event loop."""
+
+    def __init__(self, outbox: socket.socket, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop: Final = loop
+        self.thread: Final = threading.get_ident()
+        self._socket = outbox
+        self._lock = threading.RLock()
+        self._held = bytearray()  # of the loop's thread
+
+    def send(self, kind: int, number: int, body: bytes = b"") -> None:
+        """On the loop, at the end of this turn."""
+        held = self._held
+        if not held:
+            self.loop.call_soon(self.flush)
+        held += HEAD.pack(len(body), kind, number)
+        held += body
+        if len(held) > _HELD_BYTES_MAX:
+            self.flush()
+
+    def send_now(self, kind: int, number: int, body: bytes) -> None:
+        """From any thread, and before what is held."""
+        self._write(HEAD.pack(len(body), kind, number) + body)
+
+    def flush(self) -> None:
+        held, self._held = self._held, bytearray()
+        self._write(held)
+
+    def _write(self, frames: bytes | bytearray) -> None:
+        try:
+            with self._lock:
+                self._socket.sendall(frames)
+        except OSError:  # the node is gone
+            os._exit(1)
+
+
+class Questions:
+    """Those of one asker that are under way."""
+
+    def __init__(self) -> None:
+        self._numbers = itertools.count(1)
+        self._open: dict[int, Future[Any]] = {}
+
+    def new(self) -> tuple[int, Future[Any]]:
+        number = next(self._numbers)
+        answer = self._open[number] = Future[Any]()
+        answer.set_running_or_notify_cancel()  # whoever waits may give up
+        return number, answer
+
+    def answered(self, body: bytes) -> None:
+        number, value, failed = unpack(body)
+        if (answer := self._open.pop(number, None)) is None:
+            return
+        if failed is None:
+            answer.set_result(value)
+            return
+        message, code, retryable, kind, field = failed
+        if kind == ConnectionFailed.__name__:
+            answer.set_exception(ConnectionFailed(message, code=code, retryable=retryable, field=field))
+        else:
+            answer.set_exception(StepFailed(message, code=code, retryable=retryable))
+
+    def give_up(self, error: StepFailed) -> None:
+        while self._open:
+            self._open.popitem()[1].set_exception(error)
+
+
+def packed(value: Any) -> bytes:
+    """Raises StepFailed for what cannot be sent."""
+    try:
+        body = pack(value)
+    except NotPlain as error:
+        text = f"the value cannot be passed on: {error}"
+        raise StepFailed(text, code="result_not_encodable", retryable=False) from None
+    if len(body) > body_bytes_max:
+        text = f"the value is too large: {len(body)} bytes (limit: {body_bytes_max}); pass it on in parts"
+        raise StepFailed(text, code="output_too_large", retryable=False)
+    return body
+
+
+def failure_of(error: BaseException) -> bytes:
+    """Packed, in the words that a step of `--load` would fail with."""
+    kind = type(error).__name__
+    if isinstance(error, StepFailed):
+        found = Failure(
+            str(error.message), str(error.code), bool(error.retryable), field=str(getattr(error, "field", ""))
+        )
+    elif isinstance(error, MemoryError):
+        found = Failure("the step ran out of memory", "out_of_memory", type=kind)
+    else:
+        found = Failure(f"{kind}: {error}".removesuffix(": "), "step_failed", type=kind)
+    return pack(found._replace(message=found.message[:_MESSAGE_CHARS_MAX]))
+
+
+def traceback_of(error: BaseException) -> str:
+    """From the package's own frames on."""
+    trace = error.__traceback__
+    while trace is not None and trace.tb_frame.f_code.co_filename.startswith(_OURS):
+        trace = trace.tb_next
+    lines = "".join(traceback.format_exception(type(error), error, trace)).rstrip().split("\n")
+    return "\n".join(lines[-_TRACEBACK_LINES_MAX:])

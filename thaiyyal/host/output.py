@@ -1,0 +1,54 @@
+"""What a package prints or logs becomes lines of the step that runs; without one it goes to the descriptors."""
+
+from __future__ import annotations
+
+import logging
+import sys
+from typing import Any, Final, TextIO
+
+from thaiyyal.host.steps import current_call
+
+_LINE_CHARS_MAX: Final = 65_536
+
+
+class _Stream:
+    def __init__(self, name: str, own: TextIO) -> None:
+        self._name = name
+        self._own = own
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._own, name)
+
+    def write(self, text: str, /) -> int:
+        call = current_call.get(None)
+        if call is None or call.is_over:
+            return self._own.write(text)
+        printed = call.printed = call.printed or {}
+        *lines, rest = (printed.pop(self._name, "") + text).split("\n")
+        if len(rest) > _LINE_CHARS_MAX:
+            lines.append(rest)
+        elif rest:
+            printed[self._name] = rest
+        for line in lines:
+            call.report_log(self._name, line, {})
+        return len(text)
+
+
+class _Handler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        call = current_call.get(None)
+        try:
+            if call is not None and not call.is_over:
+                call.report_log(
+                    "log", self.format(record), {"level": record.levelname.lower(), "logger": record.name}
+                )
+            elif record.levelno >= logging.WARNING:
+                print(self.format(record), file=sys.stderr)
+        except Exception:
+            self.handleError(record)
+
+
+def capture() -> None:
+    """Before the package is loaded."""
+    sys.stdout, sys.stderr = _Stream("stdout", sys.stdout), _Stream("stderr", sys.stderr)
+    logging.basicConfig(level=logging.INFO, handlers=[_Handler()], format="%(message)s")

@@ -1,0 +1,201 @@
+"""One call of a step in a host. What it logs, reports and asks for goes to its runner."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import threading
+import time
+from collections.abc import Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import ContextVar, copy_context
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Final
+
+from thaiyyal.contract.calling import call_step
+from thaiyyal.contract.connections import Connection
+from thaiyyal.contract.plain import unpack
+from thaiyyal.host.kept import Kept
+from thaiyyal.host.line import Line, Questions, failure_of, packed, traceback_of
+from thaiyyal.host.wire import FAILED, LATE, RESULT, SAY, StepFacts
+from thaiyyal.step_types import StepFailed, UserStepType, registered
+
+if TYPE_CHECKING:
+    from thaiyyal.certificates import StepCertificate
+
+plain_steps_max: Final = 16
+"""Plain functions that run at once in a host, each in a thread; further ones wait."""
+
+_LOGGED_CHARS_MAX: Final = 256 * 1024  # of an attempt: more than its runner keeps
+_HEARTBEAT_S: Final = 0.05  # those that come faster are merged
+_STEP_TYPES: Final = registered()
+_PID: Final = os.getpid()
+
+_threads: Final = ThreadPoolExecutor(plain_steps_max, thread_name_prefix="step")
+current_call: Final[ContextVar[Call]] = ContextVar("current_call")
+
+
+class Call:
+    """It is the `StepContext` of its function too."""
+
+    execution_id: str
+    step_id: str
+    attempt: int
+    idempotency_key: str
+    traceparent: str
+    tracestate: str
+    heartbeat_details: Any
+    inputs: list[Any]
+    data: dict[str, Any]
+    cancelled = False
+    is_over = False
+    printed: dict[str, str] | None = None  # by stream: a line that has no end yet
+
+    _logged = 0
+    _heartbeat_at = 0.0
+    _heartbeat_merged = b""
+    _certificates: tuple[StepCertificate, ...] = ()
+    _has_asked = False
+
+    def __init__(self, line: Line, number: int) -> None:
+        self._line = line
+        self._number = number
+
+    async def run(
+        self, body: bytes, kept: Kept | None, start_by: float, is_marked: bool
+    ) -> tuple[int, bytes]:
+        """The frame that ends it."""
+        if self.cancelled or time.clock_gettime(time.CLOCK_BOOTTIME) >= start_by:
+            return LATE, b""
+        current_call.set(self)
+        opening = connection = failed = None
+        try:
+            name, self.inputs, self.data, facts = unpack(body)
+            if facts is not None:
+                vars(self).update(zip(StepFacts._fields, facts, strict=True))
+            if kept is not None:
+                opening = kept.take()
+                task = opening.task
+                connection = task.result() if task.done() else await asyncio.shield(task)
+                for host in kept.hosts if is_marked else ():
+                    self._say("connects", host)
+            declared = _STEP_TYPES[name]
+            if declared.is_async:
+                return RESULT, packed(await call_step(declared, self.inputs, self.data, connection, self))
+            return RESULT, packed(await self._in_thread(declared, connection))
+        except BaseException as error:  # cancelled or not: it ends here
+            failed = error
+            if not isinstance(error, StepFailed | MemoryError | asyncio.CancelledError):
+                self.report_log("stderr", traceback_of(error), {})
+            if self._heartbeat_merged:
+                self._line.send_now(SAY, self._number, self._heartbeat_merged)
+            return FAILED, failure_of(error)
+        finally:
+            self._end()
+            if kept is not None and opening is not None:
+                kept.give_back(opening, failed)
+
+    async def _in_thread(self, declared: UserStepType, connection: Connection | None) -> Any:
+        work = _threads.submit(copy_context().run, partial(self._call, declared, connection))
+        try:
+            return await asyncio.wrap_future(work)
+        except asyncio.CancelledError:
+            if not work.cancel():  # it has not ended before its thread has
+                with contextlib.suppress(Exception):
+                    await asyncio.wrap_future(work)
+            raise
+
+    def _call(self, declared: UserStepType, connection: Connection | None) -> Any:
+        try:
+            return call_step(declared, self.inputs, self.data, connection, self)
+        except StopIteration as error:  # which no future can carry
+            raise RuntimeError("the function has raised StopIteration") from error
+
+    def cancel(self) -> None:
+        """A plain function that waits for an answer cannot look at `cancelled`."""
+        self.cancelled = True
+        self.questions.give_up(_over())
+
+    def _end(self) -> None:
+        if os.getpid() != _PID:  # a child that the step has forked must not go on as the host
+            os._exit(0)
+        for stream, rest in self.printed.items() if self.printed else ():
+            self.report_log(stream, rest, {})
+        self.is_over = True
+        if self._has_asked:
+            self.questions.give_up(_over())
+            for each in self._certificates:
+                each.close()
+
+    def _say(self, *said: Any) -> None:
+        self._line.send_now(SAY, self._number, packed(said))
+
+    def report_log(self, stream: str, text: str, fields: Mapping[str, Any]) -> None:
+        if self._logged < _LOGGED_CHARS_MAX and not self.is_over:
+            self._logged += len(text) + 1
+            plain = {
+                name: each if isinstance(each, int | float | None) else str(each)[:_LOGGED_CHARS_MAX]
+                for name, each in fields.items()
+            }
+            self._say("log", stream, text[:_LOGGED_CHARS_MAX], plain)
+
+    # ---- StepContext
+
+    def log(self, message: str, /, **fields: Any) -> None:
+        self.report_log("log", str(message), fields)
+
+    def heartbeat(self, details: Any = None) -> None:
+        self._heartbeat_merged = said = packed(["heartbeat", details])
+        if time.monotonic() - self._heartbeat_at >= _HEARTBEAT_S:
+            self._heartbeat_at, self._heartbeat_merged = time.monotonic(), b""
+            self._line.send_now(SAY, self._number, said)
+
+    def secret(self, name: str, /) -> Any:
+        return self._wait_for("secret", name)
+
+    async def asecret(self, name: str, /) -> Any:
+        return await asyncio.wrap_future(self._ask("secret", name))
+
+    def token(self, audience: str, /) -> str:
+        return str(self._wait_for("token", audience))
+
+    async def atoken(self, audience: str, /) -> str:
+        return str(await asyncio.wrap_future(self._ask("token", audience)))
+
+    def certificate(self) -> StepCertificate:
+        return self._certificate_of(self._wait_for("certificate", ""))
+
+    async def acertificate(self) -> StepCertificate:
+        return self._certificate_of(await asyncio.wrap_future(self._ask("certificate", "")))
+
+    @cached_property
+    def questions(self) -> Questions:
+        return Questions()
+
+    def _certificate_of(self, fields: dict[str, Any]) -> StepCertificate:
+        from thaiyyal.certificates import StepCertificate
+
+        made = StepCertificate(**fields)
+        self._certificates += (made,)
+        return made
+
+    def _wait_for(self, what: str, thing: str) -> Any:
+        if threading.get_ident() == self._line.thread:
+            text = f"ctx.{what}() would hold up all steps of the package: write `await ctx.a{what}(…)`"
+            raise StepFailed(text, code="request_invalid", retryable=False)
+        return self._ask(what, thing).result()
+
+    def _ask(self, what: str, thing: str) -> Future[Any]:
+        self._has_asked = True
+        number, answer = self.questions.new()
+        if self.is_over or self.cancelled:
+            raise _over()
+        self._say("ask", number, what, thing)
+        return answer
+
+
+def _over() -> StepFailed:
+    return StepFailed(
+        "the attempt is over: `ctx` is valid until its step returns", code="attempt_over", retryable=False
+    )
