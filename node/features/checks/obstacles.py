@@ -270,7 +270,9 @@ class Obstacles:
             client = means.clients.get(name)
             if client is None:
                 known = f", or name one of {', '.join(sorted(means.clients)[:10])}" if means.clients else ""
-                advice = f"No connection of type http has this name. Start with `--http-clients FILE` that has it{known}."
+                advice = (
+                    f"It is no http connection either. Start with `--http-clients FILE` that has it{known}."
+                )
                 text = f"no such HTTP client is known on {{where}}: {name[:80]}"
                 yield Finding(f"{path}.client", text, "http_client_unknown", advice)
                 return
