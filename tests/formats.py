@@ -53,6 +53,7 @@ from node.coordinator.state import (
     vault,
     workflows,
 )
+from node.coordinator.state.connections import Connection
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.releases import Counts
 from node.coordinator.state.store import audit, history, history_copy
@@ -63,6 +64,8 @@ from node.features import features, questions, schema
 from node.features.audit import questions as audit_log
 from node.features.audit import voters as audit_voters
 from node.features.backup.format import KEYS, Decoder, Encoder, Header, Section, Trailer, encode_frame
+from node.features.connections import questions as connections
+from node.features.connections import troubles, trying
 from node.features.dead_letters import views as letters
 from node.features.decisions import approvals
 from node.features.decisions import views as requests
@@ -217,6 +220,17 @@ FAMILIES: Final[dict[str, Family]] = {
     ),
     "marked": Family((ASKED["engine.marked"],), (marking.Entry, unlocking.Unlocked, unlocking.Read)),
     "resealing": Family((), (older.OlderPage, recipes.Recipe, leftovers.Searched)),
+    "connections": Family(
+        (),
+        (
+            Connection,
+            connections.ListConnections,
+            connections.ConnectionView,
+            troubles.Trouble,
+            trying.Trial,
+            trying.Tested,
+        ),
+    ),
     "vault": Family((), (vault_rows.RowsAnswer, vault_rows.PutCall, vault_rows.DeleteCall)),
     "questions": Family((), (ASKED["engine.question"], asking.QuestionView)),
     "decisions": Family((), (approvals.ApprovalView, requests.RequestView)),

@@ -60,6 +60,7 @@ from thaiyyal.audit import AuditCalls, SyncAudit
 from thaiyyal.cluster import ClusterCalls, SyncCluster
 from thaiyyal.compliance import ComplianceCalls, SyncCompliance
 from thaiyyal.connection import DEFAULT_ADDRESS, Connection, Losses, RetrySettings
+from thaiyyal.connections import ConnectionCalls, SyncConnections
 from thaiyyal.decisions import DecisionCalls, SyncDecisions
 from thaiyyal.drafts import DraftCalls, SyncDrafts
 from thaiyyal.erasure import ErasureCalls, SyncErasure
@@ -154,6 +155,7 @@ class Client:
         self.values = ValueCalls(self._connection)
         self.releases = ReleaseCalls(self._connection)
         self.migrations = MigrationCalls(self._connection)
+        self.connections = ConnectionCalls(self._connection)
         self.drafts = DraftCalls(self._connection)
         self.marks = MarkCalls(self._connection)
         self.people = PeopleCalls(self._connection)
@@ -669,6 +671,7 @@ class SyncClient:
         self.dead_letters = SyncLetters(self._client.dead_letters, self._wait)
         self.releases = SyncReleases(self._client.releases, self._wait)
         self.migrations = SyncMigrations(self._client.migrations, self._wait)
+        self.connections = SyncConnections(self._client.connections, self._wait)
         self.drafts = SyncDrafts(self._client.drafts, self._wait)
         self.marks = SyncMarks(self._client.marks, self._wait)
         self.erasure = SyncErasure(self._client.erasure, self._wait)

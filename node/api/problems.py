@@ -166,7 +166,7 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         422, "A subject names nobody, or too many", "It is a text or a number, or a list of up to 16."
     ),
     "master_key_needed": Kind(
-        409, "Marked data needs a master key", "Start every node with `--master-key-file`."
+        409, "What is sealed needs a master key", "Start every node with `--master-key-file`."
     ),
     "marks_needed": Kind(409, "The marks of the workflow have just changed", "Send the request again."),
     "payload_unknown": Kind(

@@ -59,14 +59,15 @@ RULES: Final[dict[Permission, Rule]] = {
         "viewer", "executions with their values, histories, dead letters, breakers, payloads"
     ),
     Permission.WORKFLOWS: Rule(
-        "viewer", "registered workflows, the names of HTTP clients and secrets; check a workflow"
+        "viewer", "registered workflows, connections, the names of HTTP clients and secrets; check a workflow"
     ),
     Permission.START: Rule("operator", "start registered workflows, upload payloads"),
     Permission.OPERATE: Rule(
         "operator", "signal, cancel, pause, retry, skip, fork, terminate; dead letters; force breakers"
     ),
     Permission.WRITE: Rule(
-        "author", "register and delete workflows, HTTP clients and secrets; start a workflow sent along"
+        "author",
+        "register and delete workflows, connections, HTTP clients and secrets; start a workflow sent along",
     ),
     Permission.ACCESS: Rule("admin", "make, list and revoke the tenant's API tokens"),
     Permission.AUDIT: Rule("admin", "read the audit log"),

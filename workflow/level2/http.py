@@ -116,7 +116,9 @@ def _request(step: Step, data: Mapping[str, Any], state: RunState, services: Ser
         problem = refusal_without_secrets(error, url)
         raise StepFailed(f"URL validation failed: {problem}", code="url_refused", retryable=False) from None
     headers = (
-        _headers(named.headers) | _headers(data.get("headers")) if named else _headers(data.get("headers"))
+        checked_headers(named.headers) | checked_headers(data.get("headers"))
+        if named
+        else checked_headers(data.get("headers"))
     )
     body: bytes | None = None
     carried = content(data, headers.get("content-type", ""))
@@ -205,7 +207,8 @@ def _below(named: NamedClient, url: str) -> str:
     return url
 
 
-def _headers(given: Any) -> dict[str, str]:
+def checked_headers(given: Any) -> dict[str, str]:
+    """With their names in lower case. Raises StepFailed."""
     headers: dict[str, str] = {}
     for name, value in (given or {}).items():
         text = scalar_text(value)

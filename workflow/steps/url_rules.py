@@ -10,6 +10,7 @@ lead to.
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
 from typing import Final
 from urllib.parse import unquote
@@ -56,6 +57,11 @@ def refusal_without_secrets(error: UrlRefused, url: str) -> str:
     """The message about `url`, for texts that must not show what its credentials and its query hold."""
     text = str(error).replace(quoted(url), quoted(uris.shown(url, strict=True)))
     return _PORT_TOLD.sub("invalid port after host (in a password, write / ? # as %2F %3F %23)", text)
+
+
+def with_private(settings: Settings) -> Settings:
+    """The rules for a host that an admin has allowed for a connection."""
+    return replace(settings, allow_localhost=True, allow_private_ips=True)
 
 
 def check_url(url: str, settings: Settings) -> str:

@@ -58,6 +58,7 @@ _ADMINISTERING: Final = frozenset(
         "holdRelease",  # it keeps what starts as it is
         *("revokeApiToken", "revokeGrant", "removeSigningKey", "reviewAccess", "agree", "urgentDecision"),
         *("deleteSecret", "linkSecret", "unlinkSecret", "putMarks", "eraseSubject", "withdrawErasure"),
+        *("putConnection", "deleteConnection", "allowConnection"),
         *("createToken", "revokeToken", "removeMember", "replaceTrust", "setQuota", "getBackup"),
         *("drainMember", "pauseMember", "rotateIdentityKeys", "originalRegisterClient", "deleteClient"),
         *("putAuditStream", "pauseAuditStream", "resumeAuditStream", "deleteAuditStream"),

@@ -37,6 +37,8 @@ from node.coordinator.settings import FLOW_LIMITS
 from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.state.limits import Limits
 from node.features.access.background import AccessServiceSettings
+from node.features.connections import forms, trying
+from node.features.connections import state as connections
 from node.features.decisions import questions as decisions
 from node.features.drafts import api as drafts
 from node.features.login import api as login
@@ -197,6 +199,19 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("KEPT_BYTES_MAX", holding.KEPT_BYTES_MAX, "of the body of a call that waits for others to agree"),
     ("ROLES_ASKED_MAX", decisions.ROLES_ASKED_MAX, "requests of one person for a role that wait at a time"),
     ("signatures_max", signers.signatures_max, "of a workflow file, in one call"),
+    ("kept_connections_max", connections.kept_connections_max, "connections of all tenants"),
+    ("connection_bytes_max", forms.connection_bytes_max, "of the fields of a connection that are no secrets"),
+    ("credentials_bytes_max", forms.credentials_bytes_max, "of its secret fields together"),
+    (
+        "tenant_connections_bytes_max",
+        connections.tenant_connections_bytes_max,
+        "of all connections of a tenant",
+    ),
+    ("all_connections_bytes_max", connections.all_connections_bytes_max, "of those of all tenants"),
+    ("allowed_max", connections.allowed_max, "addresses and folders that are allowed for one connection"),
+    ("test_s_max", trying.test_s_max, "for the test of a connection on one node"),
+    ("tests_max", trying.tests_max, "tests of one tenant's connections at once"),
+    ("all_tests_max", trying.all_tests_max, "the same of all tenants"),
     ("draft_bytes_max", drafts.draft_bytes_max, "of a draft at the cluster, with its way back and forth"),
     ("step_things_max", reach.step_things_max, "kept of what one step reaches for, by action"),
     ("workflow_things_max", reach.workflow_things_max, "of a workflow; then the step with most gives way"),

@@ -1,0 +1,253 @@
+"""How steps and triggers reach databases, queues and services: `set NAME`, `test NAME`, `list`, `types`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import asdict
+from typing import Any, TypeVar
+
+import click
+
+from cli import exits
+from cli.connection_fields import fields_from, is_secret, kinds_of
+from cli.held import held_options
+from cli.options import Group, json_option, node_option
+from cli.output import age_text, note, one_line, print_json, print_table, some, tell, value_text
+from cli.questions import ask
+from thaiyyal.connections import ConnectionType, KeptConnection
+from thaiyyal.errors import ApiError
+
+SECTION = "Run workflows"
+ORDER = 58
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+command = Group()
+
+
+def _field_options(function: F) -> F:
+    for option in (
+        click.option("--unset", multiple=True, metavar="FIELD", help="Take this field away."),
+        click.option(
+            "--ask",
+            "asked",
+            multiple=True,
+            metavar="FIELD",
+            help="Ask for it without showing it; without a terminal, read it from standard input.",
+        ),
+        click.option(
+            "-f",
+            "--field",
+            "written",
+            multiple=True,
+            metavar="FIELD=VALUE",
+            help="@FILE reads the value from a file, @- from standard input; @@ is a plain @.",
+        ),
+        click.option("--type", metavar="TYPE", help="Of a new one: `connections types` lists them."),
+    ):
+        function = option(function)
+    return function
+
+
+@command.command("set")
+@click.argument("name")
+@_field_options
+@held_options
+@node_option
+@json_option
+def set_command(
+    name: str,
+    type: str | None,
+    written: Sequence[str],
+    asked: Sequence[str],
+    unset: Sequence[str],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Keep a connection, or change some of its fields; the others stay.
+
+    \b
+      thaiyyal-node connections set shop --type postgres -f host=db.example.com -f user=etl --ask password
+      thaiyyal-node connections set shop -f password=@password.txt
+      thaiyyal-node connections set billing --type http -f base_url=https://example.com/v1 --ask token
+
+    A change of where it leads (host, port, tls, …) needs its secrets again.
+    """
+    fields = fields_from(_type_for(addresses, name, type), written, asked, unset)
+    kept = ask(addresses, lambda client: client.connections.set(name, fields, type=type))
+    tell(f"kept; try it with: thaiyyal-node connections test {name}", asdict(kept), as_json=as_json)
+
+
+@command.command("test")
+@click.argument("name")
+@_field_options
+@node_option
+@json_option
+def test_command(
+    name: str,
+    type: str | None,
+    written: Sequence[str],
+    asked: Sequence[str],
+    unset: Sequence[str],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Try a connection from each node that runs steps. The status is 1 if it fails on any.
+
+    With fields it is tried as it would be after `set`, and nothing is kept.
+    """
+    has_fields = written or asked or unset
+    fields = fields_from(_type_for(addresses, name, type), written, asked, unset) if has_fields else {}
+    found = ask(addresses, lambda client: client.connections.test(name, fields, type=type))
+    if as_json:
+        print_json(asdict(found))
+    elif not found.nodes:
+        note("no node that runs steps is up: thaiyyal-node members")
+    else:
+        for each in found.nodes:
+            failed = f"failed at {each.field}" if each.field else "failed"
+            said = f"{each.text}, {each.ms} ms" if each.ok else f"{failed}: {each.text}"
+            click.echo(one_line(f"{each.node}: {said}"))
+    if not found.ok:
+        raise click.exceptions.Exit(exits.NOT_OK)
+
+
+@command.command("list")
+@click.option("--type", metavar="TYPE", help="Only those of this type.")
+@node_option
+@json_option
+def list_command(type: str | None, addresses: list[str], as_json: bool) -> None:
+    """Show the connections, who uses them, and their last errors."""
+    found = ask(addresses, lambda client: client.connections.list(type=type))
+    if as_json:
+        print_json([asdict(each) for each in found])
+    elif not found:
+        note("no connections yet; keep one with: thaiyyal-node connections set NAME --type TYPE")
+    else:
+        rows = [
+            (each.name, each.type, age_text(each.changed_at) or "in a file", some(_users(each)), _error(each))
+            for each in found
+        ]
+        print_table(("NAME", "TYPE", "CHANGED", "USED BY", "LAST ERROR"), rows, whole=("NAME",))
+
+
+@command.command("show")
+@click.argument("name")
+@node_option
+@json_option
+def show_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Show one with its fields; nothing shows the secret ones."""
+    found = ask(addresses, lambda client: client.connections.get(name))
+    if as_json:
+        print_json(asdict(found))
+        return
+    since = f"changed {age_text(found.changed_at)}" if found.changed_at else "in a node's --http-clients file"
+    lines = [f"{found.name}: {found.type}, {since}"]
+    lines += [f"  {field} = {value_text(value)}" for field, value in found.fields.items()]
+    lines += [f"  {field} = [secret]" for field in found.secrets]
+    lines += [f"allowed: {', '.join(found.allowed)}"] * bool(found.allowed)
+    lines += [f"used by: {', '.join(_users(found)) or 'no registered workflow or schedule'}"]
+    lines += [f"last error: {_error(found)}"] * bool(found.last_error)
+    click.echo("\n".join(map(one_line, lines)))
+
+
+@command.command("allow")
+@click.argument("name")
+@click.argument("places", nargs=-1, required=True)
+@click.option("--remove", is_flag=True, help="Take these back.")
+@held_options
+@node_option
+@json_option
+def allow_command(
+    name: str, places: Sequence[str], remove: bool, addresses: list[str], as_json: bool
+) -> None:
+    """Let one connection reach a private HOST:PORT, or a folder of the nodes. For admins of the cluster.
+
+    \b
+      thaiyyal-node connections allow shop db.internal:5432
+      thaiyyal-node connections allow stock /data/stock
+    """
+    added, removed = ((), places) if remove else (places, ())
+    kept = ask(addresses, lambda client: client.connections.allow(name, *added, remove=removed))
+    tell(f"allowed for {name}: {', '.join(kept.allowed) or 'nothing'}", asdict(kept), as_json=as_json)
+
+
+@command.command("remove")
+@click.argument("name")
+@click.option("--force", is_flag=True, help="Also if a workflow or schedule uses it.")
+@held_options
+@node_option
+def remove_command(name: str, force: bool, addresses: list[str]) -> None:
+    """Forget a connection. Steps that name it fail from then on."""
+    ask(addresses, lambda client: client.connections.remove(name, force=force))
+    note("removed")
+
+
+@command.command("types")
+@click.argument("type", required=False)
+@node_option
+@json_option
+def types_command(type: str | None, addresses: list[str], as_json: bool) -> None:
+    """Show the types of connection, or the fields of one."""
+    if type is not None:
+        found = _type_named(addresses, type)
+        if as_json:
+            print_json(asdict(found))
+        else:
+            _print_fields(found)
+        return
+    types = ask(addresses, lambda client: client.connections.types())
+    if as_json:
+        print_json([asdict(each) for each in types])
+        return
+    rows = [
+        (
+            each.name,
+            f"{each.package} {each.version}" if each.package else "built in",
+            each.does.partition("\n")[0],
+        )
+        for each in types
+    ]
+    print_table(("TYPE", "PACKAGE", "WHAT IT IS"), rows, whole=("TYPE",))
+
+
+def _print_fields(type: ConnectionType) -> None:
+    rows = []
+    for name, schema in type.schema.get("properties", {}).items():
+        takes = (
+            "secret" if is_secret(schema) else " | ".join(map(str, schema.get("enum") or kinds_of(schema)))
+        )
+        default = "" if schema.get("default") in (None, "") else value_text(schema["default"])
+        is_required = name in type.schema.get("required", ())
+        rows.append((name, takes, "required" if is_required else default, schema.get("description", "")))
+    print_table(("FIELD", "TAKES", "DEFAULT", "WHAT IT IS"), rows, whole=("FIELD",))
+
+
+def _type_for(addresses: list[str], name: str, type: str | None) -> ConnectionType:
+    try:
+        type = type or ask(addresses, lambda client: client.connections.get(name)).type
+    except ApiError as error:
+        if error.code != "not_found":
+            raise
+        text = f"there is no connection {name} yet: say its --type (`thaiyyal-node connections types`)"
+        raise exits.Stop(text, exits.REFUSED) from None
+    return _type_named(addresses, type)
+
+
+def _type_named(addresses: list[str], name: str) -> ConnectionType:
+    types = {each.name: each for each in ask(addresses, lambda client: client.connections.types())}
+    if name not in types:
+        advice = f"take one of {', '.join(types)}, or add its package by `thaiyyal-node packages add`"
+        raise exits.Stop(f"no package has the type {name}; {advice}", exits.REFUSED)
+    return types[name]
+
+
+def _users(connection: KeptConnection) -> list[str]:
+    by = connection.used_by
+    others = [f"{by['others']} not named here"] * bool(by["others"])
+    return [*by["workflows"], *(f"schedule {name}" for name in by["schedules"]), *others]
+
+
+def _error(connection: KeptConnection) -> str:
+    error = connection.last_error
+    return one_line(f"{age_text(error['at'])} on {error['node']}: {error['text']}") if error else ""

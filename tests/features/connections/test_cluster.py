@@ -1,0 +1,208 @@
+"""Connections on real processes: a voter and a worker, neither of which allows private addresses."""
+
+from __future__ import annotations
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+from urllib.request import Request, urlopen
+
+import pytest
+
+from tests.cluster_process import eventually, running_cluster
+from tests.door_rig import one_step, put_rules
+from tests.features.connections.rig import cli, echoing, key_file
+from tests.node_process import node, run_cli
+from thaiyyal.client import SyncClient
+from thaiyyal.errors import ApiError, WaitsForAgreement
+
+
+@pytest.fixture(scope="module")
+def echo():
+    with echoing() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory, echo):
+    folder = tmp_path_factory.mktemp("connections")
+    (folder / "clients.json").write_text(
+        json.dumps({"filed": {"base_url": echo.url, "headers": {"X-Key": "of-the-file"}}})
+    )
+    options = [
+        *key_file(folder / "key"),
+        "--slots",
+        "1",
+        "--allow-http",
+        "--http-clients",
+        str(folder / "clients.json"),
+    ]
+    with running_cluster(folder, voters=1, options=options) as running:
+        running.add("w0", options=["--labels", "place=far"])
+        running.wait_formed(voters=1, up=2)
+        yield running
+
+
+@pytest.fixture
+def voter(cluster):
+    yield cluster.nodes["v0"]
+    put_rules(cluster.nodes["v0"], "")
+
+
+@pytest.fixture
+def client(voter):
+    with voter.client() as made:
+        yield made
+
+
+def keep(client, name, echo, **fields):
+    client.connections.set(name, {"base_url": f"{echo.url}/v1", **fields}, type="http")
+    client.connections.allow(name, echo.place)
+
+
+def far(type, **data):
+    """A workflow whose step runs on the worker."""
+    workflow = one_step("a", type, **data)
+    workflow["nodes"][0]["policy"]["labels"] = {"place": "far"}
+    return workflow
+
+
+def test_the_commands_lead_from_a_new_connection_to_one_that_works(cluster, echo, tmp_path):
+    worker, new = cluster.nodes["w0"], ("set", "first", "--type", "http", "-f", f"base_url={echo.url}")
+    assert "--ask token" in cli(worker, *new, "-f", "token=in-the-open").output
+    assert "did you mean token?" in cli(worker, *new, "--ask", "tokn").output
+    assert cli(worker, *new, "--ask", "token", input="wrong-one\n").exit_code == 0
+    refused = cli(worker, "test", "first")
+    assert refused.exit_code == 1
+    assert refused.output.count(f"`thaiyyal-node connections allow first {echo.place}`") == 2
+    assert "Bearer wrong-one" not in echo.logins
+    cli(worker, "allow", "first", echo.place)
+    assert cli(worker, "test", "first").output.count("failed at token") == 2
+    assert cli(worker, "test", "first", "-f", "token=@-", input="right-one").exit_code == 0
+    assert "answered 401" in cli(worker, "show", "first").output, "what is only tried changes nothing"
+    (tmp_path / "token").write_text("right-two\n")
+    cli(worker, "set", "first", "-f", f"token=@{tmp_path}/token")
+    cli(worker, "set", "first", "-f", 'headers={"X-Team": "shop"}')
+    assert "last error" not in cli(worker, "show", "first").output
+    assert cli(worker, "test", "first").exit_code == 0
+    assert echo.logins[-1] == "Bearer right-two"
+    assert "token_header" in cli(worker, "types", "http").output
+    assert "first" in cli(worker, "list").output
+    cli(worker, "remove", "first")
+    assert "first" not in cli(worker, "list").output
+
+
+def test_another_host_gets_neither_the_kept_secret_nor_the_allowance(client, echo):
+    keep(client, "moved", echo, token="kept-token")
+    with echoing() as other:
+        for call in (client.connections.set, client.connections.test):
+            with pytest.raises(ApiError, match=r"fields\.token: give it again"):
+                call("moved", {"base_url": other.url})
+        client.connections.set("moved", {"base_url": other.url, "token": "mine-now"})
+        assert {(each.allow, each.field) for each in client.connections.test("moved").nodes} == {
+            (other.place, "base_url")
+        }
+        onward = {"base_url": echo.url, "token": "mine-now", "test_path": f"/?to={other.url}"}
+        assert not client.connections.test("moved", onward).ok
+        assert not other.logins
+
+
+def test_changes_of_different_fields_at_once_all_count(voter, client, echo):
+    keep(client, "busy", echo, token_header="X-Key")
+    fields = {"user": "me", "password": "a-password", "token": "a-token", "test_path": "/me"}
+    with ThreadPoolExecutor() as threads:
+        list(
+            threads.map(
+                lambda each: voter.request("PUT", "/v1/connections/busy", {"fields": dict([each])}),
+                fields.items(),
+            )
+        )
+    found = client.connections.get("busy")
+    assert {*found.fields, *found.secrets} >= set(fields)
+    with pytest.raises(ApiError, match="already"):
+        client.connections.set("busy", {}, only_new=True)
+
+
+def test_named_clients_are_listed_in_pages_and_keep_their_names(voter, client, echo):
+    keep(client, "filed2", echo)
+    page = voter.request("GET", "/v1/connections?limit=1&type=http&cursor=filed")
+    assert ([(each["name"], each["source"]) for each in page["items"]], page["cursor"]) == (
+        [("filed", "file")],
+        "filed2",
+    )
+    assert "of-the-file" not in str(page)
+    with pytest.raises(ApiError, match="--http-clients"):
+        keep(client, "filed", echo)
+
+
+def test_tenants_roles_and_rules_decide_and_the_audit_log_has_it(voter, client, echo):
+    keep(client, "ours", echo, token="our-token")
+    token = client.access.create_token("them", role="admin", tenant="them").text
+    with SyncClient(voter.address, token=token) as them:
+        assert [each.name for each in them.connections.list()] == ["filed"]
+        with pytest.raises(ApiError, match="cluster:admin"):
+            keep(them, "ours", echo)
+        assert [(each.node, each.code) for each in them.connections.test("ours").nodes] == [
+            ("#1", "address_refused"),
+            ("#2", "address_refused"),
+        ]
+    assert client.connections.get("ours").last_error is None
+    put_rules(voter, f'forbid (principal, action == Action::"connect", resource == Host::"{echo.place}");')
+    assert all("forbids it" in each.text for each in client.connections.test("ours").nodes)
+    put_rules(
+        voter, 'forbid (principal, action == Action::"workflows:write", resource == Connection::"ours");'
+    )
+    with SyncClient(voter.address, token=client.access.create_token("ann", role="author").text) as ann:
+        for call in (ann.connections.test, ann.connections.remove):
+            with pytest.raises(ApiError, match="forbids"):
+                call("ours")
+    told = ("http: base_url, token", f"+{echo.place}", "testConnection")
+    eventually(
+        lambda: all(each in str(voter.request("GET", "/v1/audit?limit=500")) for each in told),
+        timeout_s=10,
+        what="the records",
+    )
+
+
+def test_whoever_has_to_agree_sees_the_fields_without_the_secrets(voter, client, echo):
+    ann, bob = (
+        client.access.create_token(name, role="author", tenant="careful").text for name in ("ann", "bob")
+    )
+    rule = """@id("two") @agree("1 of role:author")
+        forbid (principal, action == Action::"workflows:write", resource is Connection)
+        unless { principal in Role::"admin" };"""
+    with SyncClient(voter.address, token=ann) as asker, SyncClient(voter.address, token=bob) as other:
+        asker.connections.set("held", {"base_url": echo.url, "token": "token-before"}, type="http")
+        with SyncClient(voter.address, tenant="careful") as admin:
+            admin.access.put_rules(rule)
+        change = {"base_url": f"{echo.url}/v2", "token": "token-after"}
+        with pytest.raises(WaitsForAgreement) as held:
+            asker.connections.set("held", change)
+        request = Request(
+            f"{voter.address}/v1/decisions/{held.value.request}", headers={"Authorization": f"Bearer {bob}"}
+        )
+        with urlopen(request) as answer:
+            seen = answer.read().decode()
+        assert "/v2" in seen
+        assert "token-" not in seen
+        assert asker.connections.test("held", change).nodes, "a test waits for nobody"
+        other.decisions.agree(held.value.request)
+        assert asker.connections.set("held", change).fields == {"base_url": change["base_url"]}
+
+
+def test_a_connection_lives_through_rewrap_and_restore_and_needs_a_key_only_for_secrets(tmp_path, echo):
+    options = ("--slots", "1", "--allow-http")
+    with node(tmp_path / "old", *options) as old, old.client() as client:
+        keep(client, "shop", echo)
+        with pytest.raises(ApiError, match="encryption new-key"):
+            client.connections.set("shop", {"token": "long-lived"})
+    with node(tmp_path / "old", *options, *key_file(tmp_path / "key")) as old, old.client() as client:
+        client.connections.set("shop", {"token": "long-lived"})
+    both = key_file(tmp_path / "key", (tmp_path / "key").read_text())
+    with node(tmp_path / "old", *options, *both) as old:
+        assert old.request("POST", "/v1/encryption/rewrap")["rewrapped"] == 1
+        assert run_cli("backup", str(tmp_path / "backup"), node=old).returncode == 0
+    (tmp_path / "key").write_text((tmp_path / "key").read_text().splitlines()[0])
+    assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
+    with node(tmp_path / "new", *options, *both) as new, new.client() as client:
+        eventually(lambda: client.connections.test("shop").ok, timeout_s=10, what="a test that passes")
+        assert echo.logins[-1] == "Bearer long-lived"

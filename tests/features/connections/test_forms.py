@@ -1,0 +1,176 @@
+"""What fields make of a connection, and where one may lead."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from node.errors import RequestInvalid
+from node.features.connections import of_http
+from node.features.connections.forms import connection_bytes_max, filled
+from node.features.connections.reaching import Reaching, allowance
+from node.worker.hosts.terms import HostFailed, Opened
+from workflow.steps.base import Settings
+
+TEXT, SECRET = {"type": "string"}, {"type": "string", "x-secret": True}
+SCHEMA = {
+    "type": "object",
+    "properties": {
+        **dict.fromkeys(("host", "user", "workspace", "tls"), TEXT),
+        "port": {"type": "integer", "default": 5432},
+        "timeout_s": {"type": "number"},
+        "password": SECRET,
+        "url": SECRET,
+        "token": {"anyOf": [SECRET, {"type": "null"}]},
+        "keys": {"type": "object", "additionalProperties": SECRET},
+    },
+    "required": ["host", "password"],
+    "additionalProperties": False,
+}
+KNOWN = filled(
+    "db", SCHEMA, {"host": "db.test", "user": "etl", "password": "hush-hush"}, None, "1"
+).connection
+
+
+def refused(given, known=KNOWN, type="db", schema=SCHEMA):
+    with pytest.raises(RequestInvalid) as caught:
+        filled(type, schema, given, known, "2")
+    assert "hush" not in f"{caught.value} {caught.value.problems}"
+    return {each.path.removeprefix("fields."): each.message for each in caught.value.problems}
+
+
+@pytest.mark.parametrize(
+    "given", [{"user": None}, {"timeout_s": 3}, {"port": 5432}, {"host": "db.test"}, {"token": "hush-too"}]
+)
+def test_a_change_that_leads_nowhere_else_keeps_the_other_fields(given):
+    made = filled("db", SCHEMA, given, KNOWN, "2").connection
+    assert made.fields["host"] == "db.test"
+    assert "password" in made.secrets
+    assert "hush" not in made.written
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"host": "other.test"},
+        {"port": 1},
+        {"tls": "off"},
+        {"workspace": "mine"},
+        {"url": "https://x.test"},
+        {"keys": {"a": "hush-too"}},
+    ],
+)
+def test_a_kept_secret_does_not_follow_a_change_of_where_it_leads(given):
+    assert "give it again" in refused(given)["password"]
+    assert (
+        "hush" not in filled("db", SCHEMA, given | {"password": "hush-hush"}, KNOWN, "2").connection.written
+    )
+
+
+def test_of_another_type_nothing_is_kept():
+    assert "password" in str(refused({"host": "db.test"}, type="other"))
+
+
+@pytest.mark.parametrize(
+    ("given", "field", "said"),
+    [
+        ({"pasword": "hush-hush"}, "pasword", "password"),
+        ({"usr": None}, "usr", "no such field"),
+        ({"port": "many"}, "port", ""),
+        ({"password": "hush"}, "password", "6 characters"),
+        ({"password": ["hush-hush"]}, "password", "not what the field takes"),
+        ({"keys": "hush-hush"}, "keys", "not what the field takes"),
+        ({"password": ""}, "password", ""),
+        ({"host": "db://etl:hush-hush@db.test"}, "host", "holds a password"),
+        ({"user": "x" * connection_bytes_max}, "fields", "connection_bytes_max"),
+    ],
+)
+def test_a_fault_is_told_at_its_field_without_a_secret(given, field, said):
+    assert said in refused(given)[field]
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        *(
+            {"base_url": url}
+            for url in (
+                "x.test",
+                "ftp://x.test",
+                "http://x.test?a",
+                "http://hush@x.test",
+                "http://x.test:0",
+                "http://[",
+            )
+        ),
+        {"headers": {"Authorization": "hush-hush"}},
+        {"headers": {"a b": "c"}},
+        {"token": "hush\nhush"},
+        {"token": "hush-hush", "user": "me"},
+        {"token_header": "a b"},
+        {"test_path": "http://other.test/"},
+    ],
+)
+def test_what_no_request_can_be_made_of_is_refused(given):
+    found = refused({"base_url": "https://x.test/v1"} | given, None, "http", of_http.DESCRIBED.schema)
+    assert list(found) == list(given)[:1]
+
+
+NAMES = {
+    "db.test": ["10.0.0.5"],
+    "far.test": ["203.0.113.7"],
+    "both.test": ["203.0.113.7", "10.0.0.5"],
+    "link.test": ["fe80::1"],
+}
+SHOP = Opened(
+    "acme", "shop", "db", {"brokers": "far.test:1,DB.test:5432"}, allowed=("db.test:5432", "link.test:1")
+)
+
+
+async def lookup(host, port):
+    if host not in NAMES:
+        raise OSError
+    return NAMES[host]
+
+
+async def test_an_allowance_opens_one_private_host_at_one_port():
+    reaching = Reaching(Settings(), (), lookup)
+    assert await reaching.addresses(SHOP, "DB.test.", 5432) == ["10.0.0.5"]
+    assert await reaching.addresses(SHOP, "far.test", 1)
+    for host, port, said, field in (
+        ("db.test", 22, "`THAIYYAL_TENANT=acme thaiyyal-node connections allow shop db.test:22`", "brokers"),
+        ("both.test", 5432, "allow shop both.test:5432", ""),
+        ("link.test", 1, "only whoever runs the node", ""),
+        ("/a/socket", 1, "a name has", ""),
+        ("none.test", 1, "no such host", ""),
+    ):
+        with pytest.raises(HostFailed, match=said) as caught:
+            await reaching.addresses(SHOP, host, port)
+        assert caught.value.field == field
+    with pytest.raises(HostFailed, match="allowlist"):
+        await Reaching(Settings(allowed_domains=("far.test",)), (), lookup).addresses(SHOP, "db.test", 5432)
+
+
+def test_an_allowed_folder_opens_neither_the_nodes_files_nor_where_links_lead(tmp_path):
+    (tmp_path / "a/node").mkdir(parents=True)
+    (tmp_path / "a/out").symlink_to(tmp_path / "b")
+    (tmp_path / "a/in").symlink_to(tmp_path / "a/node")
+    reaching, stock = Reaching(Settings(), [f"{tmp_path}/a/node"]), replace(SHOP, allowed=(f"{tmp_path}/a",))
+    assert reaching.path(stock, f"{tmp_path}/a/./x.db") == f"{tmp_path}/a/x.db"
+    for path, said in (
+        ("a/node/live.db", "belongs to the node"),
+        ("a/in/live.db", "belongs to the node"),
+        ("a/steps.py", "belongs to the node"),
+        ("a/out/x.db", f"allow shop {tmp_path}/b`"),
+        ("a/../ab/x.db", f"allow shop {tmp_path}/ab`"),
+    ):
+        with pytest.raises(HostFailed, match=said):
+            reaching.path(stock, f"{tmp_path}/{path}")
+
+
+def test_an_allowance_has_one_spelling():
+    assert [allowance(each) for each in ("DB.test.:1", "/data//a/")] == ["db.test:1", "/data/a"]
+    for text in ("db.test", "*.test:1", "data/a", "/", "/data/../etc", "[fe80::1]:1", "http://db.test:1"):
+        with pytest.raises(ValueError, match=r"\w"):
+            allowance(text)
