@@ -169,6 +169,12 @@ STAGES = (
         beside=True,
     ),
     Stage(
+        "packages",
+        "step packages against their servers",
+        300,
+        (pytest_command("tests/packages", workers=3),),
+    ),
+    Stage(
         "cluster",
         "clusters of real processes, and what breaks them",
         690,
