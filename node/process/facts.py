@@ -117,6 +117,7 @@ def runner_facts(pool: PoolStats) -> dict[str, Any]:
         "runners_ready": pool.runners_ready,
         "runner_pids": list(pool.runner_pids),
         "walled": pool.walled,
+        "hosts": pool.hosts,
         "backlog": pool.backlog,
         "running": pool.running_cpu + pool.running_io,
         "finished": pool.finished,

@@ -340,6 +340,9 @@ GROUPS: Final = (
                 "Runners behind walls, without those in reserve.",
                 "runners.walled",
             ),
+            Metric(
+                "thaiyyal_hosts", "gauge", "node", "Processes in which step packages run.", "runners.hosts"
+            ),
         ),
     ),
     Group(

@@ -332,6 +332,7 @@ class WorkerPool:
             start_error=supervisor.start_error,
             busy_s=self._busy_us / 1e6,
             walled=len(everyone) - len(self._runners),
+            hosts=0 if self._hosted is None else len(self._hosted.hosts.pids()),
         )
 
     # ---- handing out

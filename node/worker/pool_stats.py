@@ -26,3 +26,4 @@ class PoolStats:
     start_error: str | None  # why the last runner could not start
     busy_s: float = 0.0  # that runners spent on CPU tasks, all together
     walled: int = 0  # runners behind walls, without those in reserve
+    hosts: int = 0  # of step packages
