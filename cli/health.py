@@ -22,6 +22,7 @@ from cli.questions import IMPATIENT
 from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
 from thaiyyal.cluster import Cluster, Member
 from thaiyyal.decisions import Decision
+from thaiyyal.packages import Package
 from thaiyyal.schedules import Calendar
 
 clock_off_warn_s: Final = 2.0  # as `members` says it; a word of a busy node may be a second late
@@ -53,6 +54,7 @@ class Facts:
     sync_s: float | None = None  # a small write with its sync, when the data directory is on this machine
     now: datetime = field(default_factory=lambda: datetime.now(UTC))
     calendars: Sequence[Calendar] = ()
+    packages: Sequence[Package] = ()
     urgent: Sequence[Decision] = ()  # calls that went before their agreement, which is missing
     reach: step_health.Reach | None = None  # with what steps were refused of late
     audit: Mapping[str, Any] | None = None
@@ -75,6 +77,7 @@ async def gather(addresses: Sequence[str]) -> Facts:
             members = await client.cluster.members()
             calendars, urgent = await _calendars(client), await _urgent(client)
             reach = await _reach(client) if cluster.leader_id is not None else None
+            packages = await _packages(client) if cluster.leader_id is not None else ()
             audit = await _audit(client) if cluster.leader_id is not None else None
             streams = await audit_stream_health.gather(client) if audit is not None else ()
     except ClientError as error:
@@ -90,6 +93,7 @@ async def gather(addresses: Sequence[str]) -> Facts:
         clocks=clocks,
         clock_errors=errors,
         calendars=calendars,
+        packages=packages,
         urgent=urgent,
         reach=reach,
         audit=audit,
@@ -105,6 +109,13 @@ async def _calendars(client: Client) -> Sequence[Calendar]:
     """Those that schedules go by. Who may not see them, or asks an older node, is told nothing about them."""
     try:
         return [calendar for calendar in await client.calendars.list() if calendar.schedules]
+    except ApiError:
+        return ()
+
+
+async def _packages(client: Client) -> Sequence[Package]:
+    try:
+        return await client.packages.list()
     except ApiError:
         return ()
 
@@ -186,6 +197,7 @@ def examine(facts: Facts) -> list[Finding]:
         step_health.python_steps(facts.statuses, facts.reach),
         *step_health.walls(facts.members, facts.statuses, facts.reach),
         *step_health.refusals(facts.reach),
+        *step_health.packages(facts.packages),
         _lag(facts),
         _waiting(facts),
         _clocks(facts),
@@ -440,6 +452,7 @@ def _waiting(facts: Facts) -> Finding:
         texts = [
             f"{reason['waiting']} tasks of queue {reason.get('queue') or 'default'}{_labels_text(reason)}"
             + " that need walls" * bool(reason.get("needs_walls"))
+            + f" with steps of {reason.get('package')}" * bool(reason.get("package"))
             for reason in unfit
         ]
         return Finding(
@@ -447,7 +460,8 @@ def _waiting(facts: Facts) -> Finding:
             "warn",
             f"nobody can take {'; '.join(texts)}",
             "Start a node with these queues and labels (`start --queues … --labels …`)."
-            + " `members` tells which nodes have walls." * any(each.get("needs_walls") for each in unfit),
+            + " `members` tells which nodes have walls." * any(each.get("needs_walls") for each in unfit)
+            + " `packages show` tells why nodes lack a package." * any(each.get("package") for each in unfit),
         )
     return Finding("queues", "ok", "every waiting task has a node that can take it")
 

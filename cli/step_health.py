@@ -8,6 +8,7 @@ from typing import Any, Final
 from cli.findings import Finding
 from cli.output import one_line, some
 from thaiyyal.cluster import Member
+from thaiyyal.packages import Package
 
 REFUSED_WITHIN_S: Final = 86400.0
 
@@ -42,6 +43,20 @@ def python_steps(statuses: Mapping[str, Mapping[str, Any]], reach: Reach | None)
         "puts them behind walls: `thaiyyal-node access reach` prints rules for what they use (docs/features/reach.md). "
         "Else load only modules that you would run as the node's user, or close it by a firewall.",
     )
+
+
+def packages(found: Sequence[Package]) -> list[Finding]:
+    """Nothing where there are none."""
+    lacking: dict[tuple[str, str], list[str]] = {}
+    for package in found:
+        for node, reason in package.lacking.items():
+            lacking.setdefault((package.pin, one_line(reason)), []).append(node)
+    if not lacking:
+        text = f"every node that is up has {some(each.pin for each in found)}"
+        return [Finding("packages", "ok", text)] if found else []
+    texts = [f"{pin} is not on {some(nodes)}: {reason}" for (pin, reason), nodes in lacking.items()]
+    advice = "Such a node gets no steps of it. `thaiyyal-node packages show NAME` tells of every node."
+    return [Finding("packages", "warn", "; ".join(texts[:5]), advice)]
 
 
 def walls(

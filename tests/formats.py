@@ -55,6 +55,7 @@ from node.coordinator.state import (
 )
 from node.coordinator.state.connections import Connection
 from node.coordinator.state.invariants import check_invariants
+from node.coordinator.state.packages import KeptPackage
 from node.coordinator.state.releases import Counts
 from node.coordinator.state.store import audit, history, history_copy
 from node.coordinator.state.store.flush import FlushJob
@@ -73,6 +74,8 @@ from node.features.decisions.moves import MoveView
 from node.features.kv import questions as values
 from node.features.kv import state as kv
 from node.features.marks import leftovers, older, recipes
+from node.features.packages.machines import Machines
+from node.features.packages.questions import Needs, OnNode
 from node.features.releases.nodes import Use
 from node.features.rules import past
 from node.features.schedules import rows as schedules
@@ -167,6 +170,7 @@ FAMILIES: Final[dict[str, Family]] = {
             audit_voters._Asked,
         ),
     ),
+    "packages": Family((ASKED["engine.packages"],), (KeptPackage, Needs, OnNode, Machines)),
     "label_answers": Family((), (MoveView, Use)),
     "commands": Family((_COMMANDS, commands.Batch[_COMMANDS] | commands.Part)),
     "state": Family(

@@ -72,6 +72,7 @@ from thaiyyal.logs import StepLine, line_of
 from thaiyyal.marks import MarkCalls, SyncMarks
 from thaiyyal.migrations import MigrationCalls, SyncMigrations
 from thaiyyal.names import Pin
+from thaiyyal.packages import PackageCalls, SyncPackages
 from thaiyyal.people import PeopleCalls, SyncPeople
 from thaiyyal.releases import ReleaseCalls, SyncReleases
 from thaiyyal.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
@@ -156,6 +157,7 @@ class Client:
         self.releases = ReleaseCalls(self._connection)
         self.migrations = MigrationCalls(self._connection)
         self.connections = ConnectionCalls(self._connection)
+        self.packages = PackageCalls(self._connection)
         self.drafts = DraftCalls(self._connection)
         self.marks = MarkCalls(self._connection)
         self.people = PeopleCalls(self._connection)
@@ -672,6 +674,7 @@ class SyncClient:
         self.releases = SyncReleases(self._client.releases, self._wait)
         self.migrations = SyncMigrations(self._client.migrations, self._wait)
         self.connections = SyncConnections(self._client.connections, self._wait)
+        self.packages = SyncPackages(self._client.packages, self._wait)
         self.drafts = SyncDrafts(self._client.drafts, self._wait)
         self.marks = SyncMarks(self._client.marks, self._wait)
         self.erasure = SyncErasure(self._client.erasure, self._wait)

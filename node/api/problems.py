@@ -175,6 +175,7 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
     "signal_unknown": Kind(
         422, "No step waits for this signal", "Correct the name; the detail has those that there are."
     ),
+    "package_invalid": Kind(422, "This package cannot be added", "Correct its wheels, and add it again."),
     "decision_invalid": Kind(
         422,
         "This decides nothing",

@@ -4,12 +4,12 @@ has reported (node/features/packages/spreading.py): nobody polls."""
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from node.cluster.questions import Ask, Question
-from node.coordinator.state.packages import PACKAGES_LEVEL, KeptPackage, Shelf
+from node.coordinator.state.packages import PACKAGES_LEVEL, KeptPackage, Shelf, Wheel
 from node.errors import NotFound, ThaiyyalError
 
 if TYPE_CHECKING:
@@ -49,6 +49,8 @@ class Catalog:
         self._fetching = asyncio.Lock()
         self.rows: Mapping[str, KeptPackage] = {}
         self.known = Shelf()
+        self.unpacked: Callable[[], Mapping[str, Sequence[Wheel]]] = dict
+        """What this node has, by pin; a package's own wheel is the first."""
 
     async def shelf(self) -> Shelf:
         """As the leader has it; when none answers soon, as it was."""

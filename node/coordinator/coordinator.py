@@ -115,6 +115,9 @@ class Coordinator:
         """`members()` or `removed_members()` have changed here; called on the loop, soon after."""
         self._payloads_seen = self.replica.state.payloads.revision
         self._payload_cursor = 0
+        self._packages_seen = 0
+        self.on_packages: Callable[[], None] = _nobody_asks
+        """A command has changed their table; called at once."""
         self.on_payloads: Callable[[bool], None] = _nobody_asks_for_payloads
         """The table of payloads has changed, with True: is another one; called on the loop, soon after."""
         self.payloads_complete: Callable[[], bool] = _nothing_missing
@@ -338,6 +341,9 @@ class Coordinator:
         if self.replica.state.payloads.revision != self._payloads_seen:
             self._payloads_seen = self.replica.state.payloads.revision
             self._loop.call_soon(self._tell_payloads)
+        if self.replica.state.packages.changes != self._packages_seen:
+            self._packages_seen = self.replica.state.packages.changes
+            self.on_packages()
         if self.replica.state.membership.revision != self._membership_seen:
             self._membership_seen = self.replica.state.membership.revision
             self._loop.call_soon(self._tell_members)

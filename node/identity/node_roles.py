@@ -48,6 +48,10 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.logs.read": _VOTER,
     "call.names.keep": _VOTER,
     "call.names.give": _VOTER,
+    # about step packages
+    "call.packages.follow": _VOTER,
+    "call.packages.machine": _VOTER,
+    "call.packages.machines": _VOTER,
     # of a node that lets another one join, which any node may be asked to
     "call.join.admit": _ANY,
     "call.join.sign": _ANY,

@@ -213,8 +213,11 @@ class PayloadService:
 
     # ---- storing ----------------------------------------------------------------------------------------------
 
-    async def keep(self, source: Source | bytes, *, tenant: str, keep_s: float | None = None) -> Reference:
+    async def keep(
+        self, source: Source | bytes, *, tenant: str, keep_s: float | None = None, mends: bool = False
+    ) -> Reference:
         """A majority of the voters has this value of a tenant when this returns, and keeps it for `keep_s` at least.
+        `mends`: they are sent it also when it is stored already.
 
         Raises TooLarge, StorageFull, Unavailable; none of them leaves anything that is not collected.
         """
@@ -229,7 +232,7 @@ class PayloadService:
             if storing is None:
                 break
             await asyncio.wait({storing})
-        work = self._keep(manifest, source, self.settings.keep_s if keep_s is None else keep_s)
+        work = self._keep(manifest, source, self.settings.keep_s if keep_s is None else keep_s, mends)
         storing = self._loop.create_task(work, name="payloads.keep")
         self._storing[reference.hash] = storing
         try:
@@ -240,7 +243,7 @@ class PayloadService:
             if self._storing.get(reference.hash) is storing:
                 del self._storing[reference.hash]
 
-    async def _keep(self, manifest: Manifest, source: Source, keep_s: float) -> Reference:
+    async def _keep(self, manifest: Manifest, source: Source, keep_s: float, mends: bool) -> Reference:
         reference = manifest.reference
         chunks = b"".join(manifest.chunks)
         pin = wire.encode(wire.PinCall(manifest.size, manifest.head, chunks, keep_s, manifest.tenant))
@@ -249,7 +252,7 @@ class PayloadService:
                 async with self._room(len(manifest.chunks)):
                     while True:
                         pinned = wire.decode_pinned(await self._ask_leader(wire.PIN, pin))
-                        if pinned.view.stored:
+                        if pinned.view.stored and not mends:
                             self._counts["known"] += 1
                             return reference
                         holders = await self._push(reference.hash, manifest, source, pinned.voters)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from node.coordinator.engine import DRAFT_VERSION
 from node.coordinator.leader.figures import TaskFigures
 from node.coordinator.leader.heartbeats import WAIT_TOLD_S, Heartbeats
-from node.coordinator.leader.lanes import Labels
+from node.coordinator.leader.lanes import PACKAGE, Labels
 from node.coordinator.leader.marking import keys_for
 from node.coordinator.leader.scheduler import is_current, key_of, labels_of, with_walls
 from node.coordinator.leader.tasks import task_for, workflow_for_steps
@@ -84,7 +84,7 @@ class Dispatching:
             weight = share.weight
             if share.key >= 0 and ready.execution.keys is not None:
                 flow = f"{flow}/{ready.execution.keys[share.key]}"
-        if policy is None and not self._replica.state.rights.texts:
+        if policy is None and not self._replica.state.rights.texts and not program.plan.packages:
             self._scheduler.push(ready, program.queues[segment], priority, flow=flow, in_front=again)
             return
         self._scheduler.push(
@@ -104,9 +104,12 @@ class Dispatching:
         """(required, preferred) of a worker that is to run it."""
         policy, rights = ready.program.policies[ready.attempt.segment], self._replica.state.rights
         needs_walls = bool(rights.texts) and self.ruled.needs_walls(rights, ready)
-        if policy is None:
+        pin = ready.program.segments[ready.attempt.segment].package
+        if policy is None and not pin:
             return _WALLS_ALONE if needs_walls else ((), ())
-        required, preferred = labels_of(policy.labels)
+        required, preferred = labels_of(policy.labels if policy is not None else {})
+        if pin:
+            required = (*required, (PACKAGE, pin))
         return with_walls(required, needs_walls), preferred
 
     def follow_rules(self) -> None:

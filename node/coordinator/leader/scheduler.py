@@ -21,12 +21,13 @@ from __future__ import annotations
 
 import heapq
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from msgspec import Struct
 
 from node.coordinator.leader.lanes import (
     IDLE_LANES_MAX,
+    PACKAGE,
     PRIORITIES,
     WALLS,
     Labels,
@@ -53,6 +54,7 @@ class WaitingReason(Struct, frozen=True, kw_only=True):
     by_priority: dict[str, int] = {}
     waiting_since: float = 0.0  # cluster time since which the one that has waited longest has waited
     needs_walls: bool = False
+    package: str = ""  # that they need
 
 
 class Standing(Struct, frozen=True, kw_only=True):
@@ -74,6 +76,8 @@ class Standing(Struct, frozen=True, kw_only=True):
     workers_live: int
     needs_walls: bool = False
     without_walls: dict[str, str] = {}  # workers that would take it otherwise, and what each one lacks
+    package: str = ""  # that it needs
+    without_package: dict[str, str] = {}  # as `without_walls`
 
 
 def labels_of(labels: Mapping[str, str]) -> tuple[Labels, Labels]:
@@ -91,6 +95,11 @@ def with_walls(required: Labels, needs_walls: bool) -> Labels:
     """These labels, with WALLS or without."""
     others = tuple([each for each in required if each != WALLS]) if required else ()
     return (WALLS, *others) if needs_walls else others
+
+
+def _of_nodes(required: Labels) -> dict[str, str]:
+    """Those that a node is started with."""
+    return dict(each for each in required if each != WALLS and each[0] != PACKAGE)
 
 
 def key_of(ready: Ready) -> AttemptKey:
@@ -128,6 +137,8 @@ class Scheduler:
         self._number = 0  # of attempts pushed
         self._turn = 0  # hand-outs
         self.workers: dict[str, Worker] = {}
+        self.on_worker: Callable[[], None] = lambda: None
+        """One has come."""
         self.paused_queues: Collection[str] = ()
         """Nothing of these is handed out. Whoever changes it has `assign` called."""
         self.dispatched_total = 0
@@ -138,6 +149,7 @@ class Scheduler:
     def add_worker(self, worker: Worker) -> None:
         """A worker with room has come."""
         self.workers[worker.id] = worker
+        self.on_worker()
 
     def remove_worker(self, worker_id: str) -> list[Ready]:
         """It is gone; these are what nobody but it had."""
@@ -524,7 +536,8 @@ class Scheduler:
             oldest = lane.oldest()
             reason = WaitingReason(
                 queue=name,
-                labels=dict(with_walls(required, False)),
+                labels=_of_nodes(required),
+                package=dict(required).get(PACKAGE, ""),
                 waiting=lane.count,
                 workers_fitting=len(fitting),
                 slots_free=sum(max(worker.free, 0) for worker in fitting),
@@ -558,7 +571,8 @@ class Scheduler:
         fitting = [worker for worker in self.workers.values() if worker.accepts(name, required)]
         return Standing(
             queue=name,
-            labels=dict(with_walls(required, False)),
+            labels=_of_nodes(required),
+            package=dict(required).get(PACKAGE, ""),
             priority=entry.priority,
             flow=entry.account.key,
             is_owed=entry.is_owed,
@@ -573,7 +587,17 @@ class Scheduler:
             workers_live=len(self.workers),
             needs_walls=WALLS in required,
             without_walls=self._without_walls(name, required),
+            without_package=self._without_package(name, required),
         )
+
+    def _without_package(self, queue: str, required: Labels) -> dict[str, str]:
+        """Who has the queue and the labels of this lane and lacks its package, and why."""
+        pin, labels = dict(required).get(PACKAGE, ""), tuple(_of_nodes(required).items())
+        return {
+            worker.id: worker.why_lacks(pin)
+            for worker in (self.workers.values() if pin else ())
+            if worker.slots > 0 and worker.why_lacks(pin) and worker.accepts(queue, labels)
+        }
 
     def _without_walls(self, queue: str, required: Labels) -> dict[str, str]:
         """Who would take attempts of this lane if it had walls, and what it lacks."""
@@ -600,7 +624,9 @@ class Scheduler:
         """Why nobody has taken an attempt of this lane, for people."""
         asked = f"queue {queue!r}"
         if required:
-            asked += " with " + ", ".join(f"{name}={value}" if name else value for name, value in required)
+            asked += " with " + ", ".join(
+                value if name in ("", PACKAGE) else f"{name}={value}" for name, value in required
+            )
         fitting = [worker for worker in self.workers.values() if worker.accepts(queue, required)]
         if not fitting:
             return f"none of {len(self.workers)} live workers takes {asked}"

@@ -447,12 +447,18 @@ def _no_taker(
         asked += " with " + ", ".join(f"{name}={value}" for name, value in required)
     if standing.without_walls and standing.workers_fitting == 0:
         return _no_walls(standing, asked)
+    if standing.without_package and standing.workers_fitting == 0:
+        return _no_package(standing, asked)
     if standing.needs_walls:
         asked += " with walls"
-    others = f"; the others have no walls ({_lacking(standing)})" if standing.without_walls else ""
+    others = (
+        f"; the others have no walls ({_lacking(standing.without_walls)})" if standing.without_walls else ""
+    )
+    if standing.without_package:
+        others += f"; others lack {standing.package} ({_lacking(standing.without_package)})"
     draining = paused = down = able = 0
     for member in _fitting(state.membership.members.values(), standing.queue, required):
-        if member.id in standing.without_walls:
+        if member.id in standing.without_walls or member.id in standing.without_package:
             continue
         if not member.up:
             down += 1
@@ -511,17 +517,25 @@ def _no_walls(standing: Standing, asked: str) -> tuple[str, str, str, dict[str, 
     """As `_no_taker`."""
     text = (
         f"its Python step runs only behind walls, as a rule names `connect`, and no live worker that takes {asked} "
-        f"has any ({_lacking(standing)})"
+        f"has any ({_lacking(standing.without_walls)})"
     )
     change = "give a node what it lacks and start it again; `thaiyyal-node members` tells which have walls"
     lacking = dict(sorted(standing.without_walls.items())[:100])
     return "no_walls", text, change, {"queue": standing.queue, "labels": standing.labels, "lacking": lacking}
 
 
-def _lacking(standing: Standing) -> str:
-    """Which node lacks what for walls; those that lack the same together."""
+def _no_package(standing: Standing, asked: str) -> tuple[str, str, str, dict[str, object]]:
+    """As `_no_taker`."""
+    text = f"no live worker that takes {asked} has {standing.package} ({_lacking(standing.without_package)})"
+    lacking = dict(sorted(standing.without_package.items())[:100])
+    detail: dict[str, object] = {"queue": standing.queue, "package": standing.package, "lacking": lacking}
+    return "no_package", text, _command("packages show", standing.package), detail
+
+
+def _lacking(lacks: dict[str, str]) -> str:
+    """Which node lacks what; those that lack the same together."""
     by_lack: dict[str, list[str]] = {}
-    for id, lack in sorted(standing.without_walls.items()):
+    for id, lack in sorted(lacks.items()):
         by_lack.setdefault(lack, []).append(id)
     told = [
         ", ".join(ids[:3]) + (f" and {len(ids) - 3} more" if len(ids) > 3 else "") + f": {lack}"
@@ -572,7 +586,7 @@ def queue_views(state: State, scheduler: Scheduler) -> list[QueueView]:
     oldest, handed_out = scheduler.oldest(), scheduler.handed_out()
     unfit: dict[str, int] = {}
     for lane in scheduler.waiting_reasons():
-        if (lane.labels or lane.needs_walls) and not lane.workers_fitting:
+        if (lane.labels or lane.needs_walls or lane.package) and not lane.workers_fitting:
             unfit[lane.queue] = unfit.get(lane.queue, 0) + lane.waiting
     names = {*state.paused_queues, *backlog}
     for worker in scheduler.workers.values():

@@ -24,6 +24,7 @@ from node.worker.means import Means
 from node.worker.messages import TaskFrame
 
 UNTOLD: Final = "it has not told this leader yet"
+UNPACKING: Final = "it is being unpacked"
 SHORT_S: Final = 0.0002
 """What sending a task to another node, and its report back, takes of all processors together: a task that takes less
 stays here."""

@@ -82,8 +82,9 @@ async def status(call: Call) -> AnyReply:
 async def sbom(call: Call) -> AnyReply:
     """What this node is made of, by CycloneDX 1.6, with the hashes of its step modules as they were loaded."""
     facts, modules, now = call.node.facts(), call.node.step_modules, time_text(time.time())
+    packages = call.node.catalog.unpacked()
     document = await call.server.decode(
-        READ_AT_ONCE_BYTES_MAX + 1, lambda: bill_of_materials(facts, modules, now)
+        READ_AT_ONCE_BYTES_MAX + 1, lambda: bill_of_materials(facts, modules, now, packages)
     )
     return Reply(as_json(document), content_type=_CYCLONEDX)
 

@@ -1,5 +1,5 @@
 """What a running node is made of, as CycloneDX 1.6: Python, all that is installed beside it, the console's packages,
-and the files of its step types. It reads the disk: call it in a thread."""
+its step packages, and the files of its step types. It reads the disk: call it in a thread."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from importlib.metadata import Distribution, distributions
 from typing import Any, Final
 from urllib.parse import quote
 
+from node.coordinator.state.packages import Wheel
 from node.features.about.console_packages import console_packages
 from node.interpreter import bundled
 from node.worker.step_modules import StepModule
@@ -22,8 +23,13 @@ _LICENCE_CHARS_MAX: Final = 100
 """Of its name; some packages have all its text there."""
 
 
-def bill_of_materials(facts: Mapping[str, Any], modules: Sequence[StepModule], at: str) -> dict[str, Any]:
-    """`facts`: those of `/v1/status`. `at`: now, as RFC 3339 writes it."""
+def bill_of_materials(
+    facts: Mapping[str, Any],
+    modules: Sequence[StepModule],
+    at: str,
+    packages: Mapping[str, Sequence[Wheel]] | None = None,
+) -> dict[str, Any]:
+    """`facts`: those of `/v1/status`. `at`: now, as RFC 3339 writes it. `packages`: see Catalog.unpacked."""
     installed, console = _installed(), console_packages()
     python = {
         "type": "platform",
@@ -35,6 +41,11 @@ def bill_of_materials(facts: Mapping[str, Any], modules: Sequence[StepModule], a
     needs = {f"pypi/{name}": _needs(each, installed) for name, each in installed.items()}
     needs[OWN] = needs.pop(f"pypi/{OWN}", []) + [each["bom-ref"] for each in own + console["components"][:1]]
     libraries = [_library(name, each) for name, each in installed.items() if name != OWN]
+    for pin, wheels in (packages or {}).items():
+        package, *used = [_wheel(pin, each) for each in wheels]
+        libraries += [package, *used]
+        needs[OWN].append(package["bom-ref"])
+        needs[package["bom-ref"]] = [each["bom-ref"] for each in used]
     node = {
         "type": "application",
         "bom-ref": OWN,
@@ -94,6 +105,19 @@ def _library(name: str, package: Distribution) -> dict[str, Any]:
             {"license": {"name": each.rpartition(" :: ")[2]}} for each in classified or said
         ]
     return component
+
+
+def _wheel(pin: str, wheel: Wheel) -> dict[str, Any]:
+    return {
+        "type": "library",
+        "bom-ref": f"packages/{pin}/{wheel.name}",
+        "name": wheel.name,
+        "version": wheel.version,
+        "purl": f"pkg:pypi/{wheel.name}@{quote(wheel.version)}",
+        "hashes": [{"alg": "SHA-256", "content": wheel.sha256}],
+        "licenses": [{"license": {"name": wheel.license}}] if wheel.license else [],
+        "properties": _properties({"package": pin, "wheel": wheel.file}),
+    }
 
 
 def _file(module: StepModule) -> dict[str, Any]:

@@ -15,17 +15,15 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from aiohttp import web
-
 from node.api.asking import PATH_QUERY, question_of
-from node.api.connections import reason_of
 from node.api.openapi.schema import Json, object_of, query
 from node.api.problems import ApiError, invalid_query
+from node.api.receiving import receive
 from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, StreamReply, as_json, header_lines
 from node.api.router import Route
-from node.api.server import Call, refuse_encoding
-from node.api.transfers import UPLOAD_S_MAX, Transfers, put_behind, seal_file, spooled
+from node.api.server import Call
+from node.api.transfers import Transfers, put_behind, seal_file, spooled
 from node.caller import not_looking
 from node.cluster.payloads.opening import callers_tenant
 from node.cluster.payloads.service import PayloadService
@@ -93,12 +91,10 @@ async def put_payload(call: Call) -> AnyReply:
             f"the body is a file ({kind[:100]}), which not all nodes of this cluster know yet",
             "Upgrade all nodes, or send JSON or a text.",
         )
-    if (call.request.content_length or 0) > PAYLOAD_BYTES_MAX:
-        raise _too_large()
     payloads, tenant = call.node.payloads, callers_tenant()
     work = call.server.own(Transfers)
     with work.uploads.taken(), spooled(payloads.spool, 2) as (body, value):
-        size = await _receive(call, body)
+        size = await receive(call, body, PAYLOAD_BYTES_MAX, _too_large())
         sealer = await opening.sealer_for_new()
         async with work.converting:
             if is_file:
@@ -118,36 +114,6 @@ async def put_payload(call: Call) -> AnyReply:
     name = reference.hash.hex()
     answer = {"payload": name, "bytes": view.size, "kept_until": time_text(view.keep_until)}
     return Reply(as_json(answer), status=201, headers=b"Location: /v1/payloads/%b\r\n" % name.encode())
-
-
-async def _receive(call: Call, path: Path) -> int:
-    """The body into a file. Raises ApiError."""
-    request = call.request
-    refuse_encoding(request)
-    request.invite_body()
-    size = 0
-    held: list[bytes] = []
-    try:
-        async with asyncio.timeout(UPLOAD_S_MAX):
-            with path.open("wb") as file:
-                while piece := await request.content.readany():
-                    size += len(piece)
-                    if size > PAYLOAD_BYTES_MAX:
-                        raise _too_large()
-                    held.append(piece)
-                    if sum(map(len, held)) >= CHUNK_BYTES:
-                        await asyncio.to_thread(file.writelines, held)
-                        held = []
-                await asyncio.to_thread(file.writelines, held)
-    except TimeoutError:
-        raise ApiError(
-            "request_timeout", f"the body did not arrive within {UPLOAD_S_MAX:g} s (limit: UPLOAD_S_MAX)"
-        ) from None
-    except web.RequestPayloadError as error:
-        raise ApiError(
-            "malformed_http", f"the body's transfer is broken: {reason_of(error.__cause__ or error)}"
-        ) from None
-    return size
 
 
 # --- out -------------------------------------------------------------------------------------------------

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
+from node.coordinator.state.audit_records import CLUSTER
+from node.coordinator.state.payloads import PAYLOADS
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
 from node.features import schema
@@ -34,7 +36,10 @@ def written(state: State) -> Iterator[set[str]]:
         rows.changed = {}
     yield homes
     for table, rows in tables:
-        if any(key in rows for key in rows.changed) or (rows.changed and table.home != "slice"):
+        if table is PAYLOADS:  # wheels are the cluster's own
+            owners = [rows[key].tenant if key in rows else None for key in rows.changed]
+            homes.update("cluster" if owner == CLUSTER else table.home for owner in owners)
+        elif any(key in rows for key in rows.changed) or (rows.changed and table.home != "slice"):
             homes.add(table.home)  # what has expired goes with any command
     if state.changed:
         homes.add("slice")

@@ -42,6 +42,8 @@ from node.features.connections import state as connections
 from node.features.decisions import questions as decisions
 from node.features.drafts import api as drafts
 from node.features.login import api as login
+from node.features.packages import adding, folders
+from node.features.packages import state as packages
 from node.features.reach import state as reach
 from node.features.secrets import fetching, places, store
 from node.features.step_logs.store import StepLogSettings
@@ -212,6 +214,14 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("test_s_max", trying.test_s_max, "for the test of a connection on one node"),
     ("tests_max", trying.tests_max, "tests of one tenant's connections at once"),
     ("all_tests_max", trying.all_tests_max, "the same of all tenants"),
+    ("packages_max", packages.packages_max, "step packages; each version counts"),
+    ("package_bytes_max", packages.package_bytes_max, "wheels of one version, for all kinds of machines"),
+    ("wheel_bytes_max", packages.wheel_bytes_max, "of one wheel"),
+    ("wheels_max", packages.wheels_max, "of one version of a package"),
+    ("described_bytes_max", packages.described_bytes_max, "what a package says of its steps and wheels"),
+    ("unpacked_bytes_max", adding.unpacked_bytes_max, "of the wheels that are added together"),
+    ("unpacked_files_max", adding.unpacked_files_max, "in the wheels that are added together"),
+    ("unpack_s_max", folders.unpack_s_max, "to unpack and compile a package on a node"),
     ("draft_bytes_max", drafts.draft_bytes_max, "of a draft at the cluster, with its way back and forth"),
     ("step_things_max", reach.step_things_max, "kept of what one step reaches for, by action"),
     ("workflow_things_max", reach.workflow_things_max, "of a workflow; then the step with most gives way"),

@@ -1,0 +1,189 @@
+"""Steps that come as wheels: add, list, show, remove, write a new one."""
+
+from __future__ import annotations
+
+import tempfile
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from cli import exits
+from cli.new_package import new_command
+from cli.options import Group, json_option, node_option
+from cli.output import age_text, note, one_line, print_json, print_table, shown, size_text, some, tell
+from cli.questions import ask
+from thaiyyal import Client
+from thaiyyal.packages import Package
+
+SECTION = "Run workflows"
+ORDER = 47
+
+_KINDS: Final = {"steps": "step", "connections": "connection", "triggers": "trigger"}
+
+command = Group()
+command.add_command(new_command)
+
+
+@command.command("add")
+@click.argument("source")
+@click.option(
+    "--find-links",
+    "folders",
+    multiple=True,
+    metavar="DIR",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Wheels that go before those of an index; may be repeated.",
+)
+@click.option(
+    "--index-url",
+    metavar="URL",
+    help="The index to ask, in the place of PyPI. The cluster never hears of it.",
+)
+@click.option("--no-index", is_flag=True, help="Ask no index.")
+@click.option(
+    "--lock",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Only wheels that this pylock.toml has, with its hashes.",
+)
+@click.option("--partial", is_flag=True, help="Also if some nodes have no build; they get no steps of it.")
+@node_option
+@json_option
+def add_command(
+    source: str,
+    folders: tuple[Path, ...],
+    index_url: str | None,
+    no_index: bool,
+    lock: Path | None,
+    partial: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Give a package and its libraries to every node; none restarts.
+
+    SOURCE is NAME or NAME==VERSION, a wheel, a folder of wheels, or a folder with a pyproject.toml, which is built
+    here. Adding a version again brings wheels for nodes of another Python or processor, and mends damaged ones.
+    Exit status 1 when a node that is up does not have it afterwards.
+    """
+    import msgspec
+
+    from cli.package_index import Index
+    from cli.package_wheels import Gathering
+    from node.errors import RequestInvalid
+    from node.features.packages.machines import Machine
+
+    members = ask(addresses, lambda client: client.packages.machines())
+    if members["unasked"]:
+        note(f"not asked for their Python, as they are down: {some(members['unasked'])}")
+    with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
+        try:
+            gathering = Gathering(
+                source, Index(Path(scratch), index_url, no_index), folders=folders, lock=lock
+            )
+            kept = ask(addresses, lambda client: _libraries(client, gathering.name))
+            wheels = gathering.wheels(
+                msgspec.convert(members["machines"], list[Machine]), kept=kept, partial=partial
+            )
+        except (RequestInvalid, OSError) as error:
+            raise exits.Stop(shown(str(error)), exits.NOT_OK) from None
+        size = size_text(sum(path.stat().st_size for path in wheels))
+        note(f"sending {len(wheels)} wheel{'s' * (len(wheels) != 1)} ({size}) to be tried")
+        package = ask(
+            addresses, lambda client: client.packages.add(wheels, name=gathering.name, partial=partial)
+        )
+    has = "; ".join(f"{kind} {some(names)}" for kind in _KINDS if (names := getattr(package, kind)))
+    tell(f"{package.pin} is on {_ready(package)} nodes: {one_line(has)}", _object(package), as_json=as_json)
+    for node, reason in package.lacking.items():
+        note(f"{node} lacks it: {one_line(reason)}")
+    if package.lacking and not partial:
+        raise SystemExit(exits.NOT_OK)
+
+
+@command.command("list")
+@node_option
+@json_option
+def list_command(addresses: list[str], as_json: bool) -> None:
+    """Every version, and how many nodes have it."""
+    packages = ask(addresses, lambda client: client.packages.list())
+    if as_json:
+        print_json({"packages": list(map(_object, packages))})
+    elif not packages:
+        note("no packages; add one: thaiyyal-node packages add NAME")
+    else:
+        rows = [
+            (
+                one.name,
+                one.version,
+                _ready(one),
+                len(one.steps),
+                size_text(one.bytes),
+                age_text(one.added_at),
+                one.summary,
+            )
+            for one in packages
+        ]
+        print_table(
+            ("NAME", "VERSION", "NODES", "STEPS", "SIZE", "ADDED", "SUMMARY"), rows, drops=("SIZE", "ADDED")
+        )
+
+
+@command.command("show")
+@click.argument("name", metavar="NAME[==VERSION]")
+@click.option("--lock", "as_lock", is_flag=True, help="Print its pylock.toml: every wheel with its hash.")
+@node_option
+@json_option
+def show_command(name: str, as_lock: bool, addresses: list[str], as_json: bool) -> None:
+    """What is in a package, which nodes have it, and what needs it."""
+    package = ask(addresses, lambda client: client.packages.get(name))
+    if as_lock:
+        click.echo(package.lock, nl=False)
+        return
+    if as_json:
+        print_json(_object(package))
+        return
+    rows = [
+        ("package", package.pin, package.summary),
+        ("added", age_text(package.added_at), f"by {package.added_by}"),
+    ]
+    for kind, word in _KINDS.items():
+        described = (package.described or {})[kind]
+        rows += [(word, each, described[each]["does"].partition("\n")[0]) for each in sorted(described)]
+    libraries = {f"{each['name']}=={each['version']}": each["license"] for each in package.wheels or ()}
+    rows += [("library", pin, licence) for pin, licence in libraries.items() if pin != package.pin]
+    rows += [("node", each.node, each.state) for each in package.nodes]
+    needs = package.needed_by or ()
+    rows += [("needed by", each["name"], f"{each['kind']} of tenant {each['tenant']}") for each in needs]
+    if more := (package.needed_total or 0) - len(needs):
+        rows.append(("needed by", f"{more} more", ""))
+    print_table(("WHAT", "NAME", "ABOUT"), rows, whole=("NAME",))
+    for node, reason in package.lacking.items():
+        note(f"{node} lacks it: {one_line(reason)}")
+
+
+@command.command("remove")
+@click.argument("name", metavar="NAME[==VERSION]")
+@node_option
+def remove_command(name: str, addresses: list[str]) -> None:
+    """Remove a version from every node; refused while something needs it."""
+    ask(addresses, lambda client: client.packages.remove(name))
+    note(f"{name} is removed")
+
+
+async def _libraries(client: Client, name: str) -> dict[str, list[str]]:
+    """Their pins, by the versions that the cluster has of a package."""
+    versions = [
+        await client.packages.get(each.pin) for each in await client.packages.list() if each.name == name
+    ]
+    return {
+        one.version: [f"{each['name']}=={each['version']}" for each in one.wheels or ()] for one in versions
+    }
+
+
+def _ready(package: Package) -> str:
+    return f"{sum(each.state == 'ready' for each in package.nodes)} of {len(package.nodes)}"
+
+
+def _object(package: Package) -> dict[str, Any]:
+    return {name: value for name, value in asdict(package).items() if value is not None}

@@ -1,0 +1,240 @@
+"""uv and the package index, as `packages add` uses them. The index's address and password stay on this machine: they
+are in no argument of uv, and in no message."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import http.client
+import netrc
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tomllib
+import urllib.request
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+from urllib.parse import unquote, urlsplit
+
+from packaging.utils import parse_wheel_filename
+
+from cli import exits
+from cli.output import shown
+from node.features.packages.choosing import GIVEN
+from node.features.packages.machines import Machine
+from node.features.packages.state import wheel_bytes_max
+
+_INDEX_VARIABLES: Final = ("UV_DEFAULT_INDEX", "UV_INDEX_URL", "PIP_INDEX_URL")
+_FURTHER_VARIABLES: Final = ("UV_INDEX", "UV_EXTRA_INDEX_URL")
+_GLIBCS: Final = (17, 28, *range(31, 41))  # that uv has a platform for
+_UV_S: Final = 900.0
+_READ_S: Final = 60.0
+
+
+class Unresolved(exits.Stop):
+    """There are no wheels that do for a kind of machine."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(shown(re.sub(r"(?<=://)[^/\s]*@", "", message)), exits.NOT_OK)
+
+
+class Locked(NamedTuple):
+    """A wheel of a pylock.toml. `sha256` is empty where an index tells none."""
+
+    name: str
+    version: str
+    file: str
+    url: str
+    sha256: str
+
+
+def read_lock(text: str, folder: Path) -> list[Locked]:
+    """Its wheels. `folder`: where its paths begin. Raises ValueError."""
+    found = []
+    try:
+        for package in tomllib.loads(text)["packages"]:
+            for each in [package["archive"]] if "archive" in package else package.get("wheels", ()):
+                url = each.get("url") or (folder / each["path"]).resolve().as_uri()
+                file = Path(each.get("name") or unquote(urlsplit(url).path)).name
+                name, version, _, _ = parse_wheel_filename(file)
+                found.append(Locked(name, str(version), file, url, each.get("hashes", {}).get("sha256", "")))
+    except (KeyError, TypeError, AttributeError) as error:
+        raise ValueError(f"it is not laid out as PEP 751 says ({error})") from None
+    return found
+
+
+def sha256_of(path: Path) -> str:
+    """Raises OSError."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+@dataclass(frozen=True, slots=True)
+class Index:
+    """`url`: what was typed; without it that of the environment, of uv's settings, or PyPI. `scratch`: for files."""
+
+    scratch: Path
+    url: str | None = field(default=None, repr=False)
+    is_off: bool = False
+
+    def build(self, project: Path) -> Path:
+        """The wheel of a folder with a pyproject.toml. Raises Stop."""
+        built = self.scratch / "built"
+        self._uv(
+            f"{project} cannot be built", "build", "--wheel", "--out-dir", str(built), str(project.resolve())
+        )
+        return next(built.glob("*.whl"))
+
+    def resolve(
+        self,
+        requirement: str,
+        machine: Machine,
+        *,
+        constraints: Sequence[str],
+        preferred: Sequence[str],
+        folders: Sequence[Path],
+    ) -> list[Locked]:
+        """The best wheel of each library. `preferred`: pins that are taken where they fit. Raises Unresolved, Stop."""
+        inputs = {
+            "wanted": [requirement],
+            "constraints": constraints,
+            "given": [f"{GIVEN}; python_version < '3'"],
+        }
+        for name, lines in inputs.items():
+            (self.scratch / f"{name}.txt").write_text("\n".join(lines))
+        lock = self.scratch / "pylock.toml"
+        lock.write_text(_earlier_lock(preferred))
+        self._uv(
+            f"no wheels were found for {machine.name}",
+            *("pip", "compile", "wanted.txt", "--constraints", "constraints.txt", "--overrides", "given.txt"),
+            *("--output-file", lock.name, "--only-binary", ":all:"),
+            *("--python-version", machine.python, "--python-platform", uv_platform(machine.platform)),
+            *(f"--find-links={each.resolve().as_uri()}" for each in folders),
+        )
+        best: dict[str, Locked] = {}
+        for each in sorted(
+            read_lock(lock.read_text(), self.scratch), key=lambda each: machine.rank_of(each.file)
+        ):
+            best.setdefault(each.name, each)
+        return list(best.values())
+
+    def fetch(self, wheel: Locked) -> Path:
+        """With the hash that the index has told. Raises Stop."""
+        address = urlsplit(wheel.url)
+        path = Path(unquote(address.path)) if address.scheme == "file" else self.scratch / wheel.file
+        if not path.exists():
+            try:
+                path.write_bytes(self._download(wheel))
+            except (OSError, ValueError, http.client.HTTPException) as error:
+                text = f"{wheel.file} cannot be fetched from {address.hostname}: {error}"
+                advice = "a login goes into --index-url or ~/.netrc, a CA into SSL_CERT_FILE"
+                raise exits.Stop(shown(f"{text}; {advice}"), exits.NOT_OK) from None
+        if wheel.sha256 and (found := sha256_of(path)) != wheel.sha256:
+            text = f"{wheel.file} has the sha256 {found}, and its index says {wheel.sha256}"
+            raise exits.Stop(shown(f"{text}: nothing was added; tell whoever runs that index"), exits.NOT_OK)
+        return path
+
+    def _download(self, wheel: Locked) -> bytes:
+        address = urlsplit(wheel.url)
+        if address.scheme not in ("http", "https"):
+            raise ValueError("its address is neither http nor https")
+        bare = address._replace(netloc=address.netloc.rpartition("@")[2]).geturl()
+        request = urllib.request.Request(bare, headers={"User-Agent": "thaiyyal-node"})  # noqa: S310 - checked above
+        if login := self._login(wheel.url):
+            request.add_unredirected_header(
+                "Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"
+            )
+        with urllib.request.urlopen(request, timeout=_READ_S) as answer:  # noqa: S310
+            content: bytes = answer.read(wheel_bytes_max + 1)
+        if len(content) > wheel_bytes_max:
+            raise exits.Stop(
+                f"{wheel.file} has more than {wheel_bytes_max} bytes (limit: wheel_bytes_max)", exits.NOT_OK
+            )
+        return content
+
+    def _login(self, url: str) -> str:
+        """`user:password`; that of an index goes to its own host alone."""
+        wanted = urlsplit(url)
+        further = [each for name in _FURTHER_VARIABLES for each in os.environ.get(name, "").split()]
+        for each in map(urlsplit, [self._address(), *further, url]):
+            if each.username and (each.scheme, each.hostname, each.port) == (
+                wanted.scheme,
+                wanted.hostname,
+                wanted.port,
+            ):
+                return f"{unquote(each.username)}:{unquote(each.password or '')}"
+        with suppress(OSError, netrc.NetrcParseError):
+            if found := netrc.netrc(os.environ.get("NETRC")).hosts.get(wanted.hostname or ""):
+                return f"{found[0]}:{found[2]}"
+        return ""
+
+    def _address(self) -> str:
+        return self.url or next(filter(None, map(os.environ.get, _INDEX_VARIABLES)), "")
+
+    def _uv(self, failure: str, *arguments: str) -> None:
+        left_out = (*_INDEX_VARIABLES, *(_FURTHER_VARIABLES if self.url else ()))
+        environment = {name: value for name, value in os.environ.items() if name not in left_out}
+        if self._address():
+            environment["UV_DEFAULT_INDEX"] = self._address()
+        command = [
+            _find_uv(),
+            *arguments,
+            "--python",
+            sys.executable,
+            "--no-python-downloads",
+            "--color=never",
+        ]
+        command += ["--no-index"] * self.is_off + ["--no-config"] * bool(self.url)
+        try:
+            done = subprocess.run(  # noqa: S603
+                command,
+                cwd=self.scratch,
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                text=True,
+                timeout=_UV_S,
+            )
+        except subprocess.TimeoutExpired:
+            raise exits.Stop(f"{failure}: uv has not ended within {_UV_S:g} s", exits.NOT_OK) from None
+        if done.returncode:
+            said = "\n".join(line for line in done.stderr.splitlines() if not line.startswith("warning:"))
+            raise Unresolved(f"{failure}; uv says:\n{said[-3000:]}")
+
+
+def _earlier_lock(pins: Sequence[str]) -> str:
+    """uv keeps the versions that it finds in the file that it is to write."""
+    rows = ['{{ name = "{}", version = "{}" }}'.format(*pin.split("==")) for pin in dict.fromkeys(pins)]
+    return f'lock-version = "1.0"\ncreated-by = "uv"\npackages = [{", ".join(rows)}]\n'
+
+
+def uv_platform(platform: str) -> str:
+    """What uv calls a machine whose best wheels have this tag."""
+    found = re.fullmatch(r"([a-z]+)_(?:\d+_(\d+)_)?(\w+)", platform)
+    if found is None:
+        return platform
+    system, minor, processor = found[1], int(found[2] or 0), found[3].replace("arm64", "aarch64")
+    if system == "manylinux":
+        return f"{processor}-manylinux_2_{max((each for each in _GLIBCS if each <= minor), default=17)}"
+    return f"{processor}-" + {"macosx": "apple-darwin", "musllinux": "unknown-linux-musl"}.get(
+        system, "unknown-linux-gnu"
+    )
+
+
+def _find_uv() -> str:
+    with suppress(ImportError, FileNotFoundError):
+        from uv import find_uv_bin
+
+        return find_uv_bin()
+    if found := shutil.which("uv"):
+        return found
+    raise exits.Stop(
+        "building a package and finding its libraries need uv: `thaiyyal-node python -m pip install uv`; or name a "
+        "folder that has all the wheels",
+        exits.USAGE,
+    )

@@ -1,0 +1,116 @@
+"""The parts of this feature on one node, and what other nodes ask of them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Final, Self
+
+import msgspec
+
+from node.cluster.background import Around, Part
+from node.coordinator.state.levels import too_early
+from node.coordinator.state.packages import PACKAGES_LEVEL
+from node.coordinator.state.tables import encode
+from node.errors import RequestInvalid, ThaiyyalError, Unavailable
+from node.features.packages.environments import Environments
+from node.features.packages.folders import Folders
+from node.features.packages.machines import Machine, Machines, own_machine
+from node.features.packages.spreading import FOLLOW, Spreading
+
+MACHINE: Final = "packages.machine"
+MACHINES: Final = "packages.machines"
+_ASK_S: Final = 10.0
+_AGAIN_S: Final = 1.0
+
+
+class StepPackages(Part):
+    """Without packages it only waits."""
+
+    @classmethod
+    def of(cls, node: Around) -> Self:
+        """See Part."""
+        return cls(node)
+
+    def __init__(self, node: Around) -> None:
+        self.node = node
+        self.folders = Folders(node.data_dir.absolute() / "packages", node.payloads)
+        self.environments = Environments(node.catalog, self.folders, node.hosts.forget)
+        self.adding = asyncio.Lock()
+        self._spreading = Spreading(node.coordinator, node.calls) if node.coordinator is not None else None
+        self._changes = b""  # as the leader has counted them
+        node.hosts.use_packages(self.environments)
+        node.catalog.unpacked = self.environments.unpacked
+        node.calls.serve(FOLLOW, self._on_follow)
+        node.calls.serve(MACHINE, self._on_machine)
+        node.calls.serve(MACHINES, self._on_machines)
+
+    async def run(self) -> None:
+        """See Part."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._tidy_up(), name="packages of the last run")
+            await (self._spreading.run() if self._spreading is not None else asyncio.Event().wait())
+
+    async def close(self) -> None:
+        """See Part."""
+        await self.environments.close()
+
+    def check_may_add(self) -> None:
+        """Before anything is stored or tried. Raises RequestInvalid, Conflict, Unavailable."""
+        if self.node.coordinator is None:
+            text = "a worker adds no packages: ask a node that may vote (`thaiyyal-node members` shows them)"
+            raise RequestInvalid(text, code="role_forbidden", status=403)
+        if self.node.level() < PACKAGES_LEVEL:
+            raise too_early(PACKAGES_LEVEL, self.node.coordinator.state.membership.members.values())
+
+    async def machines(self) -> Machines:
+        """By way of the leader, which alone can call every member. Raises Unavailable."""
+        leader = await self.node.watch.wait(_ASK_S)
+        try:
+            answer = await self.node.calls.call(leader, MACHINES, b"", timeout_s=2 * _ASK_S)
+        except ThaiyyalError as error:
+            raise Unavailable(f"the members could not be asked for their Pythons: {error.message}") from error
+        return msgspec.msgpack.decode(answer, type=Machines)
+
+    async def _tidy_up(self) -> None:
+        """The last package may have been removed while this node was down: then no leader calls."""
+        directory = self.folders.directory
+        while directory.is_dir() and any(directory.iterdir()):
+            with contextlib.suppress(ThaiyyalError):
+                await self._follow()
+                return
+            await asyncio.sleep(_AGAIN_S)
+
+    async def _follow(self) -> dict[str, str]:
+        if self.node.level() < PACKAGES_LEVEL:  # the catalog would be empty, and every folder unwanted
+            raise Unavailable("this node has not heard of the cluster's feature level yet")
+        return await self.environments.follow()
+
+    async def _on_follow(self, caller: str, changes: bytes) -> bytes:
+        if changes != self._changes:
+            self._changes = changes
+            self.environments.hurry()
+        return encode(await self._follow())
+
+    async def _on_machine(self, caller: str, payload: bytes) -> bytes:
+        return encode(await asyncio.to_thread(own_machine))
+
+    async def _on_machines(self, caller: str, payload: bytes) -> bytes:
+        leader = self.node.coordinator
+        if leader is None or not leader.is_leading:
+            raise Unavailable("the leader has changed")
+        members = dict(leader.state.membership.members)
+        kinds: dict[str, tuple[Machine, list[str]]] = {}
+
+        async def ask(id: str) -> None:
+            with contextlib.suppress(ThaiyyalError, msgspec.MsgspecError, KeyError):
+                answer = await self.node.calls.call(id, MACHINE, b"", timeout_s=_ASK_S)
+                machine = msgspec.msgpack.decode(answer, type=Machine)
+                kinds.setdefault(machine.name, (machine, []))[1].append(id)
+                del members[id]
+
+        await asyncio.gather(
+            *[ask(id) for id, each in members.items() if each.up or id in (caller, self.node.node_id)]
+        )
+        found = [(machine, sorted(ids)) for _, (machine, ids) in sorted(kinds.items())]
+        return encode(Machines(found, sorted(members)))

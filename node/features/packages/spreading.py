@@ -1,0 +1,82 @@
+"""The leader has each node look at the packages, and notes what it has: by that tasks are handed out.
+
+It calls a node that has reported, and all after a change. In a cluster without packages it calls nobody.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Final
+
+import msgspec
+
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.workers import UNPACKING, Worker
+from node.errors import ThaiyyalError
+from node.links import Calls
+
+FOLLOW: Final = "packages.follow"
+
+_CALL_S: Final = 30.0
+_SOON_S: Final = 0.2
+_LACKING_S: Final = 5.0
+_READY_S: Final = 60.0  # somebody may have deleted its folders
+_REASON_CHARS_MAX: Final = 1000
+
+_decode: Final = msgspec.msgpack.Decoder(dict[str, str]).decode
+
+
+class Spreading:
+    """Idle while another node leads: there are no workers then."""
+
+    def __init__(self, coordinator: Coordinator, calls: Calls) -> None:
+        self._coordinator = coordinator
+        self._scheduler = coordinator.leader.scheduler
+        self._calls = calls
+        self._news = asyncio.Event()
+        self._accompanied: dict[Worker, asyncio.Event] = {}
+        coordinator.on_packages = self._changed
+        self._scheduler.on_worker = self._news.set
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._news.clear()
+                for worker in self._scheduler.workers.values() if self._coordinator.state.packages else ():
+                    if worker not in self._accompanied:
+                        self._accompanied[worker] = asyncio.Event()
+                        group.create_task(self._accompany(worker), name=f"packages of {worker.id}")
+                await self._news.wait()
+
+    def _changed(self) -> None:
+        """Why a node lacked something may not hold any more."""
+        rows = self._coordinator.state.packages
+        for worker, changed in self._accompanied.items():
+            worker.packages = {pin: "" for pin, lack in worker.packages.items() if pin in rows and not lack}
+            changed.set()
+        self._news.set()
+
+    async def _accompany(self, worker: Worker) -> None:
+        """For as long as it is there, or until it knows that there are no packages."""
+        changed = self._accompanied[worker]
+        while self._scheduler.workers.get(worker.id) is worker:
+            changed.clear()
+            rows, pause_s = self._coordinator.state.packages, _SOON_S
+            with contextlib.suppress(ThaiyyalError, msgspec.MsgspecError, UnicodeDecodeError):
+                told = _decode(
+                    await self._calls.call(worker.id, FOLLOW, b"%d" % rows.changes, timeout_s=_CALL_S)
+                )
+                if changed.is_set():
+                    continue
+                if not rows:
+                    break
+                worker.packages = {pin: told.get(pin, UNPACKING)[:_REASON_CHARS_MAX] for pin in rows}
+                self._coordinator.leader.dispatching.schedule()
+                if UNPACKING not in worker.packages.values():
+                    pause_s = _LACKING_S if any(worker.packages.values()) else _READY_S
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await changed.wait()
+        del self._accompanied[worker]

@@ -1,0 +1,140 @@
+"""Packages come and go. Their table is below the features: node/coordinator/state/packages.py."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from node.caller import DEFAULT_TENANT
+from node.coordinator.state.audit_records import CLUSTER
+from node.coordinator.state.commands import Command, Told
+from node.coordinator.state.connections import types_in
+from node.coordinator.state.moment import Moment
+from node.coordinator.state.packages import KINDS, PACKAGES_LEVEL, KeptPackage, Shelf
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.tenants import name_of
+
+packages_max: Final = 200
+"""Each version counts."""
+package_bytes_max: Final = 512 * 1024 * 1024
+"""Of the wheels of one version, for all kinds of machines together."""
+wheel_bytes_max: Final = 64 * 1024 * 1024
+"""A wheel is one payload."""
+wheels_max: Final = 500
+"""Of one version."""
+described_bytes_max: Final = 768 * 1024
+"""What one version says of its steps and wheels: it is in the memory of every node."""
+_NAMED_MAX: Final = 5
+_WORDS: Final = {"steps": "step type", "connections": "type of connection", "triggers": "trigger"}
+
+
+class Need(NamedTuple):
+    """Something that cannot do without a package. `kind`: workflow, execution, schedule, connection."""
+
+    tenant: str
+    kind: str
+    name: str
+
+
+class AddPackage(Command, frozen=True, tag=330):
+    """Keep a version, or give it more wheels. `replaces`: the revision that it has so far; "": it is new."""
+
+    feature_level = PACKAGES_LEVEL
+    row: KeptPackage
+    replaces: str
+
+    def apply(self, at: Moment) -> None:
+        state, pin = at.state, self.row.described.pin
+        known = state.packages.get(pin)
+        if (known.revision if known else "") not in (self.replaces, self.row.revision):
+            raise Refusal("conflict", f"{pin} was added or removed meanwhile: add it again")
+        if known is None and len(state.packages) >= packages_max:
+            text = f"the cluster has {packages_max} packages (limit: packages_max): remove a version that nothing needs"
+            raise Refusal("conflict", text)
+        self._check_names(state)
+        for wheel in self.row.wheels:
+            payload = state.payloads.rows.get(bytes.fromhex(wheel.payload))
+            if payload is None or not payload.stored or payload.tenant != CLUSTER:
+                raise Refusal("payload_unknown", f"{wheel.file} is not stored (any more); upload it again")
+        state.payloads.load_references(self.row.payloads)
+        if known is None:
+            state.packages[pin] = replace(self.row, added_at=at.now)
+        else:
+            state.payloads.release(known.payloads, at.now)
+            state.packages[pin] = replace(known, wheels=self.row.wheels, revision=self.row.revision)
+
+    def _check_names(self, state: State) -> None:
+        new = self.row.described
+        for pin in sorted(state.packages):
+            other = state.packages[pin].described
+            for kind in KINDS if other.name != new.name else ():
+                if both := getattr(new, kind).keys() & getattr(other, kind).keys():
+                    text = f"the {_WORDS[kind]} {min(both)} belongs to {pin}"
+                    raise Refusal("conflict", f"{text}: rename it in {new.name}, or remove that package")
+
+    def told(self) -> Told:
+        package = self.row.described
+        own = next((each.sha256 for each in self.row.wheels if each.name == package.name), "")
+        return Told("addPackage", package.pin, f"sha256:{own}", of_cluster=True)
+
+
+class RemovePackage(Command, frozen=True, tag=331):
+    """Forget a version that nothing needs, and the plans that were compiled with it."""
+
+    feature_level = PACKAGES_LEVEL
+    pin: str
+
+    def apply(self, at: Moment) -> None:
+        state = at.state
+        if self.pin not in state.packages:
+            raise Refusal("not_found", f"the cluster has no package {self.pin}")
+        needs = needs_of(state, self.pin)
+        if first := list(islice(needs, _NAMED_MAX)):
+            named = ", ".join(
+                f"{kind} {name}" + (f" of tenant {tenant}" if tenant != DEFAULT_TENANT else "")
+                for tenant, kind, name in first
+            )
+            more = sum(1 for _ in needs)
+            raise Refusal(
+                "conflict",
+                f"{self.pin} is needed by {named}{f' and {more} more' if more else ''}: delete what is registered, "
+                "let executions end or cancel them, then remove it",
+            )
+        for plan in _plans_with(state, self.pin):
+            if not state.definitions[plan].references:
+                del state.definitions[plan]
+        state.payloads.release(state.packages[self.pin].payloads, at.now)
+        del state.packages[self.pin]
+
+    def told(self) -> Told:
+        return Told("removePackage", self.pin, of_cluster=True)
+
+
+def needs_of(state: State, pin: str) -> Iterator[Need]:
+    """In an order that replicas share; executions come last."""
+    plans = {plan for plan in _plans_with(state, pin) if state.definitions[plan].references}
+    for key in sorted(state.workflows) if plans else ():
+        tenant, name = name_of(key)
+        for version in reversed(state.workflows[key].versions):
+            if version.plan in plans:
+                yield Need(tenant, "workflow", f"{name}@{version.version}")
+    package = state.packages[pin].described
+    others = Shelf(row.described for key, row in state.packages.items() if key != pin)
+    yield from sorted(Need(*each) for rows in state.more.values() for each in rows.needing(package, others))
+    if only_here := package.connections.keys() - others.newest("connections").keys():
+        for tenant in sorted(state.vault.tenants()):
+            types = types_in(state.vault.of_tenant(tenant))
+            yield from (
+                Need(tenant, "connection", name) for name in sorted(types) if types[name] in only_here
+            )
+    for execution in state.executions.values() if plans else ():
+        if execution.plan in plans:
+            yield Need(execution.tenant, "execution", execution.id)
+
+
+def _plans_with(state: State, pin: str) -> list[bytes]:
+    return [plan for plan, definition in state.definitions.items() if pin in definition.plan.packages]

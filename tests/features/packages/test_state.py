@@ -1,0 +1,96 @@
+"""Packages in the replicated state: their wheels, their names, and what holds them."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from node.coordinator.run import commands as c
+from node.coordinator.state.audit_records import CLUSTER
+from node.coordinator.state.connections import Connection
+from node.coordinator.state.effects import Refused
+from node.coordinator.state.packages import KeptPackage, Wheel
+from node.coordinator.state.tables import encode
+from node.features.packages import state
+from node.features.packages.state import AddPackage, RemovePackage
+from node.values.references import manifest_of
+from tests.unit.coordinator.plans import Machine, chain, put
+from workflow.packages.described import ConnectionDescribed, Package, StepDescribed
+
+YEAR = 365 * 86_400.0
+
+
+def uploaded(machine: Machine, name: str = "acme", version: str = "1", tenant: str = CLUSTER) -> KeptPackage:
+    manifest = manifest_of([b"PK"], tenant)
+    machine.do(
+        c.PinPayload(2, manifest.head, manifest.chunks[0], 1.0, tenant),
+        c.PayloadStored(manifest.reference.hash, 1.0),
+    )
+    wheel = Wheel("a.whl", "00", 2, manifest.reference.hash.hex(), name, version)
+    return KeptPackage(
+        Package(
+            name=name,
+            version=version,
+            steps={"acme.do": StepDescribed()},
+            connections={"acme": ConnectionDescribed()},
+        ),
+        (wheel,),
+        "r1",
+    )
+
+
+def refusal(machine: Machine, command: c.Command) -> str:
+    answer = machine.do(command).answers[-1]
+    return answer.message if isinstance(answer, Refused) else ""
+
+
+def test_a_wheel_stays_until_the_last_package_that_has_it_is_removed():
+    machine = Machine()
+    rows = [uploaded(machine, version=version) for version in ("1.9", "1.10")]
+    machine.do(*[AddPackage(row, "") for row in rows * 2])
+    assert machine.state.packages.shelf.newest("steps")["acme.do"].version == "1.10"
+    for row, left in zip(rows, (1, 0), strict=True):
+        machine.do(RemovePackage(row.described.pin), c.DropPayloads(row.payloads), after=YEAR)
+        assert len(machine.state.payloads.rows) == left
+    assert "upload it again" in refusal(machine, AddPackage(rows[0], ""))
+
+
+def test_the_upload_of_a_tenant_is_no_wheel():
+    machine = Machine()
+    assert "not stored" in refusal(machine, AddPackage(uploaded(machine, tenant="shop"), ""))
+
+
+def test_a_taken_name_a_change_meanwhile_and_one_too_many_are_refused(monkeypatch):
+    monkeypatch.setattr(state, "packages_max", 2)
+    machine = Machine()
+    row = uploaded(machine)
+    machine.do(AddPackage(row, ""))
+    assert "acme.do belongs to acme==1" in refusal(machine, AddPackage(uploaded(machine, "other"), ""))
+    assert "meanwhile" in refusal(machine, AddPackage(replace(row, revision="r2"), ""))
+    assert not refusal(machine, AddPackage(uploaded(machine, version="2"), ""))
+    assert "packages_max" in refusal(machine, AddPackage(uploaded(machine, version="3"), ""))
+    assert not refusal(machine, AddPackage(replace(row, revision="r2"), "r1"))
+
+
+def test_it_is_removed_with_its_plans_when_no_workflow_or_execution_needs_it():
+    machine, plan = Machine(), replace(chain(1), packages=("acme==1",))
+    machine.do(
+        AddPackage(uploaded(machine), ""), put(plan), c.RegisterWorkflow("shop/order", plan.hash, "", "")
+    )
+    machine.start(plan, "x1")
+    assert "by workflow order@1 of tenant shop, execution x1:" in refusal(machine, RemovePackage("acme==1"))
+    machine.do(c.DeleteWorkflow("shop/order"))
+    assert "by execution x1:" in refusal(machine, RemovePackage("acme==1"))
+    machine.do(c.Terminate("x1", "", ""))
+    assert not refusal(machine, RemovePackage("acme==1"))
+    assert not machine.state.definitions
+
+
+def test_a_connection_holds_the_last_version_that_has_its_type():
+    machine = Machine()
+    machine.do(*[AddPackage(uploaded(machine, version=version), "") for version in "12"])
+    kept = encode(Connection("acme", "{}", (), (), "s"))
+    machine.state.vault.put(
+        ("shop", "connection", "desk"), kept, 0.0, machine.state.limits.vault, instead_of=None
+    )
+    assert not refusal(machine, RemovePackage("acme==2"))
+    assert "by connection desk of tenant shop" in refusal(machine, RemovePackage("acme==1"))

@@ -1,0 +1,220 @@
+"""Which wheels are taken, from where, and for which machine: with the real uv and an index on loopback."""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from packaging.pylock import Pylock
+
+from cli.exits import Stop
+from cli.package_index import Index, sha256_of, uv_platform
+from cli.package_wheels import Gathering
+from node.coordinator.state.packages import Wheel
+from node.errors import Conflict, RequestInvalid
+from node.features.packages.adding import for_machines
+from node.features.packages.choosing import NoBuild, choose
+from node.features.packages.machines import Machine, Machines, own_machine
+from node.features.packages.render import lock_text
+from node.features.packages.unpack import unpack
+from node.features.packages.wheel_files import package_among, read_wheel
+from tests.package_index import PASSWORD, package_index
+from tests.wheels import make_wheel
+
+
+def machine(minor: int, processor: str) -> Machine:
+    markers = {
+        "python_version": f"3.{minor}",
+        "python_full_version": f"3.{minor}.1",
+        "platform_machine": processor,
+    }
+    tags = (f"cp3{minor}-cp3{minor}-manylinux_2_28_{processor}", "py3-none-any")
+    return Machine(f"manylinux_2_36_{processor}", own_machine().markers | markers, tags)
+
+
+OLD, NEW = machine(11, "x86_64"), machine(13, "aarch64")
+
+
+def library(folder: Path, name: str = "lib", **more) -> Path:
+    return make_wheel(folder, name, has_steps=False, **more)
+
+
+def wheel(path: Path, *machines: Machine) -> Wheel:
+    found = read_wheel(path, sha256=sha256_of(path), payload="").wheel
+    return replace(found, machines=tuple(each.name for each in machines))
+
+
+def pins(wheels) -> list[str]:
+    return [f"{each.name}=={each.version}" for each in wheels]
+
+
+@pytest.fixture
+def gather(tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("UV_NO_CACHE", "1")
+
+    def gathered(
+        source, url=None, *, machines=(OLD,), folders=(), lock=None, kept=None, partial=False, is_off=None
+    ):
+        index = Index(tmp_path_factory.mktemp("scratch"), url, url is None if is_off is None else is_off)
+        found = Gathering(str(source), index, folders=folders, lock=lock).wheels(
+            machines, kept=kept or {}, partial=partial
+        )
+        return {path.name: names for path, names in found.items()}
+
+    return gathered
+
+
+def test_extras_and_markers_are_followed_and_the_node_itself_is_never_needed(tmp_path):
+    needs = ["lib[fast]>=1", "back; python_version < '3.12'", "thaiyyal-node", "docs; extra == 'docs'"]
+    wheels = [
+        wheel(make_wheel(tmp_path, "acme", requires=needs)),
+        wheel(library(tmp_path, requires=["speed; extra == 'fast'", "acme"])),
+        *(wheel(library(tmp_path, name)) for name in ("speed", "back", "unused")),
+    ]
+    assert [each.name for each in choose("acme", wheels, OLD)] == ["acme", "lib", "back", "speed"]
+    assert [each.name for each in choose("acme", wheels, NEW)] == ["acme", "lib", "speed"]
+
+
+@pytest.mark.parametrize(
+    ("has", "said"),
+    [
+        ({"name": "other"}, "acme needs lib>=1, which is not among the wheels"),
+        ({"version": "0.9"}, "acme needs lib>=1, and the wheels have 0.9"),
+        ({"python": ">=3.12"}, "lib 1.0.0 needs Python >=3.12, not 3.11.1"),
+        ({"tag": NEW.tags[0]}, f"lib 1.0.0 has no build for {OLD.name}"),
+    ],
+)
+def test_what_is_missing_is_named(tmp_path, has, said):
+    wheels = [wheel(make_wheel(tmp_path, "acme", requires=["lib>=1"])), wheel(library(tmp_path, **has))]
+    with pytest.raises(NoBuild, match=said):
+        choose("acme", wheels, OLD)
+
+
+def test_wheels_for_a_new_machine_change_nothing_for_the_others(tmp_path):
+    own = wheel(make_wheel(tmp_path, "acme", requires=["lib"]))
+    first = [own, wheel(library(tmp_path, tag=OLD.tags[0]))]
+    both = Machines([(OLD, ["n1"]), (NEW, ["n2"])], [])
+    with pytest.raises(RequestInvalid, match=r"cannot run on n2: .* no build .* --partial"):
+        for_machines(own, (), first, both, needed=None)
+    kept = for_machines(own, (), first, both, needed={"n1"})
+    more = for_machines(own, kept, [own, wheel(library(tmp_path, version="2"), OLD, NEW)], both, needed=None)
+    lock = Pylock.from_dict(tomllib.loads(lock_text(more)))
+    for kind, version in ((OLD, "1.0.0"), (NEW, "2")):
+        expected = ["acme==1.0.0", f"lib=={version}"]
+        assert pins(choose("acme", more, kind)) == expected
+        assert (
+            pins(each for each in lock.packages if not each.marker or each.marker.evaluate(kind.markers))
+            == expected
+        )
+    with pytest.raises(Conflict, match="give it a new version"):
+        for_machines(own, kept, [wheel(make_wheel(tmp_path, "acme", "x = 1"))], both, needed=None)
+
+
+@pytest.mark.parametrize(
+    ("files", "said"),
+    [
+        ({"../out.py": ""}, "leads out"),
+        ({"/out.py": ""}, "leads out"),
+        ({"acme-1.0.0.data/data/../../out": ""}, "leads out"),
+        ({"other-1.dist-info/METADATA": ""}, "2 folders"),
+        ({"acme-1.0.0.dist-info/METADATA": "Name: other\nVersion: 1\n"}, "that of other 1"),
+        ({"acme-1.0.0.dist-info/METADATA": " " * 5_000_000}, "has more than"),
+        ({"acme-1.0.0.dist-info/entry_points.txt": "?"}, "no usable wheel"),
+    ],
+)
+def test_a_broken_wheel_is_refused_before_it_is_unpacked(tmp_path, files, said):
+    with pytest.raises(RequestInvalid, match=said):
+        wheel(make_wheel(tmp_path, "acme", files=files))
+
+
+def test_unpacking_compiles_runs_nothing_and_leaves_the_disk_its_reserve(tmp_path):
+    path = make_wheel(tmp_path, "acme", "raise SystemExit")
+    unpack(tmp_path / "site", 0, [path])
+    assert list(tmp_path.glob("site/acme/__pycache__/*.pyc"))
+    with pytest.raises(ValueError, match="no room"):
+        unpack(tmp_path / "full", 1 << 62, [path])
+
+
+def test_the_package_is_the_wheel_with_steps_that_no_other_needs(tmp_path):
+    paths = [
+        make_wheel(tmp_path, "base"),
+        make_wheel(tmp_path, "acme", requires=["base"]),
+        make_wheel(tmp_path, "b"),
+    ]
+    read = [read_wheel(each, sha256="", payload="") for each in (library(tmp_path), *paths)]
+    assert package_among(read[:3], None).name == "acme"
+    for some, said in ((read, "several packages"), (read[:1], "no step package")):
+        with pytest.raises(RequestInvalid, match=said):
+            package_among(some, None)
+
+
+def test_each_python_and_processor_gets_its_own_builds(tmp_path, gather):
+    own = make_wheel(tmp_path, "acme", requires=["lib", "thaiyyal-node"])
+    old, new = (library(tmp_path, tag=each.tags[0]) for each in (OLD, NEW))
+    library(tmp_path, version="2", tag=NEW.tags[0])
+    with package_index(tmp_path) as url:
+        found = gather("acme", url, machines=[OLD, NEW])
+        assert found == {own.name: [OLD.name, NEW.name], old.name: [OLD.name], new.name: [NEW.name]}
+        kinds = [machine(12, "x86_64"), OLD]
+        with pytest.raises(Stop, match=r"(?s)cpython-3.12.1.*Nothing is built on a node"):
+            gather("acme", url, machines=kinds)
+        assert gather("acme", url, machines=kinds, partial=True).keys() == {own.name, old.name}
+
+
+def test_a_lock_and_the_cluster_keep_their_versions_when_the_index_has_newer_ones(tmp_path, gather):
+    first = [make_wheel(tmp_path, "acme", requires=["lib"]), library(tmp_path)]
+    lock, files = tmp_path / "pylock.toml", {each.name for each in first}
+    lock.write_text(lock_text([wheel(each) for each in first]))
+    library(tmp_path, version="2")
+    make_wheel(tmp_path, "acme", version="2")
+    with package_index(tmp_path) as url:
+        assert gather("acme", url, lock=lock).keys() == files
+        assert gather("acme==1.0.0", url, kept={"1.0.0": ["lib==1.0.0"]}).keys() == files
+        library(tmp_path, source="changed = True")
+        with pytest.raises(Stop, match="and its index says"):
+            gather("acme", url, lock=lock)
+    with pytest.raises(Stop, match=r"pylock\.toml says"):
+        gather("acme", folders=[tmp_path], lock=lock)
+
+
+def test_wheels_of_this_machine_go_before_newer_ones_of_an_index(tmp_path, gather):
+    here, there = tmp_path / "my wheels", tmp_path / "index"
+    wanted = [make_wheel(here, "acme", requires=["lib", "open"]), library(here), library(there, "open")]
+    make_wheel(there, "acme", version="99")
+    library(there, version="99")
+    with package_index(there) as url:
+        assert (
+            gather("acme", url, folders=[here]).keys()
+            == gather(here, url).keys()
+            == {each.name for each in wanted}
+        )
+
+
+def test_the_projects_own_names_come_only_from_an_index_that_was_named(tmp_path, gather, monkeypatch):
+    make_wheel(tmp_path, "thaiyyal-postgres")
+    make_wheel(tmp_path, "acme", requires=["thaiyyal-postgres"])
+    with package_index(tmp_path) as url:
+        monkeypatch.setenv("UV_DEFAULT_INDEX", url)
+        for source in ("Thaiyyal_Postgres==1.0.0", "acme"):
+            with pytest.raises(Stop, match=r"packages add \./packages/postgres"):
+                gather(source, is_off=False)
+        assert gather("thaiyyal-postgres", url)
+        with pytest.raises(Stop, match="401") as refused:
+            gather("acme", url.replace("ann:", "bob:"))
+        assert PASSWORD not in refused.value.message
+
+
+@pytest.mark.parametrize(
+    ("tag", "name"),
+    [
+        ("manylinux_2_30_x86_64", "x86_64-manylinux_2_28"),
+        ("manylinux_2_99_aarch64", "aarch64-manylinux_2_40"),
+        ("musllinux_1_2_x86_64", "x86_64-unknown-linux-musl"),
+        ("macosx_14_0_arm64", "aarch64-apple-darwin"),
+        ("linux_x86_64", "x86_64-unknown-linux-gnu"),
+    ],
+)
+def test_a_platform_is_the_nearest_that_uv_knows(tag, name):
+    assert uv_platform(tag) == name

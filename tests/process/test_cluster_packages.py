@@ -1,0 +1,246 @@
+"""Step packages on real nodes, by the command line. No node is ever told of an index."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import shutil
+import subprocess
+import sys
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError
+
+import msgspec
+import pytest
+
+from cli.package_index import sha256_of
+from node.identity.master_keys import VARIABLE, new_key_text
+from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.node_process import NodeProcess, node, run_cli
+from tests.package_index import PASSWORD, package_index
+from tests.wheels import make_wheel
+from thaiyyal import ApiError, SyncClient
+
+
+def source(step: str, result: str = "'hello'", imports: str = "os") -> str:
+    return (
+        f"import {imports}\nfrom thaiyyal import step_type\n\n"
+        f"@step_type({step!r}, effect='read')\ndef step() -> str:\n    return {result}\n"
+    )
+
+
+def workflow(*types: str, on: str = "", **data: Any) -> dict[str, Any]:
+    policy = {"policy": {"labels": {"name": on}}} if on else {}
+    steps = [{"id": f"s{number}", "type": each, "data": data, **policy} for number, each in enumerate(types)]
+    return {"language": 2, "nodes": steps, "edges": []}
+
+
+def results(via: NodeProcess, definition: dict[str, Any]) -> list[Any]:
+    view = via.request("POST", "/v1/executions", {"workflow": definition, "wait_s": 60}, timeout_s=70)
+    assert view["status"] == "completed", view
+    return [result for _, result in sorted(view["node_results"].items())]
+
+
+def packages(via: NodeProcess, *arguments: str | Path, status: int = 0) -> str:
+    done = run_cli("packages", *map(str, arguments), node=via)
+    assert done.returncode == status, done.stderr
+    return done.stdout + done.stderr
+
+
+def states(via: NodeProcess, name: str) -> list[str]:
+    return [each["state"] for each in via.request("GET", f"/v1/packages/{name}")["nodes"]]
+
+
+def change_a_byte(voter: NodeProcess, wheel: Path) -> Path:
+    [stored] = eventually(lambda: list(voter.data_dir.rglob(sha256_of(wheel))), timeout_s=30, what="its copy")
+    stored.write_bytes(b"Q" + stored.read_bytes()[1:])
+    return stored
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory) -> Iterator[Cluster]:
+    made = Cluster(tmp_path_factory.mktemp("cluster"), options=["--slots", "1"])
+    try:
+        for name in ("v0", "w0", "w1"):
+            made.add(name, options=["--labels", f"name={name}"])
+        made.wait_formed(voters=1, up=3)
+        yield made
+    finally:
+        made.close()
+
+
+@pytest.fixture
+def voter(cluster: Cluster) -> NodeProcess:
+    return cluster.nodes["v0"]
+
+
+def test_two_packages_with_other_versions_of_a_library_of_the_node_run_in_one_workflow(
+    cluster, voter, tmp_path
+):
+    versions = {"left": "0.19.0", "right": "0.20.0"}
+    assert msgspec.__version__ not in versions.values()
+    for name, version in versions.items():
+        pip = [
+            sys.executable,
+            "-m",
+            "pip",
+            "download",
+            "-q",
+            "--no-deps",
+            "--only-binary=:all:",
+            "-d",
+            tmp_path,
+        ]
+        subprocess.run([*pip, f"msgspec=={version}"], check=True)
+        said = source(f"{name}.version", "msgspec.json.encode(msgspec.__version__).decode()", "msgspec")
+        make_wheel(tmp_path, name, said, requires=[f"msgspec=={version}"])
+    with package_index(tmp_path) as url:
+        told = [packages(voter, "add", name, "--index-url", url) for name in versions]
+    assert all("is on 3 of 3 nodes" in each and PASSWORD not in each for each in told)
+    assert results(voter, workflow("left.version", "right.version", on="w0")) == ['"0.19.0"', '"0.20.0"']
+    components = cluster.nodes["w0"].request("GET", "/v1/sbom")["components"]
+    assert {each["version"] for each in components if each["name"] == "msgspec"} > set(versions.values())
+    assert sha256_of(next(tmp_path.glob("msgspec-0.19*"))) in packages(voter, "show", "left", "--lock")
+    assert not [
+        each
+        for each in voter.data_dir.rglob("*")
+        if each.is_file() and PASSWORD.encode() in each.read_bytes()
+    ]
+
+
+def test_a_version_in_use_stays_and_one_that_is_removed_leaves_every_disk(cluster, voter, tmp_path):
+    with SyncClient(voter.address) as client:
+        client.packages.add([make_wheel(tmp_path, "used", source("used.say", "'one'"), version="1")])
+        voter.request("POST", "/v1/workflows", {"id": "order", "workflow": workflow("used.say")})
+        client.packages.add([make_wheel(tmp_path, "used", source("used.say", "'two'"), version="2")])
+        assert results(voter, workflow("used.say", on="w0")) == ["two"]
+        view = voter.request("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 60}, timeout_s=70)
+        assert view["node_results"] == {"s0": "one"}
+        assert "say which one: used==2, used==1" in packages(voter, "remove", "used", status=4)
+        assert "needed by workflow order@1: delete" in packages(voter, "remove", "used==1", status=4)
+        assert "needed by\torder@1" in packages(cluster.nodes["w1"], "show", "used==1")
+        client.delete_workflow("order")
+        packages(voter, "remove", "used==1")
+        eventually(
+            lambda: not list(cluster.directory.glob("*/packages/used-1-*")), timeout_s=30, what="no folder"
+        )
+        client.packages.remove("used")
+        client.packages.add([make_wheel(tmp_path, "used", source("used.say", "'anew'"), version="2")])
+        assert results(voter, workflow("used.say", on="w0")) == ["anew"]
+        assert "used\t2\t3 of 3" in packages(voter, "list")
+
+
+@pytest.mark.parametrize(
+    ("made", "said"),
+    [
+        ({"source": "import absent_library"}, "was tried on .*absent_library"),
+        ({"source": source("http")}, "http.* built.in"),
+        ({"source": ""}, "no step"),
+        ({"requires": ["lib"]}, "needs lib, which is not among the wheels"),
+        (
+            {"tag": "cp39-cp39-win_amd64"},
+            "has no build for cpython.*Nothing is built on a node: add it together",
+        ),
+    ],
+)
+def test_what_would_not_run_is_refused_and_leaves_nothing(voter, tmp_path, made, said):
+    with SyncClient(voter.address) as client:
+        with pytest.raises(ApiError, match=f"(?s){said}"):
+            client.packages.add([make_wheel(tmp_path, "bad", **made)])
+        assert "bad" not in [each.name for each in client.packages.list()]
+    assert not list(voter.data_dir.glob("packages/bad*"))
+
+
+def test_too_much_a_wrong_hash_and_a_workers_word_are_refused(cluster, voter, tmp_path):
+    wheel = make_wheel(tmp_path, "big", source("big.say"))
+    assert "ask a node that may vote" in packages(cluster.nodes["w0"], "add", wheel, "--no-index", status=4)
+    with zipfile.ZipFile(wheel, "a") as archive:
+        archive.writestr("big/zeros", b"")
+        archive.getinfo("big/zeros").file_size = 3 * 1024**3
+    assert "unpacked_bytes_max" in packages(voter, "add", wheel, "--no-index", status=4)
+    stored = voter.request("PUT", f"/v1/wheels/{wheel.name}", "no wheel")
+    with pytest.raises(HTTPError) as refused:
+        voter.request("POST", "/v1/packages", {"wheels": [stored | {"sha256": "0" * 64}]})
+    with refused.value as answer:
+        assert "another file than was meant" in json.load(answer)["detail"]
+
+
+def test_a_changed_byte_in_a_stored_wheel_runs_nowhere_and_adding_it_again_mends_it(cluster, voter, tmp_path):
+    wheel, late = make_wheel(tmp_path, "harmed", source("harmed.say")), cluster.nodes["w1"]
+    late.stop()
+    packages(voter, "add", wheel, "--no-index")
+    change_a_byte(voter, wheel)
+    late.start()
+    eventually(lambda: "lacking" in states(voter, "harmed"), timeout_s=30, what="it is noticed")
+    said = packages(voter, "show", "harmed")
+    assert f"{cluster.ids['w1']} lacks it: the stored {wheel.name} is damaged" in said
+    assert "with the same wheels mends it" in said
+    assert not list(late.data_dir.glob("packages/harmed*"))
+    assert "3 of 3" in packages(voter, "add", wheel, "--no-index")
+    assert results(voter, workflow("harmed.say", on="w1")) == ["hello"]
+
+
+def test_a_later_member_of_another_processor_gets_tasks_once_it_has_a_build(tmp_path):
+    def build(processor: str) -> None:
+        make_wheel(
+            tmp_path / "wheels",
+            "native",
+            source("native.say", repr(processor)),
+            tag=f"py3-none-linux_{processor}",
+        )
+
+    with running_cluster(tmp_path / "cluster", voters=1, options=["--slots", "1"]) as cluster:
+        voter = cluster.nodes["v0"]
+        assert not (voter.data_dir / "packages").exists()
+        build(platform.machine())
+        packages(voter, "add", tmp_path / "wheels", "--no-index")
+        cluster.env = {"_PYTHON_HOST_PLATFORM": "linux-s390x"}
+        cluster.add("w0", options=["--labels", "name=w0"])
+        eventually(lambda: "lacking" in states(voter, "native"), timeout_s=30, what="it has told")
+        assert set(results(voter, workflow(*["native.say"] * 8))) == {platform.machine()}
+        waiting = voter.request("POST", "/v1/executions", {"workflow": workflow("native.say", on="w0")})["id"]
+        lack = f"{cluster.ids['w0']}: native 1.0.0 has no build for cpython"
+        [reason] = voter.request("GET", f"/v1/executions/{waiting}/why")["reasons"]
+        assert (reason["code"], lack in reason["text"]) == ("no_package", True)
+        assert lack in run_cli("doctor", "--json", node=voter).stdout
+        assert "--partial" in packages(voter, "add", tmp_path / "wheels", "--no-index", status=1)
+        build("s390x")
+        packages(voter, "add", tmp_path / "wheels", "--no-index")
+        assert voter.request("GET", f"/v1/executions/{waiting}?wait_s=30", timeout_s=40)["node_results"] == {
+            "s0": "s390x"
+        }
+
+
+def test_new_voters_get_the_wheels_mend_their_copies_and_go_on_without_the_first(tmp_path):
+    wheel = make_wheel(tmp_path, "acme", source("acme.say"))
+    with running_cluster(tmp_path / "cluster", voters=1, options=["--slots", "1"]) as cluster:
+        first = cluster.nodes["v0"]
+        packages(first, "add", wheel, "--no-index")
+        second, _ = cluster.add("v1", options=["--labels", "name=v1"]), cluster.add("v2")
+        cluster.wait_formed(voters=3, up=3)
+        eventually(lambda: states(first, "acme") == ["ready"] * 3, timeout_s=30, what="all have it")
+        stored = change_a_byte(second, wheel)
+        shutil.rmtree(second.data_dir / "packages")
+        first.stop()
+        assert results(second, workflow("acme.say", on="v1")) == ["hello"]
+        eventually(lambda: stored.read_bytes() == wheel.read_bytes(), timeout_s=30, what="a whole copy")
+        packages(second, "remove", "acme")
+        first.start()
+        eventually(lambda: not list(cluster.directory.glob("*/packages/*")), timeout_s=30, what="no folder")
+
+
+def test_a_backup_of_an_encrypting_node_has_its_packages_also_for_another_user(tmp_path):
+    options, env = ["--slots", "1", "--encrypt-payloads"], {VARIABLE: new_key_text(b"k" * 32)}
+    with node(tmp_path / "old", *options, env=env) as old:
+        packages(
+            old, "add", make_wheel(tmp_path, "acme", source("acme.user", "str(os.getuid())")), "--no-index"
+        )
+        assert run_cli("backup", str(tmp_path / "backup"), node=old).returncode == 0
+    assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
+    options += ["--runner-user", "nobody"] if os.geteuid() == 0 else []
+    with node(tmp_path / "new", *options, env=env) as new:
+        assert results(new, workflow("acme.user")) != ["0"]
