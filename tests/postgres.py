@@ -10,56 +10,98 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import IO, Any
 
 _FOUND = shutil.which("postgres") or max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=None)
 POSTGRES = Path(_FOUND).resolve() if _FOUND else None
 READY_TIMEOUT_S = 60.0
 
 
-class Postgres(NamedTuple):
+class Postgres:
     """On 127.0.0.1, with a superuser. Whoever comes has to show a password."""
 
-    port: int
-    user: str = "postgres"
-    password: str = "of-the-test"
-    database: str = "postgres"
+    user = "postgres"
+    password = "of-the-test"
+    database = "postgres"
+
+    def __init__(self, directory: Path, log: IO[bytes], settings: Mapping[str, object]) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            self.port: int = probe.getsockname()[1]
+        self._directory, self._log = directory, log
+        self._settings = [f"--{name}={value}" for name, value in settings.items()]
+        self._how: dict[str, Any] = {"cwd": directory, "stdout": log, "stderr": log, "env": {"LC_ALL": "C"}}
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def create(self, files: Mapping[str, str]) -> None:
+        for name, text in {"password": self.password, **files}.items():
+            (self._directory / name).write_text(text)
+            (self._directory / name).chmod(0o600)
+        if os.geteuid() == 0:
+            nobody = pwd.getpwnam("nobody")
+            self._how |= {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
+            for path in (self._directory, *self._directory.iterdir()):
+                os.chown(path, nobody.pw_uid, nobody.pw_gid)
+        made = [POSTGRES.with_name("initdb"), "-D", "data", "-U", self.user, "--pwfile=password"]
+        subprocess.run([*made, "--auth=scram-sha-256", "--encoding=UTF8", "--no-sync"], check=True, **self._how)
+
+    def start(self) -> None:
+        """Also after `kill`, with the same port and data."""
+        options = ["-D", "data", "-h", "127.0.0.1", "-p", str(self.port), "-k", "", "-F", *self._settings]
+        self._process = subprocess.Popen([POSTGRES, *options], **self._how)
+        deadline = time.monotonic() + READY_TIMEOUT_S
+        while not self._is_ready():
+            if self._process.poll() is not None or time.monotonic() > deadline:
+                self._log.seek(0)
+                raise AssertionError(f"PostgreSQL does not start:\n{self._log.read().decode(errors='replace')}")
+            time.sleep(0.02)
+
+    def kill(self) -> None:
+        """kill -9 of the server and of its children, each of which has a process group of its own."""
+        self._process.send_signal(signal.SIGSTOP)
+        os.waitpid(self._process.pid, os.WUNTRACED)
+        children = [each for each in Path("/proc").glob("[0-9]*") if _state(each)[1] == str(self._process.pid)]
+        for child in children:
+            os.kill(int(child.name), signal.SIGKILL)
+        while any(_state(child)[0] != "Z" for child in children):
+            time.sleep(0.005)
+        self._process.kill()
+        self._process.wait()
+
+    def stop(self) -> None:
+        if self._process is not None:
+            self._process.send_signal(signal.SIGQUIT)  # at once, and with its children
+            self._process.wait()
+
+    def _is_ready(self) -> bool:
+        with suppress(FileNotFoundError):
+            told = (self._directory / "data" / "postmaster.pid").read_text().split()
+            return told[:1] + told[-1:] == [str(self._process.pid), "ready"]
+        return False
 
 
 @contextmanager
-def postgres() -> Iterator[Postgres]:
-    """It does not run as root, and so has a folder of its own: nobody else may enter those of pytest."""
+def postgres(files: Mapping[str, str] | None = None, **settings: object) -> Iterator[Postgres]:
+    """It does not run as root, and so has a folder of its own: nobody else may enter those of pytest.
+
+    Settings name one of `files` as `../NAME`.
+    """
     assert POSTGRES is not None
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        server = Postgres(probe.getsockname()[1])
     with tempfile.TemporaryDirectory(prefix="postgres-") as name, tempfile.TemporaryFile() as log:
-        directory = Path(name)
-        how: dict[str, Any] = {"cwd": directory, "stdout": log, "stderr": log, "env": {"LC_ALL": "C"}}
-        (directory / "password").write_text(server.password)
-        if os.geteuid() == 0:
-            nobody = pwd.getpwnam("nobody")
-            how |= {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
-            for path in (directory, directory / "password"):
-                os.chown(path, nobody.pw_uid, nobody.pw_gid)
-        made = [POSTGRES.with_name("initdb"), "-D", "data", "-U", server.user, "--pwfile=password"]
-        subprocess.run([*made, "--auth=scram-sha-256", "--encoding=UTF8", "--no-sync"], check=True, **how)
-        options = ["-D", "data", "-h", "127.0.0.1", "-p", str(server.port), "-k", "", "-F"]
-        process = subprocess.Popen([POSTGRES, *options], **how)
+        server = Postgres(Path(name), log, settings)
         try:
-            deadline = time.monotonic() + READY_TIMEOUT_S
-            while not _is_ready(directory / "data" / "postmaster.pid"):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    log.seek(0)
-                    raise AssertionError(f"PostgreSQL does not start:\n{log.read().decode(errors='replace')}")
-                time.sleep(0.02)
+            server.create(files or {})
+            server.start()
             yield server
         finally:
-            process.send_signal(signal.SIGQUIT)  # at once, and with its children
-            process.wait()
+            server.stop()
 
 
-def _is_ready(told: Path) -> bool:
-    return told.exists() and told.read_text().split()[-1:] == ["ready"]
+def _state(process: Path) -> list[str]:
+    """Its state, and the pid of its parent."""
+    try:
+        return (process / "stat").read_text().rpartition(")")[2].split()[:2]
+    except OSError:
+        return ["Z", ""]
