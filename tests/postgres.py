@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import random
 import shutil
 import signal
 import socket
@@ -28,8 +29,7 @@ class Postgres:
     database = "postgres"
 
     def __init__(self, directory: Path, log: IO[bytes], settings: Mapping[str, object]) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            self.port: int = probe.getsockname()[1]
+        self.port = lasting_port()
         self._directory, self._log = directory, log
         self._settings = [f"--{name}={value}" for name, value in settings.items()]
         self._how: dict[str, Any] = {"cwd": directory, "stdout": log, "stderr": log, "env": {"LC_ALL": "C"}}
@@ -45,7 +45,9 @@ class Postgres:
             for path in (self._directory, *self._directory.iterdir()):
                 os.chown(path, nobody.pw_uid, nobody.pw_gid)
         made = [POSTGRES.with_name("initdb"), "-D", "data", "-U", self.user, "--pwfile=password"]
-        subprocess.run([*made, "--auth=scram-sha-256", "--encoding=UTF8", "--no-sync"], check=True, **self._how)
+        subprocess.run(
+            [*made, "--auth=scram-sha-256", "--encoding=UTF8", "--no-sync"], check=True, **self._how
+        )
 
     def start(self) -> None:
         """Also after `kill`, with the same port and data."""
@@ -55,14 +57,18 @@ class Postgres:
         while not self._is_ready():
             if self._process.poll() is not None or time.monotonic() > deadline:
                 self._log.seek(0)
-                raise AssertionError(f"PostgreSQL does not start:\n{self._log.read().decode(errors='replace')}")
+                raise AssertionError(
+                    f"PostgreSQL does not start:\n{self._log.read().decode(errors='replace')}"
+                )
             time.sleep(0.02)
 
     def kill(self) -> None:
         """kill -9 of the server and of its children, each of which has a process group of its own."""
         self._process.send_signal(signal.SIGSTOP)
         os.waitpid(self._process.pid, os.WUNTRACED)
-        children = [each for each in Path("/proc").glob("[0-9]*") if _state(each)[1] == str(self._process.pid)]
+        children = [
+            each for each in Path("/proc").glob("[0-9]*") if _state(each)[1] == str(self._process.pid)
+        ]
         for child in children:
             os.kill(int(child.name), signal.SIGKILL)
         while any(_state(child)[0] != "Z" for child in children):
@@ -97,6 +103,14 @@ def postgres(files: Mapping[str, str] | None = None, **settings: object) -> Iter
             yield server
         finally:
             server.stop()
+
+
+def lasting_port() -> int:
+    """Below those that the kernel hands out: no client takes it while its server is down."""
+    while True:
+        port = random.SystemRandom().randrange(12_000, 20_000)
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
 
 
 def _state(process: Path) -> list[str]:

@@ -1,0 +1,74 @@
+"""Sessions with one server: each serves one step at a time, and is kept for the next."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import Final, Generic, Protocol, TypeVar
+
+from thaiyyal import ConnectionFailed
+
+idle_s_max: Final = 50.0  # an older session is not used again: a firewall may have forgotten it
+size_max: Final = 100
+
+
+class Kept(Protocol):
+    def is_alive(self) -> bool:
+        """As far as can be told without waiting."""
+
+    async def close(self) -> None:
+        """Also stops what it is running. Raises nothing."""
+
+
+_S = TypeVar("_S", bound=Kept)
+
+
+class Sessions(Generic[_S]):
+    """At most `size`; further steps wait."""
+
+    def __init__(self, connect: Callable[[], Awaitable[_S]], size: int) -> None:
+        if not 1 <= size <= size_max:
+            text = f"sessions_max is {size}: give a number from 1 to {size_max}"
+            raise ConnectionFailed(text, field="sessions_max", retryable=False)
+        self._connect = connect
+        self._free = asyncio.Semaphore(size)
+        self._idle: list[tuple[float, _S]] = []  # the oldest first
+        self._is_closed = False
+
+    async def open(self) -> None:
+        await self.give_back(await self.take(), is_clean=True)
+
+    async def close(self) -> None:
+        self._is_closed = True
+        await self.drop_idle()
+
+    async def take(self) -> _S:
+        """It has to be given back. Raises ConnectionFailed."""
+        await self._free.acquire()
+        try:
+            while self._idle and time.monotonic() - self._idle[0][0] > idle_s_max:
+                await self._idle.pop(0)[1].close()
+            while self._idle:
+                _, session = self._idle.pop()
+                if session.is_alive():
+                    return session
+                await session.close()
+            return await self._connect()
+        except BaseException:
+            self._free.release()
+            raise
+
+    async def give_back(self, session: _S, *, is_clean: bool) -> None:
+        try:
+            if is_clean and not self._is_closed:
+                self._idle.append((time.monotonic(), session))
+            else:
+                await session.close()
+        finally:
+            self._free.release()
+
+    async def drop_idle(self) -> None:
+        """When one was lost, the others most likely are too."""
+        while self._idle:
+            await self._idle.pop()[1].close()

@@ -1,0 +1,148 @@
+"""The new rows of a table, by a column whose values rise.
+
+Values are drawn in one order and committed in another. So a round first notes the greatest value that it sees, then
+waits until nobody can still commit a smaller one, and only then reads up to it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Final
+
+from thaiyyal import Event, Progress, StepFailed
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.sql.reading import Order, first_rows
+from thaiyyal_kit.sql.sessions import Pool, Row
+from thaiyyal_kit.sql.statements import read
+from thaiyyal_kit.values import packed, unpacked
+
+page_rows_max: Final = 1000
+behind_max: Final = 100_000  # more are not counted
+
+
+@dataclass(frozen=True)
+class Rising:
+    """What a package has found out about a table.
+
+    Attributes:
+        key: The rising column, then those that tell rows with the same value apart.
+        present: The condition for rows that `latest` passes over.
+        closed: The condition for values that no transaction will draw which begins from now on.
+        waits: Of the value last read (or None) and a greater one. It yields how many seconds to wait, until all that
+            lies between them has been committed or given up.
+    """
+
+    table: str
+    key: list[str]
+    is_time: bool = False
+    present: str = "1 = 1"
+    closed: str = "1 = 1"
+    waits: Callable[[Any, Any], AsyncIterator[float]] | None = None
+
+
+def no_column(table: str, column: str, columns: list[str]) -> StepFailed:
+    text = f"{table} has no column {column}; it has {', '.join(columns)}"
+    if not columns:
+        text = f"there is no table {table} that this user sees; upper and lower case count"
+    return StepFailed(text, code="not_found", retryable=False)
+
+
+class Follower:
+    """Owns the place in the table."""
+
+    def __init__(self, pool: Pool, rising: Rising, columns: list[str] | None, where: str | None) -> None:
+        self._pool, self._rising = pool, rising
+        self._order = Order(pool.dialect, rising.key)
+        self._table, self._column = pool.dialect.table(rising.table), pool.dialect.named(rising.key[0])
+        names = (
+            f"{self._table}.{pool.dialect.named(name)}"
+            for name in dict.fromkeys(rising.key + (columns or []))
+        )
+        self._columns = ", ".join(names) if columns else "*"
+        self._wanted = f"(\n{where}\n)" if where else "1 = 1"
+        condition, *others = read(self._wanted, pool.dialect)
+        if others or condition.names:
+            raise invalid("where is one condition without parameters, such as status = 'paid'")
+        self._key: list[Any] = []
+        self._including = False
+
+    async def events(
+        self, position: str | None, begin: str, every_s: float
+    ) -> AsyncIterator[Event | Progress]:
+        if not 0.01 <= every_s <= 86400:
+            raise invalid(f"every_s is {every_s}: give seconds from 0.01 to 86400")
+        if position is None:
+            await self._begin(begin)
+        else:
+            self._go_on(position)
+        yield Progress(position=None if position else self._position(), behind=await self._behind())
+        while True:
+            top = await self._last([self._rising.key[0]], self._rising.closed)
+            if top:
+                if self._rising.waits is not None:
+                    low = self._key[0] if self._key and not self._including else None
+                    async for wait_s in self._rising.waits(low, top[0]):
+                        if wait_s >= 0.2:
+                            yield Progress(behind=await self._behind())
+                        await asyncio.sleep(wait_s)
+                async for event in self._up_to(top[0]):
+                    yield event
+            await asyncio.sleep(every_s)
+
+    async def _up_to(self, top: Any) -> AsyncIterator[Event | Progress]:
+        has_more = True
+        while has_more:
+            rest, values = self._rest(f"{self._column} <= %(top)s and {self._wanted}")
+            sql = f"select {self._columns} {rest} order by {self._order.sql()}"
+            values["top"] = self._pool.dialect.as_key(top)
+            answer = await first_rows(self._pool, sql, values, page_rows_max)
+            has_more = answer.following is not None
+            behind = max(len(answer.rows), await self._behind() if has_more else 0)
+            for count, row in enumerate(answer.rows, 1):
+                self._key, self._including = self._order.of(row), False
+                yield Event(row, position=self._position(), behind=behind - count)
+        if self._key != [top] or self._including:  # what `where` has left out is not looked at again
+            self._key, self._including = [top], False
+            yield Progress(position=self._position(), behind=0)
+
+    def _rest(self, condition: str) -> tuple[str, Row]:
+        beyond, values = self._order.beyond(self._key, including=self._including)
+        return f"from {self._table} where {self._column} is not null and {beyond} and {condition}", values
+
+    async def _last(self, columns: list[str], condition: str) -> list[Any]:
+        rest, values = self._rest(condition)
+        up, down = Order(self._pool.dialect, columns), Order(self._pool.dialect, columns, columns)
+        rows = await self._pool.ask(f"select {up.sql()} {rest} order by {down.sql()} limit 1", **values)
+        return up.of(rows[0]) if rows else []
+
+    async def _behind(self) -> int:
+        rest, values = self._rest(self._wanted)
+        sql = f"select count(*) as n from (select 1 {rest} limit {behind_max}) as rest"
+        return int((await self._pool.ask(sql, **values))[0]["n"])
+
+    async def _begin(self, begin: str) -> None:
+        if begin == "latest":
+            self._key = await self._last(self._rising.key, self._rising.present)
+        elif begin != "earliest":
+            try:
+                first = datetime.fromisoformat(begin) if self._rising.is_time else int(begin)
+            except ValueError:
+                example = "2026-01-31T08:00:00Z" if self._rising.is_time else "1000"
+                text = f"cannot begin at {begin!r}: say earliest, latest, or a first value such as {example}"
+                raise invalid(text) from None
+            self._key, self._including = [first], True
+
+    def _position(self) -> str:
+        columns = self._rising.key[: len(self._key)]
+        return packed([self._rising.table, columns, ">=" if self._including else ">", self._key])
+
+    def _go_on(self, position: str) -> None:
+        table, columns, sign, self._key = unpacked(position)
+        self._including = sign == ">="
+        if self._position() != position:
+            raise invalid(
+                f"the position is one in {table} by {', '.join(columns)}: say where the trigger is to begin"
+            )

@@ -1,0 +1,124 @@
+"""What is asked of a session with a database, and what it answers."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from thaiyyal import StepFailed
+from thaiyyal_kit.bounds import Room
+from thaiyyal_kit.pools import Kept, Sessions
+from thaiyyal_kit.sql.statements import Dialect, Statement, read
+
+Row = dict[str, Any]
+
+
+class Refused(StepFailed):
+    """The database has answered with an error; the session still works."""
+
+    def __init__(self, message: str, code: str) -> None:
+        super().__init__(message, code=code, retryable=code in ("conflict", "database_busy"))
+
+
+class Lost(StepFailed):
+    """The session has ended, and its open transaction with it."""
+
+    def __init__(self, reason: object) -> None:
+        said = " ".join(str(reason).split())
+        super().__init__(f"the connection to the database was lost: {said}", code="connection_lost")
+
+
+class Full(Exception):
+    """More rows come than anybody wants."""
+
+
+class Answer:
+    """What statements have given. `following` is the first row that had no room."""
+
+    def __init__(self, limit: int | None = None) -> None:
+        self.columns: list[str] = []
+        self.rows: list[Row] = []
+        self.following: Row | None = None
+        self.changed = 0
+        self.calls = 0  # that have ended well
+        self.last_id: int | None = None
+        self._room = Room(limit)
+
+    def name_columns(self, names: Iterable[str]) -> None:
+        """Of two with one name the second is `name_2`."""
+        given = list(names)
+        found: dict[str, None] = {}
+        for name in given:
+            free, count = name, 1
+            while free in found or (count > 1 and free in given):
+                count += 1
+                free = f"{name}_{count}"
+            found[free] = None
+        self.columns = list(found)
+
+    def add(self, values: Iterable[Any]) -> None:
+        if self.following is not None:
+            raise Full
+        row = dict(zip(self.columns, values, strict=True))
+        if self._room.takes(row):
+            self.rows.append(row)
+        else:
+            self.following = row
+
+
+@dataclass(slots=True)
+class Call:
+    statement: Statement
+    values: Mapping[str, Any]
+    answer: Answer
+
+
+class Session(Kept, Protocol):
+    is_spent: bool  # it is not to be used again
+
+    async def run(self, calls: Sequence[Call]) -> None:
+        """In their order, up to the first that fails. Raises Refused, Lost, Full."""
+
+    async def roll_back(self) -> None: ...
+
+
+class Pool(Sessions[Session]):
+    def __init__(self, dialect: Dialect, connect: Callable[[], Awaitable[Session]], size: int) -> None:
+        super().__init__(connect, size)
+        self.dialect = dialect
+
+    def call(self, sql: str, /, **values: Any) -> Call:
+        return Call(read(sql, self.dialect, whole=True)[0], values, Answer())
+
+    async def ask(self, sql: str, /, **values: Any) -> list[Row]:
+        """For short answers to statements of our own."""
+        call = self.call(sql, **values)
+        await self.read(call)
+        return call.answer.rows
+
+    async def read(self, call: Call) -> None:
+        """In a transaction that cannot write."""
+        with suppress(Full):
+            async with self.session() as session:
+                session.is_spent = call.statement.may_last
+                await session.run([*map(self.call, self.dialect.begin_reading), call, self.call("rollback")])
+
+    @asynccontextmanager
+    async def session(self) -> AsyncIterator[Session]:
+        """An error ends its transaction. Raises ConnectionFailed."""
+        session, is_clean = await self.take(), False
+        try:
+            yield session
+            is_clean = True
+        except Refused:
+            with suppress(Refused, Lost):
+                await session.roll_back()
+                is_clean = True
+            raise
+        except Lost:
+            await self.drop_idle()
+            raise
+        finally:
+            await self.give_back(session, is_clean=is_clean and not session.is_spent)

@@ -1,0 +1,116 @@
+"""Reads as much of SQL as it takes to find where statements end, their first words, and their `%(name)s`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any, Final
+
+from thaiyyal_kit.bounds import invalid
+
+sql_chars_max: Final = 1 << 20
+
+_PLACE: Final = re.compile(r"%\(([^()%'\"\n]+)\)s")
+_PLAIN: Final = frozenset({"select", "with", "values", "insert", "update", "delete", "merge", "replace"})
+_LASTING: Final = re.compile(
+    r"set_config|advisory_lock|get_lock|\btemp(orary)?\b|(?<![@\w])@\w", re.IGNORECASE
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    """`texts` stand around `names`: len(texts) == len(names) + 1."""
+
+    texts: tuple[str, ...]
+    names: tuple[str, ...]
+    words: tuple[str, ...]  # outside of quotes and comments, in lower case
+    may_last: bool  # it may leave a setting, a lock or a table in its session
+
+    def filled(self, place: Callable[[str], str]) -> str:
+        pairs = zip(self.names, self.texts[1:], strict=True)
+        return self.texts[0] + "".join(place(name) + text for name, text in pairs)
+
+    def check(self, values: Mapping[str, Any], where: str = "parameters") -> None:
+        for name in self.names:
+            if name not in values:
+                there = ", ".join(list(values)[:20]) or "nothing"
+                raise invalid(f"sql has %({name})s, and {name} is not in {where}; there is {there}")
+
+
+class Dialect:
+    """How one database writes things. In the statements about keys, `{0}` is their table."""
+
+    name: str  # of the package
+    quoted: str  # a pattern of texts and names in quotes
+    comment = r"--[^\n]*|/\*.*?\*/"
+    quote = '"'
+    begin_reading: tuple[str, ...]
+    begin_writing: tuple[str, ...]
+    restore: tuple[str, ...] = ()  # undoes what would keep a transaction from finding its key
+    now: str  # in seconds since 1970
+    create_keys: tuple[str, ...]
+    claim_key: str  # changes no row if %(id)s is there; waits for a transaction that has it
+    drop_keys: str  # at most %(count)s old ones
+
+    def named(self, name: str) -> str:
+        if not name or "\0" in name:
+            raise invalid(f"{name!r} is no name of a table or a column")
+        return self.quote + name.replace(self.quote, 2 * self.quote) + self.quote
+
+    def table(self, name: str) -> str:
+        return ".".join(map(self.named, name.split(".", 1)))
+
+    def is_complete(self, text: str, words: list[str]) -> bool:
+        """Whether a `;` behind this ends the statement."""
+        return True
+
+    def only_reads(self, statement: Statement) -> bool:
+        """Whether a read-only transaction keeps it from writing."""
+        return statement.words[0] in ("select", "with", "values", "table", "show", "explain", "describe")
+
+    def refusal(self, statement: Statement) -> str:
+        """Why it cannot be part of a transaction; "" if it can."""
+        return ""
+
+    def as_key(self, value: Any) -> Any:
+        """The parameter that is equal to a value which a column has given."""
+        return value
+
+
+@lru_cache(maxsize=256)
+def read(sql: str, dialect: Dialect, *, whole: bool = False) -> tuple[Statement, ...]:
+    """At least one statement; with `whole` no `;` divides. Raises StepFailed."""
+    if len(sql) > sql_chars_max or "\0" in sql:
+        raise invalid("sql is longer than 1 MiB, or has a character NUL: give values as parameters")
+    found = tuple(_statements(sql, dialect, whole))
+    if not found:
+        raise invalid("sql has no statement")
+    return found
+
+
+def _statements(sql: str, dialect: Dialect, whole: bool) -> Iterator[Statement]:
+    tokens = rf"(?P<comment>{dialect.comment})|(?P<quoted>{dialect.quoted})|(?P<place>{_PLACE.pattern})"
+    texts: list[str] = []
+    names: list[str] = []
+    words: list[str] = []
+    start = at = 0
+    for token in re.finditer(rf"{tokens}|(?P<word>\w[\w$]*)|(?P<end>;|\Z)", sql, re.DOTALL):
+        kind, text = token.lastgroup, token[0]
+        if kind == "word":
+            words.append(text.lower())
+        elif kind == "place":
+            texts.append(sql[at : token.start()])
+            names.append(text[2:-2])
+            at = token.end()
+        elif kind == "quoted" and (inside := _PLACE.search(text)):
+            raise invalid(f"{inside[0]} stands between quotes: leave them out, a parameter is a whole value")
+        elif kind == "end" and (
+            not text or (not whole and dialect.is_complete(sql[start : token.end()], words))
+        ):
+            if words:
+                may_last = words[0] not in _PLAIN or bool(_LASTING.search(sql, start, token.end()))
+                yield Statement((*texts, sql[at : token.start()]), tuple(names), tuple(words), may_last)
+            texts, names, words = [], [], []
+            start = at = token.end()

@@ -1,0 +1,31 @@
+"""A thread for one session of a library that blocks. In a shared pool, sessions that wait for a lock could take all
+threads from the one that holds it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any, TypeVar
+
+_T = TypeVar("_T")
+
+
+class Thread:
+    def __init__(self) -> None:
+        self._executor = ThreadPoolExecutor(1, "session")
+        self._last: Future[Any] | None = None
+
+    @property
+    def is_busy(self) -> bool:
+        return self._last is not None and not self._last.done()
+
+    async def run(self, function: Callable[..., _T], *arguments: Any) -> _T:
+        running = self._last = self._executor.submit(function, *arguments)
+        return await asyncio.wrap_future(running)
+
+    async def end(self, last: Callable[[], None]) -> None:
+        """`last` runs in any case, behind what is running; it is waited for briefly."""
+        ending = asyncio.wrap_future(self._executor.submit(last))
+        self._executor.shutdown(wait=False)
+        await asyncio.wait([ending], timeout=1.0)

@@ -1,0 +1,213 @@
+"""Transactions that happen once: each inserts its key first, and commits it with its result.
+
+A second attempt waits at that insert until the first has ended. Then it finds the result, or has the key itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections import ChainMap
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final, TypedDict, cast
+
+from thaiyyal import StepContext, StepFailed
+from thaiyyal_kit.bounds import invalid, too_large
+from thaiyyal_kit.keys import kept_s, key_of, unanswered
+from thaiyyal_kit.sql.sessions import Answer, Call, Full, Lost, Pool, Refused, Row, Session
+from thaiyyal_kit.sql.statements import Dialect, Statement, read
+from thaiyyal_kit.values import packed, unpacked
+
+tries_max: Final = 4  # of a transaction that the database gives up in favour of another
+calls_max: Final = 100_000  # statements times their rows
+sweep_keys_max: Final = 2000
+sweep_every_writes: Final = 500  # fewer than a sweep takes away
+sweep_every_s: Final = 3600.0
+
+Plan = list[tuple[Statement, Sequence[Mapping[str, Any]]]]
+
+
+class Written(TypedDict):
+    """What was done.
+
+    Attributes:
+        count: How many rows were inserted, updated or deleted.
+        counts: The same for each statement.
+        rows: Those of the last statement that gives rows, as with RETURNING.
+        last_id: MySQL and SQLite: the id that the last INSERT has made.
+    """
+
+    count: int
+    counts: list[int]
+    rows: list[dict[str, Any]]
+    last_id: int | None
+
+
+class _CommitLost(Lost):
+    """The transaction may have been committed."""
+
+
+class Writer:
+    def __init__(self, pool: Pool, keys_table: str, keys_days: int) -> None:
+        self._pool, self._dialect = pool, pool.dialect
+        self._table = pool.dialect.table(keys_table)
+        self._kept_s = kept_s(keys_days)
+        self._sweep_at = 0.0
+        self._writes = 0
+
+    async def execute(
+        self, sql: str, parameters: Row | None, rows: list[Row] | None, ctx: StepContext
+    ) -> Written:
+        plan, key = _plan(self._dialect, sql, parameters or {}, rows), key_of(ctx)
+        try:
+            return await self._persist(plan, key)
+        except _CommitLost:
+            try:
+                return await self._persist(plan, key)
+            except StepFailed as error:
+                raise unanswered(error.message) from error
+
+    async def _persist(self, plan: Plan, key: str) -> Written:
+        for count in range(1, tries_max):
+            try:
+                return await self._transact(plan, key)
+            except Refused as error:
+                if error.code != "conflict":
+                    raise
+            await asyncio.sleep(random.uniform(0, 0.02 * 2**count))  # noqa: S311
+        return await self._transact(plan, key)
+
+    async def _transact(self, plan: Plan, key: str) -> Written:
+        call = self._pool.call
+        async with self._pool.session() as session:
+            if not await self._claim(session, key):
+                return await self._first_result(session, key)
+            session.is_spent = any(statement.may_last for statement, _ in plan)
+            written = await _run(session, plan, "nothing was written; return less, or write in parts")
+            keep = f"update {self._table} set result = %(result)s where id = %(id)s"
+            restore = map(call, self._dialect.restore if session.is_spent else ())
+            try:
+                await session.run([*restore, call(keep, id=key, result=packed(written)), call("commit")])
+            except Lost as error:
+                raise _CommitLost("at the commit") from error
+            return written
+
+    async def _claim(self, session: Session, key: str) -> bool:
+        """Begins the transaction. False if one with this key has been committed."""
+        claim = self._pool.call(self._dialect.claim_key.format(self._table), id=key, kept=self._kept_s)
+        calls = [*map(self._pool.call, self._dialect.begin_writing), claim]
+        try:
+            try:
+                await self._sweep(session)
+                await session.run(calls)
+            except Refused as error:
+                if error.code != "not_found":
+                    raise
+                await self._create(session)
+                await session.run(calls)
+        except Refused as error:
+            if error.code not in ("not_found", "permission_denied"):
+                raise
+            create = "; ".join(self._dialect.create_keys).format(self._table)
+            raise Refused(
+                f"the table {self._table}, by which repeated writes are recognised, cannot be used: {error.message}. "
+                f"Have it made, and grant select, insert, update and delete on it: {create}",
+                "permission_denied",
+            ) from error
+        return claim.answer.changed == 1
+
+    async def _create(self, session: Session) -> None:
+        await session.roll_back()
+        try:
+            await session.run([self._pool.call(sql.format(self._table)) for sql in self._dialect.create_keys])
+        except Refused as error:
+            if error.code not in ("constraint_violated", "sql_failed"):  # as when another session was first
+                raise
+            await session.roll_back()
+
+    async def _sweep(self, session: Session) -> None:
+        self._writes += 1
+        if self._writes < sweep_every_writes and time.monotonic() < self._sweep_at:
+            return
+        self._writes, self._sweep_at = 0, time.monotonic() + sweep_every_s
+        look = self._pool.call(f"select 1 from {self._table} where kept_until < {self._dialect.now} limit 1")
+        drop = self._pool.call(self._dialect.drop_keys.format(self._table), count=sweep_keys_max)
+        try:
+            await session.run([look])  # a delete that finds nothing may still wait for others
+            if look.answer.rows:
+                await session.run([drop])
+        except Refused:
+            self._sweep_at = 0.0
+            raise
+        if drop.answer.changed == sweep_keys_max:
+            self._sweep_at = 0.0
+
+    async def _first_result(self, session: Session, key: str) -> Written:
+        find = self._pool.call(f"select result from {self._table} where id = %(id)s", id=key)
+        await session.run([find, self._pool.call("rollback")])
+        found = find.answer.rows[0] if find.answer.rows else find.answer.following
+        if found is None or found["result"] is None:
+            text = "an earlier attempt has committed a part of its work, as a procedure may: look at the database"
+            raise StepFailed(text, code="outcome_unknown", retryable=False)
+        return cast(Written, unpacked(found["result"]))
+
+
+async def command(pool: Pool, sql: str, parameters: Row | None) -> Written:
+    """One statement, without a transaction and without a key."""
+    (statement,) = read(sql, pool.dialect, whole=True)
+    statement.check(parameters or {})
+    try:
+        async with pool.session() as session:
+            session.is_spent = statement.may_last
+            return await _run(session, [(statement, [parameters or {}])], "it may have taken effect")
+    except Lost as error:
+        raise StepFailed(
+            f"{error.message}; the statement may have taken effect", code="outcome_unknown"
+        ) from error
+
+
+def _plan(dialect: Dialect, sql: str, parameters: Row, rows: list[Row] | None) -> Plan:
+    plan: Plan = []
+    each_row = [ChainMap(row, parameters) for row in rows or ()]
+    in_both = parameters.keys() & {name for row in rows or () for name in row}
+    for statement in read(sql, dialect):
+        if statement.words[0] in ("begin", "start", "commit", "end", "rollback", "abort"):
+            raise invalid(
+                f"leave out {statement.words[0].upper()}: all statements of the step are one transaction"
+            )
+        if why := dialect.refusal(statement):
+            raise invalid(why)
+        if twice := in_both.intersection(statement.names):
+            raise invalid(f"{min(twice)} is in parameters and in rows: give the parameter another name")
+        is_once = rows is None or parameters.keys() >= set(statement.names)
+        plan.append((statement, [parameters] if is_once else each_row))
+    if sum(len(values) for _, values in plan) > calls_max:
+        raise invalid(f"statements times rows are more than {calls_max:,}: write in parts")
+    if rows and not any(values is each_row for _, values in plan):
+        raise invalid("no statement uses rows: write their fields as %(name)s")
+    for statement, values in plan:
+        for at, each in enumerate(values):
+            statement.check(each, f"rows[{at}]" if values is each_row else "parameters")
+    return plan
+
+
+async def _run(session: Session, plan: Plan, if_too_large: str) -> Written:
+    written: Written = {"count": 0, "counts": [], "rows": [], "last_id": None}
+    for number, (statement, values) in enumerate(plan, 1):
+        answer = Answer()
+        try:
+            with suppress(Full):
+                await session.run([Call(statement, each, answer) for each in values])
+        except Refused as error:
+            place = f"statement {number}: " * (len(plan) > 1) + f"rows[{answer.calls}]: " * (len(values) > 1)
+            raise Refused(place + error.message, error.code) from error
+        if answer.following is not None:
+            raise too_large("what the statement returns", if_too_large)
+        written["count"] += answer.changed
+        written["counts"].append(answer.changed)
+        written["last_id"] = answer.last_id or written["last_id"]
+        if answer.columns:
+            written["rows"] = answer.rows
+    return written

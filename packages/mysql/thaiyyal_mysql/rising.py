@@ -1,0 +1,76 @@
+"""Who may still commit a row below the greatest one that is seen.
+
+Where no number is missing, nobody. A missing one is uncommitted, given up, or drawn by a statement that has not written
+it yet. No view tells the last two apart; but a read lock on the table is granted only when its writers have ended.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from functools import partial
+from typing import Final
+
+from thaiyyal import StepFailed
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.sql.rising import Rising, no_column
+from thaiyyal_kit.sql.sessions import Pool, Refused
+
+lock_pause_s: Final = 9.0  # writers queue behind a lock that waits, for its one second
+
+_COLUMNS: Final = """
+select column_name as name, extra as extra from information_schema.columns
+where table_schema = coalesce(nullif(%(schema)s, ''), database()) and table_name = %(table)s order by ordinal_position
+"""
+
+
+async def examine(pool: Pool, table: str, column: str) -> Rising:
+    """Raises StepFailed where rows could be passed over."""
+    schema, _, name = table.rpartition(".")
+    columns = {row["name"]: row["extra"] for row in await pool.ask(_COLUMNS, schema=schema, table=name)}
+    if column not in columns:
+        raise no_column(table, column, list(columns))
+    if "auto_increment" not in columns[column]:
+        raise invalid(
+            f"{column} is not AUTO_INCREMENT: only of such a column is it known when no smaller value comes"
+        )
+    settings = await pool.ask("show variables where variable_name in ('read_only', 'wsrep_on')")
+    if any(row["Value"] != "OFF" for row in settings):
+        raise invalid("this server is a replica or part of Galera: connect to one that takes all writes")
+    quoted = pool.dialect.table(table)
+    await _is_unwritten(pool, quoted, 0)  # a missing right is said now, and not at the first gap
+    return Rising(table, [column], waits=partial(_waits, pool, quoted, pool.dialect.named(column)))
+
+
+async def _waits(pool: Pool, table: str, column: str, low: int | None, top: int) -> AsyncIterator[float]:
+    low, wait_s = max(low or 0, 0), 0.005
+    sql = f"select count(*) as n from {table} where {column} > %(low)s and {column} <= %(top)s"
+    while (committed := (await pool.ask(sql, low=low, top=top))[0]["n"]) < top - low:
+        written = pool.call(sql, low=low, top=top)
+        async with pool.session() as session:
+            await session.run([pool.call("set transaction isolation level read uncommitted"), written])
+        if written.answer.rows[0]["n"] > committed:
+            yield (wait_s := min(2 * wait_s, 1.0))
+        elif await _is_unwritten(pool, table, 1):
+            return
+        else:
+            yield lock_pause_s
+
+
+async def _is_unwritten(pool: Pool, table: str, timeout_s: int) -> bool:
+    """Whether all who were writing to it have ended in time."""
+    statements = (f"set lock_wait_timeout = {timeout_s}", f"lock tables {table} read", "unlock tables")
+    try:
+        async with pool.session() as session:
+            session.is_spent = True
+            await session.run([*map(pool.call, statements), pool.call("set lock_wait_timeout = default")])
+            session.is_spent = False
+    except Refused as error:
+        if error.code == "permission_denied":
+            text = (
+                f"{error.message}: to tell a gap from a row that is still to come, grant the user LOCK TABLES"
+            )
+            raise StepFailed(text, code=error.code, retryable=False) from error
+        if not error.retryable:
+            raise
+        return False
+    return True

@@ -1,0 +1,96 @@
+"""Queries, writes and new rows of PostgreSQL."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+from thaiyyal import Code, Event, Progress, StepContext, TriggerContext, step_type, trigger
+from thaiyyal_kit.sql import reading, writing
+from thaiyyal_kit.sql.rising import Follower
+from thaiyyal_postgres.connection import Postgres
+from thaiyyal_postgres.rising import examine
+
+__all__ = ["Postgres", "command", "execute", "query", "rows"]
+
+
+@step_type("postgres.query", effect="read")
+async def query(
+    *,
+    connection: Postgres,
+    sql: Code,
+    parameters: dict[str, Any] | None = None,
+    order_by: list[str] | None = None,
+    limit: int | None = None,
+    after: str | None = None,
+) -> reading.Rows:
+    """Reads rows. It cannot write.
+
+    Args:
+        sql: One statement, with `%(name)s` for each value.
+        parameters: The values by their names.
+        order_by: For pages: columns of the result that tell its rows apart, such as `id` or `id desc`.
+        limit: How many rows a page has at most, up to 10,000.
+        after: The `next` of the page before.
+    """
+    return await reading.query(connection.pool, sql, parameters, order_by, limit, after)
+
+
+@step_type("postgres.execute", effect="write", repeatable=True)
+async def execute(
+    *,
+    connection: Postgres,
+    sql: Code,
+    parameters: dict[str, Any] | None = None,
+    rows: list[dict[str, Any]] | None = None,
+    ctx: StepContext,
+) -> writing.Written:
+    """Writes in one transaction, and once, however often the step is tried.
+
+    Args:
+        sql: Statements with `;` between them, and `%(name)s` for each value.
+        parameters: The values by their names.
+        rows: A statement that names a field of these objects runs for each of them.
+    """
+    return await connection.writer.execute(sql, parameters, rows, ctx)
+
+
+@step_type("postgres.command", effect="write")
+async def command(
+    *, connection: Postgres, sql: Code, parameters: dict[str, Any] | None = None
+) -> writing.Written:
+    """Runs a statement that no transaction can hold, such as VACUUM. A repetition is not recognised.
+
+    Args:
+        sql: One statement, with `%(name)s` for each value.
+        parameters: The values by their names.
+    """
+    return await writing.command(connection.pool, sql, parameters)
+
+
+@trigger("postgres.rows")
+async def rows(
+    *,
+    connection: Postgres,
+    table: str,
+    column: str = "id",
+    columns: list[str] | None = None,
+    where: Code | None = None,
+    every_s: float = 1,
+    delay_s: float = 2,
+    position: str | None,
+    ctx: TriggerContext,
+) -> AsyncIterator[Event | Progress]:
+    """Each new row of a table, in the order of a rising column.
+
+    Args:
+        table: Its name, or `schema.name`.
+        column: A number from a sequence, or a timestamp that the database sets.
+        columns: Which columns are given beside the key. Without it: all.
+        where: A condition in SQL. Rows that do not meet it at their turn start nothing.
+        every_s: How often to look.
+        delay_s: For timestamps: how far a row's time may lie before the begin of its transaction.
+    """
+    rising = await examine(connection.pool, table, column, delay_s)
+    async for event in Follower(connection.pool, rising, columns, where).events(position, ctx.begin, every_s):
+        yield event

@@ -1,0 +1,146 @@
+"""Reaching PostgreSQL, and which field is wrong when that fails."""
+
+from __future__ import annotations
+
+import math
+import re
+import ssl
+import tempfile
+from typing import Any, Final
+
+import psycopg
+
+from thaiyyal import Connection, ConnectionFailed, Secret
+from thaiyyal_kit.sql.sessions import Pool
+from thaiyyal_kit.sql.writing import Writer
+from thaiyyal_kit.tls import SAID, Tls, context, not_offered, not_trusted
+from thaiyyal_kit.values import zone_named
+from thaiyyal_postgres.dialect import POSTGRES
+from thaiyyal_postgres.session import Session
+from thaiyyal_postgres.values import adapters
+
+_NO_FILE: Final = "/dev/null/none"
+_FIXED: Final[dict[str, Any]] = {
+    "application_name": "thaiyyal",
+    "client_encoding": "UTF8",
+    # A server that has vanished is noticed within a minute.
+    "keepalives_idle": 30,
+    "keepalives_interval": 10,
+    "keepalives_count": 3,
+    "tcp_user_timeout": 60_000,
+    # Without these, libpq takes passwords, keys and tickets of the machine's user.
+    "passfile": _NO_FILE,
+    "sslcert": _NO_FILE,
+    "sslcrl": _NO_FILE,
+    "gssencmode": "disable",
+    "require_auth": "none,password,md5,scram-sha-256",
+}
+_FIELDS: Final = (  # libpq gives no SQLSTATE for a failed login
+    (r"(?i)passwor|mot de passe", "password"),
+    (r"no encryption|SSL off", "tls"),
+    (r'pg_hba|role "', "user"),
+    (r'database "', "database"),
+    (r"TimeZone", "time_zone"),
+)
+
+
+class Postgres(Connection):
+    """A database of PostgreSQL.
+
+    Attributes:
+        host: The server's name or address.
+        port: Its port.
+        database: The name of the database.
+        user: Who logs in.
+        password: That user's password.
+        tls: `verify` checks the server's certificate, `unverified` only encrypts.
+        ca: The certificate of the server's authority, as PEM. Without it: those of the system.
+        timeout_s: How long connecting may take.
+        time_zone: Of the session, and of timestamps that have none.
+        sessions_max: How many sessions one node opens; further steps wait.
+        keys_table: Where writes leave their keys. It is made at the first one.
+        keys_days: For how long a repeated write is recognised.
+    """
+
+    host: str
+    port: int = 5432
+    database: str
+    user: str
+    password: Secret = ""
+    tls: Tls = "verify"
+    ca: str = ""
+    timeout_s: float = 10
+    time_zone: str = "UTC"
+    sessions_max: int = 8
+    keys_table: str = "thaiyyal_keys"
+    keys_days: int = 30
+
+    async def open(self) -> None:
+        for name in ("host", "database", "user"):
+            if not getattr(self, name) or "\0" in getattr(self, name):
+                raise ConnectionFailed(
+                    f"{name} is empty, or has a character NUL", field=name, retryable=False
+                )
+        if "\0" in self.password:
+            raise ConnectionFailed("password has a character NUL", field="password", retryable=False)
+        if self.ca:
+            context(self.tls, self.ca)
+        self._adapters = adapters(zone_named(self.time_zone))
+        self.pool = Pool(POSTGRES, self._connect, self.sessions_max)
+        self.writer = Writer(self.pool, self.keys_table, self.keys_days)
+        await self.pool.open()
+
+    async def close(self) -> None:
+        await self.pool.close()
+
+    async def test(self) -> str:
+        (row,) = await self.pool.ask("select current_setting('server_version') as version")
+        return f"PostgreSQL {row['version'].split()[0]}, {SAID[self.tls]}"
+
+    async def _connect(self) -> Session:
+        if self.tls != "verify":
+            return await self._dial("disable" if self.tls == "off" else "require", _NO_FILE)
+        if not self.ca:  # the OpenSSL in psycopg's wheel does not know where this system keeps them
+            return await self._dial("verify-full", ssl.get_default_verify_paths().cafile or "system")
+        with tempfile.NamedTemporaryFile("w", suffix=".pem") as file:
+            file.write(self.ca)
+            file.flush()
+            return await self._dial("verify-full", file.name)
+
+    async def _dial(self, mode: str, authorities: str) -> Session:
+        failures = []
+        for address in await self.reach(self.host, self.port):
+            try:
+                connection = await psycopg.AsyncConnection.connect(
+                    context=self._adapters,
+                    host=self.host,
+                    hostaddr=address,
+                    port=self.port,
+                    dbname=self.database,
+                    user=self.user,
+                    password=self.password,
+                    sslmode=mode,
+                    sslrootcert=authorities,
+                    connect_timeout=max(2, math.ceil(self.timeout_s)),
+                    options=f"-c TimeZone={self.time_zone} -c DateStyle=ISO",
+                    **_FIXED,
+                )
+            except psycopg.Error as error:
+                failures.append(self._failure(error))
+                if not failures[-1].retryable:
+                    break
+            else:
+                return Session(connection)
+        raise failures[-1]
+
+    def _failure(self, error: psycopg.Error) -> ConnectionFailed:
+        said = re.sub(r"^.*?port \d+ failed: (FATAL: +)?", "", str(error).partition("\n")[0])
+        if "does not support SSL" in said:
+            return not_offered(self.host)
+        if re.search("certificate verify|server certificate|root certificate", said):
+            return not_trusted(self.host, said)
+        for pattern, field in _FIELDS:
+            if re.search(pattern, said) and "too many" not in said:
+                return ConnectionFailed(f"PostgreSQL refuses the login: {said}", field=field, retryable=False)
+        field = "port" if "refused" in said else "host" if "timeout" in said else ""
+        return ConnectionFailed(f"{self.host}, port {self.port}: {said}", field=field)

@@ -1,0 +1,59 @@
+"""A way to a server of a test, on which one answer is lost."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing, suppress
+from dataclasses import dataclass, field
+from typing import Literal
+
+
+@dataclass
+class Losing:
+    """The answer to the first request that has `word` is lost. `then` that connection is cut, all are refused from
+    then on, or it hangs."""
+
+    word: bytes
+    then: Literal["cut", "refuse", "hang"]
+    port: int = 0
+    lost: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+@asynccontextmanager
+async def losing(
+    port: int, word: bytes, then: Literal["cut", "refuse", "hang"] = "cut"
+) -> AsyncIterator[Losing]:
+    way, running = Losing(word, then), []
+
+    async def carry(source: asyncio.StreamReader, to: asyncio.StreamWriter, seen: list[object]) -> None:
+        with closing(to), suppress(OSError):
+            while data := await source.read(1 << 16):
+                if seen and seen[0] is not source:
+                    way.lost.set()
+                    if way.then == "hang":
+                        continue
+                    return
+                if word in data and not way.lost.is_set():
+                    seen.append(source)
+                to.write(data)
+
+    async def serve(asked: asyncio.StreamReader, back: asyncio.StreamWriter) -> None:
+        with closing(back):
+            if way.then != "refuse" or not way.lost.is_set():
+                answered, on = await asyncio.open_connection("127.0.0.1", port)
+                seen: list[object] = []
+                with closing(on):
+                    await asyncio.gather(carry(asked, on, seen), carry(answered, back, seen))
+
+    server = await asyncio.start_server(
+        lambda *ends: running.append(asyncio.create_task(serve(*ends))), "127.0.0.1", 0
+    )
+    way.port = server.sockets[0].getsockname()[1]
+    try:
+        yield way
+    finally:
+        server.close()
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)

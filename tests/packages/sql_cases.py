@@ -1,0 +1,371 @@
+"""What holds for every SQL package. A test file gives the fixtures `db`, with an empty table `items (id, name, n)`
+whose names are unique, and for a server `connect(**fields)` and `server`."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import socket
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+from tests.packages.servers.certificates import certificates
+from tests.packages.servers.losing import losing
+from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
+from thaiyyal.testing import Context, opened, reading, run_step
+from thaiyyal_kit.sql import rising, writing
+
+INSERT = "insert into items (name) values (%(name)s)"
+ODD = ["it's", 'a "b" `c`', "\\' or 1=1; --", "100% %(name)s $1 ?", "தையல் 🧵", "a\nb", ""]
+
+
+@dataclass
+class Db:
+    package: Any
+    connection: Any
+
+    async def query(self, sql: str, parameters: Any = None, **fields: Any) -> Any:
+        return await self._step(self.package.query, sql, parameters, fields)
+
+    async def execute(self, sql: str, parameters: Any = None, **fields: Any) -> Any:
+        return await self._step(self.package.execute, sql, parameters, fields)
+
+    async def command(self, *statements: str) -> None:
+        for sql in statements:
+            await self._step(self.package.command, sql, None, {})
+
+    async def column(self, sql: str = "select name from items order by id", **parameters: Any) -> list[Any]:
+        return [next(iter(row.values())) for row in (await self.query(sql, parameters))["rows"]]
+
+    async def insert(self, *names: str, **fields: Any) -> Any:
+        return await self.execute(INSERT, rows=[{"name": name} for name in names], **fields)
+
+    def rows(self, begin: str = "earliest", **fields: Any) -> Any:
+        fields = {"table": "items", "every_s": 0.01, **fields}
+        return reading(
+            self.package.rows, connection=self.connection, ctx=TriggerContext(begin=begin), **fields
+        )
+
+    async def refused_rows(self, **fields: Any) -> str:
+        async with self.rows(**fields) as rows:
+            return (await failure(rows.take())).message
+
+    async def _step(self, step: Any, sql: str, parameters: Any, fields: Any) -> Any:
+        return await run_step(step, connection=self.connection, sql=sql, parameters=parameters, **fields)
+
+
+async def failure(running: Awaitable[Any]) -> StepFailed:
+    with pytest.raises(StepFailed) as caught:
+        await running
+    return caught.value
+
+
+async def until(holds: Callable[[], Any]) -> None:
+    async with asyncio.timeout(30):
+        while not (await found if asyncio.iscoroutine(found := holds()) else found):
+            await asyncio.sleep(0.01)
+
+
+async def names(rows: Any, count: int) -> list[str]:
+    return [event.value["name"] for event in await rows.take(count)]
+
+
+async def held_back(rows: Any) -> None:
+    """Until the trigger says that rows wait, which it does not give."""
+    taking = asyncio.create_task(rows.take())
+    await until(lambda: rows.position)
+    rows.behind = None
+    await until(lambda: rows.behind or taking.done())
+    assert taking.cancel(), taking.result()
+
+
+class AnyDatabase:
+    numbers: str  # a query for `n` from 1 to {}
+    megabyte: str  # an expression
+
+    async def test_a_parameter_is_a_value_whatever_it_holds(self, db):
+        assert (await db.insert(*ODD))["count"] == len(ODD)
+        assert await db.column() == ODD
+        for name in ODD:
+            sql = "/* it's; %(x)s */ select name from items where name = %(v)s and ';' like '%'; -- it's"
+            assert await db.column(sql, v=name) == [name]
+
+    async def test_columns_are_named_without_rows_and_none_hides_another(self, db):
+        answer = await db.query("select id, name, n as id, n as id_2 from items")
+        assert answer == {"rows": [], "columns": ["id", "name", "id_3", "id_2"], "count": 0, "next": None}
+
+    async def test_a_query_cannot_write(self, db):
+        await db.insert("a")
+        for sql in ("delete from items", "drop table items", "select 1; commit; delete from items"):
+            assert ".execute" in (await failure(db.query(sql))).message
+        await failure(db.query("with x as (select 1) delete from items"))
+        assert await db.column() == ["a"]
+
+    async def test_wrong_fields_say_what_to_do(self, db):
+        every = "select * from items"
+        for running, said in (
+            (db.query("select '%(a)s'", {"a": 1}), "between quotes"),
+            (db.query("select %(a)s", {"b": 1}), "a is not in parameters; there is b"),
+            (db.query("-- nothing"), "no statement"),
+            (db.query(every, limit=5), "order_by"),
+            (db.query(every, order_by=["id"], limit=10_001), "from 1 to 10,000"),
+            (db.query(every, order_by=["id"], after="7"), "not the `next`"),
+            (db.execute("delete from items; commit"), "leave out COMMIT"),
+            (db.execute(INSERT, rows=[{"name": "a"}, {"nme": "b"}]), "name is not in rows[1]"),
+            (db.execute(INSERT, {"name": "a"}, rows=[{"name": "b"}]), "in parameters and in rows"),
+            (db.execute("delete from items", rows=[{"id": 1}]), "no statement uses rows"),
+        ):
+            error = await failure(running)
+            assert (error.code, error.retryable, said in error.message) == ("invalid_data", False, True), (
+                error
+            )
+        assert (await failure(db.query("select * from nothing_here"))).code == "not_found"
+        assert (await failure(db.query(every, order_by=["idd"]))).code == "sql_failed"
+
+    async def test_a_result_over_the_bound_is_refused_without_being_read(self, db):
+        assert (await db.query(self.numbers.format(10_000)))["count"] == 10_000
+        for count in (10_001, 10**11):
+            assert (await failure(db.query(self.numbers.format(count)))).code == "result_too_large"
+        wide = f"select n, {self.megabyte} as text from ({self.numbers.format(10)}) as numbers"
+        assert (await failure(db.query(wide))).code == "result_too_large"
+        first = await db.query(wide, order_by=["n"])
+        second = await db.query(wide, order_by=["n"], after=first["next"])
+        assert (first["count"], second["count"], second["next"]) == (8, 2, None)
+
+    async def test_pages_have_each_row_once_while_the_ones_before_are_deleted(self, db):
+        await db.execute("insert into items (n) values (%(n)s)", rows=[{"n": n % 3} for n in range(20)])
+        wanted, found, page = await db.column("select id from items order by n desc, id"), [], {"next": None}
+        while not found or page["next"]:
+            sql, order = "select * from items where n < %(n)s -- all", ["n desc", "id"]
+            page = await db.query(sql, {"n": 9}, order_by=order, limit=4, after=page["next"])
+            found += [row["id"] for row in page["rows"]]
+            await db.execute("delete from items where id = %(id)s", rows=page["rows"][:1])
+        assert found == wanted
+
+    async def test_pages_by_columns_that_would_lose_rows_are_refused(self, db):
+        await db.execute("insert into items (name, n) values ('a', 1), ('b', 1), (null, 1)")
+        for column, said in (("n", "the same n"), ("name", "null in name")):
+            assert (
+                said in (await failure(db.query("select * from items", order_by=[column], limit=1))).message
+            )
+
+    async def test_statements_and_rows_are_one_transaction(self, db):
+        sql = f"{INSERT} returning id; update items set n = %(n)s; select sum(n) as total from items"
+        rows = [{"name": str(n)} for n in range(1200)]
+        error = await failure(db.execute(sql, {"n": 2}, rows=[*rows, rows[0]]))
+        assert (error.code, error.retryable) == ("constraint_violated", False)
+        assert error.message.startswith("statement 1: rows[1200]: ")
+        error = await failure(db.execute(f"{INSERT}; {self.numbers.format(10**11)}", rows[0]))
+        assert (error.code, await db.column()) == ("result_too_large", [])
+        written = await db.execute(sql, {"n": 2}, rows=rows)
+        assert (written["count"], written["counts"], written["rows"]) == (
+            2400,
+            [1200, 1200, 0],
+            [{"total": 2400}],
+        )
+        assert (await db.insert())["count"] == 0
+
+    async def test_attempts_that_overlap_write_once_and_all_give_the_first_result(self, db, connect):
+        """From two nodes, and before there is a table of keys."""
+        sql = "insert into items (n) values (%(n)s) returning id, n, %(file)s as file"
+        async with opened(connect()) as second:
+            results = await asyncio.gather(
+                *(
+                    each.execute(sql, {"n": n, "file": b"\0\xff"}, ctx=Context(idempotency_key="k"))
+                    for n, each in enumerate([db, Db(db.package, second)] * 3)
+                )
+            )
+        assert results == results[:1] * 6
+        assert results[0]["rows"][0]["file"] == b"\0\xff"
+        assert await db.column("select n from items") == [results[0]["rows"][0]["n"]]
+        await db.insert("other step", ctx=Context(idempotency_key="k", step_id="other"))
+        assert await db.column() == [None, "other step"]
+
+    async def test_a_failed_attempt_leaves_its_key_to_the_next(self, db):
+        ctx = Context()
+        await failure(db.insert("a", "a", ctx=ctx))
+        await db.insert("a", ctx=ctx)
+        assert await db.column() == ["a"]
+
+    async def test_old_keys_go_away(self, db, monkeypatch):
+        monkeypatch.setattr(writing, "sweep_every_writes", 1)
+        await db.insert("a")
+        await db.execute("update thaiyyal_keys set kept_until = kept_until - 30 * 86400 - 1")
+        await db.insert("b")
+        await db.insert("c")
+        assert await db.column("select count(*) from thaiyyal_keys") == [2]
+
+    async def test_a_temporary_table_ends_with_its_step(self, db):
+        for _ in range(2):
+            await db.execute("create temporary table scratch (n int)")
+
+    async def test_new_rows_come_in_order_and_go_on_behind_a_position(self, db, monkeypatch):
+        monkeypatch.setattr(rising, "page_rows_max", 2)
+        await db.insert(*"abcde")
+        async with db.rows() as rows:
+            events = await rows.take(3)
+        assert events[0].value == {"id": 1, "name": "a", "n": None}
+        assert [event.behind for event in events] == [4, 3, 2]
+        async with db.rows(position=events[-1].position) as rows:
+            assert await names(rows, 2) == ["d", "e"]
+            await db.insert("f")
+            assert await names(rows, 1) == ["f"]
+        async with db.rows("2", columns=["name"], where="name <> 'c' -- not that") as rows:
+            assert [each.value for each in await rows.take(2)] == [
+                {"id": 2, "name": "b"},
+                {"id": 4, "name": "d"},
+            ]
+
+    async def test_latest_is_a_position_at_once_also_in_an_empty_table(self, db):
+        for name in "ab":
+            async with db.rows("latest") as first:
+                await until(lambda: first.position)
+            await db.insert(name)
+            async with db.rows("latest", position=first.position) as rows:
+                assert await names(rows, 1) == [name]
+
+    async def test_a_wrong_trigger_says_what_is_wrong(self, db):
+        assert "no table itms" in await db.refused_rows(table="itms")
+        assert "it has id, name, n" in await db.refused_rows(column="nr")
+        assert "cannot begin at 'soon'" in await db.refused_rows(begin="soon")
+        assert "one condition" in await db.refused_rows(where="true); select (1")
+        assert "where the trigger is to begin" in await db.refused_rows(position='["other",["id"],">",[1]]')
+        assert await db.refused_rows(column="name")
+
+
+class AnyServer(AnyDatabase):
+    """`watcher` is a `Db` of a user who may only read `items`."""
+
+    sleep: str  # the name of the function
+    session_id: str
+    sleepers: str  # a query that counts them
+
+    async def test_tls_is_verified_unless_said_otherwise(self, connect, server):
+        for tls, said in (("verify", "TLS verified"), ("unverified", "TLS not verified"), ("off", "no TLS")):
+            async with opened(connect(tls=tls, ca=server.ca * (tls == "verify"))) as connection:
+                assert (await connection.test()).endswith(f", {said}")
+
+    async def test_what_is_wrong_is_said_at_its_field(self, connect, server):
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            for field, fields in (
+                ("password", {"password": "not-this-one"}),
+                ("password", {"password": ""}),
+                ("database", {"database": "nothing"}),
+                ("user", {"user": ""}),
+                ("port", {"port": closed.getsockname()[1]}),
+                ("ca", {"tls": "verify"}),
+                ("ca", {"tls": "verify", "ca": certificates().ca}),
+                ("ca", {"tls": "verify", "ca": server.ca, "host": "localhost"}),
+                ("ca", {"tls": "verify", "ca": "ca.pem"}),
+                ("time_zone", {"time_zone": "Mars"}),
+                ("sessions_max", {"sessions_max": 0}),
+            ):
+                with pytest.raises(ConnectionFailed) as caught:
+                    async with opened(connect(**fields)):
+                        pass
+                assert (caught.value.field, caught.value.retryable) == (field, field == "port"), caught.value
+                assert "not-this-one" not in caught.value.message
+
+    async def test_steps_share_a_bounded_number_of_sessions(self, db, connect):
+        async with opened(connect(sessions_max=3)) as connection:
+            few, sql = Db(db.package, connection), f"select {self.session_id}, {self.sleep}(0.01)"
+            found = await asyncio.gather(*(few.column(sql) for _ in range(20)))
+            await failure(few.query("select nothing_here"))
+            assert len({each for (each,) in [*found, await few.column(sql)]}) == 3
+
+    async def test_a_cancelled_step_is_stopped_at_the_server_and_the_attempt_behind_it_writes(self, db):
+        async def sleeping(count):
+            return await db.column(self.sleepers) == [count]
+
+        sql, ctx = f"{INSERT}; select {self.sleep}(%(s)s)", Context()
+        first = asyncio.create_task(db.execute(sql, {"name": "first", "s": 200}, ctx=ctx))
+        await until(lambda: sleeping(1))
+        second = asyncio.create_task(db.execute(sql, {"name": "second", "s": 0}, ctx=ctx))
+        first.cancel()
+        await until(lambda: sleeping(0))
+        await second
+        await asyncio.wait([first])
+        assert await db.column() == ["second"]
+
+    async def test_a_deadlock_is_tried_again(self, db):
+        await db.execute("insert into items (n) values (0), (0)")
+        add = "update items set n = n + 1 where id ="
+        sql = f"{add} %(a)s; select {self.sleep}(0.1); {add} 3 - %(a)s"
+        await asyncio.gather(db.execute(sql, {"a": 1}), db.execute(sql, {"a": 2}))
+        assert await db.column("select n from items") == [2, 2]
+
+    @pytest.mark.parametrize("then", ["cut", "refuse"])
+    async def test_a_commit_without_an_answer_is_looked_up(self, db, connect, server, then):
+        ctx = Context()
+        async with losing(server.port, b"commit", then) as way, opened(connect(port=way.port)) as connection:
+            far = Db(db.package, connection)
+            if then == "refuse":
+                error = await failure(far.insert("a", ctx=ctx))
+                assert (error.code, error.retryable) == ("outcome_unknown", True)
+                way.then = "cut"
+            assert (await far.insert("a", ctx=ctx))["count"] == 1
+            assert way.lost.is_set()
+        assert await db.column() == ["a"]
+
+    async def test_a_command_without_an_answer_has_an_unknown_outcome(self, db, connect, server):
+        async with losing(server.port, b"truncate") as way, opened(connect(port=way.port)) as connection:
+            assert (
+                await failure(Db(db.package, connection).command("truncate items"))
+            ).code == "outcome_unknown"
+
+    async def test_steps_go_on_after_a_restart_of_the_server(self, db, connect, server):
+        ctx = Context()
+        first = await db.insert("a", ctx=ctx)
+        async with opened(connect(tls="unverified")) as idle:
+            server.kill()
+            try:
+                assert isinstance(await failure(db.insert("b")), ConnectionFailed)
+            finally:
+                server.start()
+            assert await Db(db.package, idle).insert("a", ctx=ctx) == first
+        assert await db.column() == ["a"]
+
+    async def test_a_user_who_may_not_make_the_table_of_keys_is_told_its_statement(self, watcher):
+        error = await failure(watcher.insert("a"))
+        assert (error.code, "create table" in error.message) == ("permission_denied", True)
+
+    @pytest.mark.parametrize("end", ["commit", "rollback"])
+    async def test_a_row_waits_for_an_open_transaction_with_a_smaller_id(self, db, watcher, end):
+        pool = db.connection.pool
+        async with pool.session() as slow, watcher.rows() as rows:
+            await until(lambda: rows.position)
+            await slow.run([pool.call("begin"), pool.call(INSERT, name="slow")])
+            await db.insert("fast")
+            await held_back(rows)
+            await slow.run([pool.call(end)])
+            wanted = ["slow", "fast"] if end == "commit" else ["fast"]
+            assert await names(rows, len(wanted)) == wanted
+
+    async def test_no_row_of_concurrent_writers_is_passed_over(self, db, watcher):
+        await self.follow_writers(db, watcher, "select id from items order by id")
+
+    async def follow_writers(self, db, watcher, all_ids, **fields):
+        """Some roll back, and the trigger is called anew from its position every few rows."""
+
+        async def write(chance):
+            for turn in range(30):
+                sql = f"insert into items (n) values (1), (2); select {self.sleep}(%(s)s)"
+                with suppress(StepFailed):
+                    await db.execute(
+                        sql + "; select wrong" * (turn % 6 == 0), {"s": chance.random() ** 3 / 15}
+                    )
+
+        found, position = [], None
+        async with asyncio.TaskGroup() as writers:
+            for seed in range(6):
+                writers.create_task(write(random.Random(seed)))
+            while len(found) < 300:
+                async with watcher.rows(position=position, **fields) as rows:
+                    events = await rows.take(25)
+                found, position = found + [event.value["id"] for event in events], events[-1].position
+        assert found == await db.column(all_ids)

@@ -1,0 +1,151 @@
+"""thaiyyal-mysql against MariaDB."""
+
+from __future__ import annotations
+
+import socket
+from datetime import UTC, datetime
+
+import pytest
+
+import thaiyyal_mysql
+from tests.packages.servers.mysql import MARIADB, mariadb
+from tests.packages.sql_cases import INSERT, ODD, AnyServer, Db, failure, held_back, names, until
+from thaiyyal.testing import Context, opened
+
+pytestmark = pytest.mark.skipif(MARIADB is None, reason="needs MariaDB (Debian: mariadb-server-core)")
+
+NOON = datetime(2026, 1, 31, 12, 0, 0, 123456, UTC)
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with mariadb(tmp_path_factory.mktemp("mariadb")) as running:
+        yield running
+
+
+@pytest.fixture
+def connect(server):
+    given = {name: getattr(server, name) for name in ("port", "database", "user", "password")}
+    return lambda **fields: thaiyyal_mysql.Mysql(**{"host": "127.0.0.1", "tls": "off", **given, **fields})
+
+
+@pytest.fixture
+async def db(connect):
+    async with opened(connect()) as connection:
+        made = Db(thaiyyal_mysql, connection)
+        await made.command(
+            "drop table if exists items, thaiyyal_keys",
+            "create table items (id bigint auto_increment primary key, name varchar(50) unique, n int)",
+        )
+        yield made
+
+
+@pytest.fixture
+async def watcher(db, connect):
+    await db.command("grant select, lock tables on shop.* to watcher identified by 'watches'")
+    async with opened(connect(user="watcher", password="watches")) as connection:
+        yield Db(thaiyyal_mysql, connection)
+
+
+class TestAsOtherDatabases(AnyServer):
+    numbers = "select seq as n from seq_1_to_{}"
+    megabyte = "repeat('x', 1000000)"
+    sleep = "sleep"
+    session_id = "connection_id()"
+    sleepers = "select count(*) from information_schema.processlist where state = 'User sleep'"
+
+
+async def test_values_are_exact(db):
+    wanted = {
+        "bigint unsigned": 2**64 - 1,
+        "decimal(40)": 10**30 + 1,
+        "decimal(6, 2)": 19.9,
+        "decimal(30, 20)": "0.12345678901234567891",
+        "double": 1e-300,
+        "datetime(6)": NOON,
+        "timestamp(6)": NOON,
+        "datetime": "0000-00-00 00:00:00",
+        "date": "2026-01-31",
+        "time": "-838:59:59",
+        "blob": b"\0\xff'",
+        "text": "a\0b",
+        "bit(9)": 257,
+        "int": None,
+    }
+    row = {f"c{at}": value for at, value in enumerate(wanted.values())}
+    await db.command(f"create table t ({', '.join(f'c{at} {kind}' for at, kind in enumerate(wanted))})")
+    await db.execute(f"insert into t values ({', '.join(f'%({name})s' for name in row)})", row)
+    assert (await db.query("select * from t"))["rows"] == [row]
+
+
+async def test_an_array_is_a_list_behind_in_and_else_json(db):
+    written = await db.execute(
+        f"set sql_mode = 'NO_BACKSLASH_ESCAPES'; {INSERT}", rows=[{"name": n} for n in ODD]
+    )
+    assert written["last_id"] == len(ODD)
+    for wanted in (ODD, []):
+        assert (
+            await db.column("select name from items where name in %(all)s order by id", all=wanted) == wanted
+        )
+    assert await db.column("select json_length(%(all)s)", all=ODD) == [len(ODD)]
+
+
+async def test_a_query_writes_by_no_function_and_to_no_file(db, tmp_path):
+    await db.command("create function adds() returns int begin insert into items () values (); return 1; end")
+    assert (await failure(db.query("select adds()"))).code == "read_only"
+    for sql in (f"select 1 /*!50000into outfile '{tmp_path}/out' */", "/*! create table made */ select 1"):
+        assert (await failure(db.query(sql))).code == "invalid_data"
+
+
+async def test_no_file_of_the_node_is_sent(db, tmp_path):
+    (tmp_path / "own").write_text("1\tsecret\t1")
+    await failure(db.command(f"load data local infile '{tmp_path}/own' into table items"))
+    assert await db.column() == []
+
+
+async def test_what_commits_by_itself_is_refused_or_not_done_twice(db):
+    for sql in ("truncate items", "set autocommit = 1"):
+        assert "mysql.command" in (await failure(db.execute(sql))).message
+    await db.command(
+        "create procedure half() begin insert into items () values (); commit; select wrong; end"
+    )
+    ctx = Context()
+    codes = [(await failure(db.execute("call half()", ctx=ctx))).code for _ in range(2)]
+    assert (codes, await db.column()) == (["sql_failed", "outcome_unknown"], [None])
+
+
+async def test_a_row_waits_for_a_number_that_is_drawn_and_not_written(db, watcher, monkeypatch):
+    monkeypatch.setattr("thaiyyal_mysql.rising.lock_pause_s", 0.2)
+    pool = db.connection.pool
+    await db.execute(
+        "insert into items (id, name) values (5, 'old'), (7, 'gone'); delete from items where id = 7"
+    )
+    async with pool.session() as slow, watcher.rows("latest") as rows:
+        await until(lambda: rows.position)
+        await slow.run([pool.call("begin"), pool.call("update items set n = 1 where id = 5")])
+        await db.insert("fast")
+        await held_back(rows)
+        await slow.run([pool.call("insert into items (id, name) values (6, 'slow')"), pool.call("commit")])
+        assert await names(rows, 2) == ["slow", "fast"]
+
+
+async def test_a_trigger_names_the_right_that_it_lacks(db, connect):
+    await db.command("grant select on shop.* to reader identified by 'reads'")
+    async with opened(connect(user="reader", password="reads")) as connection:
+        assert "grant the user LOCK TABLES" in await Db(thaiyyal_mysql, connection).refused_rows()
+
+
+async def test_a_port_that_says_nothing_is_given_up(connect):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        error = await failure(opened(connect(port=silent.getsockname()[1], timeout_s=0.1)).__aenter__())
+    assert "no answer of MySQL within 0.1 s" in error.message
+
+
+async def test_a_server_without_tls_gets_no_password(connect, server):
+    server.kill()
+    server.start(tls=False)
+    try:
+        assert (await failure(opened(connect(tls="unverified")).__aenter__())).field == "tls"
+    finally:
+        server.kill()
+        server.start()

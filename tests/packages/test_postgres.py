@@ -1,0 +1,205 @@
+"""thaiyyal-postgres against PostgreSQL."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import UTC, datetime
+
+import pytest
+
+import thaiyyal_postgres
+from tests.packages.servers.certificates import certificates
+from tests.packages.sql_cases import INSERT, ODD, AnyServer, Db, failure, held_back, names
+from tests.postgres import POSTGRES, postgres
+from thaiyyal import StepFailed
+from thaiyyal.testing import Context, opened
+
+pytestmark = pytest.mark.skipif(POSTGRES is None, reason="needs PostgreSQL (Debian: postgresql)")
+
+NOON = datetime(2026, 1, 31, 12, 0, 0, 123456, UTC)
+
+
+@pytest.fixture(scope="module")
+def server():
+    made = certificates(("127.0.0.1",))
+    tls = {"ssl": "on", "ssl_cert_file": "../certificate", "ssl_key_file": "../key"}
+    odd = {"DateStyle": "German", "TimeZone": "Asia/Kolkata"}
+    with postgres(made._asdict(), max_prepared_transactions=2, deadlock_timeout=50, **tls, **odd) as running:
+        running.ca = made.ca
+        yield running
+
+
+@pytest.fixture
+def connect(server):
+    given = {name: getattr(server, name) for name in ("port", "database", "user", "password")}
+    return lambda **fields: thaiyyal_postgres.Postgres(
+        **{"host": "127.0.0.1", "tls": "off", **given, **fields}
+    )
+
+
+@pytest.fixture
+async def db(connect):
+    async with opened(connect()) as connection:
+        made = Db(thaiyyal_postgres, connection)
+        await made.command(
+            "do $$ begin drop schema public cascade; create schema public; "
+            "create table items (id bigint generated always as identity primary key, name text unique, n int); end $$"
+        )
+        yield made
+
+
+@pytest.fixture
+async def watcher(db, connect):
+    await db.command(
+        "do $$ begin drop role if exists watcher; create user watcher password 'watches'; "
+        "grant usage on schema public to watcher; grant select on items to watcher; end $$"
+    )
+    async with opened(connect(user="watcher", password="watches")) as connection:
+        yield Db(thaiyyal_postgres, connection)
+
+
+class TestAsOtherDatabases(AnyServer):
+    numbers = "select generate_series(1, {}) as n"
+    megabyte = "repeat('x', 1000000)"
+    sleep = "pg_sleep"
+    session_id = "pg_backend_pid()"
+    sleepers = "select count(*) from pg_stat_activity where wait_event = 'PgSleep'"
+
+    async def test_no_row_is_passed_over_among_many_of_the_same_second(self, db, watcher):
+        await db.command(
+            "alter table items drop id, add id uuid primary key default gen_random_uuid(), "
+            "add at timestamptz(0) default now()"
+        )
+        await self.follow_writers(db, watcher, "select id from items order by at, id", column="at", delay_s=1)
+
+
+async def test_values_are_exact_also_when_a_write_gives_them_again(db):
+    wanted = {
+        "9223372036854775807": 2**63 - 1,
+        "10::numeric ^ 30 + 1": 10**30 + 1,
+        "19.90": 19.9,
+        "0.12345678901234567890": "0.12345678901234567890",
+        "'NaN'::numeric": "NaN",
+        "'-inf'::float8": "-Infinity",
+        "'2026-01-31 13:00:00.123456+01'::timestamptz": NOON,
+        "'2026-01-31 12:00:00.123456'::timestamp": NOON,
+        "'infinity'::timestamptz": "infinity",
+        "'0044-03-15 BC'::timestamp": "0044-03-15 00:00:00 BC",
+        "'2026-01-31'::date": "2026-01-31",
+        "interval '1 month'": "1 mon",
+        "'\\x00ff'::bytea": b"\0\xff",
+        "array[[1.5, null]]": [[1.5, None]],
+        "array['10.0.0.0/8'::cidr]": ["10.0.0.0/8"],
+        "int4range(1, 3)": "[1,3)",
+        "row(1, 'a')": "(1,a)",
+        """'{"bytes": "a", "n": 0.12345678901234567890}'::jsonb""": {
+            "bytes": "a",
+            "n": "0.12345678901234567890",
+        },
+        "true": True,
+    }
+    sql, ctx = f"select {', '.join(wanted)}", Context()
+    for answer in (await db.query(sql), await db.execute(sql, ctx=ctx), await db.execute(sql, ctx=ctx)):
+        assert list(answer["rows"][0].values()) == list(wanted.values())
+
+
+async def test_parameters_take_the_type_of_their_place(db):
+    await db.execute(
+        "create table t (a text[], b jsonb, c int[], d jsonb, e numeric, f timestamptz, g bytea, h date)"
+    )
+    values = [[*ODD, None], [], [], {"a": [1]}, 10**30 + 1, NOON, b"\0", "2026-01-31"]
+    row = dict(zip("abcdefgh", values, strict=True))
+    await db.execute(f"insert into t values ({', '.join(f'%({name})s' for name in row)})", row)
+    assert (await db.query("select * from t where 2 = any(%(ids)s)", {"ids": [1, 2]}))["rows"] == [row]
+    assert await db.column("select %(n)s * %(n)s + %(x)s", n=1000, x=0.1) == [1000000.1]
+    assert await db.column("select length(%(text)s)", text="x" * 7_000_000) == [7_000_000]
+    assert (await failure(db.insert("a", "b\0c"))).message.startswith("rows[1]: a text of PostgreSQL cannot")
+    assert (await failure(db.query("select wrong(%(ids)s)", {"ids": []}))).code == "sql_failed"
+    assert await db.column() == []
+
+
+async def test_a_timestamp_without_a_zone_is_in_that_of_the_connection(connect):
+    async with opened(connect(time_zone="Europe/Berlin")) as connection:
+        sql = "select at from (select '2026-01-31 13:00:00.123456'::timestamp as at) t where at = %(at)s"
+        assert await Db(thaiyyal_postgres, connection).column(sql, at=NOON) == [NOON]
+
+
+async def test_a_query_writes_by_no_function_and_leaves_no_setting(db):
+    await db.execute(
+        "create function adds() returns int as $f$ insert into items default values; select 1 $f$ language sql; "
+        "/* a /* b; */ c; */ create function two() returns int begin atomic select 1; select 2; end; select E'\\';'"
+    )
+    for sql in ("select adds()", "select nextval('items_id_seq')", "explain analyze delete from items"):
+        assert (await failure(db.query(sql))).code == "read_only"
+    for sql in ("select 1 into made", "explain analyze create table made as select 1"):
+        with suppress(StepFailed):  # the second passes in some versions, and is rolled back
+            await db.query(sql)
+    await db.query("select set_config('search_path', 'none', false)")
+    await db.execute("set search_path = none")
+    assert await db.column("select to_regclass('made') is null and two() = 2") == [True]
+
+
+async def test_what_is_refused_at_the_commit_is_an_error(db):
+    await db.command("alter table items add unique (n) initially deferred")
+    for step in (db.execute, db.command):
+        assert (await failure(step("insert into items (n) values (1), (1)"))).code == "constraint_violated"
+    assert "COPY" in (await failure(db.execute("copy items from stdin"))).message
+    assert "postgres.command" in (await failure(db.execute("vacuum"))).message
+    await db.command("vacuum items", "create index concurrently on items (n)")
+    assert await db.column() == []
+
+
+async def test_no_password_is_taken_from_the_machine(connect, server, monkeypatch, tmp_path):
+    (tmp_path / ".pgpass").write_text(f"*:*:*:*:{server.password}")
+    (tmp_path / ".pgpass").chmod(0o600)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("PGPASSWORD", server.password)
+    assert (await failure(opened(connect(password="")).__aenter__())).field == "password"
+
+
+async def test_a_row_waits_for_a_number_that_is_drawn_and_then_for_its_prepared_transaction(db, watcher):
+    pool = db.connection.pool
+    await db.insert("old")
+    async with pool.session() as slow, pool.session() as report, watcher.rows("2") as rows:
+        await report.run([pool.call("begin"), pool.call("select * from items")])  # holds nothing up
+        await slow.run([pool.call("begin"), pool.call("select nextval('items_id_seq')")])
+        await db.insert("fast")
+        await held_back(rows)
+        late = "insert into items overriding system value values (lastval(), 'slow')"
+        await slow.run([pool.call(late), pool.call("prepare transaction 'p'")])
+        try:
+            await held_back(rows)
+        finally:
+            await db.command("commit prepared 'p'")
+        assert await names(rows, 2) == ["slow", "fast"]
+
+
+async def test_a_row_by_time_waits_for_a_transaction_that_has_only_begun(db, watcher):
+    await db.command("alter table items add at timestamp default now() - interval '1 hour'")
+    await db.execute("insert into items (name, at) values ('of next year', now() + interval '1 year')")
+    pool = db.connection.pool
+    async with pool.session() as slow, watcher.rows("2020-01-01", column="at") as rows:
+        await slow.run([pool.call("begin")])
+        await db.insert("fast")
+        await held_back(rows)
+        await slow.run([pool.call(INSERT, name="slow"), pool.call("commit")])
+        assert await names(rows, 2) == ["slow", "fast"]
+        await db.insert("later")
+        assert await names(rows, 1) == ["later"]
+
+
+async def test_a_number_that_rows_share_is_read_when_a_greater_one_is_there(db):
+    await db.execute("create table t (name text primary key, n int); insert into t values ('x', 1), ('z', 2)")
+    async with db.rows(table="public.t", column="n") as rows:
+        assert await names(rows, 1) == ["x"]
+        await db.execute("insert into t values ('a', 2), ('b', 3)")
+        assert await names(rows, 2) == ["a", "z"]
+
+
+async def test_tables_whose_rows_could_be_passed_over_are_refused(db):
+    await db.execute(
+        "create table t (id serial, n int); alter sequence t_id_seq cache 20; create view v as table t"
+    )
+    assert "CACHE 1" in await db.refused_rows(table="t")
+    assert "primary key" in await db.refused_rows(table="t", column="n")
+    assert "is a view" in await db.refused_rows(table="v")
