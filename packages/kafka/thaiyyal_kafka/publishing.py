@@ -1,0 +1,88 @@
+"""The step `kafka.publish`."""
+
+from __future__ import annotations
+
+from typing import Any, Final, TypedDict
+
+from confluent_kafka import KafkaError, KafkaException
+
+from thaiyyal import ConnectionFailed, StepContext, StepFailed, step_type
+from thaiyyal_kafka.connection import Kafka, refusal
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.messages import Format, headers_of, unconfirmed, write_body
+
+_ADVICE: Final = {
+    KafkaError.MSG_SIZE_TOO_LARGE: "send less, or raise max.message.bytes of the topic",
+    KafkaError.RECORD_LIST_TOO_LARGE: "send less, or raise segment.bytes of the topic",
+    KafkaError.INVALID_RECORD: "a compacted topic needs a key",
+}
+
+
+class Published(TypedDict):
+    """Where the message is.
+
+    Attributes:
+        topic: Its topic.
+        partition: Its partition.
+        offset: Its place in the partition.
+    """
+
+    topic: str
+    partition: int
+    offset: int | None
+
+
+@step_type("kafka.publish", effect="write")
+async def publish(
+    *,
+    connection: Kafka,
+    topic: str,
+    value: Any,
+    key: Any = None,
+    headers: dict[str, Any] | None = None,
+    format: Format = "auto",
+    partition: int | None = None,
+    ctx: StepContext,
+) -> Published:
+    """Writes a message to a topic, and ends when all replicas in sync have it.
+
+    Args:
+        connection: The cluster.
+        topic: One that exists.
+        value: The message; null is a tombstone, which deletes its key from a compacted topic.
+        key: Messages with the same key go to the same partition, and so keep their order.
+        headers: Further headers, by name.
+        format: `auto` sends texts and files as they are, and everything else as JSON.
+        partition: Instead of the one that the key leads to.
+    """
+    parts: dict[str, Any] = {
+        "value": None if value is None and format != "json" else write_body(value, format)[0],
+        "key": _written(key, "key"),
+        "headers": [(name, _written(each, "headers")) for name, each in headers_of(ctx, headers).items()],
+    }
+    count = (await connection.topic(topic)).partitions
+    if partition is not None:
+        if not 0 <= partition < count:
+            raise invalid(f"{topic} has no partition {partition}: give one from 0 to {count - 1}")
+        parts["partition"] = partition
+    try:
+        error, message = await connection.sender().send(topic, **parts)
+    except BufferError:
+        raise ConnectionFailed("too many messages wait for Kafka: try again later") from None
+    except KafkaException as raised:
+        error = raised.args[0]
+        raise _refused(error) or ConnectionFailed(f"Kafka takes no message: {error.str()}") from None
+    if error is not None:
+        raise refusal(error, topic) or _refused(error) or unconfirmed(error.str())
+    return {"topic": topic, "partition": message.partition(), "offset": message.offset()}
+
+
+def _written(value: Any, field: str) -> bytes | None:
+    return None if value is None else write_body(value, field=field)[0]
+
+
+def _refused(error: KafkaError) -> StepFailed | None:
+    if error.code() not in _ADVICE:
+        return None
+    text = f"Kafka refuses the message ({error.str()}): {_ADVICE[error.code()]}"
+    return StepFailed(text, code="refused", retryable=False)

@@ -1,0 +1,147 @@
+"""What connections to message brokers have in common: their fields, the dialling, and acknowledgements in rounds."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import ssl
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+
+from thaiyyal import Connection, ConnectionFailed, Secret
+from thaiyyal_kit.tls import Tls, context, not_offered, not_trusted
+
+
+class _Broker(Connection):
+    """A message broker.
+
+    Attributes:
+        host: Its name or address.
+        user: Who logs in.
+        password: That of the user.
+        tls: `verify` checks the broker's certificate, `unverified` only encrypts, `off` does neither.
+        ca: The certificate (PEM) of the authority to trust, instead of those of the system.
+        certificate: Our own (PEM), where the broker asks for one.
+        private_key: The key (PEM, without a passphrase) of our certificate.
+        timeout_s: How long the broker may take to answer.
+    """
+
+    host: str
+    port: int | None = None
+    user: str | None = None
+    password: Secret | None = None
+    tls: Tls = "verify"
+    ca: str | None = None
+    certificate: str | None = None
+    private_key: Secret | None = None
+    timeout_s: float = 30
+
+    def prepare(self) -> None:
+        """Check the fields, before the first `dial`. Raises ConnectionFailed."""
+        if not 1 <= self.timeout_s <= 300:
+            raise wrong("timeout_s", f"timeout_s is {self.timeout_s}: give a number from 1 to 300")
+        if self.password and not self.user:
+            raise wrong("user", "there is a password, but no user: give both")
+        self.tls_context = context(self.tls, self.ca)
+        if not self.certificate and not self.private_key:
+            return
+        if self.tls_context is None:
+            raise wrong("tls", 'a certificate is shown by TLS: set tls to "verify"')
+        try:
+            with _as_file(self.certificate) as certificate, _as_file(self.private_key) as key:
+                self.tls_context.load_cert_chain(certificate, key, password="")
+        except OSError:
+            text = "certificate and private_key are no pair: give both as PEM, the key without a passphrase"
+            raise wrong("private_key" if self.certificate else "certificate", text) from None
+
+    async def dial(self, host: str, port: int) -> socket.socket:
+        """To the first of its checked addresses that answers; not blocking, and before TLS. Raises ConnectionFailed."""
+        addresses = await self.reach(host, port)
+        failure = OSError("it has no address")
+        for address in addresses:
+            try:
+                with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as made:
+                    made.setblocking(False)
+                    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    async with asyncio.timeout(self.timeout_s / len(addresses)):
+                        await asyncio.get_running_loop().sock_connect(made, (address, port))
+                    return made.dup()
+            except OSError as error:
+                failure = error
+        why = os.strerror(failure.errno).lower() if failure.errno else str(failure) or "no answer in time"
+        raise ConnectionFailed(
+            f"{host} is not reached at port {port} ({why}): check host and port, and that the broker runs",
+            field="port" if isinstance(failure, ConnectionRefusedError) else "host",
+        )
+
+    async def streams(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """`dial`, and TLS. Raises ConnectionFailed."""
+        made, name = await self.dial(host, port), host if self.tls_context else None
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                return await asyncio.open_connection(sock=made, ssl=self.tls_context, server_hostname=name)
+        except OSError as error:
+            raise no_handshake(host, error) from None
+
+    def hung_up(self) -> ConnectionFailed:
+        """Something listens, but has not let us as far as the login."""
+        field, wanted = (
+            ("tls", "TLS") if self.tls == "off" else ("certificate", "a certificate that it trusts")
+        )
+        text = f"{self.host} has not answered as a broker does: check the port, and whether it wants {wanted}"
+        return ConnectionFailed(text, field=field)
+
+    def not_let_in(self) -> ConnectionFailed:
+        if not self.user:
+            return wrong("user", f"{self.host} wants a login: give user and password")
+        return wrong("password", f"{self.host} does not let {self.user} in: check user and password")
+
+
+def wrong(field: str, text: str) -> ConnectionFailed:
+    return ConnectionFailed(text, field=field, retryable=False)
+
+
+def no_handshake(host: str, error: OSError) -> ConnectionFailed:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return not_trusted(host, error.verify_message)
+    if isinstance(error, ssl.SSLError) and "ALERT" in (error.reason or ""):
+        return wrong("certificate", f"{host} refuses TLS ({error.reason}): it may want a certificate")
+    return ConnectionFailed(not_offered(host).message, field="tls")  # so looks one that is just ending, too
+
+
+class Rounds:
+    """Brokers do not answer acknowledgements, but they answer a question that is sent behind them.
+
+    One such round serves all who began to wait before it.
+    """
+
+    def __init__(self, ask: Callable[[], Awaitable[object]]) -> None:
+        self._ask = ask
+        self._next: asyncio.Task[None] | None = None
+        self._tasks: set[asyncio.Task[None]] = set()  # the one under way, and the next
+        self._turn = asyncio.Lock()
+
+    def next(self) -> Awaitable[None]:
+        """Ends with a round that has not begun yet, and raises what that raises."""
+        if self._next is None:
+            self._next = asyncio.create_task(self._run(), name="acknowledgements")
+            self._tasks.add(self._next)
+            self._next.add_done_callback(self._tasks.discard)
+        return asyncio.shield(self._next)
+
+    async def _run(self) -> None:
+        async with self._turn:
+            self._next = None
+            await self._ask()
+
+
+@contextmanager
+def _as_file(text: str | None) -> Iterator[str]:
+    """A pipe: `ssl` takes keys only by a path, and none shall lie on a disk."""
+    out, into = os.pipe()
+    with open(out, "rb"):
+        with open(into, "wb") as writer:
+            os.set_blocking(into, False)
+            writer.write((text or "").encode())
+        yield f"/proc/self/fd/{out}"

@@ -1,0 +1,103 @@
+"""One shape for the messages of all brokers. Reading never raises: a message must not block those behind it."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+import re
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, Final, Literal, NoReturn, TypedDict
+
+from thaiyyal import StepContext, StepFailed
+from thaiyyal.files import in_json
+from thaiyyal_kit.bounds import invalid
+
+Format = Literal["auto", "json", "text", "bytes"]
+
+KEY_HEADER: Final = "idempotency-key"
+
+_SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
+
+
+class Body(TypedDict):
+    """`format` is what `value` was read as; `problem` says why that is not what was asked for."""
+
+    value: Any
+    format: Literal["json", "text", "bytes", "none"]
+    problem: str | None
+
+
+def read_body(body: bytes | None, wanted: Format) -> Body:
+    """`auto` is the first of JSON, text and bytes that fits."""
+    if body is None:
+        return {"value": None, "format": "none", "problem": None}
+    text = body if wanted == "bytes" else text_or_bytes(body)
+    if isinstance(text, bytes):
+        problem = "it is not UTF-8" if wanted in ("json", "text") else None
+        return {"value": body, "format": "bytes", "problem": problem}
+    if wanted == "text":
+        return {"value": text, "format": "text", "problem": None}
+    try:
+        value = _JSON.decode(text.removeprefix("\ufeff"))
+        if _SURROGATE.search(text):  # half a pair cannot be stored
+            json.dumps(value, ensure_ascii=False).encode()
+    except (ValueError, RecursionError) as error:
+        problem = f"it is not JSON: {error}" if wanted == "json" else None
+        return {"value": text, "format": "text", "problem": problem}
+    return {"value": value, "format": "json", "problem": None}
+
+
+def text_or_bytes(raw: bytes) -> str | bytes:
+    try:
+        return raw.decode()
+    except UnicodeDecodeError:
+        return raw
+
+
+def write_body(value: Any, wanted: Format = "auto", *, field: str = "value") -> tuple[bytes, str]:
+    """With its content type. `auto` sends bytes and texts as they are, and the rest as JSON. Raises StepFailed."""
+    try:
+        if isinstance(value, bytes) and wanted in ("auto", "bytes"):
+            return bytes(value), getattr(value, "type", None) or "application/octet-stream"
+        if isinstance(value, str) and wanted in ("auto", "text"):
+            return value.encode(), "text/plain"
+        if wanted in ("auto", "json"):
+            how: dict[str, Any] = {"ensure_ascii": False, "allow_nan": False, "separators": (",", ":")}
+            return json.dumps(value, default=_for_json, **how).encode(), "application/json"
+    except ValueError as error:
+        raise invalid(f"{field} cannot be sent: {error}") from None
+    raise invalid(f'{field} is not {wanted}: leave format out, or set it to "json"')
+
+
+def headers_of(ctx: StepContext, given: Mapping[str, Any] | None) -> dict[str, Any]:
+    """Those of the step, its idempotency key and its trace."""
+    ours = {KEY_HEADER: ctx.idempotency_key, "traceparent": ctx.traceparent, "tracestate": ctx.tracestate}
+    return {**(given or {}), **{name: value for name, value in ours.items() if value}}
+
+
+def identity(name: object, body: bytes, *more: object) -> str | None:
+    """The `id` of an event whose sender has given it a name. Senders reuse names, so the content is part of it."""
+    return hashlib.sha256(ascii((name, more)).encode() + body).hexdigest()[:32] if name else None
+
+
+def unconfirmed(why: object) -> StepFailed:
+    text = f"the broker has not confirmed the message ({why}); it may have arrived. Another attempt has the same "
+    return StepFailed(f"{text}header {KEY_HEADER}, by which readers can tell", code="outcome_unknown")
+
+
+def _for_json(value: Any) -> Any:
+    return value.isoformat() if isinstance(value, datetime) else in_json(value)
+
+
+def _fraction(text: str) -> float | str:
+    number = float(text)
+    return number if math.isfinite(number) else text
+
+
+def _no_number(text: str) -> NoReturn:
+    raise ValueError(f"{text} is no number")
+
+
+_JSON: Final = json.JSONDecoder(parse_float=_fraction, parse_constant=_no_number)

@@ -1,0 +1,150 @@
+"""One client of paho on the event loop, for the life of one socket: no thread, and it never connects again."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Callable
+from typing import Any, Final
+
+from paho.mqtt import properties
+from paho.mqtt.client import Client, MQTTv5, MQTTv311
+from paho.mqtt.enums import CallbackAPIVersion
+from paho.mqtt.packettypes import PacketTypes
+
+unconfirmed_max: Final = 20  # messages on their way to the broker, unless it takes fewer; further steps wait
+
+_KEEPALIVE_S: Final = 30
+_CONNECT: Final = 0  # no packet has this id
+
+
+class Broken(Exception):
+    """The broker has not answered."""
+
+
+class _Client(Client):
+    dialled: socket.socket
+
+    def _create_socket(self) -> socket.socket:
+        """Instead of its own, for which it would resolve the name again, and ask the environment for a proxy."""
+        return self.dialled
+
+
+class Link:
+    """`ended` has the reason once it is of no more use."""
+
+    def __init__(self, client_id: str, *, is_v5: bool, session_s: int, timeout_s: float) -> None:
+        properties.readUTF = _read_text
+        self._loop = asyncio.get_running_loop()
+        self._is_v5, self._session_s, self._timeout_s = is_v5, session_s, timeout_s
+        self._answers: dict[int | None, asyncio.Future[Any]] = {}
+        self.ended: asyncio.Future[str] = self._loop.create_future()
+        self.had_session = False
+        self.client = client = _Client(
+            CallbackAPIVersion.VERSION2,
+            client_id,
+            clean_session=None if is_v5 else not session_s,
+            protocol=MQTTv5 if is_v5 else MQTTv311,
+            reconnect_on_failure=False,
+            manual_ack=True,
+        )
+        client.on_connect = self._on_connect
+        client.on_disconnect = self._on_disconnect
+        client.on_publish = client.on_subscribe = client.on_unsubscribe = self._on_answer
+        client.on_socket_register_write = lambda *_: self._loop.add_writer(
+            self._fd, self._do, client.loop_write
+        )
+        client.on_socket_unregister_write = self._on_written
+        client.on_socket_close = self._on_socket_close
+
+    async def connect(self, dialled: socket.socket, prefetch: int) -> Any:
+        """The broker's reason code; `offers` has its limits. Raises Broken."""
+        self.client.dialled, self._fd = dialled, dialled.fileno()
+        wishes = properties_of(
+            PacketTypes.CONNECT, SessionExpiryInterval=self._session_s, ReceiveMaximum=prefetch
+        )
+        how: dict[str, Any] = (
+            {"clean_start": not self._session_s, "properties": wishes} if self._is_v5 else {}
+        )
+        self._timer = self._loop.call_later(1, self._tick)
+        self.client.connect("broker", keepalive=_KEEPALIVE_S, **how)
+        self._loop.add_reader(self._fd, self._do, self._read)
+        return await self.answer(_CONNECT)
+
+    async def answer(self, packet_id: int | None) -> Any:
+        """To what was just given to the client. Raises Broken."""
+        answer = self._answers[packet_id] = self._loop.create_future()
+        try:
+            await asyncio.wait([answer, self.ended], timeout=self._timeout_s, return_when="FIRST_COMPLETED")
+        finally:
+            self._answers.pop(packet_id, None)
+        if not answer.done():
+            self.close("no answer in time")
+            raise Broken(self.ended.result())
+        return answer.result()
+
+    def close(self, why: str = "it was closed") -> None:
+        if self.ended.done():
+            return
+        self.ended.set_result(why)
+        self._timer.cancel()
+        if self.client.socket() is not None:
+            self.client.disconnect()
+            self.client.loop_write()
+            self.client._sock_close()  # also if that could not be written
+        self.client.dialled.close()
+
+    def _do(self, work: Callable[[], object]) -> None:
+        try:
+            work()
+        except Exception as error:
+            self.close(f"{type(error).__name__}: {error}")
+
+    def _read(self) -> None:
+        self.client.loop_read()
+        while isinstance(secured := self.client.socket(), ssl.SSLSocket) and secured.pending():
+            self.client.loop_read()
+
+    def _tick(self) -> None:
+        self._timer = self._loop.call_later(1, self._tick)
+        self._do(self.client.loop_misc)
+
+    def _on_connect(self, client: Client, _: object, flags: Any, reason: Any, offers: Any) -> None:
+        self.had_session, self.offers = flags.session_present, offers
+        self.room = asyncio.Semaphore(
+            min(getattr(offers, "ReceiveMaximum", unconfirmed_max), unconfirmed_max)
+        )
+        client._keepalive = getattr(offers, "ServerKeepAlive", 0) or _KEEPALIVE_S
+        self._on_answer(client, None, _CONNECT, reason, None)
+
+    def _on_answer(self, _client: Client, _: object, packet_id: int, reason: Any, _more: object) -> None:
+        if answer := self._answers.pop(packet_id, None):
+            answer.set_result(reason)
+
+    def _on_disconnect(self, _client: Client, _: object, flags: Any, reason: Any, _more: object) -> None:
+        is_told = flags.is_disconnect_packet_from_server and reason.is_failure
+        self._loop.call_soon(self.close, str(reason).lower() if is_told else "the broker has hung up")
+
+    def _on_written(self, *_: object) -> None:
+        self._loop.remove_writer(self._fd)
+
+    def _on_socket_close(self, *_: object) -> None:
+        self._loop.remove_reader(self._fd)
+
+
+def properties_of(packet: int, **values: object) -> Any:
+    """Without those that are None."""
+    made = properties.Properties(packet)  # type: ignore[no-untyped-call]
+    for name, value in values.items():
+        if value is not None:
+            setattr(made, name, value)
+    return made
+
+
+def _read_text(buffer: bytes, maxlen: int) -> tuple[str, int]:
+    """For paho's own, which raises at a byte order mark. Brokers pass one on, and its message would come for ever."""
+    end = 2 + int.from_bytes(buffer[:2])
+    if end > maxlen:
+        raise ValueError("a text is longer than its packet")
+    return buffer[2:end].decode(errors="replace"), end

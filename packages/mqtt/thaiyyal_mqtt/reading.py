@@ -1,0 +1,168 @@
+"""The trigger `mqtt.messages`.
+
+It subscribes with QoS 1: with 2, paho takes a message over from the broker before it has shown it to us.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable
+from functools import partial
+from typing import Any, Final
+
+from paho.mqtt.client import MQTTMessage
+from paho.mqtt.subscribeoptions import SubscribeOptions
+
+from thaiyyal import ConnectionFailed, Event, Progress, StepFailed, TriggerContext, trigger
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.brokers import Rounds
+from thaiyyal_kit.messages import KEY_HEADER, Format, identity, read_body, text_or_bytes
+from thaiyyal_mqtt.connection import Mqtt, checked_text
+from thaiyyal_mqtt.link import Broken, Link
+
+log = logging.getLogger(__name__)
+
+waiting_bytes_max: Final = 64 << 20  # then messages of QoS 0 are dropped, and others are left to the broker
+
+_OVERHEAD_BYTES: Final = 4096  # what paho's objects take for a message
+_FILTER: Final = re.compile(r"(?:(?:\+|[^+#/]*)/)*(?:[+#]|[^+#/]*)")
+_SHARED: Final = re.compile(r"^\$(?:share/[^/]+|queue)/")
+
+
+@trigger("mqtt.messages")
+async def messages(
+    *,
+    connection: Mqtt,
+    topic: str,
+    format: Format = "auto",
+    retained: bool = False,
+    session_s: int = 604_800,
+    ctx: TriggerContext,
+) -> AsyncIterator[Event | Progress]:
+    """Each message of a topic, from the first subscription on. The broker keeps them while no node reads.
+
+    Args:
+        connection: The broker.
+        topic: A filter: `+` stands for one level, `#` for all below.
+        format: How `value` is read. `auto` is the first of JSON, text and bytes that fits.
+        retained: Also what the broker has retained from before, once.
+        session_s: How long the broker collects messages while nobody reads; a week by default.
+    """
+    if not topic or not _FILTER.fullmatch(checked_text(topic, "topic")):
+        raise invalid(
+            "topic is no filter such as shop/+/orders or shop/#: a wildcard is a whole level, # the last"
+        )
+    if not 1 <= session_s < 1 << 32:
+        raise invalid(f"session_s is {session_s}: give a number of seconds from 1")
+    if ctx.begin not in ("earliest", "latest"):
+        raise invalid("MQTT has no history to begin in: leave begin out")
+    if ctx.dry_run:  # a client of its own, which takes no share from anybody
+        link, topic = connection.link(), _SHARED.sub("", topic)
+    else:  # a session never tells its subscriptions, so another filter gets another session
+        link = connection.link(f"{ctx.name} {topic}", session_s)
+    subscription = _Subscription(connection, link, retained=retained or ctx.begin == "earliest")
+    await connection.connect(link, ctx.prefetch)
+    try:
+        await subscription.begin(topic)
+        yield Progress()
+        while True:
+            message = await subscription.next()
+            yield _event(
+                message, format, ack=partial(subscription.acknowledge, message) if message.qos else None
+            )
+    finally:
+        link.close()
+
+
+class _Subscription:
+    def __init__(self, connection: Mqtt, link: Link, *, retained: bool) -> None:
+        self._connection, self._link, self._wants_retained = connection, link, retained
+        self._inbox: deque[MQTTMessage] = deque()
+        self._size = self._dropped = 0
+        self._is_overrun = False
+        self._has_news = asyncio.Event()
+        self._rounds = Rounds(lambda: self._answer(link.client.unsubscribe("thaiyyal/never-subscribed")[1]))
+        link.client.on_message = self._on_message
+        link.ended.add_done_callback(lambda _: self._has_news.set())
+
+    async def begin(self, topic: str) -> None:
+        when = (
+            SubscribeOptions.RETAIN_SEND_IF_NEW_SUB
+            if self._wants_retained
+            else SubscribeOptions.RETAIN_DO_NOT_SEND
+        )
+        options = SubscribeOptions(qos=1, retainHandling=when)
+        how: dict[str, Any] = {"options": options} if self._connection.is_v5 else {"qos": 1}
+        (reason,) = await self._answer(self._link.client.subscribe(topic, **how)[1])
+        if reason.is_failure:
+            text = f"the broker refuses to send {topic} ({str(reason).lower()}): check the user's permissions"
+            raise StepFailed(text, code="permission_denied", retryable=False)
+
+    async def next(self) -> MQTTMessage:
+        while not self._inbox:
+            if self._is_overrun:
+                raise self._ended("the broker has sent more than there was room for, and will send it again")
+            if self._link.ended.done():
+                raise self._ended(self._link.ended.result())
+            self._has_news.clear()
+            await self._has_news.wait()
+        message = self._inbox.popleft()
+        self._size -= _OVERHEAD_BYTES + len(message.payload)
+        if message.qos and self._link.ended.done():  # another reader may have it by now
+            raise self._ended(self._link.ended.result())
+        return message
+
+    def acknowledge(self, message: MQTTMessage) -> Awaitable[None]:
+        self._link.client.ack(message.mid, message.qos)
+        return self._rounds.next()
+
+    def _on_message(self, _client: object, _: object, message: MQTTMessage) -> None:
+        is_full = self._size >= waiting_bytes_max
+        if message.retain and not self._takes_retained(message):
+            self._link.client.ack(message.mid, message.qos)
+        elif message.qos and (is_full or self._is_overrun):
+            self._is_overrun = True
+        elif is_full:
+            self._dropped += 1
+            if self._dropped.bit_count() == 1:
+                log.warning(
+                    "%d messages of QoS 0 were dropped: they come faster than they start", self._dropped
+                )
+        else:
+            self._inbox.append(message)
+            self._size += _OVERHEAD_BYTES + len(message.payload)
+            self._has_news.set()
+
+    def _takes_retained(self, message: MQTTMessage) -> bool:
+        """MQTT 3.1.1 sends them at every subscription, wanted or not."""
+        return self._wants_retained and (self._connection.is_v5 or message.dup or not self._link.had_session)
+
+    async def _answer(self, packet_id: int | None) -> Any:
+        try:
+            return await self._link.answer(packet_id)
+        except Broken as error:
+            raise self._ended(error) from None
+
+    def _ended(self, why: object) -> ConnectionFailed:
+        return ConnectionFailed(f"the connection to {self._connection.host} has ended: {why}")
+
+
+def _event(message: MQTTMessage, wanted: Format, **more: Any) -> Event:
+    body, headers = bytes(message.payload), dict(getattr(message.properties, "UserProperty", ()))
+    correlation = getattr(message.properties, "CorrelationData", None)
+    about = {
+        "topic": message.topic,
+        "key": None,
+        "headers": headers,
+        "time": None,
+        "retained": bool(message.retain),
+        "content_type": getattr(message.properties, "ContentType", None),
+        "correlation_id": None if correlation is None else text_or_bytes(bytes(correlation)),
+        "reply_to": getattr(message.properties, "ResponseTopic", None),
+    }
+    name = identity(headers.get(KEY_HEADER), body, message.topic)
+    # A broker that was killed does not know what it has sent since it last saved: an id is always looked up.
+    return Event({**read_body(body, wanted), **about}, id=name, redelivered=bool(message.dup or name), **more)

@@ -1,0 +1,161 @@
+"""The connection to RabbitMQ. Steps share one socket; each trigger has its own, which no full broker blocks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import Any, Final
+from urllib.parse import quote
+
+import aio_pika
+from aio_pika.abc import AbstractChannel
+from aiormq import exceptions
+from aiormq.connection import TransportFactory
+from yarl import URL
+
+from thaiyyal import ConnectionFailed, StepFailed
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.brokers import _Broker
+from thaiyyal_kit.tls import SAID
+from thaiyyal_rabbitmq.decoding import read_leniently
+
+channels_max: Final = 64  # messages that wait for their confirmation; further steps wait
+
+_HEARTBEAT_S: Final = 15  # after two or three the broker takes back what a silent node holds
+_BROKEN: Final = (exceptions.AMQPError, OSError, RuntimeError, StopAsyncIteration)
+
+
+class Broken(Exception):
+    """The broker has not answered."""
+
+
+class RabbitMQ(_Broker):
+    """A RabbitMQ broker, by AMQP 0-9-1.
+
+    Attributes:
+        port: By default 5671, and 5672 without TLS.
+        user: Who logs in. Without one the certificate says it, and without that it is RabbitMQ's `guest`.
+        vhost: The virtual host.
+    """
+
+    vhost: str = "/"
+
+    def addresses(self) -> Sequence[tuple[str, int]]:
+        return [(self.host, self.port or (5672 if self.tls == "off" else 5671))]
+
+    async def open(self) -> None:
+        self.prepare()
+        read_leniently()
+        self._idle: list[AbstractChannel] = []
+        self._room = asyncio.Semaphore(channels_max)
+        self._renewing = asyncio.Lock()
+        self._shared = await self._connect("thaiyyal")
+
+    async def close(self) -> None:
+        await self._hang_up(self._shared)
+
+    async def test(self) -> str:
+        async with self.own("thaiyyal test") as link:
+            assert link.transport is not None
+            about = link.transport.connection.server_properties
+            return f"{about.get('product')!s} {about.get('version')!s}, {SAID[self.tls]}"
+
+    @asynccontextmanager
+    async def own(self, name: str) -> AsyncIterator[aio_pika.Connection]:
+        """`name` is shown in the broker's list of connections."""
+        link = await self._connect(name)
+        try:
+            yield link
+        finally:
+            await self._hang_up(link)
+
+    @asynccontextmanager
+    async def channel(self) -> AsyncIterator[AbstractChannel]:
+        """For one step alone: a wrong exchange closes a channel, with all that waits on it."""
+        async with self._room:
+            try:
+                async with self.asking():
+                    channel = await self._free_channel()
+            except Broken as error:
+                text = f"{self.host} takes no messages ({error}): it may be short of memory or disk"
+                raise ConnectionFailed(text) from None
+            try:
+                yield channel
+            finally:
+                self._idle.append(channel)
+
+    @asynccontextmanager
+    async def asking(self) -> AsyncIterator[None]:
+        """Within `timeout_s`. Raises StepFailed for what the broker refuses, and Broken."""
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                yield
+        except exceptions.ChannelNotFoundEntity as error:
+            raise StepFailed(f"{_said(error)}: make it, or correct the name", code="not_found") from None
+        except exceptions.ChannelAccessRefused as error:
+            text = f"{_said(error)}: check the user's permissions"
+            raise StepFailed(text, code="permission_denied", retryable=False) from None
+        except _BROKEN as error:
+            raise Broken("no answer in time" if isinstance(error, TimeoutError) else str(error)) from error
+        except asyncio.CancelledError:
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
+            raise Broken("the connection has ended") from None  # so the library tells those who wait
+
+    async def _free_channel(self) -> AbstractChannel:
+        async with self._renewing:
+            if self._shared.transport is None or not self._shared.transport.connection.is_opened:
+                await self._hang_up(self._shared)
+                self._shared, self._idle = await self._connect("thaiyyal"), []
+        while self._idle:
+            if not (channel := self._idle.pop()).is_closed:
+                return channel
+        return await self._shared.channel(on_return_raises=True)
+
+    async def _connect(self, name: str) -> aio_pika.Connection:
+        how = "external" if self.certificate and not self.user else "plain"
+        user, password, vhost = (
+            quote(each or "", safe="") for each in (self.user, self.password, self.vhost)
+        )
+        url = URL(f"amqp://{user}:{password}@broker/{vhost}", encoded=True)  # `_Dialled` knows the host
+        link = aio_pika.Connection(url.with_query(heartbeat=_HEARTBEAT_S, auth=how, name=name))
+        link.kwargs["transport_factory"] = _Dialled(await self.streams(*self.addresses()[0]))
+        try:
+            await link.connect(self.timeout_s)
+        except BaseException as error:
+            await link.close()
+            if isinstance(error, exceptions.ProbableAuthenticationError | exceptions.AuthenticationError):
+                raise self.not_let_in() from None
+            if "Connection.OpenOk" in str(error):
+                text = (
+                    f"{self.host} does not open the virtual host {self.vhost}: check its name and permissions"
+                )
+                raise ConnectionFailed(text, field="vhost") from None
+            if isinstance(error, _BROKEN):
+                raise self.hung_up() from None
+            raise
+        return link
+
+    async def _hang_up(self, link: aio_pika.Connection) -> None:
+        with suppress(Broken):
+            async with self.asking():
+                await link.close()
+
+
+class _Dialled(TransportFactory):
+    def __init__(self, streams: tuple[asyncio.StreamReader, asyncio.StreamWriter]) -> None:
+        self._streams = streams
+
+    async def create(self, url: URL, **_: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        return self._streams
+
+
+def check_names(**names: str | None) -> None:
+    for field, name in names.items():
+        if name and len(name.encode(errors="replace")) > 255:
+            raise invalid(f"{field} is too long: AMQP takes 255 bytes")
+
+
+def _said(error: Exception) -> str:
+    return f"RabbitMQ says: {str(error.args[-1]).partition(' - ')[2]}"

@@ -1,0 +1,162 @@
+"""The trigger `rabbitmq.messages`. It never connects again by itself: the node must know that deliveries begin anew."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Any, Final
+
+from aiormq.abc import DeliveredMessage
+
+from thaiyyal import ConnectionFailed, Event, Progress, StepFailed, TriggerContext, trigger
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.brokers import Rounds
+from thaiyyal_kit.messages import Format, identity, read_body
+from thaiyyal_rabbitmq.connection import Broken, RabbitMQ, check_names
+from thaiyyal_rabbitmq.decoding import UNREADABLE, plain
+
+_QUIET_S: Final = 1.0  # without a delivery; then the queue is counted again, until it is empty
+_OF_A_DELIVERY: Final = ("x-delivery-count", "x-acquired-count")
+
+
+@trigger("rabbitmq.messages")
+async def messages(
+    *, connection: RabbitMQ, queue: str, format: Format = "auto", ctx: TriggerContext
+) -> AsyncIterator[Event | Progress]:
+    """Each message of a queue, from the oldest that waits. It leaves the queue when its execution has started.
+
+    Args:
+        connection: The broker.
+        queue: A quorum or classic queue that exists.
+        format: How `value` is read. `auto` is the first of JSON, text and bytes that fits.
+    """
+    check_names(queue=queue)
+    if not queue:
+        raise invalid("queue is empty: give the name of one")
+    if ctx.begin not in ("earliest", "latest"):
+        raise invalid("a queue is read from its oldest message: leave begin out")
+    consumer = _Consumer(connection, queue)
+    if ctx.dry_run:
+        async with consumer.connected(f"thaiyyal dry run {ctx.name}"):
+            lent = await consumer.borrow(ctx.prefetch)
+        for each in lent:
+            yield _event(each, format)
+        return
+    async with consumer.connected(f"thaiyyal trigger {ctx.name}"):
+        told = consumer.behind
+        await consumer.begin(ctx.prefetch)
+        yield Progress(behind=told)
+        while True:
+            delivery = await consumer.next(_QUIET_S if told else None)
+            told = consumer.behind
+            if delivery is None:
+                yield Progress(behind=told)
+            else:
+                yield _event(delivery, format, ack=partial(consumer.acknowledge, delivery), behind=told)
+
+
+class _Consumer:
+    """One channel, of the layer below aio-pika: its messages raise for properties that they cannot read."""
+
+    def __init__(self, connection: RabbitMQ, queue: str) -> None:
+        self._connection, self._queue = connection, queue
+        self._inbox: asyncio.Queue[DeliveredMessage | StepFailed] = asyncio.Queue()  # the prefetch bounds it
+        self._rounds = Rounds(self._settle)
+        self._started_tag = self._settled_tag = self._ready = self._consumers = 0
+
+    @property
+    def behind(self) -> int:
+        return self._ready + self._inbox.qsize()
+
+    @asynccontextmanager
+    async def connected(self, name: str) -> AsyncIterator[None]:
+        async with self._connection.own(name) as link:
+            assert link.transport is not None
+            async with self._asking():
+                self._channel: Any = await link.transport.connection.channel(publisher_confirms=False)
+            await self._settle()
+            yield
+
+    async def borrow(self, count: int) -> list[DeliveredMessage]:
+        """AMQP cannot look without taking; they go back when the connection ends."""
+        if self._consumers and self._ready:
+            text = f"{self._queue} is being read, and a look would change its order: pause its readers first"
+            raise StepFailed(text, code="queue_in_use", retryable=False)
+        async with self._asking():
+            lent = [await self._channel.basic_get(self._queue) for _ in range(min(count, self._ready))]
+        return [each for each in lent if each.delivery_tag]
+
+    async def begin(self, prefetch: int) -> None:
+        gone = StepFailed(f"the queue {self._queue} was deleted, or its node is down", code="not_found")
+        self._channel.on_consumer_cancel_callbacks.add(lambda _: self._inbox.put_nowait(gone))
+        self._closing = self._channel.closing
+        self._closing.add_done_callback(self._on_closed)
+        async with self._asking():
+            await self._channel.basic_qos(prefetch_count=prefetch)
+            await self._channel.basic_consume(self._queue, self._on_delivery)
+
+    async def next(self, wait_s: float | None) -> DeliveredMessage | None:
+        try:
+            async with asyncio.timeout(wait_s if self._inbox.empty() else None):
+                found = await self._inbox.get()
+        except TimeoutError:
+            await self._rounds.next()
+            return None
+        if isinstance(found, StepFailed):
+            raise found
+        return found
+
+    def acknowledge(self, delivery: DeliveredMessage) -> Awaitable[None]:
+        """And all before it."""
+        self._started_tag = delivery.delivery_tag or 0
+        return self._rounds.next()
+
+    async def _settle(self) -> None:
+        async with self._asking():
+            if self._started_tag > self._settled_tag:
+                self._settled_tag = self._started_tag
+                await self._channel.basic_ack(self._settled_tag, multiple=True)
+            found = await self._channel.queue_declare(self._queue, passive=True)  # the queue itself answers
+        self._ready, self._consumers = found.message_count, found.consumer_count
+
+    async def _on_delivery(self, delivery: DeliveredMessage) -> None:
+        self._ready = max(self._ready - 1, 0)
+        self._inbox.put_nowait(delivery)
+
+    def _on_closed(self, closing: asyncio.Future[object]) -> None:
+        while not self._inbox.empty():  # the broker has taken them back
+            self._inbox.get_nowait()
+        self._inbox.put_nowait(self._ended("closed" if closing.cancelled() else closing.exception()))
+
+    def _ended(self, why: object) -> ConnectionFailed:
+        return ConnectionFailed(f"the connection to {self._connection.host} has ended: {why}")
+
+    @asynccontextmanager
+    async def _asking(self) -> AsyncIterator[None]:
+        try:
+            async with self._connection.asking():
+                yield
+        except Broken as error:
+            raise self._ended(error) from None
+
+
+def _event(delivery: DeliveredMessage, wanted: Format, **more: Any) -> Event:
+    properties = delivery.header.properties
+    body, headers = read_body(delivery.body, wanted), plain(properties.headers or {})
+    if headers.pop(UNREADABLE, False):
+        body["problem"] = "its headers cannot be read"
+    about = {
+        "topic": delivery.exchange,
+        "key": delivery.routing_key,
+        "headers": {name: each for name, each in headers.items() if name not in _OF_A_DELIVERY},
+        "time": plain(properties.timestamp),
+        "id": properties.message_id,
+        "type": properties.message_type,
+        "content_type": properties.content_type,
+        "correlation_id": properties.correlation_id,
+        "reply_to": properties.reply_to,
+    }
+    name = identity(properties.message_id, delivery.body, about)
+    return Event({**body, **about}, id=name, redelivered=bool(delivery.redelivered), **more)

@@ -1,0 +1,98 @@
+"""What the three brokers have in common: a process that is killed, and started again on the same ports and files."""
+
+from __future__ import annotations
+
+import os
+import random
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Any, Self
+
+from tests.packages.servers.certificates import certificates
+
+READY_TIMEOUT_S = 240.0
+
+
+class Broker:
+    """On 127.0.0.1: `port` is plain; `tls_port` has a certificate for localhost, and wants user and password."""
+
+    user = "tester"
+    password = "of-the/test:@1"
+    says_when_ready = ""
+
+    def __enter__(self) -> Self:
+        with ExitStack() as self._stack:
+            self.folder = Path(self._stack.enter_context(tempfile.TemporaryDirectory(prefix="broker-")))
+            self.port, self.tls_port, *self._other_ports = _free_ports(5)
+            self.certificates = certificates(("localhost",))
+            self.certificates.write(self.folder)
+            self._environment = {"PATH": os.environ["PATH"], "HOME": str(self.folder), "LANG": "C.UTF-8"}
+            self._command = self._prepare()
+            self.start()
+            self._stack = self._stack.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    def plain(self) -> dict[str, Any]:
+        """The fields of a connection."""
+        return {"host": "127.0.0.1", "port": self.port, "tls": "off"}
+
+    def secured(self) -> dict[str, Any]:
+        login = {"user": self.user, "password": self.password}
+        return {"host": "localhost", "port": self.tls_port, "ca": self.certificates.ca, **login}
+
+    def start(self) -> None:
+        log = self.folder / "log"
+        self.process = self._spawn(self._command, log)
+        deadline = time.monotonic() + READY_TIMEOUT_S
+        while self.says_when_ready not in (said := log.read_text(errors="replace")):
+            if self.process.poll() is not None or time.monotonic() > deadline:
+                raise AssertionError(f"{type(self).__name__} does not start:\n{said[-5000:]}")
+            time.sleep(0.05)
+
+    def kill(self) -> None:
+        _kill(self.process)
+
+    @contextmanager
+    def stopped(self) -> Iterator[None]:
+        """Its sockets stay open, and it answers nothing."""
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
+
+    def _prepare(self) -> list[str]:
+        """Write its files; the answer is its command."""
+        raise NotImplementedError
+
+    def _spawn(self, command: list[str], log: Path) -> subprocess.Popen[bytes]:
+        with log.open("wb") as out:
+            how: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": out, "stderr": out}
+            process = subprocess.Popen(command, cwd=self.folder, env=self._environment, **how)
+        self._stack.callback(_kill, process)
+        return process
+
+
+def _kill(process: subprocess.Popen[bytes]) -> None:
+    process.send_signal(signal.SIGKILL)
+    process.wait()
+
+
+def _free_ports(count: int) -> list[int]:
+    """Below those that the kernel hands out: none is taken by a client while its broker is down."""
+    found: set[int] = set()
+    while len(found) < count:
+        port = random.SystemRandom().randrange(12_000, 20_000)
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            found.add(port)
+    return list(found)

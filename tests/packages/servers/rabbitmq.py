@@ -1,0 +1,67 @@
+"""Debian's RabbitMQ, with a port mapper of its own."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import aio_pika
+from aio_pika.abc import AbstractChannel
+
+from tests.packages.servers.broker import Broker
+
+PROGRAM = Path("/usr/lib/rabbitmq/bin/rabbitmq-server")
+MISSING = "" if PROGRAM.exists() else "no RabbitMQ: apt-get install rabbitmq-server"
+
+
+class RabbitServer(Broker):
+    says_when_ready = "Server startup complete"
+
+    def plain(self) -> dict[str, Any]:
+        return {**super().plain(), "user": self.user, "password": self.password}
+
+    @asynccontextmanager
+    async def channel(self) -> AsyncIterator[AbstractChannel]:
+        login = {"login": self.user, "password": self.password}
+        async with await aio_pika.connect(host="127.0.0.1", port=self.port, **login) as connection:
+            yield await connection.channel()
+
+    async def create(self, queue: str, kind: str = "classic", **arguments: Any) -> None:
+        async with self.channel() as channel:
+            await channel.declare_queue(queue, durable=True, arguments={"x-queue-type": kind, **arguments})
+
+    async def send(self, queue: str, bodies: Sequence[bytes], **properties: Any) -> None:
+        async with self.channel() as channel:
+            for at in range(0, len(bodies), 500):
+                some = (
+                    aio_pika.Message(body, delivery_mode=2, **properties) for body in bodies[at : at + 500]
+                )
+                await asyncio.gather(*(channel.default_exchange.publish(each, queue) for each in some))
+
+    def _prepare(self) -> list[str]:
+        mapper, distribution = map(str, self._other_ports[:2])
+        (self.folder / "rabbitmq.config").write_text(f"""[{{rabbit, [
+            {{tcp_listeners, [{{"127.0.0.1", {self.port}}}]}},
+            {{ssl_listeners, [{{"127.0.0.1", {self.tls_port}}}]}},
+            {{ssl_options, [{{certfile, "certificate.pem"}}, {{keyfile, "key.pem"}}]}},
+            {{default_user, <<"{self.user}">>}},
+            {{default_pass, <<"{self.password}">>}}
+        ]}}].""")
+        (self.folder / "plugins").write_text("[].")
+        files = {"CONFIG_FILE": "rabbitmq.config", "ENABLED_PLUGINS_FILE": "plugins", "CONF_ENV_FILE": "none"}
+        files |= {"MNESIA_BASE": "data", "LOG_BASE": "logs"}
+        self._environment |= {f"RABBITMQ_{name}": str(self.folder / file) for name, file in files.items()} | {
+            "RABBITMQ_NODENAME": "rabbit@localhost",
+            "RABBITMQ_LOGS": "-",
+            "RABBITMQ_DIST_PORT": distribution,
+            "RUNNING_UNDER_SYSTEMD": "true",  # its script becomes the server: there is one process to kill
+            "ERL_EPMD_ADDRESS": "127.0.0.1",
+            "ERL_EPMD_PORT": mapper,
+            "ERL_AFLAGS": "+S 1 +sbwt none +sbwtdcpu none +sbwtdio none -start_epmd false "
+            "-kernel inet_dist_use_interface {127,0,0,1}",
+        }
+        self._spawn(["epmd"], self.folder / "epmd.log")
+        return [str(PROGRAM)]

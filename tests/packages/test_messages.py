@@ -1,0 +1,59 @@
+"""What the packages of brokers share."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime
+
+import pytest
+
+from thaiyyal import File, StepFailed
+from thaiyyal_kit.brokers import Rounds
+from thaiyyal_kit.messages import read_body, write_body
+
+
+@pytest.mark.parametrize(
+    ("body", "wanted", "value", "found", "has_problem"),
+    [
+        (b'{"id": 9007199254740993}', "auto", {"id": 2**53 + 1}, "json", False),
+        (b'\xef\xbb\xbf[1e999, "\\ud83d\\ude00"]', "json", ["1e999", "😀"], "json", False),
+        (b"12", "text", "12", "text", False),
+        (b"12", "bytes", b"12", "bytes", False),
+        (b"on", "auto", "on", "text", False),
+        (b"\xff", "auto", b"\xff", "bytes", False),
+        (None, "json", None, "none", False),
+        (b"\xff", "text", b"\xff", "bytes", True),
+        (b"", "json", "", "text", True),
+        (b"NaN", "json", "NaN", "text", True),
+        (b'"\\ud800"', "json", '"\\ud800"', "text", True),
+        pytest.param(b"[" * 100_000, "json", "[" * 100_000, "text", True, id="deep"),
+        pytest.param(b"1" * 5000, "json", "1" * 5000, "text", True, id="long"),
+    ],
+)
+def test_every_body_is_read_as_something(body, wanted, value, found, has_problem):
+    read = read_body(body, wanted)
+    assert (read["value"], read["format"], bool(read["problem"])) == (value, found, has_problem)
+
+
+def test_texts_and_files_are_sent_as_they_are_and_the_rest_as_json():
+    assert write_body("é") == ("é".encode(), "text/plain")
+    assert write_body("a", "json")[0] == b'"a"'
+    assert write_body(File(b"\xff", "image/png")) == (b"\xff", "image/png")
+    assert write_body([datetime(2026, 1, 2, tzinfo=UTC)])[0] == b'["2026-01-02T00:00:00+00:00"]'
+    for value, wanted in (({}, "text"), (float("nan"), "auto")):
+        with pytest.raises(StepFailed, match="value"):
+            write_body(value, wanted)
+
+
+async def test_a_round_serves_only_those_who_came_before_it_began():
+    asked, answers = asyncio.Queue(), asyncio.Queue()
+    rounds = Rounds(lambda: asked.put_nowait(1) or answers.get())
+    early = [rounds.next(), rounds.next()]
+    await asked.get()
+    late = rounds.next()
+    answers.put_nowait(1)
+    await asyncio.gather(*early, asked.get())
+    assert not late.done()
+    answers.put_nowait(1)
+    await late
+    assert asked.empty()

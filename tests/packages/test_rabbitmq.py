@@ -1,0 +1,169 @@
+"""The package rabbitmq against RabbitMQ."""
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+
+import pytest
+from pamqp import commands
+
+from tests.packages.servers.certificates import certificates
+from tests.packages.servers.rabbitmq import MISSING, RabbitServer
+from thaiyyal import ConnectionFailed, StepFailed, TriggerContext
+from thaiyyal.testing import Context, opened, reading, run_step
+from thaiyyal_rabbitmq import RabbitMQ, messages, publish
+
+pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+
+
+@pytest.fixture(scope="module")
+def server():
+    with RabbitServer() as running:
+        yield running
+
+
+@pytest.fixture
+async def bus(server):
+    async with opened(RabbitMQ(**server.plain())) as connection:
+        yield connection
+
+
+@pytest.fixture
+async def queue(server, request):
+    await server.create(name := uuid.uuid4().hex, getattr(request, "param", "classic"))
+    return name
+
+
+def read(bus, queue, **context):
+    return reading(messages, connection=bus, queue=queue, ctx=TriggerContext(**context))
+
+
+def values(events):
+    return [each.value["value"] for each in events]
+
+
+async def test_what_is_published_over_tls_is_read_with_its_properties(server, queue):
+    fields = {"key": queue, "value": {"id": 2**63 - 1}, "correlation_id": "c", "reply_to": "r"}
+    headers = {"raw": b"\xff", "deep": {"n": [2**60]}}
+    async with opened(RabbitMQ(**server.secured())) as bus, read(bus, queue) as source:
+        assert (await bus.test()).startswith("RabbitMQ ")
+        sent = await run_step(
+            publish, connection=bus, ctx=Context(idempotency_key="k"), headers=headers, **fields
+        )
+        (event,) = await source.take()
+    assert sent == {"id": "k", "routed": True}
+    assert event.value.items() >= (fields | {"id": "k", "content_type": "application/json"}).items()
+    assert event.value["headers"] == headers | {"idempotency-key": "k"}
+
+
+async def test_what_is_wrong_is_said_at_its_field(server):
+    for change, field in [
+        ({"password": "not-this"}, "password"),
+        ({"user": None, "password": None}, "user"),
+        ({"vhost": "other"}, "vhost"),
+        ({"ca": certificates().ca}, "ca"),
+        ({"host": "127.0.0.1"}, "ca"),
+        ({"tls": "off"}, "tls"),
+        ({"port": server.port}, "tls"),
+    ]:
+        with pytest.raises(ConnectionFailed) as raised:
+            async with opened(RabbitMQ(**server.secured() | change)):
+                pass
+        assert raised.value.field == field
+
+
+async def test_a_refused_message_does_not_harm_those_beside_it(server, bus, queue):
+    await server.create("full", **{"x-max-length": 0, "x-overflow": "reject-publish"})
+    cases = 10 * [
+        ({}, True),
+        ({"exchange": "nowhere"}, "not_found"),
+        ({"key": "nowhere"}, "not_found"),
+        ({"exchange": "amq.topic", "mandatory": False}, False),
+        ({"exchange": "amq.rabbitmq.trace"}, "permission_denied"),
+        ({"key": "full"}, "refused"),
+        ({"expires_s": -1}, "refused"),
+        ({"key": "é" * 200}, "invalid_data"),
+        ({"headers": {"n": 2**70}}, "invalid_data"),
+        ({"headers": {"n": "x" * 200_000}}, "invalid_data"),
+    ]
+    steps = (run_step(publish, connection=bus, **{"key": queue, "value": 1} | change) for change, _ in cases)
+    ends = await asyncio.gather(*steps, return_exceptions=True)
+    assert [each["routed"] if isinstance(each, dict) else each.code for each in ends] == [
+        end for _, end in cases
+    ]
+
+
+@pytest.mark.parametrize("queue", ["classic", "quorum"], indirect=True)
+async def test_only_what_was_not_acknowledged_comes_again_and_is_the_same(server, bus, queue):
+    await server.send(queue, [b"0", b"1", b"2", b"3"], message_id="reused", headers={"b": 1, "a": 2})
+    async with read(bus, queue, prefetch=2) as source:
+        await source.take(2)
+        assert source.behind == 2
+        await source.acknowledge()
+        first = await source.take(2)
+    async with read(bus, queue) as source:
+        again = await source.take(2)
+    assert [(each.id, each.value) for each in again] == [(each.id, each.value) for each in first]
+    assert [each.redelivered for each in first + again] == [False, False, True, True]
+    assert first[0].id != first[1].id
+
+
+async def test_properties_that_the_library_cannot_read_block_nothing(server, bus, queue, monkeypatch):
+    marshal = commands.Basic.Properties.marshal
+
+    def spoilt(properties):
+        return (
+            marshal(properties).replace(b"????", b"\xff" * 4).replace((77).to_bytes(8), (2**60).to_bytes(8))
+        )
+
+    monkeypatch.setattr(commands.Basic.Properties, "marshal", spoilt)
+    await server.send(queue, [b"\xff"], correlation_id="????", timestamp=77)
+    await server.send(queue, [b"1"], headers={"????": 1})
+    await server.send(queue, [b""])
+    async with read(bus, queue) as source:
+        events = await source.take(3)
+    assert values(events) == [b"\xff", 1, ""]
+    assert events[1].value["problem"] == "its headers cannot be read"
+
+
+@pytest.mark.parametrize("queue", ["classic", "quorum"], indirect=True)
+async def test_a_dry_run_gives_all_back_and_takes_nothing_from_a_reader(server, bus, queue):
+    await server.send(queue, [b"0", b"1", b"2"])
+    async with read(bus, queue, dry_run=True, prefetch=2) as look:
+        assert values(await look.take(2)) == [0, 1]
+    async with read(bus, queue, prefetch=1) as source:
+        assert values(await source.take()) == [0]
+        with pytest.raises(StepFailed, match="pause its readers"):
+            async with read(bus, queue, dry_run=True) as look:
+                await look.take()
+
+
+async def test_a_queue_that_is_deleted_or_missing_is_said(server, bus, queue):
+    await server.send(queue, [b"0"])
+    async with read(bus, queue) as source, server.channel() as channel:
+        await source.take()
+        await channel.queue_delete(queue)
+        with pytest.raises(StepFailed, match="was deleted"):
+            await source.take()
+    with pytest.raises(StepFailed, match=f"no queue '{queue}'"):
+        async with read(bus, queue) as source:
+            await source.take()
+
+
+async def test_nothing_counts_as_confirmed_or_acknowledged_that_a_dying_broker_has_not_answered(
+    server, bus, queue
+):
+    """The last of this file: the broker stays dead."""
+    await run_step(publish, connection=bus, key=queue, value=0)
+    async with read(bus, queue) as source:
+        await source.take()
+        with server.stopped():
+            step = run_step(publish, connection=bus, key=queue, value=1)
+            waiting = [asyncio.create_task(each) for each in (step, source.acknowledge())]
+            assert not (await asyncio.wait(waiting, timeout=0.2))[0]
+            server.kill()
+        ends = await asyncio.gather(*waiting, source.take(), return_exceptions=True)
+    assert [each.code for each in ends] == ["outcome_unknown", "connection_failed", "connection_failed"]
+    with pytest.raises(ConnectionFailed, match="connection refused"):
+        await run_step(publish, connection=bus, key=queue, value=2)
