@@ -20,6 +20,7 @@ from node.errors import NotFound, Overloaded, ThaiyyalError, Unavailable
 from node.rights.audiences import CERTIFICATE_AUDIENCE, why_no_audience
 from node.rights.judge import Verdict
 from node.rights.steps import StepAction, StepJudge, StepName, open_verdict, why_not
+from node.worker.hosts.terms import Opened
 from node.worker.messages import Asked, SegmentKind, TaskFrame, TaskKey
 
 uses_max: Final = 256
@@ -29,6 +30,7 @@ BY_THE_NODE: Final = "this node refuses it: "
 """What a verdict's problem begins with when the no is not that of a rule, but of the operator or of a bound."""
 
 _JUDGES_MAX: Final = 10_000  # tenants; then their rules are compiled anew
+_OF_HTTP_STEPS: Final = ("connect", "client", "fared")
 _ACTION_FOR: Final[dict[Asked, StepAction]] = {
     "secret": "secret",
     "token": "identity",
@@ -82,6 +84,14 @@ class Linked(Protocol):
         ...
 
 
+class Lent(NamedTuple):
+    """The connection of an `http` step, and its `host:port`. `to_allow`: how an admin would; "": one has."""
+
+    connection: Opened
+    place: str
+    to_allow: str
+
+
 class Visit:
     """One attempt at the door, from when its plan is known to its outcome."""
 
@@ -92,6 +102,7 @@ class Visit:
         "_under_way",
         "_waits",
         "_waits_since",
+        "client",
         "connections",
         "given",
         "hints",
@@ -113,6 +124,7 @@ class Visit:
         self.kind = kind
         self.is_over = False
         self.given: list[tuple[str, Any]] = []  # (name, value) of the secrets that were fetched for it
+        self.client: Lent | None = None
         self.connections = 0  # open ones through the wall that count for it
         self.hosts: set[str] = set()  # that it has asked for
         self.refused: tuple[str, ...] = ()  # places that its connections were refused, each once
@@ -310,10 +322,10 @@ class Door:
         """What a step has asked for; `is_urgent`: others stand still meanwhile. Raises StepRefused, and what those
         raise who serve it."""
         kind = visit.kind
-        if what == "connect" and step and step == kind.http_step:
-            return await self.fetch(visit, step, what, thing)  # who serves it asks, with the addresses known
+        if what in _OF_HTTP_STEPS and step and step == kind.http_step:
+            return await self.fetch(visit, step, what, thing)  # who serves it asks the rules
         is_of_client = what == "secret" and step == kind.http_step and thing in kind.secrets
-        if what == "connect" or (step not in kind.python_steps and not is_of_client):
+        if what in _OF_HTTP_STEPS or (step not in kind.python_steps and not is_of_client):
             raise StepRefused(f"step {step[:100]!r} is none of this task")
         if what == "token" and (why := why_no_audience(thing)):
             raise StepRefused(why)

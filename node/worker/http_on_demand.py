@@ -1,21 +1,25 @@
 """Inside a runner: what makes the requests of `http` steps, and takes them to the door of the node.
 
-Under rules about connections the door is asked before each hop. Without any it is only told, and nobody waits.
+Under `connect` rules, and by a tenant's connection, the door is asked before each hop. Else it is only told, and
+nobody waits.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from node.errors import NotFound
 from node.telemetry.trace_ids import traceparent, tracestate
 from node.worker.attempts import RunningAttempt
 from node.worker.messages import seen_chars_max
 from node.worker.proxies import Proxies
 from node.worker.user_steps import current_attempt, trace_of
 from thaiyyal.step_types import StepFailed
-from workflow.steps.base import HttpFailed, HttpRequest, HttpResponse
+from workflow import errors
+from workflow.steps.base import HttpFailed, HttpRequest, HttpResponse, NamedClient
 from workflow.steps.url_rules import UrlRefused
 
 if TYPE_CHECKING:
@@ -46,11 +50,47 @@ class HttpOnDemand:
             request = replace(request, headers=headers)
         answer: HttpResponse | None = None
         try:
-            answer = await self._client(request, partial(_ask if attempt.is_ruled else _tell, attempt))
+            if request.connection:
+                answer = await _by_connection(self._client, request, attempt)
+            else:
+                answer = await self._client(request, partial(_ask if attempt.is_ruled else _tell, attempt))
             return answer
         finally:
             if trace:
                 attempt.report_request(request, answer)
+
+
+async def ask_client(step: str, name: str) -> NamedClient | None:
+    """See `Services.ask_client`."""
+    attempt = current_attempt.get()
+    assert isinstance(attempt, RunningAttempt), "a runner has no others"
+    try:
+        base_url, headers, secrets = await attempt.await_answer(step, "client", name)
+    except StepFailed as error:
+        if error.code in ("connection_missing", NotFound.code):
+            return None
+        raise errors.StepFailed(error.message, code=error.code, retryable=error.retryable) from None
+    attempt.hide(name, secrets)
+    return NamedClient(base_url, headers)
+
+
+async def _by_connection(
+    client: AiohttpClient, request: HttpRequest, attempt: RunningAttempt
+) -> HttpResponse:
+    """The node hears how it has fared, for the connection's last error."""
+    try:
+        answer = await client(request, partial(_ask, attempt))
+    except HttpFailed as error:
+        if error.retryable:
+            await _fared(attempt, "")
+        raise
+    await _fared(attempt, str(answer.status))
+    return answer
+
+
+async def _fared(attempt: RunningAttempt, status: str) -> None:
+    with suppress(StepFailed):
+        await attempt.await_answer(attempt.step, "fared", status)
 
 
 async def _tell(attempt: RunningAttempt, scheme: str, host: str, port: int) -> None:

@@ -25,7 +25,7 @@ Effect = Literal["pure", "read", "write", "wait"]
 Stream = Literal["log", "stdout", "stderr"]
 """Where a line came from: `ctx.log`, or one of the two standard streams."""
 
-Asked = Literal["connect", "secret", "token", "certificate"]
+Asked = Literal["connect", "secret", "token", "certificate", "client", "fared"]
 """What a step may ask the door of its node for (door.py)."""
 
 NOT_IN_TIME: Final = "store_unavailable"

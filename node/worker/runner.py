@@ -47,7 +47,7 @@ from node.worker.attempts import (
 from node.worker.connections.marks import MarkingLoop, end_connections, mark_connections
 from node.worker.frames import FrameInvalid, FrameSplitter
 from node.worker.hosts.in_runner import PackageCalls
-from node.worker.http_on_demand import HttpOnDemand
+from node.worker.http_on_demand import HttpOnDemand, ask_client
 from node.worker.io_tasks import IoTasks
 from node.worker.leftovers import Leftovers
 from node.worker.marking import Marking
@@ -196,7 +196,9 @@ class Runner:
         for ticket, wall_s, start_by, task in message.tasks:
             loaded = self._plans[task.plan_hash]
             access = self._access(ticket, message, loaded) if has_access else NO_ACCESS
-            if access is NO_ACCESS and loaded.kinds[task.segment].python_steps:
+            if access is NO_ACCESS and (
+                (kind := loaded.kinds[task.segment]).python_steps or kind.http_client
+            ):
                 access = Access(None, None)  # its steps may ask for secrets
             attempt = RunningAttempt(
                 ticket, wall_s, task, loaded, self._outbox, self._settings, access, start_by
@@ -490,6 +492,7 @@ def main() -> None:
         http_clients=settings.http_clients,
         secrets={},  # those of a task come with it
         ask_secret=ask_secret,
+        ask_client=ask_client,
         call_package=packages,
     )
     runner = Runner(settings, outbox, page, Segments(services, payloads), leftovers, packages)

@@ -24,11 +24,12 @@ from workflow.steps.base import (
     NamedClient,
     RunState,
     Services,
+    Settings,
     Step,
     StepFailed,
 )
 from workflow.steps.retry_after import retry_after_s
-from workflow.steps.url_rules import UrlRefused, check_url, refusal_without_secrets
+from workflow.steps.url_rules import UrlRefused, check_url, refusal_without_secrets, with_private
 from workflow.values import Value
 
 READ_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
@@ -58,10 +59,13 @@ async def run_http(step: Step, inputs: Sequence[Value], state: RunState, service
         )
     if services.http is None:
         raise StepFailed("this process has no HTTP client", code="no_http_client", retryable=False)
-    lent = (
-        services if data.get("client") is None else await _with_client_secrets(step, data["client"], services)
-    )
-    request = _request(step, data, state, lent)
+    if (client := data.get("client")) is None:
+        request = _request(data, state, settings, None)
+    elif (named := await _connection(step, client, services)) is not None:
+        request = replace(_request(data, state, with_private(settings), named), connection=client)
+    else:
+        named = _named_client(client, await _with_client_secrets(step, client, services))
+        request = _request(data, state, settings, named)
     try:
         response = await services.http(request)
     except HttpFailed as error:
@@ -105,10 +109,10 @@ def _slash_hint(step: Step, url: str, status: int) -> str:
     )
 
 
-def _request(step: Step, data: Mapping[str, Any], state: RunState, services: Services) -> HttpRequest:
-    settings = services.settings
+def _request(
+    data: Mapping[str, Any], state: RunState, settings: Settings, named: NamedClient | None
+) -> HttpRequest:
     method = method_of(data)
-    named = _named_client(data, services)
     url = address_of(data, named)
     try:
         check_url(url, settings)
@@ -144,6 +148,17 @@ def _request(step: Step, data: Mapping[str, Any], state: RunState, services: Ser
     )
 
 
+async def _connection(step: Step, client: Any, services: Services) -> NamedClient | None:
+    """The tenant's, where the step names one by fixed text that the node's file has not."""
+    if (
+        services.ask_client is None
+        or client in services.http_clients
+        or client != (step.raw or {}).get("client")
+    ):
+        return None
+    return await services.ask_client(step.id, client)
+
+
 async def _with_client_secrets(step: Step, client: Any, services: Services) -> Services:
     """Of a client that is chosen as the step runs only its own are asked for, whatever other steps have read."""
     if services.ask_secret is None or client not in services.http_clients:
@@ -157,14 +172,13 @@ async def _with_client_secrets(step: Step, client: Any, services: Services) -> S
     return replace(services, secrets=secrets)
 
 
-def _named_client(data: Mapping[str, Any], services: Services) -> NamedClient | None:
-    name = data.get("client")
-    if name is None:
-        return None
+def _named_client(name: Any, services: Services) -> NamedClient:
     found = services.http_clients.get(name)
     if found is None:
         known = ", ".join(sorted(services.http_clients)) or "none; start it with --http-clients FILE"
         text = f"this node has no HTTP client {str(name)[:80]!r} (it has {known})"
+        if services.ask_client is not None:
+            text += "; `thaiyyal-node connections set NAME --type http` makes one, to be named by fixed text"
         raise StepFailed(text, code="http_client_unknown", retryable=False)
     template = compile_template(dict(found.headers))
     if template is None:

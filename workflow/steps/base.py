@@ -232,6 +232,8 @@ class HttpRequest:
     response_bytes_max: int = 10_485_760
     strict: bool = False
     """Level 2: what RFC 3986 has no place for is encoded in queries too, and error texts show no query."""
+    connection: str = ""
+    """The tenant's, that it is made by. Then `settings` let private addresses pass, and the node judges each hop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -294,6 +296,8 @@ class Services:
     )  # of the steps that run, texts or objects; None: not to be had
     ask_secret: Callable[[str, str], Awaitable[Any]] | None = None
     """(step id, name) -> a secret that was not known to be needed; None: there is none. Raises StepFailed."""
+    ask_client: Callable[[str, str], Awaitable[NamedClient | None]] | None = None
+    """(step id, name) -> the tenant's connection of type http; None: there is none. Raises StepFailed."""
     link: MakesLinks | None = field(default=None, repr=False)
     call_package: Callable[[Step, Sequence[Value]], Awaitable[Value]] | None = None
     """(step with its evaluated data, inputs) -> the result of a package's step. Raises StepFailed."""

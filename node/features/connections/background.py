@@ -7,6 +7,7 @@ from typing import Final, Self
 from node.cluster.asking import Asker
 from node.cluster.background import Around, Part
 from node.features.connections.opening import Opening
+from node.features.connections.requests import Lending
 from node.features.connections.troubles import Troubles
 from node.features.connections.trying import Trying
 
@@ -19,8 +20,10 @@ class Connecting(Part):
         self.troubles: Final = Troubles(node, asker)
         opening = Opening(node, self.troubles)
         self.trying: Final = Trying(node, asker, opening, self.troubles)
-        if hasattr(node, "hosts"):
-            node.hosts.use_connections(opening)
+        lending = Lending(node.door, opening, self.troubles)
+        node.door.serve("client", lending.client)
+        node.door.serve("fared", lending.fared)
+        node.hosts.use_connections(opening)
 
     @classmethod
     def of(cls, node: Around) -> Self:

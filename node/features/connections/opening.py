@@ -14,15 +14,11 @@ from node.coordinator.state.connections import Connection, connection_in
 from node.features.connections.reaching import NotAllowed, Reaching
 from node.features.connections.state import kept_connections_max, missing
 from node.features.connections.troubles import Trouble, Troubles
-from node.rights.hosts import place_of
-from node.rights.steps import StepName, why_not
-from node.worker.connections.outside import is_public
 from node.worker.hosts.terms import HostFailed, Opened
 from node.worker.redaction import Redactor, parts_of
 from node.worker.secret_stores import hidden_of
 
 _TEXT_CHARS: Final = 1000
-_NO_WORKFLOW: Final = "(test)"  # no rule can name it
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,13 +72,10 @@ class Opening:
     async def reach(self, connection: Opened, host: str, port: int) -> list[str]:
         """Raises HostFailed."""
         try:
-            addresses = await self._reaching.addresses(connection, host, port)
+            return await self._reaching.addresses(connection, host, port)
         except NotAllowed as error:
             _note(connection, error)
             raise
-        if isinstance(connection, Stamped) and connection.refused is not None:
-            self.check_not_forbidden(connection, host, port, addresses)
-        return addresses
 
     def reach_path(self, connection: Opened, path: str) -> str:
         """Raises HostFailed."""
@@ -91,19 +84,6 @@ class Opening:
         except NotAllowed as error:
             _note(connection, error)
             raise
-
-    def check_not_forbidden(self, connection: Opened, host: str, port: int, addresses: list[str]) -> None:
-        """A test is no step, and needs no permit; what is forbidden to any step is to it, too. Raises HostFailed."""
-        judge = self._node.door.judge(connection.tenant)
-        if judge is None:
-            return
-        who, place = StepName(connection.tenant, _NO_WORKFLOW, "test"), place_of(host, port)
-        by_name = judge.decide(
-            who, "connect", place, is_public=not addresses or any(map(is_public, addresses))
-        )
-        for verdict in (by_name, *(judge.barred(who, address, port) for address in addresses)):
-            if verdict is not None and verdict.answer != "yes" and (verdict.rules or verdict.problem):
-                raise NotAllowed(connection, place, why_not(verdict), field="")
 
     def tell(self, connection: Opened, error: HostFailed | None) -> None:
         """What is said of one that has changed since, or was never kept, does not count."""

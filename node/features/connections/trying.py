@@ -117,7 +117,7 @@ class Trying:
         try:
             async with asyncio.timeout(test_s_max):
                 if connection.type == HTTP:
-                    return await try_http(connection, self._opening, self._node.worker)
+                    return await try_http(connection, self._opening, self._node.door, self._node.worker)
                 return await self._node.hosts.test(pin, connection)
         except TimeoutError:
             return HostFailed(f"no answer within {test_s_max:g} s", code="connection_failed")

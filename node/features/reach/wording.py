@@ -19,6 +19,7 @@ _HIDDEN: Final = "[secret "
 _OPENED_BY: Final = {
     "localhost addresses are blocked": "start the nodes with --allow-localhost",
     "private IP addresses are blocked": "start the nodes with --allow-private",
+    "is no public address": "an admin allows it for the connection",
     "(limit: node_": "let fewer attempts run on one node",
     "(limit: ": "let one attempt do less",
 }

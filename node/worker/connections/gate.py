@@ -21,7 +21,7 @@ from node.rights.judge import Verdict
 from node.worker.connections import outside
 from node.worker.door import BY_THE_NODE, Door, StepRefused, Use, Visit, refusal_text
 from node.worker.settings import WorkerSettings
-from workflow.steps.url_rules import UrlRefused, check_host
+from workflow.steps.url_rules import UrlRefused, check_host, with_private
 
 names_max: Final = 64
 """Different hosts of one attempt."""
@@ -109,6 +109,9 @@ class Gate:
         """`scheme`: whose proxy it would take. `checked`: its addresses, where a connection has had the operator's
         rules asked. Tells the door's listeners. Raises StepRefused, Unreachable."""
         place, language = place_for(host, port), self._settings.language
+        lent, advice = visit.client, ""
+        if lent is not None and (step, place) == (visit.kind.http_step, lent.place):
+            language, advice = language if lent.to_allow else with_private(language), lent.to_allow
         hoped = self.at_best(visit, step, host, port)
         if hoped.answer != "yes":
             self.refuse(visit, step, place, hoped)
@@ -125,8 +128,10 @@ class Gate:
             if not checked:
                 outside.check_addresses(host, addresses, language)
         except UrlRefused as error:
-            text = self._tell_refusal(visit, step, place, Verdict("no", problem=f"{BY_THE_NODE}{error}"))
-            raise AddressRefused(text, str(error)) from None
+            is_private = "localhost addresses" in str(error) or "private IP" in str(error)
+            reason = f"{place} is no public address; {advice}" if advice and is_private else str(error)
+            text = self._tell_refusal(visit, step, place, Verdict("no", problem=BY_THE_NODE + reason))
+            raise AddressRefused(text, reason) from None
         except OSError as error:
             self._door.tell(Use(visit, step, "connect", place, hoped))
             why = "no answer in time" if isinstance(error, TimeoutError) else "no such host"

@@ -9,7 +9,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests.cluster_process import eventually, running_cluster
-from tests.door_rig import one_step, put_rules
+from tests.door_rig import one_step, put_rules, run
 from tests.features.connections.rig import cli, echoing, key_file
 from tests.node_process import node, run_cli
 from thaiyyal.client import SyncClient
@@ -206,3 +206,59 @@ def test_a_connection_lives_through_rewrap_and_restore_and_needs_a_key_only_for_
     with node(tmp_path / "new", *options, *both) as new, new.client() as client:
         eventually(lambda: client.connections.test("shop").ok, timeout_s=10, what="a test that passes")
         assert echo.logins[-1] == "Bearer long-lived"
+
+
+def test_an_http_step_on_a_worker_never_sees_an_old_connection_nor_shows_its_secrets(voter, client, echo):
+    client.connections.set("api", {"base_url": f"{echo.url}/v1", "token": "wrong-token"}, type="http")
+    refused = run(voter, "fetch", far("http", client="api", url="orders/7"))["error"]
+    assert f"`thaiyyal-node connections allow api {echo.place}`" in refused["message"]
+    client.connections.allow("api", echo.place)
+    assert "Bearer [secret api.token]" in run(voter, "fetch")["error"]["message"]
+    assert (
+        eventually(lambda: client.connections.get("api").last_error, timeout_s=10, what="its error")["field"]
+        == "token"
+    )
+    for number in range(5):
+        client.connections.set("api", {"token": f"{{{{ token }}}} {number}"})
+        assert run(voter, "fetch")["final_output"] == {
+            "login": "Bearer [secret api.token]",
+            "path": "/v1/orders/7",
+        }
+        assert echo.logins[-1] == f"Bearer {{{{ token }}}} {number}"
+    client.connections.set("api", {"token": None, "user": "me", "password": "a:b%41"})
+    assert run(voter, "fetch")["final_output"]["login"] == "Basic [secret api.login]"
+    assert echo.logins[-1] == "Basic bWU6YTpiJTQx"
+    with pytest.raises(ApiError, match="used by workflow fetch"):
+        client.connections.remove("api")
+    client.connections.remove("api", force=True)
+    assert run(voter, "fetch")["error"]["code"] == "http_client_unknown"
+
+
+def test_an_allowance_holds_for_the_connections_own_host_and_steps_only(voter, client, echo):
+    keep(client, "own", echo, token="own-token")
+    with echoing() as other:
+        client.connections.allow("own", other.place)
+        assert not run(voter, "on", far("http", client="own", url="/", query={"to": "/v1/b"}))["error"]
+        for data, said in (
+            ({"client": "own", "url": "/", "query": {"to": other.url}}, "blocked"),
+            ({"client": "filed", "url": "/"}, "blocked"),
+            ({"url": echo.url}, "blocked"),
+            ({"client": "{{ 'own' }}", "url": "/"}, "fixed text"),
+        ):
+            assert said in run(voter, "on", far("http", **data))["error"]["message"]
+        assert not other.logins
+
+
+def test_a_rule_keeps_a_connection_from_a_workflow(voter, client, echo):
+    keep(client, "ruled", echo)
+    put_rules(
+        voter,
+        'permit (principal in Workflow::"may", action == Action::"use", resource == Connection::"ruled");',
+    )
+    workflow = far("http", client="ruled", url="/")
+    assert not run(voter, "may", workflow)["error"]
+    assert (
+        "step other/a may not use the connection ruled" in run(voter, "other", workflow)["error"]["message"]
+    )
+    put_rules(voter, 'permit (principal, action == Action::"connect", resource == Host::"other.test:1");')
+    assert f"may not connect to {echo.place}" in run(voter, "may")["error"]["message"]
