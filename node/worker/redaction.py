@@ -162,7 +162,15 @@ def parts_of(name: str, value: Any) -> Iterator[tuple[str, str]]:
 def forms_of(secret: str) -> Iterator[str]:
     """The secret and its disguises."""
     yield secret
-    yield repr(secret)[1:-1]  # as Python prints an object that has it
+    data = secret.encode("utf-8", "surrogatepass")
+    for printed in (
+        repr(secret)[1:-1],
+        ascii(secret)[1:-1],
+        repr(data)[2:-1],
+    ):  # in an object that Python prints
+        yield printed
+        if "'" in secret and '"' not in secret:  # beside a text that has the other kind of quote
+            yield printed.replace("'", "\\'")
     if "\n" in secret:  # what is printed leaves line by line; those that frame a key tell nothing
         lines = map(str.strip, secret.split("\n"))
         yield from (line for line in lines if len(line) >= _LINE_CHARS_MIN and not line.startswith("-----"))
@@ -170,7 +178,6 @@ def forms_of(secret: str) -> Iterator[str]:
         escaped = json.dumps(secret, ensure_ascii=ascii_only)[1:-1]
         yield escaped
         yield escaped.replace("/", "\\/")
-    data = secret.encode("utf-8", "surrogatepass")
     in_addresses = (uris.segment(secret), uris.field(secret), uris.sendable(secret))
     for quoted in (quote(data), quote(data, safe=""), quote_plus(data), *in_addresses):
         yield quoted
