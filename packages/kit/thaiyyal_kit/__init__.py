@@ -1,4 +1,5 @@
-"""What the packages of this repository share. It is built into each of their wheels, and needs no library.
+"""What the packages of this repository share. It is built into each of their wheels.
 
 `tls.py` has the fields `tls` and `ca`, `bounds.py` the size of results, `values.py` exact numbers and dates.
+`sockets.py` dials, `files.py` has contents. Only `web.py` (HTTP) and `webhooks.py` need a library.
 """

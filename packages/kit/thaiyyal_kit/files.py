@@ -1,0 +1,72 @@
+"""What steps that read and write files have in common."""
+
+from __future__ import annotations
+
+import json
+import mimetypes
+import posixpath
+from datetime import date
+from typing import Any, Final
+
+from thaiyyal import File, StepFailed
+from thaiyyal_kit.bounds import invalid
+
+file_bytes_max: Final = 24 << 20  # with room to spare in what a task link carries to the next step
+
+INPUT: Final[Any] = object()
+"""The default of a field for which the step's input stands in. A template that gives null does not mean the input."""
+
+_OFFICE: Final = "application/vnd.openxmlformats-officedocument"
+_TYPES: Final = mimetypes.types_map | {
+    ".docx": f"{_OFFICE}.wordprocessingml.document",
+    ".xlsx": f"{_OFFICE}.spreadsheetml.sheet",
+    ".gz": "application/gzip",
+    ".webp": "image/webp",
+}
+
+
+def type_of(name: str) -> str:
+    return _TYPES.get(posixpath.splitext(name)[1].lower(), "application/octet-stream")
+
+
+def content_of(value: Any) -> bytes:
+    """A file as it is, also the `file` of a step that has read one; a text as UTF-8; anything else as JSON."""
+    if isinstance(value, dict) and {"file", "text", "size", "next"} <= value.keys():
+        value = value["text"] if value["file"] is None else value["file"]
+    if value is None:
+        raise invalid("there is nothing to write: give content, or lead an edge to this step")
+    if isinstance(value, bytes):
+        return value
+    return (value if isinstance(value, str) else as_json(value, "content")).encode()
+
+
+def as_json(value: Any, field: str) -> str:
+    """With dates as ISO 8601."""
+
+    def shown(part: Any) -> str:
+        if isinstance(part, date):
+            return part.isoformat()
+        raise invalid(f"{field} has a file within it, which JSON cannot hold: make a text of it first")
+
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, default=shown, separators=(",", ":"))
+
+
+def check_range(after: int | None, limit: int | None) -> None:
+    if (after or 0) < 0 or (limit is not None and not 1 <= limit <= file_bytes_max):
+        raise invalid(f"after and limit count bytes: after from 0, limit from 1 to {file_bytes_max}")
+
+
+def file_too_large(name: str) -> StepFailed:
+    text = f"{name} has more than {file_bytes_max >> 20} MiB: read it in parts, with limit and after"
+    return StepFailed(text, code="result_too_large", retryable=False)
+
+
+def file_or_text(file: File, encoding: str | None) -> tuple[File | None, str | None]:
+    """The text where an encoding is given."""
+    try:
+        return (None, file.decode(encoding)) if encoding else (file, None)
+    except LookupError:
+        raise invalid(f"encoding {encoding!r} is not known: give one such as utf-8 or cp1252") from None
+    except UnicodeError as error:
+        text = f"{file.name} is not {encoding} ({error}): give its encoding, or none to get a file"
+        raise StepFailed(text, code="not_text", retryable=False) from None

@@ -1,0 +1,168 @@
+"""HTTP for a connection: to checked addresses only, with no proxy, redirect or cookie, and an answer of bounded size.
+
+A package that imports this depends on httpcore2. Errors name the host, never the path: it may be a secret.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import string
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote, urlsplit
+
+import httpcore2
+
+from thaiyyal import Connection, ConnectionFailed, StepContext, StepFailed
+from thaiyyal_kit.bounds import result_bytes_max
+from thaiyyal_kit.sockets import Unanswered, excerpt, first_of, reason_of, unreached
+from thaiyyal_kit.tls import SAID, Tls, context
+
+requests_max: Final = 32  # at once on one connection; more wait
+
+_NAME: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+_VALUE: Final = re.compile(r"([!-~]([ -~]*[!-~])?)?")
+
+
+class Answer(NamedTuple):
+    status: int
+    headers: dict[str, str]  # by names in lower case
+    body: bytes
+
+
+class Web:
+    """The open sockets of one connection, whose field `url` is the address."""
+
+    def __init__(
+        self, connection: Connection, url: str, *, tls: Tls, ca: str | None, timeout_s: float
+    ) -> None:
+        parts = urlsplit(url)
+        if not re.fullmatch(r"https?://[!-~]+", url) or not parts.hostname or "@" in parts.netloc:
+            text = "url is no address such as https://example.com/path, in ASCII, without spaces or a user"
+            raise ConnectionFailed(text, field="url", retryable=False)
+        if parts.scheme == "https" and tls == "off":
+            text = 'tls is "off", but url begins with https: change one of them'
+            raise ConnectionFailed(text, field="tls", retryable=False)
+        tls = tls if parts.scheme == "https" else "off"
+        self.host = parts.hostname
+        self.security = SAID[tls]
+        self._timeout_s = timeout_s
+        self._turns = asyncio.Semaphore(requests_max)
+        self._pool = httpcore2.AsyncConnectionPool(
+            ssl_context=context(tls, ca),
+            max_connections=requests_max,
+            keepalive_expiry=2,  # before servers close it: a write into a closing socket would be in doubt
+            network_backend=_Checked(connection, timeout_s),
+        )
+
+    async def close(self) -> None:
+        await self._pool.aclose()
+
+    async def request(
+        self,
+        method: str,
+        url: str,
+        headers: Mapping[str, str],
+        body: bytes,
+        bytes_max: int = result_bytes_max,
+    ) -> Answer:
+        """Raises ConnectionFailed while nothing is sent, later Unanswered, or `result_too_large`."""
+        parts = urlsplit(url)
+        host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
+        path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+        target = httpcore2.URL(scheme=parts.scheme, host=host, port=port, target=path)
+        own = {"host": parts.netloc, "user-agent": "thaiyyal", "accept-encoding": "identity"}
+        sent = [*(own | {name.lower(): value for name, value in headers.items()}).items()]
+        content = None if method in ("GET", "HEAD") else bytes(body)
+        has_begun = False
+
+        async def trace(event: str, _: object) -> None:
+            nonlocal has_begun
+            has_begun |= "send_request" in event
+
+        try:
+            async with (
+                self._turns,
+                asyncio.timeout(self._timeout_s),
+                self._pool.stream(
+                    method, target, headers=sent, content=content, extensions={"trace": trace}
+                ) as got,
+            ):
+                return await self._read(got, bytes_max)
+        except (
+            OSError,
+            httpcore2.NetworkError,
+            httpcore2.ProtocolError,
+            httpcore2.TimeoutException,
+        ) as error:
+            if not has_begun:
+                raise unreached(host, port, error, field="url") from error
+            raise Unanswered(f"{host} has not answered ({reason_of(error)})") from error
+
+    async def _read(self, response: httpcore2.Response, bytes_max: int) -> Answer:
+        body = bytearray()
+        chunks: Any = response.aiter_stream()
+        async for chunk in chunks:
+            body += chunk
+            if len(body) > bytes_max:
+                await chunks.aclose()
+                text = f"{self.host} has taken the request, but answers more than {bytes_max >> 20} MiB: ask for less"
+                raise StepFailed(text, code="result_too_large", retryable=False)
+        headers = {name.decode().lower(): value.decode("latin-1") for name, value in response.headers}
+        return Answer(response.status, headers, bytes(body))
+
+    def failure(self, answer: Answer, *, credential: str) -> StepFailed:
+        """Of an answer that is no success. `credential` is the field that lets us in."""
+        said = f"{self.host} answers {answer.status}" + (f" ({excerpt(answer.body)})" if answer.body else "")
+        match answer.status:
+            case status if 300 <= status < 400:
+                text = f"{self.host} answers {status}, and redirects are not followed: give the final address as url"
+                return ConnectionFailed(text, field="url", retryable=False)
+            case 401 | 403:
+                return ConnectionFailed(f"{said}: check {credential}", field=credential, retryable=False)
+            case 404 | 405 | 410:
+                return ConnectionFailed(f"{said}: check url", field="url", retryable=False)
+            case 429:
+                wait_s = answer.headers.get("retry-after", "")
+                when = f"in {wait_s[:10]} s" if wait_s.isdigit() else "later"
+                return StepFailed(f"{said}: try again {when}, by a retry policy", code="rate_limited")
+            case status if status >= 500 or status == 408:
+                return Unanswered(said)
+        return StepFailed(f"{said}: correct the step's fields", code="refused", retryable=False)
+
+
+def checked_headers(headers: Mapping[str, str], *, field: str) -> dict[str, str]:
+    """By names in lower case. Raises ConnectionFailed, without the value."""
+    for name, value in headers.items():
+        is_ours = name.lower() in ("host", "content-length", "transfer-encoding", "accept-encoding")
+        if is_ours or not _NAME.fullmatch(name) or not _VALUE.fullmatch(value):
+            text = f"{field} cannot be sent as the header {name!r}: give one line of ASCII, without spaces at its ends"
+            raise ConnectionFailed(
+                f"the header {name} is set by the package: leave it out" if is_ours else text,
+                field=field,
+                retryable=False,
+            )
+    return {name.lower(): value for name, value in headers.items()}
+
+
+def header_key(ctx: StepContext) -> str:
+    """The idempotency key as a header can hold it: ids of steps may be any text."""
+    return quote(ctx.idempotency_key, safe=string.punctuation.replace("%", ""))
+
+
+class _Checked(httpcore2.AsyncNetworkBackend):
+    """Dials what `reach` has looked up, so that a name cannot lead elsewhere after its check."""
+
+    def __init__(self, connection: Connection, timeout_s: float) -> None:
+        self._connection = connection
+        self._timeout_s = timeout_s
+
+    async def connect_tcp(self, host: str, port: int, *_: Any, **__: Any) -> httpcore2.AsyncNetworkStream:
+        async def connect(address: str) -> httpcore2.AsyncNetworkStream:
+            try:
+                return await httpcore2.AnyIOBackend().connect_tcp(address, port)
+            except httpcore2.ConnectError as error:
+                raise OSError(str(error)) from error
+
+        return await first_of(await self._connection.reach(host, port), connect, self._timeout_s)

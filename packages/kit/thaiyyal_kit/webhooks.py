@@ -1,0 +1,65 @@
+"""A connection whose address is its secret, and that takes JSON."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+from thaiyyal import Connection, Secret
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.files import as_json
+from thaiyyal_kit.tls import Tls
+from thaiyyal_kit.web import Answer, Web
+
+
+class _Webhook(Connection):
+    """A webhook.
+
+    Attributes:
+        url: The address of the webhook. Whoever knows it can post.
+        tls: Whether the certificate of an https address is checked.
+        ca: The certificate of an authority of your own, as PEM.
+        timeout_s: For one message.
+    """
+
+    url: Secret
+    tls: Tls = "verify"
+    ca: str | None = None
+    timeout_s: float = 30
+
+    async def open(self) -> None:
+        self.web = Web(self, self.url, tls=self.tls, ca=self.ca, timeout_s=self.timeout_s)
+
+    async def close(self) -> None:
+        await self.web.close()
+
+    async def post(self, message: Mapping[str, Any]) -> Answer:
+        """Pages of errors repeat parts of the address, which the node knows only as a whole: they are taken out."""
+        headers = {"content-type": "application/json; charset=utf-8"}
+        answer = await self.web.request(
+            "POST", self.url, headers, as_json(message, "the message").encode(), 1 << 20
+        )
+        body, parts = answer.body, urlsplit(self.url)
+        for part in re.findall(r"[^/?&=]{12,}", f"{parts.path}?{parts.query}"):
+            body = body.replace(part.encode(), b"***").replace(unquote(part).encode(), b"***")
+        return answer._replace(body=body)
+
+
+Webhook = _Webhook
+
+
+def shown(fact: Any) -> str:
+    if isinstance(fact, str):
+        return fact or "–"
+    return "–" if fact is None else as_json(fact, "facts").strip('"')
+
+
+def checked_links(links: Mapping[str, str] | None) -> Mapping[str, str]:
+    for label, url in (links or {}).items():
+        if not label or not re.fullmatch(r"https?://\S+", url):
+            raise invalid(
+                f"the link {label!r} needs a label, and an address that begins with https:// or http://"
+            )
+    return links or {}

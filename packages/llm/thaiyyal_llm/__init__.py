@@ -1,0 +1,209 @@
+"""Text, structured values and embeddings from a language model. The steps are reads: they change nothing but a bill."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64encode
+from typing import Any, Final, Literal, TypedDict
+
+from jsonschema import Draft202012Validator, SchemaError, ValidationError
+from referencing import Registry
+from referencing.exceptions import Unresolvable
+
+from thaiyyal import StepContext, StepFailed, step_type
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.sockets import excerpt
+from thaiyyal_llm.connection import Llm
+
+texts_max: Final = 256  # of one llm.embed: with 4,096 numbers for each they fill a result
+
+
+class Turn(TypedDict):
+    role: Literal["user", "assistant"]
+    content: str
+
+
+class Tokens(TypedDict):
+    input: int | None
+    output: int | None
+
+
+class Reply(TypedDict):
+    text: str
+    complete: bool
+    model: str
+    tokens: Tokens
+
+
+class Extracted(TypedDict):
+    value: Any
+    model: str
+    tokens: Tokens
+
+
+class Embedded(TypedDict):
+    vectors: list[list[float]]
+    model: str
+    tokens: Tokens
+
+
+@step_type("llm.chat", effect="read")
+async def chat(
+    *,
+    prompt: str,
+    system: str | None = None,
+    history: list[Turn] | None = None,
+    images: list[bytes] | None = None,
+    model: str | None = None,
+    max_tokens: int | None = None,
+    temperature: float | None = None,
+    partial: bool = False,
+    options: dict[str, Any] | None = None,
+    connection: Llm,
+    ctx: StepContext,
+) -> Reply:
+    """Asks a model for a text.
+
+    Args:
+        prompt: The question, or the text to work on.
+        system: Instructions.
+        history: What was said before.
+        images: Files for a model that can see.
+        model: By default that of the connection.
+        max_tokens: The longest answer.
+        temperature: 0 for the likeliest answer, more for more variety.
+        partial: Take an answer that was cut off; `complete` is then false.
+        options: Further fields of the request, such as seed.
+    """
+    if taken := sorted({"stream", "messages", "model", "n", "tools"}.intersection(options or ())):
+        raise invalid(f"options cannot set {taken[0]}: leave it out")
+    content = [{"type": "text", "text": prompt}, *map(_image, images)] if images else prompt
+    messages: list[Any] = [{"role": "system", "content": system}] if system else []
+    messages += [*(history or ()), {"role": "user", "content": content}]
+    # OpenAI's newer models refuse the old name, and some other servers ignore the new one.
+    bound = (
+        "max_completion_tokens"
+        if connection.web.host.endswith((".openai.com", ".azure.com"))
+        else "max_tokens"
+    )
+    fields = {"messages": messages, "temperature": temperature, bound: max_tokens, "extra_body": options}
+    answer = await connection.ask(
+        connection.api.chat.completions.with_raw_response.create, model, ctx, **fields
+    )
+    try:
+        message, end = answer["choices"][0]["message"], answer["choices"][0].get("finish_reason")
+        text, refusal, tokens = message.get("content") or "", message.get("refusal"), _tokens(answer)
+    except (LookupError, TypeError, AttributeError):
+        raise _unusable(f"the answer has no message ({excerpt(json.dumps(answer))})") from None
+    if refusal or end == "content_filter":
+        why = excerpt(str(refusal or "its content filter"))
+        raise StepFailed(f"the model declines ({why}): change the prompt", code="refused", retryable=False)
+    if end == "length" and not partial:
+        why = "the answer was cut off: raise max_tokens, shorten the prompt, or ask for less"
+        raise StepFailed(why, code="result_too_large", retryable=False)
+    if not isinstance(text, str):
+        raise _unusable("the answer is no text")
+    return {"text": text, "complete": end != "length", "model": answer.get("model", ""), "tokens": tokens}
+
+
+@step_type("llm.extract", effect="read")
+async def extract(
+    *,
+    prompt: str,
+    schema: dict[str, Any],
+    system: str | None = None,
+    images: list[bytes] | None = None,
+    model: str | None = None,
+    max_tokens: int | None = None,
+    temperature: float | None = None,
+    options: dict[str, Any] | None = None,
+    connection: Llm,
+    ctx: StepContext,
+) -> Extracted:
+    """Asks a model for a value of a given shape, and checks that it has it.
+
+    Args:
+        prompt: The text to work on.
+        schema: The JSON Schema of an object. A property with `enum` sorts into classes.
+        system: Instructions.
+        images: Files for a model that can see.
+        model: By default that of the connection.
+        max_tokens: The longest answer.
+        temperature: 0 for the likeliest answer, more for more variety.
+        options: Further fields of the request, such as seed.
+    """
+    try:
+        Draft202012Validator.check_schema(schema)
+    except SchemaError as error:
+        raise invalid(f"schema is no JSON Schema at {error.json_path}: {excerpt(error.message)}") from None
+    # A server that enforces the schema by a grammar does not show it to the model.
+    told = f"Answer with JSON of this schema: {json.dumps(schema, ensure_ascii=False)}"
+    shape = {"type": "json_schema", "json_schema": {"name": "value", "schema": schema}}
+    reply = await chat(
+        prompt=prompt,
+        system=f"{system}\n\n{told}" if system else told,
+        images=images,
+        model=model,
+        max_tokens=max_tokens,
+        temperature=temperature,
+        options={"response_format": shape, **(options or {})},
+        connection=connection,
+        ctx=ctx,
+    )
+    try:
+        value = json.loads(reply["text"].strip().removeprefix("```json").strip("`"), parse_constant=int)
+        Draft202012Validator(schema, registry=Registry()).validate(value)  # an empty registry fetches nothing
+    except ValidationError as error:
+        raise _unusable(
+            f"the answer does not fit schema at {error.json_path} ({excerpt(error.message)})"
+        ) from None
+    except Unresolvable as error:
+        raise invalid(f"schema refers to {error.ref}, which is not within it: put it under $defs") from None
+    except (ValueError, RecursionError):
+        raise _unusable(f"the answer is no JSON ({excerpt(reply['text'])})") from None
+    return {"value": value, "model": reply["model"], "tokens": reply["tokens"]}
+
+
+@step_type("llm.embed", effect="read")
+async def embed(*, texts: list[str], model: str | None = None, connection: Llm, ctx: StepContext) -> Embedded:
+    """Gives a vector for each text, in their order.
+
+    Args:
+        texts: At most 256.
+        model: By default that of the connection.
+    """
+    if len(texts) > texts_max:
+        raise invalid(f"there are {len(texts):,} texts: give at most {texts_max} to one step")
+    if not texts:
+        return {
+            "vectors": [],
+            "model": model or connection.model or "",
+            "tokens": {"input": 0, "output": None},
+        }
+    create = connection.api.embeddings.with_raw_response.create
+    answer = await connection.ask(create, model, ctx, input=texts, encoding_format="float")
+    try:
+        by_index = {row.get("index", at): row["embedding"] for at, row in enumerate(answer["data"])}
+        vectors = [by_index[at] for at in range(len(texts))]
+        return {"vectors": vectors, "model": answer.get("model", ""), "tokens": _tokens(answer)}
+    except (LookupError, TypeError, AttributeError):
+        raise _unusable("the answer has not a vector for each text") from None
+
+
+def _image(file: bytes) -> dict[str, Any]:
+    for start, kind in {b"\x89PNG": "png", b"\xff\xd8": "jpeg", b"GIF8": "gif", b"RIFF": "webp"}.items():
+        if isinstance(file, bytes) and file.startswith(start):
+            return {
+                "type": "image_url",
+                "image_url": {"url": f"data:image/{kind};base64,{b64encode(file).decode()}"},
+            }
+    raise invalid("one of images is no picture: give files in PNG, JPEG, GIF or WebP")
+
+
+def _tokens(answer: Any) -> Tokens:
+    usage = answer.get("usage") or {}
+    return {"input": usage.get("prompt_tokens"), "output": usage.get("completion_tokens")}
+
+
+def _unusable(why: str) -> StepFailed:
+    return StepFailed(f"{why}: try again, by a retry policy, or take another model", code="invalid_answer")

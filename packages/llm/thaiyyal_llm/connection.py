@@ -1,0 +1,111 @@
+"""A service with OpenAI's API. The library makes the bodies; address and headers come from the connection alone."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+import httpx2
+import openai
+
+from thaiyyal import Connection, ConnectionFailed, Secret, StepContext, StepFailed
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.sockets import excerpt
+from thaiyyal_kit.tls import Tls
+from thaiyyal_kit.web import Web, checked_headers, header_key
+
+answer_bytes_max: Final = 24 << 20  # numbers in JSON take some three times what they take in a result
+
+
+class Llm(Connection):
+    """A language model behind OpenAI's API, such as those of OpenAI, llama.cpp, vLLM or Ollama.
+
+    Attributes:
+        url: What stands before /chat/completions, such as https://api.openai.com/v1.
+        token: The API key.
+        model: For steps that name none.
+        headers: Further headers. They are not secret.
+        tls: Whether the certificate of an https address is checked.
+        ca: The certificate of an authority of your own, as PEM.
+        timeout_s: For one answer.
+    """
+
+    url: str
+    token: Secret | None = None
+    model: str | None = None
+    headers: dict[str, str] | None = None
+    tls: Tls = "verify"
+    ca: str | None = None
+    timeout_s: float = 300
+
+    async def open(self) -> None:
+        self._headers = {"content-type": "application/json", "accept": "application/json"}
+        self._headers |= checked_headers(self.headers or {}, field="headers")
+        if self.token:
+            self._headers |= checked_headers({"authorization": f"Bearer {self.token}"}, field="token")
+        self.web = Web(self, self.url, tls=self.tls, ca=self.ca, timeout_s=self.timeout_s)
+        self._url = httpx2.URL(self.url)
+        self.api = openai.AsyncOpenAI(
+            base_url=self._url.copy_with(query=None),
+            default_query=dict(self._url.params),
+            api_key="never sent",
+            max_retries=0,
+            http_client=httpx2.AsyncClient(transport=_Transport(self.web, self._headers), trust_env=False),
+        )
+
+    async def close(self) -> None:
+        await self.api.close()
+        await self.web.close()
+
+    async def test(self) -> str:
+        """A chat without messages costs nothing and tries the token, which a list of models often does not."""
+        url = self._url.copy_with(path=f"{self._url.path.rstrip('/')}/chat/completions")
+        answer = await self.web.request("POST", str(url), self._headers, b"{}")
+        if answer.status < 300:
+            raise self.not_understood()
+        if answer.status not in (400, 422):
+            raise self.web.failure(answer, credential="token")
+        return f"{self.web.host} takes requests, {self.web.security}"
+
+    async def ask(
+        self, create: Callable[..., Awaitable[Any]], model: str | None, ctx: StepContext, **fields: Any
+    ) -> Any:
+        """The JSON that a raw call of `api` is answered with. Fields that are None are left out."""
+        if not (model := model or self.model):
+            raise invalid("no model is named: give model, in the step or in its connection")
+        given = {name: value for name, value in fields.items() if value is not None}
+        try:
+            answer = await create(model=model, extra_headers={"idempotency-key": header_key(ctx)}, **given)
+        except openai.APIConnectionError as error:
+            raise error.__cause__ or error from None
+        try:
+            return json.loads(answer.content)
+        except (ValueError, RecursionError):
+            raise self.not_understood() from None
+
+    def not_understood(self) -> ConnectionFailed:
+        text = f"{self.web.host} does not answer as OpenAI's API does: check url, which mostly ends with /v1"
+        return ConnectionFailed(text, field="url", retryable=False)
+
+
+class _Transport(httpx2.AsyncBaseTransport):
+    """Drops the library's headers, into which it puts what it finds in the environment."""
+
+    def __init__(self, web: Web, headers: dict[str, str]) -> None:
+        self._web = web
+        self._headers = headers
+
+    async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
+        headers = self._headers | {"idempotency-key": request.headers["idempotency-key"]}
+        answer = await self._web.request(
+            "POST", str(request.url), headers, await request.aread(), answer_bytes_max
+        )
+        if answer.status == 404 and b"model" in answer.body.lower():
+            text = f"{self._web.host} answers 404 ({excerpt(answer.body)}): check model"
+            raise StepFailed(text, code="not_found", retryable=False)
+        if answer.status >= 300:
+            raise self._web.failure(answer, credential="token")
+        return httpx2.Response(
+            answer.status, headers={"content-type": "application/json"}, content=answer.body
+        )

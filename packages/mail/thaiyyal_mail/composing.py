@@ -1,0 +1,153 @@
+"""The bytes of a mail, all in ASCII.
+
+`EmailMessage` is not used: it decodes `=?utf-8?q?=0A?=` in what it is given, and some versions of Python then write the
+line break out, so that a subject can add headers.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import encodebytes
+from collections.abc import Mapping, Sequence
+from email.header import Header
+from email.message import Message
+from email.mime.multipart import MIMEMultipart
+from email.policy import compat32
+from email.utils import quote
+from typing import Any, Final, NamedTuple
+
+from thaiyyal import File
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.files import file_bytes_max, type_of
+from thaiyyal_kit.sockets import excerpt
+
+header_chars_max: Final = 2000
+
+_LOCAL: Final = re.compile(r"[\w!#$%&'*+/=?^`{|}~.-]{1,64}", re.ASCII)
+_DOMAIN: Final = re.compile(r"[\w-]+(\.[\w-]+)*", re.ASCII)
+_CONTROL: Final = re.compile("[\x00-\x08\x0a-\x1f\x7f\x85\u2028\u2029]")
+_OURS: Final = re.compile(
+    r"from|to|b?cc|sender|reply-to|subject|date|message-id|mime-version|(content|resent)-.*"
+)
+
+
+class Mailbox(NamedTuple):
+    name: str
+    address: str
+
+    def __str__(self) -> str:
+        if not self.name:
+            return self.address
+        name = f'"{quote(self.name)}"' if _is_plain(self.name) else Header(self.name, "utf-8", 64).encode()
+        return f"{name} <{self.address}>"
+
+
+def mailboxes(given: str | Sequence[str] | None, field: str) -> list[Mailbox]:
+    """One text is one address, so that a value from outside cannot add recipients."""
+    return [mailbox(each, field) for each in ([given] if given and isinstance(given, str) else given or ())]
+
+
+def mailbox(text: str, field: str) -> Mailbox:
+    named = re.fullmatch(r'("[^"]*"\s*|[^<>@]*)<([^<>]*)>', _one_line(text, field).strip())
+    name, address = (named[1].strip(), named[2]) if named else ("", text.strip())
+    local, _, domain = address.rpartition("@")
+    try:
+        coded = domain.encode("idna")
+        is_same = (
+            domain.isascii() or coded.decode("idna") == domain.lower()
+        )  # ß would become ss, another domain
+    except UnicodeError:
+        coded, is_same = b"", False
+    if not is_same or not _LOCAL.fullmatch(local) or "=?" in local or not _DOMAIN.fullmatch(coded.decode()):
+        raise invalid(
+            f"{field}: {excerpt(text)!r} is not one address: write ada@example.com or Ada <ada@example.com>, "
+            "with the address in ASCII, and several as a list"
+        )
+    return Mailbox(re.sub(r'^"(.*)"$', r"\1", name), f"{local}@{coded.decode()}")
+
+
+def header(name: str, text: str) -> str:
+    """A value that a reader decodes to this very text."""
+    is_plain = _is_plain(_one_line(text, name.lower()))
+    return text if is_plain else Header(text, "utf-8", 76, name).encode()
+
+
+def further_headers(given: Mapping[str, str]) -> dict[str, str]:
+    for name in given:
+        if not re.fullmatch(r"[A-Za-z0-9_-]{1,60}", name) or _OURS.fullmatch(name.lower()):
+            raise invalid(
+                f"headers cannot set {excerpt(name)!r}: use the step's fields, or a name such as X-Order"
+            )
+    return {name: header(name, value) for name, value in given.items()}
+
+
+def compose(
+    headers: Mapping[str, str], text: str | None, html: str | None, attachments: Sequence[Any]
+) -> bytes:
+    """`headers` are encoded already. Of two with one name the later counts; empty ones are left out."""
+    files = [_file(each, at) for at, each in enumerate(attachments, 1)]
+    if sum(map(len, files)) + len(text or "") + len(html or "") > file_bytes_max:
+        raise invalid(f"the mail has more than {file_bytes_max >> 20} MiB: send a link to its files instead")
+    bodies = [_text(each, kind) for kind, each in (("plain", text), ("html", html)) if each] or [
+        _text("", "plain")
+    ]
+    mail = MIMEMultipart("alternative", None, bodies) if len(bodies) > 1 else bodies[0]
+    if files:
+        mail = MIMEMultipart("mixed", None, [mail, *map(_attachment, files)])
+    for name, value in {**headers, "MIME-Version": "1.0"}.items():
+        del mail[name]
+        if value:
+            mail[name] = value
+    return mail.as_bytes(policy=compat32.clone(linesep="\r\n", max_line_length=998))
+
+
+def _one_line(text: Any, field: str) -> str:
+    if not isinstance(text, str) or _CONTROL.search(text) or len(text) > header_chars_max:
+        raise invalid(
+            f"{field} goes into a header: give one line of text, of at most {header_chars_max:,} characters"
+        )
+    return text
+
+
+def _is_plain(text: str) -> bool:
+    return text.isascii() and "=?" not in text and len(text) <= 900
+
+
+def _file(given: Any, at: int) -> File:
+    named = given if isinstance(given, dict) else {"file": given}
+    content = named.get("file")
+    if content is None and isinstance(named.get("text"), str):
+        content = File(named["text"].encode())
+    if not isinstance(content, bytes):
+        raise invalid(
+            f'attachment {at} is no file: give one, {{"name": …, "file": …}} or {{"name": …, "text": …}}'
+        )
+    name = _one_line(
+        named.get("name") or getattr(content, "name", None) or f"attachment-{at}", "a file's name"
+    )
+    if len(name.encode()) > 255:
+        raise invalid(f"the name of attachment {at} has more than 255 bytes: shorten it")
+    kind = (getattr(content, "type", None) or type_of(name)).partition(";")[0].strip().lower()
+    is_leaf = re.fullmatch(
+        r"(?!multipart/|message/)[\w.+-]+/[\w.+-]+", kind, re.ASCII
+    )  # those take no base64
+    return File(content, kind if is_leaf else "application/octet-stream", name)
+
+
+def _text(text: str, kind: str) -> Message:
+    return _part(re.sub(r"\r?\n", "\r\n", text).encode(), f"text/{kind}; charset=utf-8")
+
+
+def _attachment(file: File) -> Message:
+    part, name = _part(file, str(file.type)), str(file.name)
+    part.add_header(
+        "Content-Disposition", "attachment", filename=name if _is_plain(name) else ("utf-8", "", name)
+    )
+    return part
+
+
+def _part(content: bytes, kind: str) -> Message:
+    part = Message()
+    part["Content-Type"], part["Content-Transfer-Encoding"] = kind, "base64"
+    part.set_payload(encodebytes(content).decode())
+    return part

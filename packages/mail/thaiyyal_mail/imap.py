@@ -1,0 +1,235 @@
+"""An account with IMAP. IMAPClient blocks, so a session does its work in a thread of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import imaplib
+import socket
+import ssl
+from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, suppress
+from datetime import UTC, datetime
+from typing import Any, Final, NamedTuple, TypeVar
+
+from imapclient import IMAPClient
+
+from thaiyyal import Connection, ConnectionFailed, Secret, StepFailed
+from thaiyyal_kit.bounds import invalid, size_of
+from thaiyyal_kit.files import file_bytes_max
+from thaiyyal_kit.sockets import Unanswered, dial, excerpt, reason_of, unreached
+from thaiyyal_kit.tls import SAID, Tls, context, not_offered
+from thaiyyal_mail.parsing import Content, head_bytes_max, parse, parse_head
+
+sessions_max: Final = 4  # of steps at once, and more wait: servers allow an account some ten
+
+_T = TypeVar("_T")
+
+
+class Mail(Content):
+    """A mail in a folder.
+
+    Attributes:
+        id: What mail.read, mail.mark and mail.move take.
+        sender: Who it says that it is from. Anybody can claim any sender.
+        reply_to: Where answers go: the sender, unless the mail names another.
+        automatic: A program has sent it: do not answer it.
+        text: Its plain text, or the words of its HTML.
+        problems: What could not be read. Empty for a sound mail.
+    """
+
+    id: str
+    received: datetime | None
+    size: int | None
+
+
+class Place(NamedTuple):
+    """A UID means a mail only together with the UIDVALIDITY of its folder."""
+
+    folder: str
+    validity: int
+    uid: int
+
+    def __str__(self) -> str:
+        return f"{self.folder}:{self.validity}:{self.uid}"
+
+
+class Imap(Connection):
+    """An account whose mail is read by IMAP.
+
+    Attributes:
+        host: The server's name.
+        port: Mostly 993 or 143.
+        user: The account.
+        password: Its password, or one made for apps.
+        tls: Whether TLS is used, and the certificate checked.
+        starttls: Whether TLS begins after the greeting. By default only on port 143.
+        ca: The certificate of an authority of your own, as PEM.
+        timeout_s: For each answer of the server.
+    """
+
+    host: str
+    port: int = 993
+    user: str
+    password: Secret
+    tls: Tls = "verify"
+    starttls: bool | None = None
+    ca: str | None = None
+    timeout_s: float = 60
+
+    async def open(self) -> None:
+        self.context = context(self.tls, self.ca)
+        self.turns = asyncio.Semaphore(sessions_max)
+
+    async def test(self) -> str:
+        async with self.turns, self.session() as session:
+            inbox = await session.run(session.select, "INBOX")
+        return f"IMAP at {self.host}, {inbox[b'EXISTS']:,} in INBOX, {SAID[self.tls]}"
+
+    @asynccontextmanager
+    async def session(self) -> AsyncIterator[Session]:
+        """Raises ConnectionFailed."""
+        session = Session(self, await dial(self, self.host, self.port, self.timeout_s))
+        try:
+            await session.run(session.sign_in)
+            yield session
+        finally:
+            session.close()
+
+
+class Session:
+    """One socket. Methods other than `run` and `close` block, and are called by way of `run`."""
+
+    def __init__(self, account: Imap, dialled: socket.socket) -> None:
+        dialled.settimeout(account.timeout_s)
+        self._account = account
+        self._dialled, self._handle = dialled, dialled.dup()  # TLS takes the first one over
+        self._thread = ThreadPoolExecutor(1, "imap")
+        self.client: Any = None
+
+    async def run(self, work: Callable[..., _T], *arguments: Any) -> _T:
+        """Raises Unanswered where the session is lost, and `refused` where the server says no."""
+        host = self._account.host
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
+        except (imaplib.IMAP4.abort, OSError) as error:
+            raise Unanswered(f"the session with {host} has ended ({reason_of(error)})") from error
+        except imaplib.IMAP4.error as error:
+            raise StepFailed(f"{host} refuses: {excerpt(str(error))}", code="refused") from error
+
+    def close(self) -> None:
+        """Also wakes the thread where it waits for the server."""
+        with self._handle, suppress(OSError):
+            self._handle.shutdown(socket.SHUT_RDWR)
+        self._thread.submit(self._release)
+        self._thread.shutdown(wait=False)
+
+    def _release(self) -> None:
+        with self._dialled, suppress(OSError):
+            if self.client is not None:
+                self.client.shutdown()
+
+    def sign_in(self) -> None:
+        account = self._account
+        starttls = account.port == 143 if account.starttls is None else account.starttls
+        try:
+            self.client = _client(account.host, self._dialled, None if starttls else account.context)
+            if starttls and account.context is not None:
+                if not self.client.has_capability("STARTTLS"):
+                    raise not_offered(account.host)
+                self.client.starttls(account.context)
+            self._give_password()
+        except (imaplib.IMAP4.error, OSError) as error:
+            raise unreached(account.host, account.port, error, field="port") from error
+
+    def _give_password(self) -> None:
+        account = self._account
+        if account.context is None and self.client.has_capability("LOGINDISABLED"):
+            text = f'{account.host} takes passwords only with TLS: set tls to "verify"'
+            raise ConnectionFailed(text, field="tls", retryable=False)
+        both = account.user + account.password
+        by_login = both.isascii() and both.isprintable() and not self.client.has_capability("AUTH=PLAIN")
+        try:
+            (self.client.login if by_login else self.client.plain_login)(account.user, account.password)
+        except imaplib.IMAP4.error as error:
+            if "[UNAVAILABLE]" in str(error) or isinstance(error.__context__, imaplib.IMAP4.abort):
+                raise ConnectionFailed(
+                    f"{account.host} lets nobody in now ({reason_of(error)}): try again"
+                ) from None
+            text = f"{account.host} does not let {account.user} in ({excerpt(str(error))}): check user and password"
+            raise ConnectionFailed(text, field="password", retryable=False) from None
+
+    def select(self, folder: str, readonly: bool = True) -> dict[bytes, Any]:
+        try:
+            return dict(self.client.select_folder(checked_folder(folder), readonly))
+        except imaplib.IMAP4.readonly:
+            text = f"the folder {folder} can only be read: check the account's rights"
+            raise StepFailed(text, code="permission_denied", retryable=False) from None
+        except imaplib.IMAP4.abort:
+            raise
+        except imaplib.IMAP4.error:
+            names = sorted(name for _, _, name in self.client.list_folders())
+            if folder in names:
+                raise
+            text = f"there is no folder {folder}; there are: {excerpt(', '.join(names))}"
+            raise StepFailed(text, code="not_found", retryable=False) from None
+
+    def head(self, place: Place) -> Mail | None:
+        """A mail of the selected folder without its body; None if it is gone. Nothing is marked as seen."""
+        asked = ["INTERNALDATE", "RFC822.SIZE", f"BODY.PEEK[HEADER]<0.{head_bytes_max}>"]
+        got = self.client.fetch([place.uid], asked).get(place.uid, {})
+        if b"RFC822.SIZE" not in got:
+            return None
+        received = got[b"INTERNALDATE"].astimezone(UTC) if got.get(b"INTERNALDATE") else None
+        return {
+            "id": str(place),
+            "received": received,
+            "size": got[b"RFC822.SIZE"],
+            **parse_head(_literal(got)),
+        }
+
+    def whole(self, place: Place, head: Mail, bytes_max: int) -> Mail | None:
+        """None if it has more bytes, on the server or as a value. Some servers only estimate sizes."""
+        if (head["size"] or 0) > bytes_max:
+            return None
+        raw = _literal(self.client.fetch([place.uid], [f"BODY.PEEK[]<0.{bytes_max + 1}>"]).get(place.uid, {}))
+        if not raw:
+            return {
+                **head,
+                "problems": ["the server gives no body: the mail is empty, or was deleted just now"],
+            }
+        if len(raw) > bytes_max:
+            return None
+        mail: Mail = {**head, **parse(raw)}
+        return mail if size_of(mail) <= bytes_max else None
+
+
+def checked_folder(name: str) -> str:
+    if not 0 < len(name) <= 500 or min(name) < " ":
+        raise invalid(f"{excerpt(name)!r} is no name of a folder: give one line, such as INBOX")
+    return name
+
+
+def _literal(fetched: dict[bytes, Any]) -> bytes:
+    return next((value for name, value in fetched.items() if name.startswith(b"BODY[") and value), b"")
+
+
+def _client(host: str, dialled: socket.socket, tls: ssl.SSLContext | None) -> Any:
+    """On the socket whose address was checked: both libraries would look the name up again."""
+
+    class Wire(imaplib.IMAP4):
+        def _create_socket(self, timeout: float | None) -> socket.socket:
+            return dialled if tls is None else tls.wrap_socket(dialled, server_hostname=host)
+
+        def read(self, size: int) -> bytes:
+            if size > file_bytes_max + 1:
+                raise self.abort(f"the server sends {size:,} bytes, more than it was asked for")
+            return super().read(size)
+
+    class Client(IMAPClient):  # type: ignore[misc]
+        def _create_IMAP4(self) -> imaplib.IMAP4:
+            return Wire(host)
+
+    client = Client(host, ssl=tls is not None, timeout=dialled.gettimeout())
+    client.normalise_times = False
+    return client

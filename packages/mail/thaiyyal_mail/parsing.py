@@ -1,0 +1,243 @@
+"""A mail as plain data. Anybody can send anything: nothing here raises, and `problems` names what was not read."""
+
+from __future__ import annotations
+
+import binascii
+import codecs
+import html
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime
+from email import message_from_bytes
+from email.message import Message
+from email.policy import Compat32
+from email.utils import getaddresses, parsedate_to_datetime
+from itertools import count, groupby
+from typing import Any, Final, TypedDict
+
+from thaiyyal import File
+
+head_bytes_max: Final = 256 << 10
+parts_max: Final = 500
+lines_max: Final = 1_000_000  # the parser keeps an object for each
+depth_max: Final = 20  # it compares every line with the boundary of each level
+parameter_chars_max: Final = 4000  # of Content-Type and its kin, which it reads in quadratic time
+
+# What mail programs mean by these names.
+_CHARSETS: Final = {
+    "ascii": "utf-8",
+    "iso8859-1": "cp1252",
+    "gb2312": "gb18030",
+    "gbk": "gb18030",
+    "euc_kr": "cp949",
+    "shift_jis": "cp932",
+    "windows-31j": "cp932",
+    "windows-874": "cp874",
+    "iso-8859-8-i": "iso8859-8",
+    **dict.fromkeys(("punycode", "idna", "unicode-escape", "raw-unicode-escape"), "utf-8"),  # only Python's
+}
+_WORD: Final = re.compile(r"=\?([\w.:-]+)(?:\*[\w-]+)?\?([bqBQ])\?([^?]*)\?=")
+_WORDS: Final = re.compile(rf"{_WORD.pattern}(?:\s*{_WORD.pattern})*")
+
+
+class Person(TypedDict):
+    name: str
+    address: str
+
+
+class Content(TypedDict):
+    message_id: str | None
+    sender: Person
+    reply_to: Person
+    to: list[Person]
+    cc: list[Person]
+    subject: str
+    date: datetime | None
+    automatic: bool
+    headers: dict[str, list[str]]
+    text: str
+    html: str | None
+    attachments: list[bytes]
+    problems: list[str]
+
+
+class _AsItCame(Compat32):
+    """Headers as texts in one line, also those with eight bits."""
+
+    def header_fetch_parse(self, name: str, value: str) -> str:
+        if name.lower().startswith("content-") and len(value) > parameter_chars_max:
+            raise ValueError(f"a header of a part has more than {parameter_chars_max:,} characters")
+        return _unfolded(value.encode("utf-8", "surrogateescape"))
+
+
+def parse(raw: bytes) -> Content:
+    content = parse_head(raw)
+    problems = content["problems"]
+    texts: list[str] = []
+    pages: list[str] = []
+    try:
+        for part in _leaves(_tree(raw), problems):
+            kind, name, body = part.get_content_type(), _file_name(part), _body(part)
+            problems += [f"a part is malformed ({type(each).__name__})" for each in part.defects]
+            is_text = kind in ("text/plain", "text/html") or kind.startswith("multipart/")
+            if is_text and not name and part.get_content_disposition() != "attachment":
+                text = _decoded(body, part.get_content_charset() or "utf-8", problems).replace("\r\n", "\n")
+                (pages if kind == "text/html" else texts).append(text)
+            else:
+                kind = kind if re.fullmatch(r"[a-z0-9.+_/-]{3,200}", kind) else "application/octet-stream"
+                name = (
+                    name
+                    or f"attachment-{len(content['attachments']) + 1}{'.eml' if kind == 'message/rfc822' else ''}"
+                )
+                content["attachments"].append(File(body, kind, name))
+    except Exception as error:  # the parser has no list of what it raises
+        problems.append(f"its body was not read to the end ({ascii(str(error))[1:-1][:200]})")
+    content["html"] = "\n".join(pages) if pages else None
+    content["text"] = "\n".join(texts) if any(map(str.strip, texts)) else _without_tags(content["html"] or "")
+    content["problems"] = list(dict.fromkeys(problems))
+    return content
+
+
+def parse_head(raw: bytes) -> Content:
+    """Without the body."""
+    head = re.split(rb"(?:^|\n)\r?\n", raw[:head_bytes_max], maxsplit=1)[0]
+    problems = (
+        [f"only {head_bytes_max >> 10} KiB of its headers were read"] if len(head) == head_bytes_max else []
+    )
+    given: dict[str, list[str]] = {}
+    for name, value in re.findall(rb"(?m)^([A-Za-z0-9][!-9;-~]*)[ \t]*:(.*(?:\n[ \t].*)*)", head):
+        given.setdefault(name.decode().lower(), []).append(_unfolded(value))
+    headers = {name: [_words(each) for each in values] for name, values in given.items()}
+    first = {name: values[0] for name, values in headers.items()}
+    people = {name: _people(name, given.get(name, []), problems) for name in ("from", "reply-to", "to", "cc")}
+    sender = next(iter(people["from"]), Person(name="", address=""))
+    return {
+        "message_id": first.get("message-id"),
+        "sender": sender,
+        "reply_to": next(iter(people["reply-to"]), sender),
+        "to": people["to"],
+        "cc": people["cc"],
+        "subject": first.get("subject", ""),
+        "date": _date(first.get("date", "")),
+        "automatic": first.get("auto-submitted", "no").lower() != "no"
+        or first.get("precedence", "").lower() in ("bulk", "junk", "list")
+        or first.get("return-path") == "<>",
+        "headers": headers,
+        "text": "",
+        "html": None,
+        "attachments": [],
+        "problems": problems,
+    }
+
+
+def _tree(raw: bytes) -> Message:
+    if raw.count(b"\n") + raw.count(b"\r") - raw.count(b"\r\n") > lines_max:
+        raise ValueError(f"it has more than {lines_max:,} lines")
+    parts = count(1)
+
+    class Part(Message):
+        depth = 0
+
+        def attach(self, payload: Any) -> None:
+            payload.depth = self.depth + 1
+            if next(parts) > parts_max or payload.depth > depth_max:
+                raise ValueError(f"it has more than {parts_max} parts, or {depth_max} within each other")
+            super().attach(payload)
+
+    return message_from_bytes(raw, Part, policy=_AsItCame(linesep="\r\n", max_line_length=None))
+
+
+def _leaves(part: Any, problems: list[str]) -> Iterator[Message]:
+    """An attached mail is one leaf."""
+    if part.is_multipart() and part.get_content_maintype() == "multipart":
+        problems += [f"a part is malformed ({type(each).__name__})" for each in part.defects]
+        for inner in part.get_payload():
+            yield from _leaves(inner, problems)
+    else:
+        yield part
+
+
+def _body(part: Any) -> bytes:
+    if part.is_multipart():
+        return b"".join(inner.as_bytes() for inner in part.get_payload())
+    return part.get_payload(decode=True) or b""
+
+
+def _file_name(part: Message) -> str:
+    """Without folders: workflows put it behind a path of theirs."""
+    name = re.split(r"[/\\]", _words(_clean(part.get_filename() or "")))[-1].strip()
+    return name.encode()[-255:].decode(errors="ignore") if name.strip(".") else ""
+
+
+def _decoded(raw: bytes, charset: str, problems: list[str]) -> str:
+    try:
+        name = codecs.lookup(_CHARSETS.get(charset, charset)).name
+        name = _CHARSETS.get(name, name)
+        with suppress(UnicodeError):
+            return _clean(raw.decode(name))
+        text = raw.decode(name, "replace")
+    except (LookupError, ValueError):
+        name, text = "utf-8", raw.decode(errors="replace")
+    problems.append("a text is not in the charset that it names, and may have wrong letters")
+    is_western = name == "utf-8" and text.replace("\ufffd", "").isascii()
+    return _clean(raw.decode("cp1252", "replace") if is_western else text)
+
+
+def _clean(text: str) -> str:
+    """Halves of surrogate pairs fit into no JSON, and NUL into no database."""
+    return re.sub("[\0\ud800-\udfff]", "\ufffd", text)
+
+
+def _unfolded(value: bytes) -> str:
+    return _decoded(re.sub(rb"[\r\n]", b"", value), "utf-8", []).strip()
+
+
+def _words(value: str) -> str:
+    """Decodes the words of RFC 2047 into one line. Neighbours are joined first: programs split within a letter."""
+
+    def bytes_of(kind: str, text: str) -> bytes:
+        return (
+            binascii.a2b_base64(text + "==") if kind in "bB" else binascii.a2b_qp(text.encode(), header=True)
+        )
+
+    def decoded(run: re.Match[str]) -> str:
+        try:
+            return "".join(
+                _decoded(b"".join(bytes_of(kind, text) for _, kind, text in words), charset, [])
+                for charset, words in groupby(_WORD.findall(run[0]), lambda word: word[0].lower())
+            )
+        except ValueError:
+            return run[0]
+
+    return re.sub("[\x00-\x1f\x7f\x85\u2028\u2029]+", " ", _WORDS.sub(decoded, value))
+
+
+def _people(header: str, values: list[str], problems: list[str]) -> list[Person]:
+    """Names are decoded after the addresses are found, so that no name passes for one."""
+    found: list[Person] = []
+    with suppress(RecursionError):
+        pairs = getaddresses([each.strip(", ") for each in values])
+        found = [{"name": _words(name), "address": address} for name, address in pairs if "@" in address]
+    if not found and any("@" in each for each in values):
+        problems.append(f"the addresses of its header {header} cannot be read")
+    return found
+
+
+def _date(text: str) -> datetime | None:
+    try:
+        moment = parsedate_to_datetime(text)
+        moment = moment.astimezone(UTC) if moment.tzinfo else moment.replace(tzinfo=UTC)
+    except (ValueError, OverflowError, IndexError):
+        return None
+    return moment if 1900 < moment.year < 2200 else None
+
+
+def _without_tags(page: str) -> str:
+    """The words of a mail that has only HTML, in linear time."""
+    page = re.sub(r"(?is)<(style|script|title)\b.*?(?:</\1\s*>|\Z)|<!--.*?(?:-->|\Z)", "", page)
+    page = re.sub(
+        r"(?i)<(?:br|/?(?:p|div|tr|li|h\d))\b[^<>]*>", "\n", re.sub(r"(?i)(?:\s|</t[dh]>)++", " ", page)
+    )
+    page = html.unescape(re.sub(r"<[^<>]*>|&#\d{10,};?", "", page))
+    return re.sub(r" *+\n\s*", "\n", re.sub(" +", " ", page)).strip()

@@ -1,0 +1,239 @@
+"""Sending. Each mail has a session of its own: one that a server has closed while it was idle would leave doubt."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from email.utils import formatdate
+from typing import Any, Final, TypedDict
+
+import aiosmtplib
+
+from thaiyyal import Connection, ConnectionFailed, Secret, StepContext, StepFailed, step_type
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.sockets import Unanswered, dial, excerpt, reason_of, unreached, writing
+from thaiyyal_kit.tls import SAID, Tls, context, not_offered
+from thaiyyal_mail.composing import compose, further_headers, header, mailbox, mailboxes
+
+sessions_max: Final = 3  # at once, and more wait: providers allow an account only a few
+recipients_max: Final = 100  # what every server has to take
+
+_BROKEN: Final = (aiosmtplib.SMTPException, OSError)
+
+
+class Smtp(Connection):
+    """A server that sends mail.
+
+    Attributes:
+        host: The server's name.
+        port: Mostly 587 or 465.
+        user: The account. Without one, nobody signs in.
+        password: Of the account.
+        sender: Whom mails are from, such as `Shop <shop@example.com>`. By default the user.
+        tls: Whether TLS is used, and the certificate checked.
+        starttls: Whether TLS begins after the greeting. By default on every port but 465.
+        ca: The certificate of an authority of your own, as PEM.
+        timeout_s: For each answer of the server.
+    """
+
+    host: str
+    port: int = 587
+    user: str | None = None
+    password: Secret | None = None
+    sender: str | None = None
+    tls: Tls = "verify"
+    starttls: bool | None = None
+    ca: str | None = None
+    timeout_s: float = 60
+
+    async def open(self) -> None:
+        try:
+            mailboxes(self.sender, "sender")
+        except StepFailed as error:
+            raise ConnectionFailed(error.message, field="sender", retryable=False) from None
+        self._context = context(self.tls, self.ca)
+        self._turns = asyncio.Semaphore(sessions_max)
+
+    async def test(self) -> str:
+        async with self.session():
+            return f"SMTP at {self.host}, {'signed in' if self.user else 'without a user'}, {SAID[self.tls]}"
+
+    @asynccontextmanager
+    async def session(self) -> AsyncIterator[aiosmtplib.SMTP]:
+        """Raises ConnectionFailed."""
+        starttls = self.port != 465 if self.starttls is None else self.starttls
+        async with self._turns:
+            socket = await dial(self, self.host, self.port, self.timeout_s)
+            own = socket.getsockname()[0]
+            client = aiosmtplib.SMTP(
+                hostname=self.host,
+                sock=socket,
+                local_hostname=f"[IPv6:{own}]" if ":" in own else f"[{own}]",
+                use_tls=self._context is not None and not starttls,
+                start_tls=False,
+                tls_context=self._context,
+                timeout=self.timeout_s,
+            )
+            try:
+                await self._greet(client)
+                yield client
+                with suppress(*_BROKEN):
+                    await client.quit(timeout=1)
+            finally:
+                if isinstance(client.transport, asyncio.Transport):
+                    client.transport.abort()
+                client.close()
+
+    async def _greet(self, client: aiosmtplib.SMTP) -> None:
+        try:
+            await client.connect()
+            await client.ehlo()
+            if self._context is not None and not client.use_tls:
+                if not client.supports_extension("starttls"):
+                    raise not_offered(self.host)
+                await client.starttls()
+                await client.ehlo()
+            if self.user and not client.supported_auth_methods:
+                text = f"{self.host} takes no password here: use TLS, or leave user out"
+                raise ConnectionFailed(text, field="tls" if self.tls == "off" else "user", retryable=False)
+            if self.user:
+                await client.login(self.user, self.password or "")
+        except aiosmtplib.SMTPAuthenticationError as error:
+            field = "tls" if self.tls == "off" and error.code in (530, 538) else "password"
+            text = f"{self.host} does not let {self.user} in ({_said(error)}): check user and {field}"
+            raise ConnectionFailed(text, field=field, retryable=error.code < 500) from None
+        except _BROKEN as error:
+            raise unreached(self.host, self.port, error, field="port") from error
+
+
+class Sent(TypedDict):
+    """What the server has taken.
+
+    Attributes:
+        message_id: The same in every attempt of the step.
+        accepted: The addresses that it will deliver to.
+        refused: With `partial`, the others, each with the server's reason.
+        answer: Its last words, often with the id in its queue.
+    """
+
+    message_id: str
+    accepted: list[str]
+    refused: dict[str, str]
+    answer: str
+
+
+@step_type("mail.send")
+async def send(
+    *,
+    to: str | list[str],
+    subject: str,
+    text: str | None = None,
+    html: str | None = None,
+    attachments: list[Any] | None = None,
+    cc: str | list[str] | None = None,
+    bcc: str | list[str] | None = None,
+    sender: str | None = None,
+    reply_to: str | None = None,
+    in_reply_to: str | None = None,
+    headers: dict[str, str] | None = None,
+    partial: bool = False,
+    connection: Smtp,
+    ctx: StepContext,
+) -> Sent:
+    """Sends a mail.
+
+    Args:
+        to: One address, or a list of them.
+        subject: One line.
+        text: The mail as plain text.
+        html: The mail as HTML. What templates put in is not escaped.
+        attachments: Files, or objects with `name` and either `file` or `text`.
+        cc: Who gets a copy.
+        bcc: Who gets one unseen.
+        sender: By default that of the connection.
+        reply_to: Where answers go.
+        in_reply_to: The `message_id` of the mail that this one answers.
+        headers: Further headers, such as List-Unsubscribe.
+        partial: Send it to the others when the server refuses some recipients.
+    """
+    author = mailbox(sender or connection.sender or connection.user or "", "sender")
+    shown = {
+        "To": mailboxes(to, "to"),
+        "Cc": mailboxes(cc, "cc"),
+        "Reply-To": mailboxes(reply_to, "reply_to"),
+    }
+    recipients = list(
+        dict.fromkeys(each.address for each in shown["To"] + shown["Cc"] + mailboxes(bcc, "bcc"))
+    )
+    if not 1 <= len(recipients) <= recipients_max:
+        raise invalid(f"the mail has {len(recipients):,} recipients: give 1 to {recipients_max}")
+    key = hashlib.sha256(f"{ctx.idempotency_key} {recipients} {subject}".encode()).hexdigest()[:32]
+    message_id = f"<{key}@{author.address.rpartition('@')[2]}>"
+    head = {
+        "From": str(author),
+        **{name: ",\n ".join(map(str, boxes)) for name, boxes in shown.items()},
+        "Subject": header("Subject", subject),
+        "Date": formatdate(usegmt=True),
+        "Message-ID": message_id,
+        **dict.fromkeys(("In-Reply-To", "References"), header("in_reply_to", in_reply_to or "")),
+        "Auto-Submitted": "auto-replied" if in_reply_to else "auto-generated",  # no program answers it
+        **further_headers(headers or {}),
+    }
+    mail = await asyncio.to_thread(compose, head, text, html, attachments or ())
+    async with connection.session() as client:
+        refused = await _address(client, author.address, recipients, len(mail), partial=partial)
+        with writing("the sending"):
+            try:
+                answer = await client.data(mail)
+            except _BROKEN as error:
+                if isinstance(error, aiosmtplib.SMTPDataError) and error.code >= 400:
+                    raise _refusal("the mail", error) from None
+                raise Unanswered(
+                    f"{connection.host} has not confirmed the mail ({reason_of(error)})"
+                ) from error
+    accepted = [each for each in recipients if each not in refused]
+    return {
+        "message_id": message_id,
+        "accepted": accepted,
+        "refused": refused,
+        "answer": excerpt(answer.message),
+    }
+
+
+async def _address(
+    client: aiosmtplib.SMTP, sender: str, recipients: list[str], size: int, *, partial: bool
+) -> dict[str, str]:
+    """Gives the envelope, and returns who is refused. Until the mail itself follows, nothing is sent."""
+    refused = {}
+    try:
+        await client.mail(sender, options=[f"SIZE={size}"] if client.supports_extension("size") else [])
+        for recipient in recipients:
+            try:
+                await client.rcpt(recipient)
+            except aiosmtplib.SMTPRecipientRefused as error:
+                refused[recipient] = _said(error)
+                if not partial or len(refused) == len(recipients):
+                    raise _refusal(f"the recipient {recipient}", error) from None
+    except aiosmtplib.SMTPSenderRefused as error:
+        raise _refusal(f"a mail of {size:,} bytes from {sender}", error) from None
+    except _BROKEN as error:
+        raise ConnectionFailed(
+            f"the server has hung up before the mail ({reason_of(error)}): try again"
+        ) from error
+    return refused
+
+
+def _refusal(what: str, error: aiosmtplib.SMTPResponseException) -> StepFailed:
+    text = f"the server refuses {what} ({_said(error)}), and nothing was sent"
+    if error.code == 530:
+        field = "tls" if "TLS" in error.message else "user"
+        return ConnectionFailed(f"{text}: check {field}", field=field, retryable=False)
+    if error.code < 500:
+        return StepFailed(f"{text}: try again later, by a retry policy", code="unavailable")
+    return StepFailed(f"{text}: correct it", code="refused", retryable=False)
+
+
+def _said(error: aiosmtplib.SMTPResponseException) -> str:
+    return excerpt(f"{error.code} {error.message}")

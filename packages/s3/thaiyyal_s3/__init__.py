@@ -1,0 +1,263 @@
+"""Objects in a bucket. Writes are repeatable: the same content under the same key is the same object."""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+import re
+from base64 import b64encode
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, Literal, TypedDict
+
+from thaiyyal import File, StepFailed, step_type
+from thaiyyal_kit import files
+from thaiyyal_kit.bounds import check_limit, invalid, result_bytes_max, rows_max, size_of, too_large
+from thaiyyal_kit.sockets import excerpt, writing
+from thaiyyal_s3.connection import S3
+
+key_bytes_max: Final = 1024
+link_s_max: Final = 7 * 86400  # of Signature Version 4
+
+
+class Named(TypedDict):
+    key: str
+
+
+class Written(Named):
+    size: int
+    etag: str
+
+
+class Entry(Written):
+    modified: datetime | None
+
+
+class Read(Entry):
+    file: bytes | None
+    text: str | None
+    metadata: dict[str, str]
+    next: int | None
+
+
+class Listed(TypedDict):
+    objects: list[Entry]
+    folders: list[str]
+    next: str | None
+
+
+class Link(TypedDict):
+    url: str
+    expires: datetime
+
+
+@step_type("s3.read", effect="read")
+async def read(
+    *,
+    key: str,
+    encoding: str | None = None,
+    limit: int | None = None,
+    after: int | None = None,
+    connection: S3,
+) -> Read:
+    """Reads an object, as a file or as a text.
+
+    Args:
+        key: Its name in the bucket.
+        encoding: Such as utf-8: the result then has `text` in place of `file`.
+        limit: Read only so many bytes.
+        after: Pass over so many: the `next` of the part before.
+    """
+    files.check_range(after, limit)
+    start = after or 0
+    part = f"bytes={start}-{start + limit - 1 if limit else ''}" if start or limit else None
+    try:
+        got = await connection.call("get_object", Key=_checked(key), Range=part)
+    except StepFailed as error:
+        if error.code == "out_of_range" and part and not start:  # an empty object has no first byte
+            return await read(key=key, encoding=encoding, connection=connection)
+        if error.code == "result_too_large":
+            raise files.file_too_large(key) from None
+        raise
+    if "ETag" not in got or (start and "ContentRange" not in got):
+        raise connection.not_understood()
+    content = File(got["Body"].read(), got.get("ContentType"), posixpath.basename(key))
+    size = int(got["ContentRange"].rpartition("/")[2]) if "ContentRange" in got else len(content)
+    file, text = files.file_or_text(content, encoding)
+    end = start + len(content)
+    entry = _entry({**got, "Key": key, "Size": size})
+    return {
+        **entry,
+        "file": file,
+        "text": text,
+        "metadata": got["Metadata"],
+        "next": end if end < size else None,
+    }
+
+
+@step_type("s3.write", repeatable=True)
+async def write(
+    _input: Any = None,
+    *,
+    key: str,
+    content: Any = files.INPUT,
+    content_type: str | None = None,
+    metadata: dict[str, str] | None = None,
+    overwrite: bool = True,
+    connection: S3,
+) -> Written:
+    """Writes an object.
+
+    Args:
+        key: Its name in the bucket.
+        content: A file, a text, or a value to write as JSON. By default the step's input.
+        content_type: By default that of the file, or by the end of the key.
+        metadata: Names and texts in ASCII, kept with it.
+        overwrite: With false, an object with other content under this key fails the step.
+    """
+    body = files.content_of(_input if content is files.INPUT else content)
+    kind = content_type or getattr(body, "type", None) or files.type_of(key)
+    for name, value in [*(metadata or {}).items(), ("content_type", kind)]:
+        if (
+            not re.fullmatch(r"[\w.-]+", name, re.ASCII)
+            or not re.fullmatch("[ -~]*", value)
+            or value != value.strip()
+        ):
+            raise invalid(
+                f"{name!r} is sent as a header: give a plain name, and one line of ASCII as its value"
+            )
+    md5, sha256 = hashlib.md5(body, usedforsecurity=False), hashlib.sha256(body).hexdigest()
+    with writing("the write"):
+        try:
+            got = await connection.call(
+                "put_object",
+                Key=_checked(key),
+                Body=body,
+                ContentType=kind,
+                ContentMD5=b64encode(md5.digest()).decode(),
+                # The ETag of an encrypted object says nothing of its content.
+                Metadata=(metadata or {}) | ({} if overwrite else {"thaiyyal-sha256": sha256}),
+                IfNoneMatch=None if overwrite else "*",
+            )
+        except StepFailed as error:
+            if error.code != "already_exists":
+                raise
+            got = await connection.call("head_object", Key=key)
+            if got["Metadata"].get("thaiyyal-sha256") != sha256 and got["ETag"].strip('"') != md5.hexdigest():
+                raise
+    if "ETag" not in got:
+        raise connection.not_understood()
+    return {"key": key, "size": len(body), "etag": got["ETag"].strip('"')}
+
+
+@step_type("s3.list", effect="read")
+async def list_objects(
+    *,
+    prefix: str = "",
+    recursive: bool = True,
+    limit: int | None = None,
+    after: str | None = None,
+    connection: S3,
+) -> Listed:
+    """Lists objects.
+
+    Args:
+        prefix: What their keys begin with, such as `inbox/`.
+        recursive: With false, what lies behind a further `/` is given as `folders`.
+        limit: The size of a page. Without it, more than 10,000 fail the step.
+        after: The `next` of the page before.
+    """
+    check_limit(limit)
+    found: Listed = {"objects": [], "folders": [], "next": after or None}
+    left, size = limit or rows_max, 0
+    while left > 0 and size < result_bytes_max - (2 << 20):  # one more answer has to fit
+        got = await connection.call(
+            "list_objects_v2",
+            Prefix=prefix,
+            Delimiter=None if recursive else "/",
+            MaxKeys=min(left, 1000),
+            ContinuationToken=found["next"],
+        )
+        if "Name" not in got:
+            raise connection.not_understood()
+        objects = [_entry(each) for each in got.get("Contents", ())]
+        folders = [each["Prefix"] for each in got.get("CommonPrefixes", ())]
+        found["objects"] += objects
+        found["folders"] += folders
+        found["next"] = got["NextContinuationToken"] if got.get("IsTruncated") else None
+        if found["next"] is None:
+            return found
+        left -= max(len(objects) + len(folders), 1)
+        size += size_of([objects, folders])
+    if limit is None:
+        raise too_large("the list", "give a longer prefix, or take pages with limit and after")
+    return found
+
+
+@step_type("s3.copy", repeatable=True)
+async def copy(*, key: str, to: str, connection: S3) -> Named:
+    """Copies an object within the bucket. It does not pass through the node.
+
+    Args:
+        key: The object.
+        to: The key of the copy. What is there is replaced.
+    """
+    with writing("the copy"):
+        source = {"Bucket": connection.bucket, "Key": _checked(key)}
+        await connection.call("copy_object", Key=_checked(to), CopySource=source)
+    return {"key": to}
+
+
+@step_type("s3.delete", repeatable=True)
+async def delete(*, key: str, connection: S3) -> Named:
+    """Deletes an object. It is no error if there is none.
+
+    Args:
+        key: Its name in the bucket.
+    """
+    with writing("the deletion"):
+        await connection.call("delete_object", Key=_checked(key))
+    return {"key": key}
+
+
+@step_type("s3.link", effect="read")
+async def link(
+    *, key: str, method: Literal["GET", "PUT"] = "GET", valid_s: int = 3600, connection: S3
+) -> Link:
+    """Signs an address with which anybody can download or upload one object for a while.
+
+    Args:
+        key: Its name in the bucket.
+        method: GET to download, PUT to upload.
+        valid_s: How long it works, seven days at most.
+    """
+    if not 1 <= valid_s <= link_s_max:
+        raise invalid(f"valid_s is {valid_s}: give 1 to {link_s_max} (seven days)")
+    if connection.session_token:
+        raise invalid(
+            "a link would show the session_token, which is secret: use a connection with lasting keys"
+        )
+    expires = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=valid_s)
+    named = {"Bucket": connection.bucket, "Key": _checked(key)}
+    return {
+        "url": connection.client.generate_presigned_url(f"{method.lower()}_object", named, valid_s),
+        "expires": expires,
+    }
+
+
+def _checked(key: str) -> str:
+    """Stores and proxies that tidy paths would take `a/../b` for another object, and `/` for the bucket."""
+    if not key.strip("/") or len(key.encode()) > key_bytes_max or {".", ".."}.intersection(key.split("/")):
+        raise invalid(
+            f"{excerpt(key)!r} is no key: give 1 to {key_bytes_max} bytes, without . or .. between slashes"
+        )
+    return key
+
+
+def _entry(got: Any) -> Entry:
+    modified = got["LastModified"].astimezone(UTC) if "LastModified" in got else None
+    return {
+        "key": got["Key"],
+        "size": got["Size"],
+        "etag": got.get("ETag", "").strip('"'),
+        "modified": modified,
+    }

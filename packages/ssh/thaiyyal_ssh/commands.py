@@ -1,0 +1,124 @@
+"""A command on the server. Values reach it as arguments, never as a part of its text."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shlex
+from typing import Any, Final, TypedDict
+
+import asyncssh
+
+from thaiyyal import Code, ConnectionFailed, StepFailed, step_type
+from thaiyyal_kit.bounds import invalid, result_bytes_max
+from thaiyyal_kit.files import content_of
+from thaiyyal_kit.sockets import Unanswered, reason_of, writing
+from thaiyyal_ssh.connection import Ssh
+
+line_bytes_max: Final = 120_000  # Linux takes 128 KiB as one argument of the shell
+error_chars_max: Final = 1000  # of the output, in the text of a failure
+
+
+class Ran(TypedDict):
+    status: int
+    stdout: str
+    stderr: str
+
+
+@step_type("ssh.run")
+async def run(
+    *,
+    command: Code,
+    arguments: list[str | float] | None = None,
+    stdin: Any = None,
+    check: bool = True,
+    connection: Ssh,
+) -> Ran:
+    """Runs a command in the account's shell.
+
+    Args:
+        command: Such as `gzip -- "$1"`. Values go into `arguments`.
+        arguments: What the command reads as "$1", "$2" … or as "$@".
+        stdin: A file, a text, or a value to give as JSON.
+        check: Fail unless it ends with status 0.
+    """
+    line, given = _line(command, arguments or []), b"" if stdin is None else content_of(stdin)
+    async with connection.commands:
+        with writing("the command"):
+            status, output = await _run(connection, line, given)
+    stdout, stderr = (each.decode(errors="backslashreplace") for each in (output.stdout, output.stderr))
+    if check and status:
+        said = (stderr or stdout).strip()
+        if len(said) > error_chars_max:
+            said = re.sub(r"^\S*", "…", said[-error_chars_max:])
+        how = f"with status {status}" if status > 0 else f"by signal {-status}"
+        raise StepFailed(
+            f"the command has ended {how}: {said or 'it has printed nothing'}", code="command_failed"
+        )
+    return {"status": status, "stdout": stdout, "stderr": stderr}
+
+
+async def _run(connection: Ssh, line: str, stdin: bytes) -> tuple[int, _Output]:
+    link, output = await connection.link(), _Output()
+    try:
+        await connection.begin(lambda: link.create_session(lambda: output, line, encoding=None))
+        assert output.channel is not None
+        with contextlib.suppress(BrokenPipeError):  # it has ended already
+            output.channel.write(stdin)
+            output.channel.write_eof()
+        await output.channel.wait_closed()
+    except (asyncssh.Error, OSError) as error:
+        text = f"{connection.host} has not taken the command ({reason_of(error)})"
+        raise (Unanswered(text) if output.channel else ConnectionFailed(text)) from error
+    finally:
+        output.stop()
+    if output.is_too_large:
+        text = f"the command has printed more than {result_bytes_max >> 20} MiB and was stopped: let it write a file"
+        raise StepFailed(text, code="result_too_large", retryable=False)
+    if (status := output.channel.get_returncode()) is None:
+        raise Unanswered(f"the connection to {connection.host} has ended before the command")
+    return status, output
+
+
+def _line(command: str, arguments: list[str | float]) -> str:
+    """Quotes of POSIX protect nothing in cmd.exe, and not all in fish or csh. So the quoted arguments travel as octal
+    escapes, which mean nothing to any shell but one that also reads the quotes rightly."""
+    if not command.strip() or "\0" in command or any("\0" in str(each) for each in arguments):
+        raise invalid("command is empty, or it or an argument has a NUL character: such data goes into stdin")
+    if arguments:
+        if not re.search(r"\$\{?[1-9@*]", command):
+            raise invalid('command does not use its arguments: write "$1", "$2" … or "$@" where they belong')
+        quoted = shlex.join(map(str, arguments)).encode()
+        escaped = re.sub(rb"[^\w./-]", lambda found: b"\\%03o" % found[0][0], quoted).decode()
+        command = f"eval \"$(printf 'set -- {escaped}')\" || exit; {command}"
+    if len(command.encode()) > line_bytes_max:
+        raise invalid(f"command and its quoted arguments have more than {line_bytes_max:,} bytes: use stdin")
+    return command
+
+
+class _Output(asyncssh.SSHClientSession[bytes]):
+    """What a command prints, up to the size of a result."""
+
+    def __init__(self) -> None:
+        self.channel: asyncssh.SSHClientChannel[bytes] | None = None
+        self.stdout, self.stderr = bytearray(), bytearray()
+        self.is_too_large = False
+
+    def connection_made(self, chan: asyncssh.SSHClientChannel[bytes]) -> None:
+        self.channel = chan
+
+    def data_received(self, data: bytes, datatype: int | None) -> None:
+        if len(self.stdout) + len(self.stderr) + len(data) > result_bytes_max:
+            self.is_too_large = True
+            self.stop()
+        else:
+            (self.stdout if datatype is None else self.stderr).extend(data)
+
+    def eof_received(self) -> bool:
+        return True  # it may still read
+
+    def stop(self) -> None:
+        if self.channel is not None:
+            with contextlib.suppress(OSError):
+                self.channel.terminate()
+            self.channel.abort()

@@ -1,0 +1,129 @@
+"""Messages to a channel or chat of Microsoft Teams, as Adaptive Cards to a webhook."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final, TypedDict
+from urllib.parse import urljoin
+
+from thaiyyal import ConnectionFailed, step_type
+from thaiyyal_kit.bounds import invalid
+from thaiyyal_kit.files import as_json
+from thaiyyal_kit.sockets import writing
+from thaiyyal_kit.webhooks import Webhook, checked_links, shown
+
+card_bytes_max: Final = 27_000  # of some 28 KB for a message; a webhook may accept more, and fail later
+links_max: Final = 6  # buttons that a card shows
+
+Json = dict[str, Any]
+
+
+class Teams(Webhook):
+    """A webhook from the Workflows app of Teams, which belongs to one channel or chat."""
+
+    async def test(self) -> str:
+        await self.web.request(
+            "HEAD", urljoin(self.url, "/"), {}, b""
+        )  # a call of the webhook would run its flow
+        return f"{self.web.host} answers, {self.web.security}; only a message can try the webhook itself"
+
+
+class Posted(TypedDict):
+    status: int
+
+
+@step_type("teams.post")
+async def post(
+    *,
+    text: str,
+    title: str | None = None,
+    facts: dict[str, Any] | None = None,
+    links: dict[str, str] | None = None,
+    mention: list[str] | None = None,
+    connection: Teams,
+) -> Posted:
+    """Posts a message. Nothing in its texts is read as markup or as a mention.
+
+    Args:
+        text: The message.
+        title: A bold line above it.
+        facts: Names and values, a line for each.
+        links: Labels and their addresses, a button for each.
+        mention: Who is notified, by the names that they sign in with, such as ada@example.com.
+    """
+    if not text.strip():
+        raise invalid("text is empty: give the message")
+    if len(links or ()) > links_max:
+        raise invalid(f"a card shows {links_max} links: leave some out")
+    body = [_line(_runs(title, weight="Bolder", size="Medium"))] if title else []
+    for paragraph in re.split(r"\n\s*\n", text.strip()):
+        body += _together([_line(_runs(line or " ")) for line in paragraph.splitlines()])
+    body += _together(
+        [
+            _line(_runs(f"{name}: ", weight="Bolder") + _runs(shown(value)))
+            for name, value in (facts or {}).items()
+        ]
+    )
+    entities = [_mention(who) for who in mention or ()]
+    if entities:
+        body.append({"type": "TextBlock", "wrap": True, "text": " ".join(each["text"] for each in entities)})
+    card = {
+        "type": "AdaptiveCard",
+        "version": "1.4",
+        "body": body,
+        "actions": [
+            {"type": "Action.OpenUrl", "title": label, "url": url}
+            for label, url in checked_links(links).items()
+        ],
+        "msteams": {"width": "Full", "entities": entities},
+    }
+    return await post_card(card=card, connection=connection)
+
+
+@step_type("teams.post_card")
+async def post_card(*, card: dict[str, Any], connection: Teams) -> Posted:
+    """Posts a layout of your own. Markup and mentions in it take effect.
+
+    Args:
+        card: An Adaptive Card, as its designer gives it.
+    """
+    if card.get("type") != "AdaptiveCard":
+        raise invalid('card has no "type": "AdaptiveCard": give the card itself, without a message around it')
+    if (size := len(as_json(card, "card").encode())) > card_bytes_max:
+        raise invalid(
+            f"the card has {size:,} bytes, and {card_bytes_max:,} fit: shorten it, and link to the rest"
+        )
+    attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
+    with writing("the message"):
+        answer = await connection.post({"type": "message", "attachments": [attachment]})
+        if within := re.search(rb"returned HTTP error (\d{3})", answer.body):  # connectors say so with a 200
+            answer = answer._replace(status=int(within[1]))
+        if answer.status >= 300:
+            raise connection.web.failure(answer, credential="url")
+    if answer.body.lstrip().startswith(b"<"):
+        text = f"{connection.web.host} answers with a page: give the address of a webhook, not that of the channel"
+        raise ConnectionFailed(text, field="url", retryable=False)
+    return {"status": answer.status}
+
+
+def _runs(text: str, **style: str) -> list[Json]:
+    """A TextRun knows no Markdown. `{{DATE(…)}}` and `<at>` are spread over two, so that neither is recognised."""
+    return [
+        {"type": "TextRun", "text": part, **style} for part in re.split(r"(?<=\{)(?=\{)|(?<=<)(?=at>)", text)
+    ]
+
+
+def _line(runs: list[Json]) -> Json:
+    return {"type": "RichTextBlock", "inlines": runs}
+
+
+def _together(lines: list[Json]) -> list[Json]:
+    return lines[:1] + [{**line, "spacing": "None"} for line in lines[1:]]
+
+
+def _mention(who: str) -> Json:
+    if not re.fullmatch(r"[\w.'+#-]+@[\w.-]+", who):
+        raise invalid(
+            f"{who!r} cannot be mentioned: give the name that they sign in with, such as ada@example.com"
+        )
+    return {"type": "mention", "text": f"<at>{who}</at>", "mentioned": {"id": who, "name": who}}

@@ -1,0 +1,65 @@
+"""Starting a program that listens.
+
+OpenSSH and Dovecot are only unpacked, into DEBIAN: installing them would add users and services to the machine.
+"""
+
+from __future__ import annotations
+
+import os
+import pwd
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+TOOLS = Path(__file__).parents[3] / "build" / "tools"
+DEBIAN = TOOLS / "debian"
+READY_TIMEOUT_S = 90.0
+ACCOUNT = pwd.getpwnam("nobody") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
+
+
+def free_ports(count: int) -> list[int]:
+    with ExitStack() as held:
+        return [
+            held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)
+        ]
+
+
+def handed_over(folder: Path) -> dict[str, Any]:
+    """Gives the folder to ACCOUNT, and says how to run a program as that."""
+    if os.geteuid() != 0:
+        return {}
+    for path in (folder, *folder.rglob("*")):
+        os.lchown(path, ACCOUNT.pw_uid, ACCOUNT.pw_gid)
+    return {"user": ACCOUNT.pw_uid, "group": ACCOUNT.pw_gid, "extra_groups": []}
+
+
+@contextmanager
+def daemon(command: Sequence[Any], ports: Sequence[int], *, ready: bytes = b"", **how: Any) -> Iterator[None]:
+    """From when it listens on all ports and has printed `ready`."""
+    with tempfile.NamedTemporaryFile() as file:
+        log = Path(file.name)
+        process = subprocess.Popen([*map(str, command)], stdout=file, stderr=file, process_group=0, **how)
+        try:
+            deadline = time.monotonic() + READY_TIMEOUT_S
+            while not (ready in log.read_bytes() and all(map(_listens, ports))):
+                if process.poll() is not None or time.monotonic() > deadline:
+                    raise AssertionError(
+                        f"{command[0]} does not start:\n{log.read_text(errors='replace')[-3000:]}"
+                    )
+                time.sleep(0.05)
+            yield
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+
+def _listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0

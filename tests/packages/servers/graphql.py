@@ -1,0 +1,48 @@
+"""PostGraphile over a PostgreSQL with one table."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import jwt
+import psycopg
+
+from tests.packages.servers.daemons import TOOLS, daemon, free_ports
+from tests.postgres import postgres
+
+POSTGRAPHILE = TOOLS / "graphql/node_modules/postgraphile/cli.js"
+_SECRET = "signs-the-tokens-of-the-test-and-no-others"
+_SCHEMA = """
+create table orders (id serial primary key, name text not null unique, due timestamptz, price numeric, key text);
+create function broken() returns int stable language plpgsql as $$ begin raise 'out of order'; end $$;
+create function letters(count int) returns text stable language sql as $$ select repeat('x', count) $$;
+"""
+
+
+@contextmanager
+def postgraphile() -> Iterator[dict[str, Any]]:
+    """The fields of a connection."""
+    with postgres() as server:
+        address = f"postgres://{server.user}:{server.password}@127.0.0.1:{server.port}/{server.database}"
+        with psycopg.connect(address) as database:
+            database.execute(_SCHEMA)
+        (port,) = free_ports(1)
+        command = [
+            "node",
+            POSTGRAPHILE,
+            "-c",
+            address,
+            "-n",
+            "127.0.0.1",
+            "-p",
+            port,
+            "--jwt-secret",
+            _SECRET,
+        ]
+        with daemon(command, [port]):
+            yield {
+                "url": f"http://127.0.0.1:{port}/graphql",
+                "token": jwt.encode({"aud": "postgraphile"}, _SECRET),
+            }

@@ -1,0 +1,143 @@
+"""Mailpit, which takes mail and passes none on, and Dovecot without privileges."""
+
+from __future__ import annotations
+
+import grp
+import json
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from tests.packages.servers.certificates import certificates
+from tests.packages.servers.daemons import ACCOUNT, DEBIAN, daemon, free_ports, handed_over
+
+MAILPIT = shutil.which("mailpit")
+DOVECOT = DEBIAN / "usr/sbin/dovecot"
+CORPUS = sorted(DEBIAN.glob("usr/lib/python3*/test/test_email/data/msg_*.txt"))  # of CPython
+USER, PASSWORD = "shop@example.test", "of-the-tést"
+
+
+class Mailpit(NamedTuple):
+    fields: dict[str, Any]  # of a connection
+    api_port: int
+
+    def get(self, path: str) -> Any:
+        with closing(HTTPConnection("127.0.0.1", self.api_port)) as api:
+            api.request("GET", f"/api/v1/{path}")
+            body = api.getresponse().read()
+        return body if path.endswith("/raw") or "/part/" in path else json.loads(body)
+
+
+@contextmanager
+def mailpit(tls: str = "--smtp-require-starttls") -> Iterator[Mailpit]:
+    """It takes mails of 1 MB, to domains under .test."""
+    port, api_port = ports = free_ports(2)
+    with tempfile.TemporaryDirectory(prefix="mailpit-") as name:
+        (made := certificates()).write(Path(name))
+        command = [MAILPIT, "-d", "db", "-s", f"127.0.0.1:{port}", "-l", f"127.0.0.1:{api_port}", tls]
+        command += ["--disable-version-check", "--smtp-disable-rdns", "--max-message-size=1"]
+        command += [
+            "--smtp-tls-cert=certificate.pem",
+            "--smtp-tls-key=key.pem",
+            r"--smtp-allowed-recipients=\.test$",
+        ]
+        with daemon(command, ports, cwd=name, env={"MP_SMTP_AUTH": f"{USER}:{PASSWORD}"}):
+            yield Mailpit(
+                {"host": "127.0.0.1", "port": port, "user": USER, "password": PASSWORD, "ca": made.ca},
+                api_port,
+            )
+
+
+class Dovecot(NamedTuple):
+    fields: dict[str, Any]  # of a connection with TLS from the start
+    plain_port: int  # with STARTTLS
+    maildir: Path
+
+
+@contextmanager
+def dovecot() -> Iterator[Dovecot]:
+    port, plain_port = ports = free_ports(2)
+    with tempfile.TemporaryDirectory(prefix="imap-", dir="/tmp") as name:
+        folder = Path(name)
+        shutil.copytree(DEBIAN / "usr/lib/dovecot", folder / "lib", symlinks=True)
+        _relocate(folder)
+        for program in (DOVECOT, DEBIAN / "usr/bin/doveconf"):
+            shutil.copy(program, folder)
+        (made := certificates()).write(folder)
+        (folder / "users").write_text(
+            f"{USER}:{{PLAIN}}{PASSWORD}:{ACCOUNT.pw_uid}:{ACCOUNT.pw_gid}::{folder}\n"
+        )
+        group = grp.getgrgid(ACCOUNT.pw_gid).gr_name
+        named = {
+            "folder": folder,
+            "user": ACCOUNT.pw_name,
+            "group": group,
+            "port": port,
+            "plain_port": plain_port,
+        }
+        (folder / "config").write_text(_CONFIG % named)
+        # What dovecot would itself run first, but from /usr/bin.
+        command = [folder / "doveconf", "-f", "service=master", "-c", folder / "config", "-m", "master", "-e"]
+        command += [folder / "dovecot", "-F", "-c", folder / "config"]
+        env = {
+            "LD_LIBRARY_PATH": f"{folder}/lib:{folder}/lib/modules/old-stats",
+            "DOVECOT_HOSTDOMAIN": "localhost",
+        }
+        env["DOVECOT_PRESERVE_ENVS"] = " ".join(env)
+        with daemon(command, ports, cwd=folder, env=env, **handed_over(folder)):
+            fields = {"host": "127.0.0.1", "port": port, "user": USER, "password": PASSWORD, "ca": made.ca}
+            yield Dovecot(fields, plain_port, folder / "mail")
+
+
+def _relocate(folder: Path) -> None:
+    """Where the module for TLS lies is compiled in: the copy gets a path of the same length."""
+    (folder / "m").symlink_to("lib/modules")
+    library, built = folder / "lib/libdovecot.so.0", b"/usr/lib/dovecot/modules"
+    library.write_bytes(library.read_bytes().replace(built, bytes(folder / "m").ljust(len(built), b"/")))
+
+
+_CONFIG = """
+protocols = imap
+listen = 127.0.0.1
+base_dir = %(folder)s/run
+state_dir = %(folder)s/state
+libexec_dir = %(folder)s/lib
+log_path = %(folder)s/log
+import_environment = LD_LIBRARY_PATH DOVECOT_HOSTDOMAIN
+default_internal_user = %(user)s
+default_login_user = %(user)s
+default_internal_group = %(group)s
+first_valid_uid = 1
+mail_location = maildir:%(folder)s/mail
+mail_fsync = never
+auth_failure_delay = 0
+ssl_cert = <%(folder)s/certificate.pem
+ssl_key = <%(folder)s/key.pem
+passdb {
+  driver = passwd-file
+  args = %(folder)s/users
+}
+userdb {
+  driver = passwd-file
+  args = %(folder)s/users
+}
+service anvil {
+  chroot =
+  unix_listener anvil-auth-penalty {
+    mode = 0
+  }
+}
+service imap-login {
+  chroot =
+  inet_listener imap {
+    port = %(plain_port)s
+  }
+  inet_listener imaps {
+    port = %(port)s
+  }
+}
+"""

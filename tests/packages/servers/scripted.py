@@ -1,0 +1,53 @@
+"""An HTTP server that answers what a test says: for services that cannot be run here, and for faults."""
+
+from __future__ import annotations
+
+import json
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+from aiohttp import web
+
+
+@dataclass
+class Scripted:
+    status: int | None  # None: it hangs up
+    body: Any
+    headers: dict[str, str] = field(default_factory=dict)
+    port: int = 0
+    requests: list[web.BaseRequest] = field(default_factory=list)
+    bodies: list[bytes] = field(default_factory=list)
+
+    @property
+    def url(self) -> str:
+        return f"http://127.0.0.1:{self.port}"
+
+    @property
+    def last(self) -> Any:
+        return json.loads(self.bodies[-1])
+
+    async def answer(self, request: web.BaseRequest) -> web.Response:
+        self.requests.append(request)
+        self.bodies.append(await request.read())
+        if self.status is None:
+            request.transport.abort()
+        text = self.body if isinstance(self.body, str) else json.dumps(self.body)
+        return web.Response(status=self.status or 500, text=text, headers=self.headers)
+
+
+@asynccontextmanager
+async def scripted(
+    status: int | None = 200, body: Any = "ok", tls: ssl.SSLContext | None = None
+) -> AsyncIterator[Scripted]:
+    script = Scripted(status, body)
+    runner = web.ServerRunner(web.Server(script.answer))
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls).start()
+        script.port = runner.addresses[0][1]
+        yield script
+    finally:
+        await runner.cleanup()

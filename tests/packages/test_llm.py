@@ -1,0 +1,113 @@
+"""The package llm against llama.cpp."""
+
+import pytest
+
+from tests.packages.failing import failing, refusal_of
+from tests.packages.servers.llm import GGUF, LLAMA, llama
+from tests.packages.servers.scripted import scripted
+from thaiyyal.testing import opened, run_step
+from thaiyyal_llm import Llm, chat, embed, extract
+
+SHAPE = {
+    "type": "object",
+    "properties": {"kind": {"enum": ["bill", "order"]}},
+    "required": ["kind"],
+    "additionalProperties": False,
+}
+
+
+@pytest.fixture(scope="module")
+def fields():
+    if LLAMA is None or not GGUF.exists():
+        pytest.skip("needs llama.cpp and gguf")
+    with llama() as found:
+        yield found
+
+
+@pytest.fixture
+async def llm(fields):
+    async with opened(Llm(**fields)) as connection:
+        yield connection
+
+
+def saying(**message):
+    return {"choices": [{"message": message, "finish_reason": "stop"}]}
+
+
+async def test_a_chat_gives_its_text_and_counts_all_that_was_said(llm):
+    asked = {"prompt": "Hi", "options": {"grammar": 'root ::= "Grüße"'}, "connection": llm}
+    alone = await run_step(chat, **asked)
+    assert (alone["text"], alone["complete"], alone["model"]) == ("Grüße", True, "tiny")
+    history = [{"role": "user", "content": "x" * 100}, {"role": "assistant", "content": "y" * 100}]
+    longer = await run_step(chat, system="z" * 100, history=history, **asked)
+    assert longer["tokens"]["input"] > alone["tokens"]["input"] + 300
+
+
+async def test_nothing_is_cut_silently(llm):
+    with failing("result_too_large", "max_tokens"):
+        await run_step(chat, prompt="Hi", max_tokens=5, temperature=0, connection=llm)
+    got = await run_step(chat, prompt="Hi", max_tokens=5, temperature=0, partial=True, connection=llm)
+    assert (got["complete"], got["tokens"]["output"]) == (False, 5)
+    with failing("refused", "context size"):
+        await run_step(chat, prompt="x" * 5000, connection=llm)
+
+
+async def test_an_extracted_value_has_the_shape(llm):
+    got = await run_step(extract, prompt="Please pay", schema=SHAPE, temperature=0, connection=llm)
+    assert got["value"] in ({"kind": "bill"}, {"kind": "order"})
+
+
+async def test_vectors_come_in_the_order_of_their_texts(llm):
+    one, other = (await run_step(embed, texts=["one", "another"], connection=llm))["vectors"]
+    (again,) = (await run_step(embed, texts=["another"], connection=llm))["vectors"]
+    assert one != pytest.approx(again, abs=0.01) == other
+
+
+async def test_what_is_wrong_is_said_at_its_field(fields, llm):
+    assert await llm.test() == "127.0.0.1 takes requests, no TLS"
+    for name, value in (("token", "wrong"), ("token", None), ("url", fields["url"] + "x")):
+        assert (await refusal_of(Llm(**fields | {name: value}))).field == name
+    for step, wrong in (
+        (chat, {"options": {"stream": True}}),
+        (chat, {"images": [b"a"]}),
+        (extract, {"schema": {"type": "text"}}),
+    ):
+        with failing("invalid_data"):
+            await run_step(step, prompt="a", connection=llm, **wrong)
+
+
+async def test_nothing_of_the_environment_is_used_and_no_redirect_followed(monkeypatch):
+    async with scripted(200, saying(content="a")) as server, scripted() as other:
+        for name in ("API_KEY", "ADMIN_KEY", "ORG_ID", "PROJECT_ID", "CUSTOM_HEADERS"):
+            monkeypatch.setenv(f"OPENAI_{name}", "x-of: the-machine")
+        for name in ("OPENAI_BASE_URL", "http_proxy", "all_proxy"):
+            monkeypatch.setenv(name, other.url)
+        monkeypatch.setenv("no_proxy", "")
+        async with opened(Llm(url=f"{server.url}/v1?api-version=1", model="m")) as llm:
+            await run_step(chat, prompt="a", images=[b"GIF89a"], connection=llm)
+            server.status, server.headers = 307, {"location": other.url}
+            with failing("connection_failed", "redirects"):
+                await run_step(chat, prompt="a", connection=llm)
+    first, _ = server.requests
+    assert first.raw_path == "/v1/chat/completions?api-version=1"
+    assert b"data:image/gif;base64,R0lGODlh" in server.bodies[0]
+    assert "machine" not in str(first.headers)
+    assert "authorization" not in first.headers
+    assert not other.requests
+
+
+async def test_a_service_that_ignores_the_schema_is_found_out():
+    async with scripted() as server, opened(Llm(url=server.url, model="m")) as llm:
+        for server.body in (saying(content='{"kind": "poem"}'), saying(content="Sure!"), {"choices": []}):
+            with failing("invalid_answer"):
+                await run_step(extract, prompt="a", schema=SHAPE, connection=llm)
+        server.body = saying(refusal="no")
+        with failing("refused"):
+            await run_step(extract, prompt="a", schema=SHAPE, connection=llm)
+        server.body = saying(content='```json\n{"kind": "bill"}\n```')
+        assert (await run_step(extract, prompt="a", schema=SHAPE, connection=llm))["value"] == {
+            "kind": "bill"
+        }
+        with failing("invalid_data", "not within it"):
+            await run_step(extract, prompt="a", schema={"$ref": f"{server.url}/schema"}, connection=llm)
+    assert {each.path for each in server.requests} == {"/chat/completions"}

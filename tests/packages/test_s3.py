@@ -1,0 +1,161 @@
+"""The package s3 against SeaweedFS."""
+
+import asyncio
+import gzip
+import os
+from functools import partial
+from urllib.request import Request, urlopen
+
+import pytest
+
+import thaiyyal_s3
+from tests.packages.failing import failing, refusal_of
+from tests.packages.servers.scripted import scripted
+from tests.s3_store import ACCESS_KEY, SECRET_KEY, WEED, s3_store, signed
+from thaiyyal import File
+from thaiyyal.testing import opened, run_step
+from thaiyyal_s3 import S3, copy, delete, link, list_objects, read, write
+
+
+@pytest.fixture(scope="module")
+def fields(tmp_path_factory):
+    if WEED is None:
+        pytest.skip("needs SeaweedFS")
+    with s3_store(tmp_path_factory.mktemp("s3") / "store") as url:
+        urlopen(Request(signed("PUT", url, "shop"), method="PUT")).close()
+        yield {"url": url, "bucket": "shop", "access_key": ACCESS_KEY, "secret_key": SECRET_KEY}
+
+
+@pytest.fixture
+async def step(fields):
+    async with opened(S3(**fields)) as connection:
+        assert await connection.test() == "bucket shop at 127.0.0.1, no TLS"
+        yield partial(run_step, connection=connection)
+
+
+async def test_a_file_comes_back_as_it_was_written(step):
+    key, content = "odd/a b+c%20;?#தையல்.bin", gzip.compress(os.urandom(100_000))
+    written = await step(write, File(content, "image/png"), key=key, metadata={"order": "7"})
+    got = await step(read, key=key)
+    assert (got["file"], got["file"].type, got["file"].name) == (content, "image/png", key[4:])
+    assert (got["etag"], got["metadata"], got["next"]) == (written["etag"], {"order": "7"}, None)
+    assert [each["key"] for each in (await step(list_objects, prefix="odd/"))["objects"]] == [key]
+    assert (await step(write, got, key="passed-on"))["etag"] == written["etag"]
+    with failing("not_text"):
+        await step(read, key=key, encoding="utf-8")
+
+
+async def test_content_goes_before_the_input_and_null_is_not_taken_for_it(step):
+    await step(write, "input", key="a.json", content={"ä": 1})
+    assert (await step(read, key="a.json", encoding="utf-8"))["text"] == '{"ä":1}'
+    with failing("invalid_data"):
+        await step(write, "input", key="a.json", content=None)
+
+
+async def test_a_repeated_write_is_recognised_and_another_is_refused(step):
+    assert await step(write, "a", key="once", overwrite=False) == await step(
+        write, "a", key="once", overwrite=False
+    )
+    with failing("already_exists"):
+        await step(write, "b", key="once", overwrite=False)
+    for _ in range(2):
+        await step(copy, key="once", to="twice")
+    for _ in range(2):
+        await step(delete, key="once")
+    assert (await step(read, key="twice"))["file"] == b"a"
+    with failing("not_found", "shop/once"):
+        await step(read, key="once")
+
+
+async def test_a_large_object_is_read_in_parts_or_not_at_all(step, monkeypatch):
+    monkeypatch.setattr(thaiyyal_s3.connection, "file_bytes_max", 1000)
+    await step(write, content := os.urandom(1001), key="large")
+    with failing("result_too_large", "limit and after"):
+        await step(read, key="large")
+    first = await step(read, key="large", limit=1000)
+    rest = await step(read, key="large", limit=1000, after=first["next"])
+    assert (first["file"] + rest["file"], rest["size"], rest["next"]) == (content, 1001, None)
+    await step(write, b"", key="empty")
+    assert (await step(read, key="empty", limit=5))["file"] == b""
+
+
+async def test_a_long_list_comes_in_pages_or_not_at_all(step, monkeypatch):
+    keys = [f"many/{at:02}" for at in range(20)]
+    await asyncio.gather(*(step(write, "x", key=key) for key in [*keys, "many/more/a"]))
+    first = await step(list_objects, prefix="many/", recursive=False, limit=15)
+    rest = await step(list_objects, prefix="many/", recursive=False, limit=15, after=first["next"])
+    assert [each["key"] for each in first["objects"] + rest["objects"]] == keys
+    assert (rest["folders"], rest["next"]) == (["many/more/"], None)
+    monkeypatch.setattr(thaiyyal_s3, "rows_max", 20)
+    with failing("result_too_large"):
+        await step(list_objects, prefix="many/")
+
+
+async def test_links_work_without_keys(step):
+    urlopen(
+        Request(
+            (await step(link, key="by link", method="PUT"))["url"],
+            b"abc",
+            {"content-type": "a/b"},
+            method="PUT",
+        )
+    ).close()
+    with urlopen((await step(link, key="by link"))["url"]) as got:
+        assert got.read() == b"abc"
+
+
+async def test_what_is_wrong_is_said_at_its_field(fields, step):
+    for name, value in (
+        ("secret_key", "wrong"),
+        ("secret_key", None),
+        ("access_key", "wrong"),
+        ("bucket", "none"),
+        ("bucket", "s3://a"),
+    ):
+        assert (await refusal_of(S3(**fields | {name: value}))).field == name
+    for wrong in ({"key": "in/../out"}, {"key": "/"}, {"metadata": {"a": "b\r\nc: d"}}):
+        with failing("invalid_data"):
+            await step(write, "a", **{"key": "a", **wrong})
+
+
+async def test_nothing_of_the_machine_is_used(fields, monkeypatch, tmp_path):
+    (tmp_path / "config").write_text("[broken")
+    async with scripted() as other:
+        of_aws = {
+            "ACCESS_KEY_ID": ACCESS_KEY,
+            "SECRET_ACCESS_KEY": SECRET_KEY,
+            "PROFILE": "none",
+            "DEFAULTS_MODE": "auto",
+        }
+        of_aws |= dict.fromkeys(("CONFIG_FILE", "SHARED_CREDENTIALS_FILE"), str(tmp_path / "config"))
+        of_aws |= dict.fromkeys(("ENDPOINT_URL", "EC2_METADATA_SERVICE_ENDPOINT"), other.url)
+        for name, value in of_aws.items():
+            monkeypatch.setenv(f"AWS_{name}", value)
+        monkeypatch.setenv("http_proxy", other.url)
+        monkeypatch.setenv("no_proxy", "")
+        async with opened(S3(url=fields["url"], bucket="shop")) as anonymous:
+            with failing("permission_denied"):
+                await run_step(list_objects, connection=anonymous)
+    assert not other.requests
+
+
+async def test_a_bucket_in_the_host_is_checked_before_it_is_dialled():
+    async with scripted() as server:
+        store = S3(url=f"http://localhost:{server.port}", bucket="shop", bucket_in="host")
+        refusal = await refusal_of(store, allowed=[f"localhost:{server.port}"])
+    assert refusal.message == f"shop.localhost:{server.port} is not allowed"
+
+
+async def test_other_answers_are_no_success_and_are_not_followed():
+    async with scripted(200, "<html></html>") as server, opened(S3(url=server.url, bucket="shop")) as store:
+        for status, headers, code, said in (
+            (200, {}, "connection_failed", "not its console"),
+            (301, {"x-amz-bucket-region": "eu-west-1"}, "connection_failed", "is in eu-west-1"),
+            (307, {"location": server.url}, "connection_failed", "redirects"),
+            (500, {}, "outcome_unknown", "500"),
+            (None, {}, "outcome_unknown", "not answered"),
+        ):
+            server.status, server.headers = status, headers
+            with failing(code, said):
+                await run_step(write, "a", key="a", connection=store)
+    assert len(server.requests) == 5
