@@ -171,6 +171,7 @@ class Workflow:
     releasing_version: int | None = field(default=None, compare=False)
     applied_version: int | None = field(default=None, compare=False)
     compatibility: Compatibility | None = field(default=None, compare=False)  # of a registration
+    packages: Mapping[str, str] = field(default_factory=dict, compare=False)  # their versions; not in lists
 
 
 class ExecutionFailed(ClientError):

@@ -117,8 +117,7 @@ def register_command(
         print_json(_workflow_object(workflow))
         return
     out_console().print(f"{workflow.id} version {workflow.version}{_signed_text(workflow)}")
-    pins = workflow.payload.get("packages") if isinstance(workflow.payload, dict) else None
-    if pins and isinstance(pins, dict):
+    if pins := workflow.packages:
         note(one_line("packages: " + ", ".join(f"{package}=={version}" for package, version in pins.items())))
     for line in compatibility_lines(workflow.compatibility) if workflow.compatibility is not None else ():
         note(line)

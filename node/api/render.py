@@ -28,6 +28,7 @@ from node.coordinator.state.starter import Starter
 from node.values.names import with_names
 from workflow.codec import decode
 from workflow.messages import StepError
+from workflow.packages.pins import pins_in, versions_of
 from workflow.values import in_digits, to_json
 
 # Values of up to this size are worth keeping; bigger ones rarely repeat.
@@ -244,6 +245,8 @@ def workflow_object(view: WorkflowView, *, payload: bool = False) -> dict[str, A
         }
     if view.compatibility is not None:
         data["compatibility"] = compatibility_object(view.compatibility)
+    if pins := pins_in(view.payload or b""):
+        data["packages"] = versions_of(pins)
     if payload and view.payload is not None:
         data["workflow"] = Raw(view.payload)
     return data

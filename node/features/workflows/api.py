@@ -377,10 +377,15 @@ SCHEMAS: Final[dict[str, Json]] = {
             "steps_total": COUNT,
             "signers": {"type": "array", "items": TEXT, "description": "Who has signed this version."},
             "workflow": {"description": "The payload as it was sent; only in the answer to one workflow."},
+            "packages": {
+                "type": "object",
+                "additionalProperties": TEXT,
+                "description": "The versions that it keeps, which `workflow` has too; not in lists.",
+            },
             **_STANDING,
             "compatibility": ref("Compatibility"),
         },
-        optional=("workflow", "signers", "compatibility", *_STANDING),
+        optional=("workflow", "packages", "signers", "compatibility", *_STANDING),
     ),
     "Compatibility": object_of(
         {
