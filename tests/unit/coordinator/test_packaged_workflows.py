@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +30,8 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failures, "_REPEATS", replace(failures._REPEATS, initial_interval_s=0.001))
 
 
-def cluster(directory: Path, *outcomes: str, level: int = 11) -> AbstractAsyncContextManager[Rig]:
+@asynccontextmanager
+async def cluster(directory: Path, *outcomes: str, level: int = 11) -> AsyncIterator[Rig]:
     left = list(outcomes)
 
     def behave(task: Task) -> SegmentResult | Lost:
@@ -42,7 +44,11 @@ def cluster(directory: Path, *outcomes: str, level: int = 11) -> AbstractAsyncCo
             else error_result(StepError(code, "", "a"))
         )
 
-    return running(directory, {}, level=level, compile_payload=language_compiler(), behave=behave)
+    async with running(directory, {}, level=level, compile_payload=language_compiler(), behave=behave) as rig:
+        rig.engine.leader.scheduler.workers["w1"].packages = dict.fromkeys(
+            ("acme==1", "acme==2", acme().pin), ""
+        )
+        yield rig
 
 
 async def started(rig: Rig, workflow: dict[str, Any] | None, **more: Any) -> Any:
