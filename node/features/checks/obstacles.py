@@ -271,7 +271,8 @@ class Obstacles:
             if client is None:
                 known = f", or name one of {', '.join(sorted(means.clients)[:10])}" if means.clients else ""
                 advice = (
-                    f"It is no http connection either. Start with `--http-clients FILE` that has it{known}."
+                    f"`thaiyyal-node connections set {shlex.quote(name[:100])} --type http` makes one. "
+                    f"Or: Start with `--http-clients FILE` that has it{known}."
                 )
                 text = f"no such HTTP client is known on {{where}}: {name[:80]}"
                 yield Finding(f"{path}.client", text, "http_client_unknown", advice)
