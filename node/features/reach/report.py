@@ -162,7 +162,8 @@ def _how_often(uses: Sequence[UseView]) -> str:
     who = ", ".join(steps[:5]) + (f" and {len(steps) - 5} more" if len(steps) > 5 else "")
     when = time_text(last.last_at)[:16].replace("T", " ")
     times = "once, at" if count == 1 else f"{count:,} times, last at"
-    return f"{who}: {times} {when} UTC in {escaped(last.execution_id)}"
+    where = f" in {escaped(last.execution_id)}" if last.execution_id else ""  # tests and triggers have none
+    return f"{who}: {times} {when} UTC{where}"
 
 
 def _comment(use: UseView, principal: str, now: str | None) -> list[str]:
