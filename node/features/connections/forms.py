@@ -38,9 +38,11 @@ _LEAD_NOWHERE: Final = frozenset(
         "read_only",
         "headers",
         "test_path",
+        "time_zone",
+        "keys_table",
     )
 )
-_AMOUNT: Final = re.compile(r".*(_s|_ms|_max|_size|timeout)")
+_AMOUNT: Final = re.compile(r".*(_s|_ms|_days|_max|_size|timeout)")
 _PROOF: Final = re.compile(r".*(password|passphrase|token|key|secret)")
 _LOGIN_IN_URL: Final = re.compile(r"://[^/@:\s]*:[^/@\s]+@")
 
