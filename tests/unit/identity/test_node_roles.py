@@ -32,6 +32,8 @@ VOTERS_ONLY = {
     "call.history.record",
     "call.audit.piece",
     "call.erasure.has_keys",
+    "call.packages.follow",
+    "call.connections.test_here",
     "call.node.facts",
     "call.admin.create_token",
     "call.admin.replace_trust",
