@@ -89,7 +89,10 @@ def _read(name: str, path: str) -> str:
 
 def _ask(name: str, *, is_only: bool) -> str:
     if sys.stdin.isatty():
-        return str(click.prompt(name, hide_input=True, err=True))
+        typed = str(click.prompt(name, hide_input=True, err=True))
+        if typed.startswith("-----BEGIN"):
+            raise click.UsageError(f"a key has several lines: give it by `-f {name}=@FILE`")
+        return typed
     return _read(name, "-") if is_only else _text(name, sys.stdin.buffer.readline(_FILE_BYTES + 1))
 
 

@@ -67,9 +67,11 @@ def set_command(
     """Keep a connection, or change some of its fields; the others stay.
 
     \b
-      thaiyyal-node connections set shop --type postgres -f host=db.example.com -f user=etl --ask password
+      thaiyyal-node connections set shop --type postgres \\
+        -f host=db.example.com -f database=shop -f user=etl --ask password
       thaiyyal-node connections set shop -f password=@password.txt
-      thaiyyal-node connections set billing --type http -f base_url=https://example.com/v1 --ask token
+      thaiyyal-node connections set billing --type http \\
+        -f base_url=https://example.com/v1 --ask token
 
     A change of where it leads (host, port, tls, …) needs its secrets again.
     """

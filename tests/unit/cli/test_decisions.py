@@ -177,6 +177,7 @@ def test_times_are_told_as_people_say_them() -> None:
 
 
 NEVER_HELD = """
+connections list, connections show, connections test, connections types,
 data check, data find, data reads, data class list, data hold list,
 data erasures list, data erasures show, data erasures receipt,
 access reach, workflows diff, workflows labels, workflows plan, workflows export,
