@@ -1,0 +1,178 @@
+"""Reaching Redis, directly or by its sentinels."""
+
+from __future__ import annotations
+
+import time
+from typing import Any, Final
+
+from thaiyyal import Connection, ConnectionFailed, Secret, StepFailed
+from thaiyyal_kit.keys import kept_s
+from thaiyyal_kit.pools import Sessions
+from thaiyyal_kit.sockets import Unanswered, dial, unreached
+from thaiyyal_kit.tls import SAID, Tls, context
+from thaiyyal_redis.session import Refused, Session
+from thaiyyal_redis.values import pairs
+
+primary_known_s: Final = 5.0  # then the sentinels are asked again: a primary that is cut off still answers
+
+
+class Redis(Connection):
+    """A server of Redis or Valkey.
+
+    Attributes:
+        host: The name or address of the server, or of a sentinel.
+        port: Its port.
+        database: The number of the database.
+        user: Who logs in, where the server has users.
+        password: That user's password, or the server's.
+        tls: `verify` checks the server's certificate, `unverified` only encrypts.
+        ca: The certificate of the server's authority, as PEM. Without it: those of the system.
+        timeout_s: How long connecting, and each answer, may take.
+        sentinel_service: The name under which sentinels know the server. With it, `host` is one of them.
+        sentinels: Further sentinels, as `host:port`.
+        sentinel_password: The password of the sentinels, if they have one.
+        sessions_max: How many sessions one node opens for steps; further steps wait.
+        keys_prefix: How the keys begin that writes leave.
+        keys_days: For how long a repeated write is recognised.
+    """
+
+    host: str
+    port: int = 6379
+    database: int = 0
+    user: str = ""
+    password: Secret = ""
+    tls: Tls = "verify"
+    ca: str = ""
+    timeout_s: float = 10
+    sentinel_service: str = ""
+    sentinels: list[str] | None = None
+    sentinel_password: Secret = ""
+    sessions_max: int = 8
+    keys_prefix: str = "thaiyyal:keys:"
+    keys_days: int = 7
+
+    async def open(self) -> None:
+        self._tls, self.kept_s = context(self.tls, self.ca), kept_s(self.keys_days)
+        self._sentinels = [(self.host, self.port), *map(_address, self.sentinels or ())]
+        self.reading_commands: set[str] = set()
+        self._sessions = Sessions(self.connect, self.sessions_max)
+        await self._sessions.open()
+
+    def addresses(self) -> list[tuple[str, int]]:
+        """A sentinel is checked when it is asked: the name of one that is down may be gone too."""
+        return [] if self.sentinel_service else [(self.host, self.port)]
+
+    async def close(self) -> None:
+        await self._sessions.close()
+
+    async def test(self) -> str:
+        about = pairs(await self.ask("HELLO"))
+        return f"{about['server'].title()} {about['version']}, {SAID[self.tls]}"
+
+    async def ask(self, *words: bytes | str | int) -> Any:
+        session, is_clean = await self._sessions.take(), False
+        try:
+            answer = await session.ask(*words)
+            is_clean = True
+        except Refused as error:
+            is_clean = not error.retryable
+            raise
+        except Unanswered:
+            await self._sessions.drop_idle()
+            raise
+        finally:
+            await self._sessions.give_back(session, is_clean=is_clean)
+        return answer
+
+    async def connect(self) -> Session:
+        """Raises ConnectionFailed."""
+        host, port = await self._primary() if self.sentinel_service else (self.host, self.port)
+        session, about = await self._log_in(host, port, self.user, "password")
+        try:
+            self._check(about, f"{host}:{port}")
+            if self.database:
+                await session.ask("SELECT", self.database)
+        except BaseException as error:
+            await session.close()
+            if isinstance(error, Refused | Unanswered):
+                raise ConnectionFailed(error.message, field="database", retryable=error.retryable) from error
+            raise
+        if self.sentinel_service:
+            session.good_until = time.monotonic() + primary_known_s
+        return session
+
+    def _check(self, about: dict[str, Any], where: str) -> None:
+        if about["mode"] == "sentinel":
+            text = f"{where} is a sentinel: give the name under which it knows the server as sentinel_service"
+            raise ConnectionFailed(text, field="sentinel_service", retryable=False)
+        if about["mode"] == "cluster":
+            text = f"{where} is part of a Redis Cluster: only single servers and sentinels are supported"
+            raise ConnectionFailed(text, field="host", retryable=False)
+        if self.sentinel_service and about["role"] != "master":
+            raise ConnectionFailed(
+                f"the sentinels name {where}, which is a replica: try again after the failover"
+            )
+
+    async def _primary(self) -> tuple[str, int]:
+        failures = []
+        for each in tuple(self._sentinels):
+            try:
+                found = await self._ask_sentinel(*each)
+            except ConnectionFailed as error:
+                failures.append(error)
+            else:
+                self._sentinels.sort(key=each.__ne__)  # it is asked first the next time
+                return found
+        raise min(failures, key=lambda error: error.retryable)
+
+    async def _ask_sentinel(self, host: str, port: int) -> tuple[str, int]:
+        session, _ = await self._log_in(host, port, "", "sentinel_password")
+        try:
+            found = await session.ask("SENTINEL", "get-master-addr-by-name", self.sentinel_service)
+        except StepFailed as error:
+            text = f"{host}:{port} does not answer as a sentinel: {error.message}"
+            raise ConnectionFailed(text, field="port", retryable=error.retryable) from error
+        finally:
+            await session.close()
+        if not found:
+            text = f"the sentinel at {host}:{port} knows no {self.sentinel_service}: SENTINEL MASTERS lists its names"
+            raise ConnectionFailed(text, field="sentinel_service", retryable=False)
+        return found[0].decode(), int(found[1])
+
+    async def _log_in(self, host: str, port: int, user: str, field: str) -> tuple[Session, dict[str, Any]]:
+        """`field` has the password."""
+        session, password = Session(self.timeout_s), getattr(self, field)
+        try:
+            await session.open(await dial(self, host, port, self.timeout_s), host, self._tls)
+        except OSError as error:
+            raise unreached(host, port, error, field="tls") from error
+        try:
+            login = ("AUTH", user or "default", password) if user or password else ()
+            return session, pairs(await session.ask("HELLO", 2, *login))
+        except BaseException as error:
+            await session.close()
+            if isinstance(error, Unanswered):
+                raise unreached(host, port, error, field="port" if self._tls else "tls") from error
+            if isinstance(error, Refused):
+                raise _login_failure(error, f"{host}:{port}", field) from None
+            raise
+
+
+def _login_failure(error: Refused, where: str, field: str) -> ConnectionFailed:
+    if error.kind in ("NOAUTH", "WRONGPASS"):
+        why = "wants a password" if error.kind == "NOAUTH" else "does not know this user with this password"
+        return ConnectionFailed(f"{where} {why}", field=field, retryable=False)
+    if "unknown command" in error.message:  # the rest of it repeats the password
+        return ConnectionFailed(
+            f"{where} is too old: Redis 7 or Valkey is needed", field="host", retryable=False
+        )
+    return ConnectionFailed(f"{where}: {error.message}")
+
+
+def _address(text: str) -> tuple[str, int]:
+    host, _, port = text.rpartition(":")
+    if not host or not port.isdecimal():
+        raise ConnectionFailed(
+            f"{text!r} is no address such as example.com:26379", field="sentinels", retryable=False
+        )
+    return host.strip("[]"), int(port)

@@ -1,0 +1,218 @@
+"""Forms for what is done most, and two steps for any command."""
+
+from __future__ import annotations
+
+import math
+from typing import Any, Final, Literal, NotRequired, TypedDict
+
+from thaiyyal import Code, StepContext, StepFailed, step_type
+from thaiyyal_kit.bounds import check_limit, invalid
+from thaiyyal_kit.values import read_json
+from thaiyyal_redis.connection import Redis
+from thaiyyal_redis.values import answer_to, bounded, plain, words_of
+from thaiyyal_redis.writing import once
+
+scans_max: Final = 100  # for one page of keys
+
+_HARMLESS: Final = ("info", "ping", "time")  # they read no key, and so are not marked as reading
+
+
+class Command(TypedDict):
+    """One command.
+
+    Attributes:
+        command: Its name, such as HSET.
+        arguments: What follows it.
+    """
+
+    command: Code
+    arguments: NotRequired[list[Any]]
+
+
+class Found(TypedDict):
+    found: bool
+    value: Any
+
+
+class Stored(TypedDict):
+    stored: bool
+
+
+class Count(TypedDict):
+    count: int
+
+
+class Answer(TypedDict):
+    value: Any
+
+
+class Answers(TypedDict):
+    values: list[Any]
+
+
+class Added(TypedDict):
+    id: str
+
+
+class Keys(TypedDict):
+    keys: list[Any]
+    next: str | None
+
+
+@step_type("redis.get", effect="read")
+async def get(*, connection: Redis, key: str, format: Literal["text", "json", "bytes"] = "text") -> Found:
+    """Reads the value of a key; null if there is none.
+
+    Args:
+        key: Its name.
+        format: What the value is. A text that is not UTF-8 comes as bytes.
+    """
+    value = await connection.ask("GET", key)
+    if value is None or format != "json":
+        return {"found": value is not None, "value": value if format == "bytes" else plain(value)}
+    try:
+        return {"found": True, "value": read_json(value)}
+    except (ValueError, ArithmeticError, RecursionError) as error:
+        text = f'the value of {key} is no JSON ({error}): read it with "format": "text"'
+        raise StepFailed(text, code="value_refused", retryable=False) from None
+
+
+@step_type("redis.set", effect="write", repeatable=True)
+async def put(
+    *,
+    connection: Redis,
+    key: str,
+    value: Any,
+    ttl_s: float | None = None,
+    only_if: Literal["missing", "present"] | None = None,
+    ctx: StepContext,
+) -> Stored:
+    """Stores a value under a key.
+
+    Args:
+        key: Its name.
+        value: A text or bytes; anything else is stored as JSON.
+        ttl_s: After so many seconds the key goes away. Without it: never.
+        only_if: Stores only if the key is missing, or only if it is present.
+    """
+    condition = {"missing": ["NX"], "present": ["XX"], None: []}[only_if]
+    lifetime = [] if ttl_s is None else ["PX", _milliseconds(ttl_s)]
+    (answer,) = await once(connection, [words_of("SET", [key, value, *condition, *lifetime])], ctx)
+    return {"stored": answer is not None}
+
+
+@step_type("redis.delete", effect="write", repeatable=True)
+async def delete(*, connection: Redis, keys: list[str], ctx: StepContext) -> Count:
+    """Deletes keys, and says how many were there.
+
+    Args:
+        keys: Their names.
+    """
+    commands = [words_of("DEL", keys[at : at + 1000]) for at in range(0, len(keys), 1000)]
+    return {"count": sum(await once(connection, commands, ctx))}
+
+
+@step_type("redis.increment", effect="write", repeatable=True)
+async def increment(
+    *, connection: Redis, key: str, by: int = 1, ttl_s: float | None = None, ctx: StepContext
+) -> Answer:
+    """Adds to a counter, which begins at 0, and gives its new value.
+
+    Args:
+        key: Its name.
+        by: What is added; below 0 it counts down.
+        ttl_s: A counter that has no end yet goes away after so many seconds.
+    """
+    lifetime = [] if ttl_s is None else [words_of("PEXPIRE", [key, _milliseconds(ttl_s), "NX"])]
+    return {"value": (await once(connection, [words_of("INCRBY", [key, by]), *lifetime], ctx))[0]}
+
+
+@step_type("redis.publish", effect="write", repeatable=True)
+async def publish(*, connection: Redis, channel: str, value: Any, ctx: StepContext) -> Count:
+    """Sends a message to those who listen now, and says how many they are.
+
+    Args:
+        channel: Its name.
+        value: A text or bytes; anything else is sent as JSON.
+    """
+    return {"count": (await once(connection, [words_of("PUBLISH", [channel, value])], ctx))[0]}
+
+
+@step_type("redis.add", effect="write", repeatable=True)
+async def add(
+    *, connection: Redis, key: str, fields: dict[str, Any], keep: int | None = None, ctx: StepContext
+) -> Added:
+    """Adds an entry to a stream.
+
+    Args:
+        key: That of the stream.
+        fields: Those of the entry. What is neither text nor bytes is stored as JSON.
+        keep: Deletes the oldest entries beyond this number, also unread ones.
+    """
+    if not fields or (keep is not None and keep < 1):
+        raise invalid("an entry needs at least one field, and keep is a number from 1")
+    trimming = [] if keep is None else ["MAXLEN", keep]
+    words = words_of("XADD", [key, *trimming, "*", *(part for pair in fields.items() for part in pair)])
+    return {"id": (await once(connection, [words], ctx))[0]}
+
+
+@step_type("redis.keys", effect="read")
+async def keys(*, connection: Redis, pattern: str = "*", limit: int = 1000, after: str | None = None) -> Keys:
+    """Lists keys, a page at a time, without holding up the server.
+
+    Args:
+        pattern: Such as `cart:*`.
+        limit: About how many a page has.
+        after: The `next` of the page before.
+    """
+    check_limit(limit)
+    if after and not after.isdecimal():
+        raise invalid("after is not the `next` of a page of keys")
+    found: dict[bytes, None] = {}
+    cursor, own = (after or "0").encode(), connection.keys_prefix.encode()
+    for _ in range(scans_max):
+        cursor, some = await connection.ask("SCAN", cursor, "MATCH", pattern, "COUNT", limit - len(found))
+        found |= dict.fromkeys(each for each in some if not (own and each.startswith(own)))
+        if cursor == b"0" or 2 * len(found) > limit or sum(map(len, found)) > 1 << 20:
+            break
+    return {"keys": plain(list(found)), "next": None if cursor == b"0" else cursor.decode()}
+
+
+@step_type("redis.query", effect="read")
+async def query(*, connection: Redis, command: Code, arguments: list[Any] | None = None) -> Answer:
+    """Runs a command that only reads.
+
+    Args:
+        command: Its name, such as HGETALL.
+        arguments: What follows it.
+    """
+    words = words_of(command, arguments or [])
+    names = [
+        command.lower(),
+        b"|".join(words[:2])[:100].decode(errors="replace").lower(),
+    ]  # as in XINFO STREAM
+    if names[0] not in _HARMLESS and connection.reading_commands.isdisjoint(names):
+        known = [each for each in await connection.ask("COMMAND", "INFO", *names) if each]
+        if not known:
+            raise invalid(f"the server has no command {command}")
+        if b"readonly" not in known[-1][2]:
+            raise invalid(f"{command} does not only read: use redis.execute")
+        connection.reading_commands.add(known[-1][0].decode().lower())
+    return {"value": bounded(answer_to(words[0], await connection.ask(*words)))}
+
+
+@step_type("redis.execute", effect="write", repeatable=True)
+async def execute(*, connection: Redis, commands: list[Command], ctx: StepContext) -> Answers:
+    """Runs commands with no other between them, and once, however often the step is tried.
+
+    Args:
+        commands: Each with `command` and `arguments`.
+    """
+    words = [words_of(each["command"], each.get("arguments", [])) for each in commands]
+    return {"values": await once(connection, words, ctx)}
+
+
+def _milliseconds(ttl_s: float) -> int:
+    if not 0 < ttl_s < 1e12:
+        raise invalid(f"ttl_s is {ttl_s}: give seconds above 0, or leave it out")
+    return math.ceil(1000 * ttl_s)
