@@ -145,17 +145,22 @@ def read_excel(file: Bytes, options: TableOptions, sheet: str | None) -> list[di
             error if isinstance(error, TableWrong) else TableWrong(f"it is no Excel file: {error}")
         ) from None
     try:
-        shown = [one for one in book.worksheets if one.sheet_state == "visible"] or book.worksheets
-        found = [one for one in book.worksheets if one.title == sheet] if sheet is not None else shown[:1]
-        if not found:
-            names = ", ".join(repr(one.title) for one in book.worksheets[:20])
-            raise TableWrong(f"there is no sheet {sheet!r}; there are {names or 'none'}")
-        found[0].reset_dimensions()  # what files say of their size is often wrong
-        table = read_rows(_Sheet(found[0], options.header or 1), options)
-        if sheet is None and (not table or len(table[0]) < 2):
-            _check_alone(found[0], shown[1:])
+        return read_sheet(book.worksheets, options, sheet)
     finally:
         book.close()
+
+
+def read_sheet(sheets: Sequence[Any], options: TableOptions, sheet: str | None) -> list[dict[str, Value]]:
+    """Of sheets as openpyxl has them; the package `tables` brings its own. Raises TableWrong."""
+    shown = [one for one in sheets if one.sheet_state == "visible"] or sheets
+    found = [one for one in sheets if one.title == sheet] if sheet is not None else shown[:1]
+    if not found:
+        names = ", ".join(repr(one.title) for one in sheets[:20])
+        raise TableWrong(f"there is no sheet {sheet!r}; there are {names or 'none'}")
+    found[0].reset_dimensions()  # what files say of their size is often wrong
+    table = read_rows(_Sheet(found[0], options.header or 1), options)
+    if sheet is None and (not table or len(table[0]) < 2):
+        _check_alone(found[0], shown[1:])
     for row in table:
         for name, value in row.items():
             if type(value) is _Cell:

@@ -1,0 +1,95 @@
+"""Calamine gives the cells of a workbook. What they mean as a table is left to the code of the built-in `parse`."""
+
+from __future__ import annotations
+
+import io
+import zipfile
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import islice
+from typing import Any, Final
+
+from python_calamine import (
+    CalamineError,
+    CalamineWorkbook,
+    PasswordError,
+    SheetMetadata,
+    SheetTypeEnum,
+    SheetVisibleEnum,
+)
+
+from thaiyyal_tables.survey import check_extent, check_size, errors_of
+from workflow.level2.formats.csv_reading import read_csv
+from workflow.level2.formats.encodings import text_of
+from workflow.level2.formats.excel import is_excel, read_sheet
+from workflow.level2.formats.parsing import named_delimiter
+from workflow.level2.formats.tables import TableOptions, TableWrong
+from workflow.values import Bytes
+
+_DAMAGED: Final = (CalamineError, zipfile.BadZipFile, zlib.error, EOFError, SyntaxError, NotImplementedError)
+
+
+def table(
+    file: object, options: TableOptions, sheet: str | None, delimiter: str | None, encoding: str | None
+) -> list[dict[str, Any]]:
+    """Raises ValueError."""
+    if isinstance(file, bytes):
+        typed = Bytes(bytes(file), getattr(file, "type", None))
+        if is_excel(typed):
+            with sheets_of(file) as sheets:
+                return read_sheet(sheets, options, sheet)
+        file = text_of(typed, encoding)
+    if not isinstance(file, str):
+        raise TableWrong("the input is neither a file nor a text")
+    return read_csv(
+        file.removeprefix("\ufeff"), options, delimiter=named_delimiter(delimiter) if delimiter else None
+    )
+
+
+class Sheet:
+    """As much of a sheet of openpyxl as `read_sheet` uses."""
+
+    def __init__(self, file: bytes, book: CalamineWorkbook, about: SheetMetadata) -> None:
+        self.title = about.name
+        self.sheet_state = "visible" if about.visible == SheetVisibleEnum.Visible else "hidden"
+        self._file, self._book = file, book
+
+    def reset_dimensions(self) -> None:
+        """Calamine goes by the cells anyway."""
+
+    def iter_rows(
+        self, *, min_row: int = 1, max_row: int | None = None, values_only: bool
+    ) -> Iterator[list[Any]]:
+        errors = errors_of(self._file, self.title)
+        cells = self._book.get_sheet_by_name(self.title)
+        if cells.end is None:
+            return
+        height, width = cells.end[0] + 1, cells.end[1] + 1
+        check_extent(self.title, height, width)
+        for line, row in islice(enumerate(cells.iter_rows(), 1), min_row - 1, max_row):
+            whole = enumerate([*[""] * (width - len(row)), *row], 1)  # empty columns at the left are left out
+            yield [errors.get((line, column)) if cell == "" else cell for column, cell in whole]
+
+
+@contextmanager
+def sheets_of(file: object) -> Iterator[list[Sheet]]:
+    """Raises ValueError, also for damage that shows within it."""
+    if not isinstance(file, bytes):
+        raise TableWrong("the input is no file")
+    try:
+        check_size(file)
+        with CalamineWorkbook.from_filelike(io.BytesIO(file)) as book:
+            yield [
+                Sheet(file, book, each)
+                for each in book.sheets_metadata
+                if each.typ == SheetTypeEnum.WorkSheet
+            ]
+    except PasswordError:
+        raise TableWrong("it has a password: save it without one") from None
+    except BaseException as error:
+        if (
+            isinstance(error, _DAMAGED) or type(error).__name__ == "PanicException"
+        ):  # of Rust; no module has it
+            raise TableWrong(f"it is no workbook, a damaged one, or one with a password ({error})") from None
+        raise

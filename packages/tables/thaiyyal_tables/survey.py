@@ -1,0 +1,77 @@
+"""A look into an .xlsx before calamine reads it. Calamine holds every cell between a sheet's corners, also empty ones,
+and its binding gives `#DIV/0!` as an empty cell."""
+
+from __future__ import annotations
+
+import io
+import posixpath
+import re
+import zipfile
+from functools import reduce
+from typing import Final
+
+from defusedxml.ElementTree import fromstring
+
+from workflow.level2.formats.excel import unpacked_bytes_max
+from workflow.level2.formats.tables import TableWrong
+
+cells_max: Final = 5_000_000  # from A1 to a sheet's last row and column
+
+_BOOK: Final = ("xl/workbook.xml", "xl/_rels/workbook.xml.rels")
+_FILLED: Final = re.compile(rb'<(?:\w{1,20}:)?c [^<>]{0,200}?\br="([A-Z]{1,3})(\d{1,7})"[^<>/]{0,200}>(?!</)')
+_ERROR: Final = re.compile(rb"v>(#[^<]{1,20})<")
+_CHUNK: Final = 1 << 20
+_CELL: Final = 1 << 16  # more than one with the longest formula takes
+
+
+def check_size(file: bytes) -> None:
+    if file.startswith(b"PK"):
+        with zipfile.ZipFile(io.BytesIO(file)) as parts:
+            unpacked = sum(part.file_size for part in parts.infolist())
+        if unpacked > unpacked_bytes_max:
+            raise TableWrong(f"the file unfolds to {unpacked} bytes, over the limit of {unpacked_bytes_max}")
+
+
+def check_extent(sheet: str, height: int, width: int) -> None:
+    if height * width > cells_max:
+        raise TableWrong(
+            f"the sheet {sheet!r} reaches to line {height:,} and column {width:,}, more than {cells_max:,} cells: "
+            "divide it, or delete what stands far from the table"
+        )
+
+
+def errors_of(file: bytes, sheet: str) -> dict[tuple[int, int], str]:
+    """By line and column, from 1; of other formats nothing. Raises TableWrong for a sheet that reaches too far."""
+    if not file.startswith(b"PK"):
+        return {}
+    errors, height, width, text = {}, 0, 0, b""
+    with zipfile.ZipFile(io.BytesIO(file)) as parts:
+        if (name := _part_of(parts, sheet)) not in parts.namelist():
+            return {}
+        with parts.open(name) as part:
+            while more := part.read(_CHUNK):
+                text = text[-_CELL:] + more
+                places = _FILLED.findall(text)
+                height = max([height, *map(int, {line for _, line in places})])
+                width = max([width, *map(_number, {letters for letters, _ in places})])
+                check_extent(sheet, height, width)
+                for cell in _FILLED.finditer(text) if b't="e"' in text else ():
+                    if b't="e"' in cell[0] and (
+                        said := _ERROR.search(text, cell.end(), text.find(b"c>", cell.end()))
+                    ):
+                        errors[int(cell[2]), _number(cell[1])] = said[1].decode(errors="replace")
+    return errors
+
+
+def _part_of(parts: zipfile.ZipFile, sheet: str) -> str:
+    if not set(_BOOK) <= set(parts.namelist()):
+        return ""
+    book, links = (fromstring(parts.read(name)) for name in _BOOK)
+    named = (each for each in book.iterfind(".//{*}sheet") if each.get("name") == sheet)
+    ids = [value for each in named for key, value in each.items() if key.endswith("}id")]
+    target = next((link.get("Target", "") for link in links if link.get("Id") in ids), "")
+    return posixpath.normpath(posixpath.join("/xl", target))[1:]
+
+
+def _number(letters: bytes) -> int:
+    return reduce(lambda number, letter: 26 * number + letter - 64, letters, 0)

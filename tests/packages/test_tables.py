@@ -1,0 +1,150 @@
+"""thaiyyal-tables. openpyxl and LibreOffice are the other side."""
+
+from __future__ import annotations
+
+import io
+import random
+import zipfile
+from contextlib import suppress
+from datetime import date, datetime
+from pathlib import Path
+
+import openpyxl
+
+import thaiyyal_tables as tables
+from tests.packages.sql_cases import failure
+from thaiyyal import StepFailed
+from thaiyyal.testing import run_step
+from workflow.level2.formats.excel import read_excel
+from workflow.level2.formats.tables import TableOptions
+from workflow.values import Bytes
+
+TEXTS = ["=1+1", "{=A1}", "@SUM(A1)", "007", "https://example.com", "<r><t>a</t></r>", "#N/A", " தையல்\n🧵"]
+SALES = [["Sales of June"], [], ["name", "zip", "price", "day"], ["rice", "01067", 10.5, date(2026, 6, 1)]]
+RICE = {"name": "rice", "zip": "01067", "price": 10.5, "day": "2026-06-01"}
+
+
+def saved(**sheets) -> bytes:
+    book, file = openpyxl.Workbook(), io.BytesIO()
+    book.remove(book.active)
+    for name, rows in sheets.items():
+        sheet = book.create_sheet(name)
+        sheet.sheet_state = "hidden" if name == "hidden" else "visible"
+        for row in rows:
+            sheet.append(row)
+    book.save(file)
+    return file.getvalue()
+
+
+def loaded(file):
+    return openpyxl.load_workbook(io.BytesIO(file))
+
+
+async def rows_of(file, **fields):
+    return (await run_step(tables.read, file, **fields))["rows"]
+
+
+async def test_a_text_stays_a_text():
+    rows = [{"=A2": text} for text in TEXTS]
+    file = await run_step(tables.write, rows)
+    cells = [(cell.value, cell.data_type, cell.hyperlink) for (cell,) in loaded(file).active]
+    assert cells == [(text, "s", None) for text in ["=A2", *TEXTS]]
+    assert await rows_of(file) == rows
+    assert await run_step(tables.write, rows[:1], output_type="CSV") == b"'=A2\n'=1+1\n"
+
+
+async def test_numbers_keep_their_digits_and_dates_are_dates():
+    at = datetime.fromisoformat("2026-01-31T12:30+01:00")
+    values = [
+        0.1 + 0.2,
+        10**15 - 1,
+        10**15 + 1,
+        10**30,
+        True,
+        None,
+        {"a": [1]},
+        at,
+        "2026-01-31",
+        "2026-01-31",
+    ]
+    row = dict(zip("abcdefghij", values, strict=True))
+    cells = loaded(await run_step(tables.write, [row], formats={"a": "0.00", "j": "dd.mm.yyyy"})).active[2]
+    assert [cell.value for cell in cells] == [
+        *(0.1 + 0.2, 10**15 - 1, "1000000000000001", str(10**30), True, None, '{"a":[1]}'),
+        *(at.replace(tzinfo=None), "2026-01-31", datetime.fromisoformat("2026-01-31")),
+    ]
+    assert [cells[at].number_format for at in (0, 1, 9)] == ["0.00", "0", "dd.mm.yyyy"]
+
+
+async def test_the_same_rows_give_the_same_file_at_any_time():
+    sheets = [{"sheet": "June", "rows": [RICE]}, {"sheet": "July", "rows": [], "columns": ["name"]}]
+    file = await run_step(tables.workbook, sheets=sheets, name="sales.xlsx")
+    assert (file, file.name) == (await run_step(tables.workbook, sheets=sheets), "sales.xlsx")
+    book = loaded(file)
+    assert (book.sheetnames, list(book["July"].values)) == (["June", "July"], [("name",)])
+    assert book.properties.created.year == book.properties.modified.year == 2000
+    assert {part.date_time[0] for part in zipfile.ZipFile(io.BytesIO(file)).infolist()} == {1980}
+
+
+async def test_the_result_of_a_query_is_written_as_its_rows():
+    result = {"rows": [{"a": "ä;", "b": 10**20}], "columns": ["b", "a"], "count": 1, "next": None}
+    file = await run_step(tables.write, result, output_type="CSV", delimiter=";", encoding="windows-1252")
+    assert (file, file.name) == (b'b;a\n100000000000000000000;"\xe4;"\n', "table.csv")
+    assert await rows_of(file) == result["rows"]
+
+
+async def test_a_workbook_is_read_as_parse_reads_it():
+    apart = [[], [None, "a", "b", "c"], [None, 1, "#DIV/0!", True], [None, 2, 3, False]]
+    file = saved(hidden=[["x"]], June=SALES, apart=apart, empty=[])
+    assert await rows_of(file) == [RICE]
+    for sheet, header in (("apart", None), ("apart", 0), ("June", 3), ("empty", None)):
+        assert await rows_of(file, sheet=sheet, header=header) == read_excel(
+            Bytes(file), TableOptions(header), sheet
+        )
+    assert (await run_step(tables.sheets, file))["sheets"][0] == {"name": "hidden", "hidden": True}
+    text = "Sales of June;;;\r\n\r\nname;zip;price;day\r\nrice;01067;10,50;01.06.2026\r\n"
+    assert await rows_of(text.encode("utf-16"), types={"price": "number", "day": "day_first"}) == [RICE]
+
+
+async def test_what_libreoffice_has_saved_is_read_and_damage_is_said():
+    rows, chance = [RICE, RICE | {"name": "=1+1"}], random.Random(1)
+    files = [
+        (Path(__file__).parents[1] / "data" / "tables" / name).read_bytes()
+        for name in ("sales.xls", "sales.ods")
+    ]
+    for file in (*files, await run_step(tables.write, rows)):
+        assert await rows_of(file) == rows
+        for _ in range(200):
+            damaged = bytearray(file)
+            damaged[chance.randrange(len(damaged))] ^= 1 << chance.randrange(8)
+            with suppress(StepFailed):
+                tables.read(bytes(damaged))
+
+
+async def test_a_long_table_comes_in_pages_whose_columns_have_one_kind():
+    text = "n,zip\n" + "".join(f"{n},10115\n" for n in range(10_000)) + "10000,01067\n"
+    assert (await failure(rows_of(text))).code == "result_too_large"
+    first = await run_step(tables.read, text, limit=10_000)
+    last = await run_step(tables.read, text, limit=10_000, after=first["next"])
+    assert (first["rows"][-1], first["total"]) == ({"n": 9999, "zip": "10115"}, 10_001)
+    assert (last["rows"], last["next"]) == ([{"n": 10_000, "zip": "01067"}], None)
+
+
+async def test_what_cannot_be_read_or_written_says_why():
+    for step, given, fields, said in (
+        (tables.read, saved(June=SALES), {"sheet": "July"}, "there are 'June'"),
+        (tables.read, saved(June=SALES)[:900], {}, "damaged"),
+        (tables.read, saved(far=[["a"], *[[]] * 9000, {"XFD": 1}]), {}, "far from the table"),
+        (tables.read, {"a": 1}, {}, "neither a file nor a text"),
+        (tables.read, "a,b", {"after": "x"}, "not the `next`"),
+        (tables.sheets, b"a,b", {}, "no workbook"),
+        (tables.write, [1], {}, "array of objects"),
+        (tables.write, [RICE], {"sheet": "a/b"}, "no name for a sheet"),
+        (tables.write, [RICE], {"formats": {"prize": "0"}}, "formats has prize"),
+        (tables.write, [{"a": "x" * 32_768}], {}, "32767 characters"),
+        (tables.write, [{str(n): 1} for n in range(1500)], {}, "write several"),
+        (tables.write, [{"a": "த"}], {"output_type": "CSV", "encoding": "latin-1"}, "line 2 has"),
+        (tables.write, [RICE], {"output_type": "CSV", "encoding": "zip"}, "no encoding"),
+    ):
+        error = await failure(run_step(step, given, **fields))
+        assert (said in error.message, error.retryable) == (True, False), error
