@@ -102,6 +102,7 @@ async def test_a_workbook_is_read_as_parse_reads_it():
             Bytes(file), TableOptions(header), sheet
         )
     assert (await run_step(tables.sheets, file))["sheets"][0] == {"name": "hidden", "hidden": True}
+    assert await rows_of("```csv\na,b\n1,2\n```") == [{"a": 1, "b": 2}]
     text = "Sales of June;;;\r\n\r\nname;zip;price;day\r\nrice;01067;10,50;01.06.2026\r\n"
     assert await rows_of(text.encode("utf-16"), types={"price": "number", "day": "day_first"}) == [RICE]
 

@@ -23,7 +23,7 @@ from thaiyyal_tables.survey import check_extent, check_size, errors_of
 from workflow.level2.formats.csv_reading import read_csv
 from workflow.level2.formats.encodings import text_of
 from workflow.level2.formats.excel import is_excel, read_sheet
-from workflow.level2.formats.parsing import named_delimiter
+from workflow.level2.formats.parsing import bare, named_delimiter
 from workflow.level2.formats.tables import TableOptions, TableWrong
 from workflow.values import Bytes
 
@@ -42,9 +42,7 @@ def table(
         file = text_of(typed, encoding)
     if not isinstance(file, str):
         raise TableWrong("the input is neither a file nor a text")
-    return read_csv(
-        file.removeprefix("\ufeff"), options, delimiter=named_delimiter(delimiter) if delimiter else None
-    )
+    return read_csv(bare(file), options, delimiter=named_delimiter(delimiter) if delimiter else None)
 
 
 class Sheet:

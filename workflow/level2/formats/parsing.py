@@ -63,9 +63,7 @@ def _parsed(kind: str, value: Value, data: Mapping[str, Any]) -> Value:
         raise _Wrong(f"it is no text but an {kind_name(value)}: a value that needs no parse")
     else:
         text = "" if value is None else scalar_text(value) or ""
-    text = text.removeprefix("\ufeff")
-    if (fence := _FENCE.match(text)) is not None and text.rstrip().endswith("```"):
-        text = "\n" + text.rstrip()[fence.end() : -3]  # lines keep their numbers
+    text = bare(text)
     told = _told_kind(text) if kind == "AUTO" else kind
     match told:
         case "CSV" | "TSV":
@@ -85,6 +83,14 @@ def _parsed(kind: str, value: Value, data: Mapping[str, Any]) -> Value:
             raise
         hint = 'if it is something else, such as a table of one line or column, say what, as in "input_type": "CSV"'
         raise _Wrong(f"{wrong}; {hint}") from None
+
+
+def bare(text: str) -> str:
+    """Without a byte-order mark, and without the fence of Markdown around it."""
+    text = text.removeprefix("\ufeff")
+    if (fence := _FENCE.match(text)) is not None and text.rstrip().endswith("```"):
+        text = "\n" + text.rstrip()[fence.end() : -3]  # lines keep their numbers
+    return text
 
 
 def _told_kind(text: str) -> str:
