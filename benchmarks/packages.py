@@ -67,7 +67,9 @@ async def costs(rounds: int, folder: Path, fields: dict[str, Any]) -> list[tuple
             for name in rng.sample(list(steps), len(steps)):
                 request = post("/v1/executions", json.dumps({"workflow_id": name, "wait_s": WAIT_S}).encode())
                 load = Load(
-                    request, statuses=(200,), must_hold=b'"final_output":2' if "empty" in name else b"int4"
+                    request,
+                    statuses=(200,),
+                    must_hold=b'"final_output":2' if "empty" in name else b'"status":"completed"',
                 )
                 before = _used(node.pids[0], server)
                 await load.run(node.host, node.port, in_flight=64, requests=BURST)
