@@ -99,3 +99,13 @@ async def numbers(*, count: int = 5, connection: Echo, partition: str, position:
             position=str(number),
             ack=lambda number=number: say(text=f"ack {number}", connection=connection),
         )
+
+
+async def careless(*, connection):
+    return [connection.password]
+
+
+@trigger("t.pages", partitions=careless)
+async def pages(*, connection: Echo, partition: str, position: str | None):
+    yield Event(1, position="1", id=connection.password)
+    yield Event(2, position=f"/next?token={connection.password}")

@@ -265,6 +265,16 @@ async def test_a_trigger_runs_ahead_by_its_prefetch_and_is_acknowledged_by_the_n
             await reading.take()
 
 
+async def test_a_trigger_gets_no_secret_stored_as_a_position_a_partition_or_an_id(rig):
+    source = Source(PIN, "t.pages", "shop", "refund", ECHO)
+    with pytest.raises(HostFailed, match="into the name of a partition"):
+        await rig.hosts.partitions(source)
+    async with rig.hosts.read(source, Wanted("", None, TriggerContext())) as reading:
+        assert PASSWORD not in repr(await reading.take())
+        with pytest.raises(HostFailed, match="into a position"):
+            await reading.take()
+
+
 @needs_walls
 @pytest.mark.parametrize("host", ["127.0.0.1", "echo.test"])
 async def test_behind_a_wall_a_host_keeps_what_the_rules_permit_and_reaches_nothing_else(rig, host):

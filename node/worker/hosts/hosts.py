@@ -107,7 +107,10 @@ class Hosts:
         host = self._serving.get(purpose._replace(group=1))
         host = self.host_for(purpose) if host is None or host.is_leaving else host
         asked = Operation(host, visit, opened, "partitions", source.trigger, source.fields)
-        return [shown(name, None) for name in await asked.answer(list[str])]
+        names = [shown(name, None) for name in await asked.answer(list[str])]
+        if asked.handle is not None:
+            asked.handle.check_kept("the name of a partition", "\n".join(names))
+        return names
 
     @contextlib.asynccontextmanager
     async def read(self, source: Source, wanted: Wanted) -> AsyncIterator[Reading]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from hashlib import sha256
 from typing import Any, Final
 
 import msgspec
@@ -140,7 +141,10 @@ class HostReading(Operation):
             raise ValueError("more events than there is room for")
         elif self._error is None:
             self._room -= 1
-            self._come.append(self._read(body))
+            try:
+                self._come.append(self._read(body))
+            except HostFailed as error:
+                self.fail(error)
         self._changed.set()
 
     def _end(self, error: HostFailed | None) -> None:
@@ -154,6 +158,9 @@ class HostReading(Operation):
         except StepFailed as error:
             value, problem = None, str(error)
         if self.handle is not None and self.handle.redactor.may_be_in(body):
+            self.handle.check_kept("a position", position)
+            if id and self.handle.redactor.text(id) != id:
+                id = sha256(id.encode()).hexdigest()
             value = codec.decode(self.handle.redactor.value(codec.encode(value)))
         problem = problem and shown(problem, self.handle)
         return Read(is_message, value, position, id, redelivered, behind and min(behind, 2**53), problem)
