@@ -44,7 +44,8 @@ SERVICES: Final[Mapping[str, Entry]] = {
                 "`body` gives what was answered; `full` also status and headers.", "body", rare=True
             ),
             "client": Note(
-                "A client that the node's operator has named, with its address and headers.", rare=True
+                "A connection of type http, or a named client of the node: it has the address and headers.",
+                rare=True,
             ),
         },
         begins={"url": "https://"},
