@@ -72,7 +72,7 @@ async def costs(rounds: int, folder: Path, fields: dict[str, Any]) -> list[tuple
                     must_hold=b'"final_output":2' if "empty" in name else b'"status":"completed"',
                 )
                 before = _used(node.pids[0], server)
-                await load.run(node.host, node.port, in_flight=64, requests=BURST)
+                await load.run(node.host, node.port, in_flight=48, requests=BURST)
                 spent = [(b - a) / BURST for a, b in zip(before, _used(node.pids[0], server), strict=True)]
                 if round >= 0:
                     ours[name].costs.append(spent[:2])
