@@ -136,7 +136,7 @@ class HostReading(Operation):
         if kind != wire.SAY:
             super().on_frame(kind, body)
         elif body == b"null":
-            self._is_at_end = True
+            self._is_at_end = self._error is None
         elif self._room <= 0:
             raise ValueError("more events than there is room for")
         elif self._error is None:
