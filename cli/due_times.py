@@ -81,6 +81,13 @@ def ways_out(schedule: Schedule, decisions: Sequence[Decision]) -> list[str]:
     begun = next((each for each in decisions if each.what == "started"), None)
     if schedule.waiting and begun is not None and begun.status is None:
         return [f"what it waits for: thaiyyal-node why {begun.execution_id}"]
+    refused = next((each.execution_id for each in decisions if each.what == "refused"), None)
+    if refused is not None and all(each.delivery != refused for each in decisions):
+        return [
+            f"the refused message: thaiyyal-node get {refused}",
+            f"again, once schedule or workflow are mended: thaiyyal-node schedules run {schedule.name} "
+            f"--delivery {refused}",
+        ]
     if newest.status == "failed":
         run = newest.execution_id
         return [f"why: thaiyyal-node get {run}", f"again: thaiyyal-node retry {run}"]

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-from cli import audit_health, audit_stream_health, step_health
+from cli import audit_health, audit_stream_health, step_health, trigger_health
 from cli.agreements import moment_text
 from cli.findings import Finding
 from cli.output import some
@@ -24,6 +24,7 @@ from thaiyyal.cluster import Cluster, Member
 from thaiyyal.decisions import Decision
 from thaiyyal.packages import Package
 from thaiyyal.schedules import Calendar
+from thaiyyal.triggers import Trigger
 
 clock_off_warn_s: Final = 2.0  # as `members` says it; a word of a busy node may be a second late
 certificate_left_warn: Final = timedelta(days=5)  # a sixth of the usual life
@@ -55,6 +56,7 @@ class Facts:
     now: datetime = field(default_factory=lambda: datetime.now(UTC))
     calendars: Sequence[Calendar] = ()
     packages: Sequence[Package] = ()
+    triggers: Mapping[str, Trigger] = field(default_factory=dict)
     urgent: Sequence[Decision] = ()  # calls that went before their agreement, which is missing
     reach: step_health.Reach | None = None  # with what steps were refused of late
     audit: Mapping[str, Any] | None = None
@@ -78,6 +80,7 @@ async def gather(addresses: Sequence[str]) -> Facts:
             calendars, urgent = await _calendars(client), await _urgent(client)
             reach = await _reach(client) if cluster.leader_id is not None else None
             packages = await _packages(client) if cluster.leader_id is not None else ()
+            triggers = await trigger_health.gather(client) if cluster.leader_id is not None else {}
             audit = await _audit(client) if cluster.leader_id is not None else None
             streams = await audit_stream_health.gather(client) if audit is not None else ()
     except ClientError as error:
@@ -94,6 +97,7 @@ async def gather(addresses: Sequence[str]) -> Facts:
         clock_errors=errors,
         calendars=calendars,
         packages=packages,
+        triggers=triggers,
         urgent=urgent,
         reach=reach,
         audit=audit,
@@ -203,6 +207,7 @@ def examine(facts: Facts) -> list[Finding]:
         _clocks(facts),
     ]
     found += [_closed_days(facts)] if facts.calendars else []
+    found += trigger_health.findings(facts.triggers)
     found += [_agreements(facts)] if facts.urgent else []
     found += audit_health.findings(facts.audit, facts.now) + audit_stream_health.findings(facts.streams)
     found += [_ports(facts), _disk_speed(facts), _disk_free(facts)]

@@ -45,6 +45,7 @@ name_argument: Final = _name_argument(_schedules)
 calendar_argument: Final = _name_argument(_calendars)
 
 _ADVICE: Final = (
+    (r".* say positions=keep.*", "Put it again with --positions keep or --positions forget."),
     (
         r"(?:\w+: )?no workflow '(.+)' is registered",
         "Register it first: thaiyyal-node workflows register FILE --id {0}",

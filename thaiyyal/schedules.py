@@ -23,6 +23,7 @@ from urllib.parse import quote
 from thaiyyal.answers import Execution, execution_of, known
 from thaiyyal.connection import Connection
 from thaiyyal.files import File
+from thaiyyal.triggers import Trigger, WouldStart, trigger_of
 
 Moment = str | date
 """A datetime is a date, too."""
@@ -83,6 +84,7 @@ class Schedule:
     at_risk: str
     address: str | None = None
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    trigger: Trigger | None = None
 
     @property
     def zone(self) -> str:
@@ -132,11 +134,16 @@ class ScheduleCalls:
         self._connection = connection
 
     async def put(
-        self, name: str, definition: Mapping[str, Any], *, if_revision: int | None = None
+        self,
+        name: str,
+        definition: Mapping[str, Any],
+        *,
+        if_revision: int | None = None,
+        positions: str | None = None,
     ) -> Schedule:
         """Make a schedule, or change it; it never starts the past. `if_revision`: only in place of that one, 0: only
-        where there is none; else `conflict`."""
-        query = _only(if_revision)
+        where there is none; else `conflict`. `positions`: `keep` or `forget`, where fields of its trigger change."""
+        query = _only(if_revision) | ({} if positions is None else {"positions": positions})
         return _schedule(await self._connection.call("PUT", _path(name), query=query, body=definition))
 
     async def get(self, name: str) -> Schedule:
@@ -202,6 +209,30 @@ class ScheduleCalls:
         """From the next due time on it starts again."""
         return _schedule(await self._connection.call("POST", _path(name, "resume"), body={"reason": reason}))
 
+    async def begin(
+        self, name: str, at: str | None = None, *, position: str | None = None, partition: str | None = None
+    ) -> Schedule:
+        """Let its trigger go on `at` a beginning, such as `earliest`, or behind a `position`; in one `partition` or
+        all."""
+        body = {"at": at, "position": position, "partition": partition, "key": secrets.token_hex(12)}
+        return _schedule(
+            await self._connection.call("POST", _path(name, "begin"), body=body, key=body["key"])
+        )
+
+    async def dry_run(
+        self,
+        name: str,
+        definition: Mapping[str, Any] | None = None,
+        *,
+        at: str | None = None,
+        count: int = 10,
+    ) -> tuple[WouldStart, ...]:
+        """What the next messages of its trigger would start, or those from `at` on; by a `definition` that is not kept
+        yet, if one is given. None is acknowledged."""
+        body = {"definition": definition, "at": at, "count": count}
+        answer = await self._connection.call("POST", _path(name, "dry-run"), body=body)
+        return tuple(known(WouldStart, item) for item in answer["items"])
+
     async def new_address(self, name: str) -> Schedule:
         """Another address for its hook; the one before leads nowhere."""
         return _schedule(await self._connection.call("POST", _path(name, "address")))
@@ -212,7 +243,8 @@ class ScheduleCalls:
         """Start a run now, and return: `client.wait(run.id)` waits for its end.
 
         `time`: for this due time of the past; without it the run covers the time since the last one. `delivery`: with
-        what a hook was sent. Under one `key` one run is started, as by `client.start`.
+        what a hook was sent, or the message of this refused execution.
+        Under one `key` one run is started, as by `client.start`.
         """
         body: dict[str, Any] = {"key": key or secrets.token_hex(12)}
         if time is not None:
@@ -330,9 +362,9 @@ class SyncSchedules:
         self._calls = calls
         self._wait = wait
 
-    def put(self, name: str, definition: Mapping[str, Any], *, if_revision: int | None = None) -> Schedule:
+    def put(self, name: str, definition: Mapping[str, Any], **options: Any) -> Schedule:
         """See ScheduleCalls.put."""
-        return cast(Schedule, self._wait(self._calls.put(name, definition, if_revision=if_revision)))
+        return cast(Schedule, self._wait(self._calls.put(name, definition, **options)))
 
     def get(self, name: str) -> Schedule:
         """See ScheduleCalls.get."""
@@ -369,6 +401,16 @@ class SyncSchedules:
     def resume(self, name: str, *, reason: str = "") -> Schedule:
         """See ScheduleCalls.resume."""
         return cast(Schedule, self._wait(self._calls.resume(name, reason=reason)))
+
+    def begin(self, name: str, at: str | None = None, **options: Any) -> Schedule:
+        """See ScheduleCalls.begin."""
+        return cast(Schedule, self._wait(self._calls.begin(name, at, **options)))
+
+    def dry_run(
+        self, name: str, definition: Mapping[str, Any] | None = None, **options: Any
+    ) -> tuple[WouldStart, ...]:
+        """See ScheduleCalls.dry_run."""
+        return cast(tuple[WouldStart, ...], self._wait(self._calls.dry_run(name, definition, **options)))
 
     def new_address(self, name: str) -> Schedule:
         """See ScheduleCalls.new_address."""
@@ -463,6 +505,7 @@ def _schedule(answer: Mapping[str, Any]) -> Schedule:
         "last_run": None if last is None else known(Decision, last),
         "last_without_run": None if without is None else known(Decision, without),
         "running": tuple(answer["running"]),
+        "trigger": trigger_of(answer["trigger"]) if "trigger" in answer else None,
         "raw": answer,
     }
     return known(Schedule, {**answer, **changed})

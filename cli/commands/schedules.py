@@ -37,6 +37,7 @@ from cli.options import (
 from cli.output import StepCount, age_text, note, print_json, print_table, tell
 from cli.progress import finish, follow
 from cli.schedule_names import ask_about, name_argument
+from cli.triggers import begin_command, flow_text, once_begun, print_dry_run, state_text, trigger_lines
 from thaiyyal.client import ApiError, Client, Execution
 from thaiyyal.names import name_with
 from thaiyyal.schedules import Decision, DueTime, Schedule
@@ -48,6 +49,7 @@ ORDER = 42
 command = Group()
 command.add_command(backfill_command, "backfill")
 command.add_command(backfills)
+command.add_command(begin_command, "begin")
 command.add_command(import_command, "import")
 
 
@@ -74,6 +76,14 @@ command.add_command(import_command, "import")
     help="An input, as for `run`; '{{ schedule.time }}' is the due time.",
 )
 @click.option("--if-revision", type=int, help="Only in place of this revision; 0: only a new one.")
+@click.option(
+    "--positions",
+    type=click.Choice(["keep", "forget"]),
+    help="Where fields of a trigger change: it reads the same messages, or begins anew.",
+)
+@click.option(
+    "--dry-run", is_flag=True, help="Of a trigger: only show what its next ten messages would start."
+)
 @held_options
 @node_option
 @json_option
@@ -83,6 +93,8 @@ def put_command(
     workflow: str | None,
     pairs: Pairs | None,
     if_revision: int | None,
+    positions: str | None,
+    dry_run: bool,
     addresses: list[str],
     as_json: bool,
     **when: Any,
@@ -100,6 +112,8 @@ def put_command(
     if file is None:
         if workflow is None or not given.keys() & {"cron", "every", "at"}:
             raise click.UsageError("give a FILE, or --workflow ID with --cron, --every or --at")
+        if dry_run:
+            raise click.UsageError("--dry-run tries the messages of a trigger: give the FILE that names it")
         source = None
     elif workflow is not None or given or pairs is not None:
         raise click.UsageError(
@@ -112,10 +126,14 @@ def put_command(
         definition = source.value if source is not None else {"workflow": workflow, "when": given}
         if pairs and workflow is not None:
             definition["inputs"] = await as_registered(client, workflow, None, pairs)
-        made = await client.schedules.put(name, definition, if_revision=if_revision)
-        return made, await _why_not(client, made.definition)
+        made = await client.schedules.put(name, definition, if_revision=if_revision, positions=positions)
+        return await once_begun(client, made), await _why_not(client, made.definition)
 
     try:
+        if dry_run and source is not None:
+            found = ask_about(addresses, lambda client: client.schedules.dry_run(name, source.value))
+            print_dry_run(found, as_json=as_json)
+            return
         schedule, why_not = ask_about(addresses, question)
     except ApiError as refusal:
         if file is not None and source is not None:
@@ -129,6 +147,10 @@ def put_command(
         note(line)
     if why_not:
         note(f"it cannot start: {why_not}")
+    if (trigger := schedule.trigger) is not None and schedule.paused is None:
+        note(": ".join(filter(None, (state_text(trigger), trigger.why))))
+        if "concurrency" not in schedule.definition:
+            note('one run at a time, in order; for more write "concurrency": {"max": 100}')
     if schedule.next:
         if "zone" not in schedule.definition["when"]:
             note("these times are UTC; for the clocks of a place give a zone, such as Europe/Berlin")
@@ -146,6 +168,8 @@ async def _why_not(client: Client, definition: Mapping[str, Any]) -> str:
         workflow = await client.get_workflow(id, version=version)
     except ApiError as refusal:
         return refusal.detail if refusal.code == "not_found" else ""
+    if "inputs" not in definition and any("." in name for name in definition["when"]):
+        return ""  # they are the fields of each message
     missing = missing_inputs(workflow.payload, definition.get("inputs", {}))
     return f"{id} needs inputs that are not given: {', '.join(missing)}" if missing else ""
 
@@ -215,9 +239,9 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
             (
                 each.name,
                 _started(each),
-                "paused" if each.paused else starts_text(each.next, now),
+                "paused" if each.paused else _next(each, now),
                 last_text(each),
-                "; ".join([*standing(each), each.in_words]),
+                "; ".join([*standing(each), *_flow(each), each.in_words]),
             )
             for each in found
         ],
@@ -225,6 +249,16 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
     )
     if more:
         note(f"more: {again('--cursor', more)}")
+
+
+def _next(schedule: Schedule, now: datetime) -> str:
+    return starts_text(schedule.next, now) if schedule.trigger is None else state_text(schedule.trigger)
+
+
+def _flow(schedule: Schedule) -> list[str]:
+    if (trigger := schedule.trigger) is None or schedule.paused is not None:
+        return []
+    return [flow_text(trigger) + (f", {trigger.refused:,} refused" if trigger.refused else "")]
 
 
 @command.command("show")
@@ -248,6 +282,8 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
     note(f"revision {schedule.revision}, by {schedule.changed_by} {age_text(schedule.changed_at)}")
     for line in standing(schedule):
         note(line)
+    for line in trigger_lines(schedule.trigger) if schedule.trigger is not None else ():
+        note(line)
     for id in schedule.running:
         note(f"under way: {id}")
     if last := last_text(schedule):
@@ -269,13 +305,23 @@ def show_command(name: str, addresses: list[str], as_json: bool) -> None:
 def next_command(
     name: str, start: str | None, until: str | None, limit: int | None, addresses: list[str], as_json: bool
 ) -> None:
-    """Show when a schedule is due next; clock changes, closed and moved days are marked."""
+    """Show when a schedule is due next; clock changes, closed and moved days are marked.
+
+    Of a trigger: what its next messages would start.
+    """
 
     async def question(client: Client) -> tuple[Schedule, tuple[DueTime, ...]]:
-        dues = await client.schedules.next(name, start=start, until=until, limit=limit)
-        return await client.schedules.get(name), dues
+        found = await client.schedules.get(name)
+        if found.trigger is not None:
+            return found, ()
+        return found, await client.schedules.next(name, start=start, until=until, limit=limit)
 
     schedule, dues = ask_about(addresses, question)
+    if schedule.trigger is not None:
+        count = min(limit or 10, 100)
+        found = ask_about(addresses, lambda client: client.schedules.dry_run(name, at=start, count=count))
+        print_dry_run(found, as_json=as_json)
+        return
     if as_json:
         print_json({"items": list(map(_object, dues))})
         return
@@ -333,7 +379,7 @@ def _object(item: DueTime | Decision) -> Mapping[str, Any]:
 @node_option
 @json_option
 def pause_command(name: str, reason: str, addresses: list[str], as_json: bool) -> None:
-    """Let due times pass until `resume`; what runs goes on."""
+    """Let due times pass, or messages wait, until `resume`; what runs goes on."""
     schedule = ask_about(addresses, lambda client: client.schedules.pause(name, reason=reason))
     text = f"{name} is paused; go on with: thaiyyal-node schedules resume {name}"
     tell(text, schedule.raw, as_json=as_json)
@@ -368,7 +414,11 @@ def new_address_command(name: str, addresses: list[str], as_json: bool) -> None:
 @command.command("run")
 @name_argument
 @click.option("--time", metavar="TIME", help="For this due time of the past, as `log` shows it.")
-@click.option("--delivery", metavar="ID", help="With what its hook was sent, by the ID in the log.")
+@click.option(
+    "--delivery",
+    metavar="ID",
+    help="With what its hook was sent, or a refused message, by the ID in the log.",
+)
 @click.option("--key", metavar="TEXT", help="Idempotency key: the same key starts nothing twice.")
 @click.option("--no-wait", is_flag=True, help="Print the execution's id and end at once.")
 @run_options

@@ -8,15 +8,15 @@ import uuid
 from collections.abc import Iterator
 from typing import Final
 
-# Executions hash to groups one day (docs/scaling.md); until then everything is in group 0.
+# Executions hash to groups one day (docs/scaling.md); until then only those of triggers name another than 0.
 GROUP = "00"
 _DRAWN: Final = 256
 """Random numbers that one call of the system brings: for a single one the call costs more than all else here."""
 
 
-def new_execution_id() -> str:
-    """26 lower-case hex digits: group (2), milliseconds of Unix time (12), random (12). Sorts by time."""
-    return f"{GROUP}{time.time_ns() // 1_000_000:012x}{next(_CHANCES)}"
+def new_execution_id(group: str = GROUP) -> str:
+    """26 lower-case hex digits: group (2), milliseconds of Unix time (12), random (12). A group's sort by time."""
+    return f"{group}{time.time_ns() // 1_000_000:012x}{next(_CHANCES)}"
 
 
 def _chances() -> Iterator[str]:

@@ -90,6 +90,7 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     slot_of: str = ""  # the expression that has given `slot`
     known_as: tuple[Plain, ...] = ()  # what else its idempotency key may stand for; compared, never stored
     failed_keys: tuple[str, ...] = ()  # of its sealed inputs: see policy_keys.failing_keys
+    refused: str = ""  # see `commands.Start`
 
 
 def usage_object(usage: Usage) -> dict[str, float | int]:

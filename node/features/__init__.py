@@ -17,6 +17,7 @@ without our dependencies.
 from __future__ import annotations
 
 import pkgutil
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache
@@ -46,12 +47,13 @@ class Feature:
         return vars(import_module(where)) if find_spec(where) else {}
 
     def made(self, module: str, *kinds: type) -> list[Any]:
-        """Classes and objects of these kinds that a module of this feature makes itself."""
-        where = f"{__name__}.{self.name}.{module}"
+        """Classes and objects of these kinds that a module of this feature makes itself, or has of its namesake in a
+        folder below."""
+        is_own = re.compile(rf"{__name__}\.{self.name}(\.\w+)?\.{module}").fullmatch
         return [
             thing
             for thing in self.module(module).values()
-            if (isinstance(thing, type) and issubclass(thing, kinds) and thing.__module__ == where)
+            if (isinstance(thing, type) and issubclass(thing, kinds) and is_own(thing.__module__))
             or isinstance(thing, kinds)
         ]
 

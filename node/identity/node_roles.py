@@ -32,6 +32,8 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "task.CancelAttempts": _VOTER,
     "task.OutcomesTaken": _VOTER,
     "task.HeartbeatTaken": _VOTER,
+    "call.triggers.hold": _VOTER,
+    "call.triggers.peek": _VOTER,
     # of whoever runs tasks
     "task.Report": _ANY,
     "task.Outcomes": _ANY,

@@ -20,6 +20,7 @@ from node.coordinator.leader.starts import makes_tokens
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.operations import Fork, Operation, Pause, Resume, Retry, Skip, Terminate
 from node.coordinator.run import commands as c
+from node.coordinator.run.commands.executions import MESSAGE_REFUSED
 from node.coordinator.run.operations import cannot_skip, cannot_stand_in, forked, is_repetition, segment_of
 from node.coordinator.state.effects import Accepted
 from node.coordinator.state.program import Program
@@ -45,6 +46,15 @@ from workflow.state_uses import StateUse
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
+
+
+def _check_not_refused(x: Execution) -> None:
+    """Raises Conflict where steps would run with inputs that their workflow does not take."""
+    if x.starter is not None and x.error is not None and x.error.code == MESSAGE_REFUSED and not x.error.node:
+        raise Conflict(
+            f"the inputs of execution {x.id} were refused: fork it with others, or mend the schedule or the workflow "
+            f"and then `thaiyyal-node schedules run {x.starter.name} --delivery {x.id}`"
+        )
 
 
 class Operating:
@@ -112,6 +122,7 @@ class Operating:
             raise Conflict(
                 f"execution {id} is {ended.status}; only a failed one is retried (fork it instead)"
             )
+        _check_not_refused(ended)
         if len(ended.journal) > self._c.settings.limits.journal_max:
             raise Conflict(f"the history of execution {id} is too long to go on (limit journal_max); fork it")
         step, value = -1, b""
@@ -230,6 +241,8 @@ class Operating:
         origin = decode_execution(encode_execution(origin))  # a copy of this moment
         self._check_room(origin)
         inputs = operation.inputs
+        if inputs is None:
+            _check_not_refused(origin)
         program = Program(plan)
         state_uses: tuple[StateUse, ...] = ()
         if inputs is not None or (program.level > 1 and any(s.shared_state for s in program.segments)):

@@ -239,6 +239,7 @@ async def _submit_start(
         request.row,
         label if coordinator.replica.state.level >= LABELS_LEVEL else "",
         draw,
+        request.refused,
     )
     coordinator._leader.proposing.submit(
         command, size=size, first=first, waiter=call, slot=slot, caller=request.by
@@ -250,6 +251,8 @@ def _taken(
 ) -> tuple[bytes | None, list[str] | None]:
     """(inputs with their defaults, keys of the policies). Raises RequestInvalid."""
     inputs = request.inputs
+    if request.refused:  # it competes for nothing
+        return inputs, [""] * len(key_expressions(compiled.control)) or None
     keys: list[str] | None = None
     if compiled.bind is not None:
         try:

@@ -6,14 +6,14 @@ import re
 from datetime import timedelta
 from hashlib import sha256
 from secrets import token_hex
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final, Literal, cast, get_args
 
-from msgspec import UNSET, Meta, Struct
+from msgspec import Meta, Struct
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
 from node import clocks
-from node.api.bodies import Because, ShortText, encoded_value, reader_of
+from node.api.bodies import Because, ShortText, reader_of
 from node.api.idempotency import idempotency_key_of, key_as_sent
 from node.api.ids import new_execution_id
 from node.api.openapi.schema import (
@@ -30,14 +30,11 @@ from node.api.render import execution_reply, page_json
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
-from node.api.workflow_names import check_labels
 from node.caller import DRY_RUN, acting_as
 from node.errors import ThaiyyalError
 from node.features.schedules.definition import (
-    INPUTS_BYTES_MAX,
     ScheduleBody,
     definition_of,
-    encode,
     with_beginning,
     with_secret,
 )
@@ -64,7 +61,6 @@ from node.features.schedules.questions import (
 )
 from node.features.schedules.receiving import ask_hook as ask_hook
 from node.features.schedules.receiving import ask_hook_options as ask_hook_options
-from node.features.schedules.receiving import check_secrets
 from node.features.schedules.receiving import send_events as send_events
 from node.features.schedules.receiving import send_to_hook as send_to_hook
 from node.features.schedules.render import (
@@ -76,14 +72,23 @@ from node.features.schedules.render import (
     words_of,
 )
 from node.features.schedules.rows import Claim
-from node.features.schedules.starting import check_inputs, run_request
+from node.features.schedules.starting import run_request
+from node.features.schedules.triggers.api import (
+    begin_elsewhere as begin_elsewhere,
+)
+from node.features.schedules.triggers.api import (
+    dry_run as dry_run,
+)
+from node.features.schedules.triggers.api import (
+    request_again,
+)
+from node.features.schedules.triggers.checking import Positions
 from node.features.schedules.views import ScheduleView
 from node.features.schedules.when.calendar import calendar_of
 from node.features.schedules.when.errors import WhenInvalid
+from node.features.schedules.written import written
 from node.rights.permissions import Permission, permits
-from node.values.references import named_in_json
 from workflow import codec
-from workflow.level2.scope import ExpressionError
 from workflow.level2.zones import moment_at, zone_of
 from workflow.moments import read_moment
 
@@ -106,6 +111,11 @@ _IF_REVISION: Final = query(
     {"type": "integer", "minimum": 0},
     "Only in place of this revision; 0: only a new one.",
 )
+_POSITIONS: Final = query(
+    "positions",
+    {"enum": ["keep", "forget"]},
+    "Where fields of its trigger change: it reads the same messages as before, or begins anew.",
+)
 
 
 class ScheduleChange(Struct, frozen=True, forbid_unknown_fields=True):
@@ -117,7 +127,8 @@ class ScheduleChange(Struct, frozen=True, forbid_unknown_fields=True):
 class RunBody(Struct, frozen=True, forbid_unknown_fields=True):
     """`POST /v1/schedules/{name}/run`. `time`: a due time of the past, on the clocks of the schedule unless it has an
     offset; without it the run covers the time since the last one. `delivery`: what the hook was sent, by its id in the
-    log. Under one `key` (or header Idempotency-Key) one run is started, however often it is sent."""
+    log, or the execution of a refused message. Under one `key` (or header Idempotency-Key)
+    one run is started, however often it is sent."""
 
     time: Annotated[str, Meta(max_length=40)] | None = None
     delivery: Annotated[str, Meta(max_length=40)] | None = None
@@ -171,7 +182,7 @@ async def _schedule_before(call: Call) -> object:
     Permission.WRITE,
     {200: "Schedule"},
     body=ScheduleBody,
-    parameters=(_IF_REVISION,),
+    parameters=(_IF_REVISION, _POSITIONS),
     problems=CHANGES_WITH_CONTENT,
     thing=FOUND,
     row="schedules name",
@@ -181,26 +192,10 @@ async def put_schedule(call: Call) -> AnyReply:
     """Make or change a schedule; the answer has when it is due next. It never starts the past."""
     revision = call.query().whole("if_revision", -1)
     fields = await call.read(ScheduleBody)
-    if isinstance(fields.version, str) or "@" in (fields.tell or ""):
-        check_labels(call)
-    inputs = None
-    if fields.inputs is not UNSET:
-        inputs = encoded_value(bytes(fields.inputs), "inputs")
-        if len(inputs) > INPUTS_BYTES_MAX:
-            raise invalid_value("inputs", f"have {len(inputs)} bytes (limit: {INPUTS_BYTES_MAX})")
-        if named_in_json(inputs):
-            why = (
-                "name a payload, which is gone after a day; let a step of the workflow fetch what is that big"
-            )
-            raise invalid_value("inputs", why)
-        try:
-            check_inputs(inputs)
-        except ExpressionError as error:
-            raise invalid_value("inputs", str(error)) from None
-    fields = replace(fields, inputs=UNSET, when=with_secret(fields.when, _name(call)))
-    text = encode(fields)
-    read_definition(with_beginning(text, clocks.wall()))
-    await check_secrets(call, fields.when)
+    positions = call.query().get("positions") or ""
+    if positions not in get_args(Positions):
+        raise invalid_query("positions", "is keep or forget")
+    text, inputs = await written(call, _name(call), fields)
     view = await call.ask(
         PutSchedule(
             call.caller.tenant,
@@ -209,6 +204,7 @@ async def put_schedule(call: Call) -> AnyReply:
             inputs,
             None if revision < 0 else revision,
             codec.encode(token_hex(16)) if "hook" in fields.when else None,
+            cast(Positions, positions),
         )
     )
     return _schedule_reply(call, view)
@@ -414,20 +410,24 @@ async def run_schedule(call: Call) -> AnyReply:
     tenant, name = call.caller.tenant, call.parameters["name"]
     time = None if fields.time is None else _local_moment(fields.time, await _zone(call), "time")
     plan = await call.ask(PlanRun(tenant, name, time))
-    request = run_request(
-        tenant,
-        name,
-        definition_of(plan.definition),
-        plan.inputs or b"",
-        time=plan.time,
-        since=plan.since,
-        claim=Claim(None, None, call.caller.subject, fields.delivery or ""),
-        event=codec.decode(await call.ask(GetDelivery(tenant, name, fields.delivery)))
-        if fields.delivery is not None
-        else None,
-        key=key_as_sent(call, fields.key),
-        by=call.caller,
-    )
+    if fields.delivery is not None and definition_of(plan.definition).listening is not None:
+        request = await request_again(call, plan, fields.delivery)
+        request = replace(request, idempotency_key=key_as_sent(call, fields.key))
+    else:
+        request = run_request(
+            tenant,
+            name,
+            definition_of(plan.definition),
+            plan.inputs or b"",
+            time=plan.time,
+            since=plan.since,
+            claim=Claim(None, None, call.caller.subject, fields.delivery or ""),
+            event=codec.decode(await call.ask(GetDelivery(tenant, name, fields.delivery)))
+            if fields.delivery is not None
+            else None,
+            key=key_as_sent(call, fields.key),
+            by=call.caller,
+        )
     # Inputs have the time in them: a repetition is one that asks for the same.
     asked = sha256("\n".join([name, fields.time or "", fields.delivery or ""]).encode("utf-8", "replace"))
     request = replace(request, is_literal=fields.delivery is not None, digest=asked.digest())

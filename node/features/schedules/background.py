@@ -41,6 +41,7 @@ from node.features.schedules.rows import NAME, PLACES, Claim, Key, Line, Place, 
 from node.features.schedules.starting import run_request
 from node.features.schedules.state import Decide as DecideCommand
 from node.features.schedules.state import TellLate
+from node.features.schedules.triggers.part import Triggering
 from node.features.schedules.when.marks import Mark
 from node.values.sealed import SEAL_MARK
 
@@ -68,13 +69,16 @@ class Timekeeper(Part):
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""
-        return cls(node.coordinator, node.ask, node.start)
+        return cls(node.coordinator, node.ask, node.start, Triggering(node))
 
-    def __init__(self, coordinator: Coordinator | None, ask: Ask, start: Start) -> None:
+    def __init__(
+        self, coordinator: Coordinator | None, ask: Ask, start: Start, triggering: Triggering | None = None
+    ) -> None:
         """`coordinator`: None on nodes that never lead."""
         self._coordinator = coordinator
         self._ask = ask
         self._start = start
+        self._triggering = triggering
         self._due: dict[Key, None] = {}
         self._refused: dict[Key, str] = {}  # why a due time could not start so far
         self._wake = asyncio.Event()
@@ -103,6 +107,17 @@ class Timekeeper(Part):
 
     async def run(self) -> None:
         """Until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            if self._triggering is not None:
+                group.create_task(self._triggering.run(), name="schedules.triggers")
+            await self._keep_time()
+
+    async def drain(self) -> None:
+        """See Part."""
+        if self._triggering is not None:
+            await self._triggering.holder.drain()
+
+    async def _keep_time(self) -> None:
         coordinator = self._coordinator
         if coordinator is None:
             await asyncio.Event().wait()
@@ -255,7 +270,9 @@ class Timekeeper(Part):
 
     def figures(self) -> Mapping[str, Any]:
         """See Part."""
-        return {"due": len(self._due), **{f"{what}_total": count for what, count in self._counts.items()}}
+        totals = {f"{what}_total": count for what, count in self._counts.items()}
+        triggers = self._triggering.figures() if self._triggering is not None else {}
+        return {"due": len(self._due), **totals, "triggers": triggers}
 
 
 class _Start:

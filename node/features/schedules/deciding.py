@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from node.coordinator.run.commands.executions import Start
+from node.coordinator.run.commands.executions import MESSAGE_REFUSED, Start
 from node.coordinator.run.gate import under_way
 from node.coordinator.run.judged import enrol
 from node.coordinator.run.marking import marks_of
@@ -42,10 +42,14 @@ from node.features.schedules.rows import (
     Place,
     Schedule,
     Unsettled,
+    line_at,
     owner_of,
     timer_of,
 )
 from node.features.schedules.texts import time_text
+from node.features.schedules.triggers.ledger import Step
+from node.features.schedules.triggers.rows import TRIGGERS
+from node.features.schedules.triggers.state import is_next, take
 from node.tenants import key_of
 from node.values.marked import with_masks
 from node.values.policy_keys import DRAW, keys_or_shared
@@ -175,6 +179,8 @@ class Schedules(PackedRows[Key, Schedule], Starters[Key, Schedule]):
         place, claim = PLACES.of(t.state).get(key), _decode_claim(start.claim)
         if place is None:
             return Refused("not_found", f"there is no schedule {starter.name!r}")
+        if claim.step is not None:
+            return _claim_messages(t, start, starter, place, claim.step, full)
         batch = BACKFILLS.of(t.state).get((*key, starter.batch)) if starter.batch else None
         if claim.before is not None and claim.before != (batch.mark if batch is not None else place.mark):
             return Refused("conflict", "another decision about this due time came first")
@@ -250,13 +256,16 @@ class Schedules(PackedRows[Key, Schedule], Starters[Key, Schedule]):
         place = PLACES.of(t.state).get(key)
         if place is None:
             return  # deleted since; one of this name that comes later has the log of both
+        has_times = key not in TRIGGERS.of(t.state)  # a message is no due time that others could miss
         if x.status == "completed":
-            settle(t, key, *_period(starter))
+            if has_times:
+                settle(t, key, *_period(starter))
             took = x.finished_at - (x.started_at or x.created_at)
             failures = place.failures if starter.batch else 0
             place = replace(place, failures=failures, took_s=(*place.took_s, took)[-_TOOK_KEPT:])
         elif x.status == "failed":
-            unsettle(t, key, starter.time, Unsettled(x.status, starter.since, x.id))
+            if has_times:
+                unsettle(t, key, starter.time, Unsettled(x.status, starter.since, x.id))
             reason = x.error.message if x.error is not None else ""
             reason = with_masks(reason) if x.key_rows else reason
             if not starter.batch:  # data of long ago may be gone: that says nothing about the next due time
@@ -299,6 +308,49 @@ def _in_the_way(t: Transition, start: Start, starter: Starter) -> str:
     most = t.state.limits.schedules.waiting_max
     waiting = sum(x.gate in (Gate.TURN, Gate.AFTER) for x in runs.values()) if len(runs) >= most else 0
     return f"{waiting} runs wait already (limit: schedules.waiting_max)" if waiting >= most else ""
+
+
+def waiting_runs(state: State, key: Key, most: int | None) -> int:
+    """Those that wait for their turn. `most` of all have one at once; None: of each key, so they are counted."""
+    runs = state.runs_of(NAME, *key)
+    return sum(x.gate == Gate.TURN for x in runs.values()) if most is None else len(runs) - most
+
+
+def _claim_messages(
+    t: Transition, start: Start, starter: Starter, place: Place, step: Step, full: str
+) -> Starter | Refused:
+    """See `Starters.claim`. What has no room stays with its server, unless the schedule says `reject`."""
+    key = start.tenant, starter.name
+    if place.paused is not None or not is_next(t.state, key, step):
+        return Refused("conflict", "it is not the next step of the partition's holder")
+    if start.refused:
+        what, reason = "refused", start.refused
+    elif starter.on_full == "reject":
+        reason = full or _in_the_way(t, start, starter)
+        what = "skipped" if reason else "started"
+    elif reason := full or _too_many_wait(t, key, starter):
+        return Refused("overloaded", reason, limit="schedules.waiting_max")
+    else:
+        what = "started"
+    take(t, key, step, start)
+    if what == "skipped":
+        put_place(t, key, add_line(t, key, place, Line(what, starter.time, starter.time, reason=reason)))
+        return Refused("skipped", reason)
+    line = Line(what, starter.time, starter.time, 1, reason, start.id, starter.since)
+    place = add_line(t, key, place, line)
+    PLACES.of(t.state)[key] = replace(place, since=starter.time, last=line)
+    return replace(starter, line=place.number)
+
+
+def _too_many_wait(t: Transition, key: Key, starter: Starter) -> str:
+    """Where runs have to be counted, that is done for each 64th only: so many more may come to wait."""
+    most, runs = t.state.limits.schedules.waiting_max, len(t.state.runs_of(NAME, *key))
+    is_shared = starter.key != f"{NAME}/{starter.name}"
+    if runs < most or (is_shared and runs % 64):
+        return ""
+    if waiting_runs(t.state, key, None if is_shared else starter.most) < most:
+        return ""
+    return f"{most} runs wait for their turn (concurrency.max: {starter.most})"
 
 
 def _period(starter: Starter) -> tuple[float, float]:
@@ -370,6 +422,8 @@ def put_place(t: Transition, key: Key, place: Place) -> None:
         if place.start:
             t.fx.timers.append(timer_of(key, place.start))
     places[key] = place
+    if before is not None and before.paused != place.paused and key in TRIGGERS.of(t.state):
+        TRIGGERS.of(t.state).tell()
 
 
 def moved_on(place: Place, moved: Moved | None) -> Place:
@@ -379,24 +433,18 @@ def moved_on(place: Place, moved: Moved | None) -> Place:
     return replace(place, mark=moved.mark, start=moved.start, time=moved.time, rules=moved.rules)
 
 
-def line_at(now: float) -> int:
-    """What a line that is written now is called at least: those of an earlier schedule of this name are behind. It had
-    up to a thousand in one entry of the log, and entries are more than a millisecond apart."""
-    return int(now * 1_000_000)
-
-
 def add_line(t: Transition, key: Key, place: Place, line: Line) -> Place:
     """Write a line into the log of a schedule. One that says the same as the last grows it: that one is in the place
     until another follows."""
     last = place.open
     if last is not None:
         same = (last.what, last.reason, last.batch) == (line.what, line.reason, line.batch)
-        if same and not line.delivery and line.what != "started":
+        if same and not line.delivery and not line.execution_id:
             grown = replace(last, until=line.until, count=last.count + line.count)
             return replace(place, open=grown)
         _record(t, key, place.number, last)
     number = max(place.number + 1, line_at(t.now))
-    if line.what == "started":
+    if line.execution_id:
         _record(t, key, number, line)
         return replace(place, number=number, open=None)
     return replace(place, number=number, open=line)
@@ -414,10 +462,13 @@ def close_log(t: Transition, key: Key, place: Place) -> None:
 
 def _record_end(t: Transition, key: Key, x: Execution, starter: Starter) -> None:
     """The line of a run gets how it has ended."""
+    error = x.error
+    refused = error.message if error is not None and error.code == MESSAGE_REFUSED and not error.node else ""
     line = Line(
-        "started",
+        "refused" if refused else "started",
         starter.time,
         starter.time,
+        reason=refused,
         execution_id=x.id,
         since=starter.since,
         status=x.status,

@@ -15,6 +15,7 @@ from msgspec.structs import force_setattr
 from node.api.bodies import InputsObject, ShortText
 from node.api.senders.signatures import check_scheme
 from node.api.workflow_names import LabelName, WorkflowName
+from node.features.schedules.triggers.when import Listening, listening_of
 from node.features.schedules.when.errors import WhenInvalid
 from node.features.schedules.when.marks import mark_at
 from node.features.schedules.when.rules import Rule, rule_of
@@ -46,8 +47,9 @@ class Turns(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True)
 
 
 class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """`PUT /v1/schedules/{name}`. `when` has one of `cron`, `every` (with `from`), `at`, `event` and `hook`, and a
-    `zone`. Texts in `inputs` may have `{{ schedule.time }}`, `{{ schedule.since }}`, `{{ schedule.event }}`."""
+    """`PUT /v1/schedules/{name}`. `when` has one of `cron`, `every` (with `from`), `at`, `event`, `hook` and the
+    name of a trigger, and a `zone`. Texts in `inputs` may have `{{ schedule.time }}`,
+    `{{ schedule.since }}`, `{{ schedule.event }}`."""
 
     workflow: WorkflowName
     when: Annotated[dict[str, Any], Meta(min_length=1, max_length=10)]
@@ -86,7 +88,7 @@ class DefinitionInvalid(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Definition:
-    """A schedule, ready to be followed. `rule` None: events or a hook start it."""
+    """A schedule, ready to be followed. `rule` None: events, a hook or a trigger start it."""
 
     body: ScheduleBody
     rule: Rule | None
@@ -94,6 +96,7 @@ class Definition:
     start_within_s: float | None
     finish_within_s: float
     spread_s: float
+    listening: Listening | None = None
 
     @property
     def on_full(self) -> OnFull:
@@ -101,7 +104,7 @@ class Definition:
         return self.body.concurrency.on_full or ("reject" if self.rule is not None else "queue")
 
 
-_TRIGGERS: Final = ("cron", "every", "at", "event", "hook")
+_KINDS: Final = ("cron", "every", "at", "event", "hook")
 _decode: Final = msgspec_json.Decoder(ScheduleBody).decode
 encode: Final = msgspec_json.Encoder().encode
 
@@ -114,19 +117,22 @@ def definition_of(text: bytes) -> Definition:
 
 def defined(body: ScheduleBody) -> Definition:
     """Raises DefinitionInvalid for what the types of the body do not say."""
-    given = [name for name in _TRIGGERS if name in body.when]
+    given = [name for name in _KINDS if name in body.when] + [name for name in body.when if "." in name]
     if len(given) != 1:
-        found = f", not {' and '.join(given)}" if given else ""
-        raise DefinitionInvalid("when", f"needs one of {', '.join(_TRIGGERS)}{found}")
-    rule = None
+        found = f", not {' and '.join(given)}" if given else ", or a trigger such as kafka.messages"
+        raise DefinitionInvalid("when", f"needs one of {', '.join(_KINDS)}{found}")
+    rule = listening = None
     try:
         if given[0] in ("cron", "every", "at"):
             rule = rule_of(body.when)
+        elif "." in given[0]:
+            listening = listening_of(body.when, given[0])
         zone = rule.zone if rule is not None else read_zone(body.when.get("zone", "UTC")).key
     except WhenInvalid as error:
         raise DefinitionInvalid(error.path, str(error)) from None
     if rule is None:
-        _check_trigger(body.when, given[0])
+        if listening is None:
+            _check_sent(body.when, given[0])
         for name in ("calendar", "start_within", "spread", "after"):
             if getattr(body, name):
                 raise DefinitionInvalid(name, f"goes with due times, not with `when.{given[0]}`")
@@ -150,6 +156,7 @@ def defined(body: ScheduleBody) -> Definition:
         _seconds(body.start_within, "start_within", START_WITHIN_S_MAX),
         _seconds(body.finish_within, "finish_within", FINISH_WITHIN_S_MAX) or 0.0,
         _seconds(body.spread, "spread", SPREAD_S_MAX) or 0.0,
+        listening,
     )
 
 
@@ -159,7 +166,7 @@ _FIELDS: Final[Mapping[str, frozenset[str]]] = {
 }
 
 
-def _check_trigger(when: Mapping[str, Any], kind: str) -> None:
+def _check_sent(when: Mapping[str, Any], kind: str) -> None:
     for name in when:
         if name not in _FIELDS[kind]:
             raise DefinitionInvalid(f"when.{name}", f"does not go with `{kind}`")

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import json as msgspec_json
 
+from node.coordinator.run.marking import marks_of
 from node.coordinator.state.state import State
 from node.features.schedules.definition import Definition, definition_of
 from node.features.schedules.plan import Outlook
@@ -15,6 +16,8 @@ from node.features.schedules.when.calendar import Calendar, calendar_of
 from node.features.schedules.when.clocks import ZONE_RULES
 from node.features.schedules.when.marks import mark_at
 from node.features.schedules.when.rules import Rule
+from node.tenants import key_of
+from thaiyyal.names import Pin
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -40,6 +43,16 @@ def rules_of(state: State, key: Key, schedule: Schedule) -> str:
 @lru_cache(64)
 def _calendar(text: bytes) -> Calendar:
     return calendar_of(msgspec_json.decode(text))
+
+
+def is_marked(leader: Coordinator, tenant: str, workflow_id: str, version: Pin) -> bool:
+    """During a release, one of its two versions is enough."""
+    state = leader.state
+    workflow = state.workflows.get(key_of(tenant, workflow_id))
+    return workflow is not None and any(
+        marks_of(state, tenant, workflow_id, state.definitions[each.plan].plan) is not None
+        for each in workflow.sides(version) or [workflow.current]
+    )
 
 
 def due_before(definition: Definition, time: float) -> float:

@@ -1,4 +1,4 @@
-"""Of due times; `background.py` counts them on the node that leads."""
+"""Of due times; `background.py` counts them on the node that leads. And of triggers."""
 
 from __future__ import annotations
 
@@ -36,6 +36,62 @@ METRICS: Final = Group(
             "leader",
             "Schedules that are due and not decided.",
             "schedules.due",
+        ),
+        Metric(
+            "thaiyyal_trigger_messages",
+            "counter",
+            "node",
+            "Messages that this node has taken from triggers.",
+            "schedules.triggers.messages_total",
+        ),
+        Metric(
+            "thaiyyal_trigger_refused",
+            "counter",
+            "node",
+            "Of these, those whose inputs were refused.",
+            "schedules.triggers.refused_total",
+        ),
+        Metric(
+            "thaiyyal_trigger_repeated",
+            "counter",
+            "node",
+            "Messages that came again, and started nothing.",
+            "schedules.triggers.repeated_total",
+        ),
+        Metric(
+            "thaiyyal_trigger_failures",
+            "counter",
+            "node",
+            "Tries to read or start messages that have failed here.",
+            "schedules.triggers.failures_total",
+        ),
+        Metric(
+            "thaiyyal_trigger_partitions",
+            "gauge",
+            "node",
+            "Partitions that this node holds.",
+            "schedules.triggers.partitions",
+        ),
+        Metric(
+            "thaiyyal_trigger_behind",
+            "gauge",
+            "leader",
+            "Messages that wait at servers which say that.",
+            "schedules.triggers.behind",
+        ),
+        Metric(
+            "thaiyyal_trigger_partitions_failing",
+            "gauge",
+            "leader",
+            "Partitions that fail, or that no node can read.",
+            "schedules.triggers.partitions_failing",
+        ),
+        Metric(
+            "thaiyyal_trigger_partitions_held_back",
+            "gauge",
+            "leader",
+            "Partitions whose starts have no room.",
+            "schedules.triggers.partitions_held_back",
         ),
     ),
 )

@@ -14,6 +14,7 @@ from node.api.openapi.schema import (
     object_of,
     ref,
 )
+from node.features.schedules.triggers.openapi import TRIGGER_SCHEMAS
 
 _PAUSED: Final = object_of({"since": TIME, "by": TEXT, "reason": TEXT})
 
@@ -27,6 +28,7 @@ def _page_of(name: str) -> Json:
 
 
 SCHEMAS: Final[dict[str, Json]] = {
+    **TRIGGER_SCHEMAS,
     "DueTime": object_of(
         {
             "time": {**TIME, "description": "On the clocks of the schedule's zone."},
@@ -88,13 +90,14 @@ SCHEMAS: Final[dict[str, Json]] = {
             "running": {"type": "array", "items": TEXT},
             "waiting": {**COUNT, "description": "Runs that wait for their turn, or for others."},
             "at_risk": {**TEXT, "description": "Why a run may end too late."},
+            "trigger": ref("Trigger"),
             "address": {
                 **TEXT,
                 "description": "Of its hook: who knows it starts it. Below the cluster's own address, where that is "
                 "not configured.",
             },
         },
-        optional=("address",),
+        optional=("address", "trigger"),
     ),
     "Taken": object_of(
         {

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from node.cluster.questions import Change, Question
 from node.coordinator.leader.rights import workflow_of
-from node.coordinator.run.marking import marks_of
 from node.coordinator.state.members import Paused
 from node.coordinator.state.workflows import LABELS_LEVEL, resolve
 from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, TooLarge
@@ -25,7 +24,7 @@ from node.features.schedules.definition import (
     definition_of,
     with_beginning,
 )
-from node.features.schedules.looking import completed_times, due_before, outlook_of
+from node.features.schedules.looking import completed_times, due_before, is_marked, outlook_of
 from node.features.schedules.plan import Decide, Outlook, Run, next_step, passed_over
 from node.features.schedules.rows import (
     BACKFILLS,
@@ -44,6 +43,20 @@ from node.features.schedules.rows import (
     owner_of,
 )
 from node.features.schedules.starting import filled, moment_text, schedule_names
+from node.features.schedules.triggers.checking import Positions, forgets, trigger_for
+from node.features.schedules.triggers.questions import (
+    BeginElsewhere,
+    GetProgress,
+    GetRefused,
+    GetTrigger,
+    JudgeInputs,
+    ListPartitions,
+    OpenReading,
+    PeekMessages,
+    ReleaseMessages,
+    TakeStep,
+)
+from node.features.schedules.triggers.rows import TRIGGERS
 from node.features.schedules.views import (
     CalendarView,
     DueView,
@@ -67,6 +80,18 @@ from thaiyyal.names import Pin, split_name
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
+_OF_TRIGGERS: Final = (
+    BeginElsewhere,
+    ListPartitions,
+    OpenReading,
+    ReleaseMessages,
+    TakeStep,
+    GetProgress,
+    GetRefused,
+    GetTrigger,
+    JudgeInputs,
+    PeekMessages,
+)
 _NEXT: Final = 5
 _NEXT_MAX: Final = 1000
 _LIST_MAX: Final = 500
@@ -139,7 +164,7 @@ class ListSchedules(Question[SchedulePage], frozen=True, tag=2):
         views = []
         for number, name in enumerate(page, start=1):
             with suppress(NotFound):  # deleted meanwhile
-                views.append(schedule_view(leader, (self.tenant, name), 1))
+                views.append(schedule_view(leader, (self.tenant, name), 1, is_whole=False))
             if number % _AT_ONCE == 0:
                 await asyncio.sleep(0)
         return SchedulePage(views, page[-1] if len(names) > limit else None)
@@ -191,16 +216,6 @@ class HookView(Struct, frozen=True, array_like=True):
     is_marked: bool = False  # its workflow is: then nothing that it is sent is kept beside the run
 
 
-def _is_marked(leader: Coordinator, tenant: str, workflow_id: str, version: Pin) -> bool:
-    """During a release, one of its two versions is enough."""
-    state = leader.state
-    workflow = state.workflows.get(key_of(tenant, workflow_id))
-    return workflow is not None and any(
-        marks_of(state, tenant, workflow_id, state.definitions[each.plan].plan) is not None
-        for each in workflow.sides(version) or [workflow.current]
-    )
-
-
 def _check_named(leader: Coordinator, tenant: str, workflow_id: str, pin: Pin) -> None:
     """Raises NotFound for a label or version that a workflow lacks. That it is not registered, the command says."""
     workflow = leader.state.workflows.get(key_of(tenant, workflow_id))
@@ -212,7 +227,7 @@ def _starts_marked(leader: Coordinator, tenant: str, name: str) -> bool:
     schedule = SCHEDULES.of(leader.state).get((tenant, name))
     if schedule is None or not leader.state.vault.has_class_keys:
         return False
-    return _is_marked(leader, tenant, schedule.workflow, definition_of(schedule.definition).body.version)
+    return is_marked(leader, tenant, schedule.workflow, definition_of(schedule.definition).body.version)
 
 
 class GetHook(Question[HookView], frozen=True, tag=9):
@@ -407,6 +422,7 @@ class PutSchedule(Change[ScheduleView], frozen=True, tag=121):
     inputs: Value | None
     if_revision: int | None = None
     hook: Value | None = None  # for its address, if it gets its first one
+    positions: Positions = ""
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> ScheduleView:
         key = self.tenant, self.name
@@ -416,7 +432,7 @@ class PutSchedule(Change[ScheduleView], frozen=True, tag=121):
             self.definition, leader.judged_wall(), known.definition if known is not None else None
         )
         definition = read_definition(text)
-        body = definition.body
+        body, listening = definition.body, definition.listening
         with suppress(AgreementNeeded):  # not before all is known to be there for them
             leader.rights.check_workflow(body.workflow)
         if known is not None:
@@ -430,7 +446,7 @@ class PutSchedule(Change[ScheduleView], frozen=True, tag=121):
         if isinstance(body.version, str):
             _check_named(leader, self.tenant, body.workflow, body.version)
         _check_named(leader, self.tenant, told, told_pin)
-        if told and _is_marked(leader, self.tenant, told, told_pin):
+        if told and is_marked(leader, self.tenant, told, told_pin):
             raise RequestInvalid(f"tell: {TELLS_MARKED}")
         for other in body.after:
             first = SCHEDULES.of(leader.state).get((self.tenant, other))
@@ -449,8 +465,14 @@ class PutSchedule(Change[ScheduleView], frozen=True, tag=121):
             body.calendar or "",
             body.when.get("event", ""),
             (self.hook or b"") if "hook" in body.when else b"",
+            listening.connection if listening else "",
         )
-        if known is not None and (known.definition, known.inputs) == (text, schedule.inputs):
+        trigger, had = (
+            trigger_for(leader, self.tenant, listening) if listening else None,
+            TRIGGERS.of(leader.state).get(key),
+        )
+        is_same = known is not None and (known.definition, known.inputs) == (text, schedule.inputs)
+        if is_same and (had and had.pin) == (trigger and trigger.pin):
             return schedule_view(leader, key, _NEXT)  # it goes on as it is
         if definition.rule is not None and SEAL_MARK not in schedule.inputs:  # an event may bring anything
             now = leader.judged_wall()
@@ -476,6 +498,10 @@ class PutSchedule(Change[ScheduleView], frozen=True, tag=121):
                 min(now, due_before(definition, due.time)) if due is not None and before is None else now,
                 passed,
                 self.if_revision,
+                trigger,
+                bool(
+                    trigger and listening and forgets(leader.state, key, trigger, listening, self.positions)
+                ),
             )
             try:
                 await leader.propose(command, size=len(text) + len(schedule.inputs))
@@ -577,7 +603,7 @@ class PlanBackfill(Question[BackfillView], frozen=True, tag=7):
         outlook = outlook_of(leader.state, key, schedule)
         definition = outlook.definition
         if definition.rule is None:
-            raise _invalid("from", f"{self.name!r} has no due times: events or a hook start it")
+            raise _invalid("from", f"{self.name!r} has no due times: events, a hook or messages start it")
         last = min(self.last, leader.judged_wall())
         completed = frozenset() if self.again else await completed_times(leader, key, self.first, last)
         mark = first_mark = mark_at(self.first - 60.0, definition.zone)

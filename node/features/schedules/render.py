@@ -5,12 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from msgspec import json as msgspec_json
+from msgspec.structs import asdict
 
 from node.api.render import plain, time_or_null, time_text
 from node.features.schedules.definition import definition_of
 from node.features.schedules.questions import BackfillView
 from node.features.schedules.rows import Line
 from node.features.schedules.starting import moment_text
+from node.features.schedules.triggers.views import TriggerView
 from node.features.schedules.views import CalendarView, DueView, ScheduleView
 from node.features.schedules.when.words import describe
 from workflow import codec
@@ -40,6 +42,15 @@ def schedule_object(view: ScheduleView) -> dict[str, Any]:
         "running": view.running,
         "waiting": view.waiting,
         "at_risk": view.at_risk,
+    } | ({} if view.trigger is None else {"trigger": _trigger_object(view.trigger)})
+
+
+def _trigger_object(view: TriggerView) -> dict[str, Any]:
+    error = view.last_error
+    return asdict(view) | {
+        "last_error": error and asdict(error) | {"at": time_text(error.at)},
+        "last_refused": [asdict(each) | {"at": time_text(each.at)} for each in view.last_refused],
+        "partitions": list(map(asdict, view.partitions)),
     }
 
 
@@ -48,6 +59,11 @@ def words_of(text: bytes) -> str:
     definition = definition_of(text)
     if definition.rule is not None:
         return describe(definition.rule)
+    if (listening := definition.listening) is not None:
+        what = f"up to {listening.batch} messages at a time" if listening.batch > 1 else "each message"
+        return f"on {what} of {listening.type}" + (
+            f" from {listening.connection}" if listening.connection else ""
+        )
     when = definition.body.when
     if "hook" in when:
         return "when its address is called"

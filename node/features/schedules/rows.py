@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from node.coordinator.state.effects import ROW_TIMER, TimerKey, TimerSet
 from node.coordinator.state.members import Paused
 from node.coordinator.state.tables import PackedRows, Rows, Table
+from node.features.schedules.triggers.ledger import Step
 from node.features.schedules.when.marks import Mark
 
 NAME: Final = "schedules"
@@ -45,12 +46,13 @@ class Schedule(Struct, array_like=True, frozen=True, gc=False):
     calendar: str = ""
     event: str = ""  # the type of events that start it
     hook: bytes = b""  # the part of its address that nobody guesses: encoded, perhaps sealed
+    connection: str = ""  # of its trigger
 
 
 class Line(Struct, array_like=True, frozen=True, gc=False):
     """A decision about a due time, or `count` equal ones in a row. In history.db for as long as executions."""
 
-    what: str  # started, skipped, missed; refused, of what a hook was sent
+    what: str  # started, skipped, missed; refused, of what a hook was sent or a trigger has read
     time: float  # the due time
     until: float  # the last one of several
     count: int = 1
@@ -143,6 +145,7 @@ class Claim(Struct, array_like=True, frozen=True):
     by: str = ""
     delivery: str = ""
     event: bytes = b""  # what that was, to be kept; perhaps sealed
+    step: Step | None = None  # of a trigger
 
 
 class Places(PackedRows[Key, Place]):
@@ -260,6 +263,12 @@ def key_of_timer(row: str) -> Key:
 
 
 decode_line: Final = msgspec.msgpack.Decoder(Line).decode
+
+
+def line_at(now: float) -> int:
+    """What a line that is written now is called at least: those of an earlier schedule of this name are behind. It had
+    up to a thousand in one entry of the log, and entries are more than a millisecond apart."""
+    return int(now * 1_000_000)
 
 
 def owner_of(key: Key) -> str:

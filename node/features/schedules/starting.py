@@ -79,7 +79,7 @@ def run_request(
         workflow_id=body.workflow,
         version=body.version,
         inputs=given,
-        slot=_key_of(turns.key, given, schedule, tenant) if turns.key is not None and not batch else None,
+        slot=key_of(turns.key, given, schedule, tenant) if turns.key is not None and not batch else None,
         slot_of=turns.key or "",
         priority=body.priority if priority is None else priority,
         tags=body.tags,
@@ -115,7 +115,7 @@ def filled(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
         raise RequestInvalid(text) from None
 
 
-def _key_of(text: str, inputs: bytes | None, schedule: dict[str, Any], tenant: str) -> str:
+def key_of(text: str, inputs: bytes | None, schedule: dict[str, Any], tenant: str) -> str:
     """As keys of policies: of the inputs, and of the event or due time. Raises RequestInvalid."""
     given = codec.decode(inputs) if inputs is not None else {}
     scope = Scope({"inputs": given, "schedule": schedule, "tenant": tenant})

@@ -23,7 +23,6 @@ from node.features.schedules.deciding import (
     keep_delivery,
     let_followers_go_on,
     let_go_on,
-    line_at,
     moved_on,
     put_place,
     tell,
@@ -43,13 +42,26 @@ from node.features.schedules.rows import (
     Place,
     Schedule,
     Unsettled,
+    line_at,
+)
+from node.features.schedules.triggers.rows import PARTITIONS, TRIGGERS, Trigger
+from node.features.schedules.triggers.state import (
+    BeginElsewhere,
+    ListPartitions,
+    OpenReading,
+    ReleaseMessages,
+    TakeStep,
+    check_trigger,
+    end_doubt,
+    put_trigger,
 )
 from node.features.schedules.when.marks import Mark
 from node.tenants import key_of
 from thaiyyal.names import split_name
 
 _LEVEL = 4
-_TABLES = (SCHEDULES, PLACES, UNSETTLED, BACKFILLS, DELIVERIES, CALENDARS)
+_TABLES = (SCHEDULES, PLACES, UNSETTLED, BACKFILLS, DELIVERIES, CALENDARS, TRIGGERS, PARTITIONS)
+_OF_TRIGGERS = (BeginElsewhere, ListPartitions, OpenReading, ReleaseMessages, TakeStep)
 
 
 class PutSchedule(Command, frozen=True, tag=121):
@@ -65,6 +77,8 @@ class PutSchedule(Command, frozen=True, tag=121):
     passed: list[Line]
     """Due times that were to start later, and do not: the schedule goes on behind them."""
     if_revision: int | None = None
+    trigger: Trigger | None = None  # from feature level 11 on
+    forgets: bool = False  # its positions
 
     def apply(self, t: Transition) -> Schedule:
         schedules, places, key = SCHEDULES.of(t.state), PLACES.of(t.state), (self.tenant, self.name)
@@ -81,6 +95,9 @@ class PutSchedule(Command, frozen=True, tag=121):
             text = f"there are {len(schedules.names(self.tenant))} schedules; delete some"
             raise Refusal("overloaded", text, limit="schedules.per_tenant_max")
         self._check_others(t)
+        if self.trigger is not None:
+            check_trigger(t.state, key, self.trigger)
+        put_trigger(t, key, self.trigger, forgets=self.forgets)
         hook = known.hook if known is not None and known.hook and self.schedule.hook else self.schedule.hook
         schedule = replace(self.schedule, revision=revision + 1, changed_at=t.now, hook=hook)
         schedules[key] = schedule
@@ -159,6 +176,7 @@ class DeleteSchedule(Command, frozen=True, tag=122):
             del BACKFILLS.of(t.state)[(*key, id)]
         for id in DELIVERIES.of(t.state).of_schedule(key):
             del DELIVERIES.of(t.state)[(*key, id)]
+        put_trigger(t, key, None)
         del schedules[key]
 
     def told(self) -> Told:
@@ -181,6 +199,8 @@ class PauseSchedule(Command, frozen=True, tag=123):
             raise Refusal("not_found", f"there is no schedule {self.name!r}")
         if self.before != place.mark:
             raise Refusal("conflict", "it has changed meanwhile; try again")
+        if self.paused is None:
+            end_doubt(t.state, key)
         if (self.paused is None) == (place.paused is None):
             return place
         paused = replace(self.paused, since=t.now) if self.paused is not None else None

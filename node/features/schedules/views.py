@@ -18,6 +18,8 @@ from node.features.schedules.looking import outlook_of
 from node.features.schedules.plan import Outlook
 from node.features.schedules.rows import NAME, PLACES, Calendar, Key, Line, Place, Schedule
 from node.features.schedules.texts import time_text
+from node.features.schedules.triggers.rows import paused_of
+from node.features.schedules.triggers.views import TriggerView, trigger_view
 from node.features.schedules.when.marks import Mark
 from node.rights.permissions import Permission
 from node.values.fields import Plain, Value
@@ -56,6 +58,7 @@ class ScheduleView(Struct, frozen=True, array_like=True):
     hook: Value | None = (
         None  # of its address, for those who may write it: it is all that one needs to start a run
     )
+    trigger: TriggerView | None = None
 
 
 class CalendarView(Struct, frozen=True, array_like=True):
@@ -89,7 +92,7 @@ def due_views(outlook: Outlook, mark: Mark, until: float | None = None) -> Itera
         due = outlook.after(due.mark)
 
 
-def schedule_view(leader: Coordinator, key: Key, count: int) -> ScheduleView:
+def schedule_view(leader: Coordinator, key: Key, count: int, *, is_whole: bool = True) -> ScheduleView:
     """One schedule, with so many due times to come. Raises NotFound."""
     schedule, place = schedule_of(leader, key), PLACES.of(leader.state)[key]
     try:
@@ -106,7 +109,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int) -> ScheduleView:
         schedule.changed_at,
         schedule.changed_by,
         following,
-        place.paused,
+        paused_of(leader.state, key),
         place.last,
         place.open,
         place.failures,
@@ -117,6 +120,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int) -> ScheduleView:
         if leader.rights.may(Permission.WRITE, workflow_of(schedule.workflow))
         and leader.rights.may_start(schedule.workflow)
         else None,
+        trigger_view(leader, key, is_whole=is_whole),
     )
 
 

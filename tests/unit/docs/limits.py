@@ -45,6 +45,8 @@ from node.features.login import api as login
 from node.features.packages import adding, folders
 from node.features.packages import state as packages
 from node.features.reach import state as reach
+from node.features.schedules.triggers import peeking
+from node.features.schedules.triggers import rows as triggers
 from node.features.secrets import fetching, places, store
 from node.features.step_logs.store import StepLogSettings
 from node.features.step_names import signing as step_names
@@ -222,6 +224,10 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("unpacked_bytes_max", adding.unpacked_bytes_max, "of the wheels that are added together"),
     ("unpacked_files_max", adding.unpacked_files_max, "in the wheels that are added together"),
     ("unpack_s_max", folders.unpack_s_max, "to unpack and compile a package on a node"),
+    ("triggers_max", triggers.TRIGGERS_MAX, "schedules of a cluster that messages start"),
+    ("partitions_max", triggers.PARTITIONS_MAX, "of all triggers"),
+    ("partitions_per_trigger_max", triggers.PARTITIONS_PER_TRIGGER_MAX, "with more it fails"),
+    ("dry_runs_max", peeking.DRY_RUNS_MAX, "of triggers, at once on one node"),
     ("draft_bytes_max", drafts.draft_bytes_max, "of a draft at the cluster, with its way back and forth"),
     ("step_things_max", reach.step_things_max, "kept of what one step reaches for, by action"),
     ("workflow_things_max", reach.workflow_things_max, "of a workflow; then the step with most gives way"),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from node.coordinator.run.counting import decided_bytes, does_not_count, is_spare, needs_more
 from node.coordinator.run.decisions import may_come, place_of, waiting_for
@@ -20,6 +20,8 @@ from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, times_migrated
 from node.coordinator.state.workflows import NO_DRAW
 from workflow.messages import NewKey, SegmentResult, StepError
+
+MESSAGE_REFUSED: Final = "message_refused"
 
 
 class Start(Command, frozen=True, tag=1, gc=False):
@@ -44,6 +46,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
     row: NewKey | None = None  # of its marked values; from feature level 8 on
     label: str = ""  # see `Execution`; from feature level 10 on, as is `draw`
     draw: int = NO_DRAW
+    refused: str = ""  # why it fails before it begins, and only keeps its inputs; from feature level 11 on
 
     def apply(self, t: Transition) -> Answer:
         state = t.state
@@ -93,6 +96,14 @@ class Start(Command, frozen=True, tag=1, gc=False):
             t.note_asker(x)
         if self.row is not None:
             give_row(t, x, self.row)
+        if self.refused:
+            t.end(
+                x,
+                definition.program,
+                "failed",
+                StepError(MESSAGE_REFUSED, self.refused, None, retryable=False),
+            )
+            return Accepted(x.id, x)
         if self.label:
             enrol(t, x, self.label, self.draw)
         t.begin(x, definition.program)

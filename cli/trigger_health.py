@@ -1,0 +1,44 @@
+"""What `doctor` says of triggers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+
+from cli.findings import Finding
+from cli.output import some
+from thaiyyal.client import ApiError, Client
+from thaiyyal.triggers import Trigger
+
+_ILL: Final = {"failing": "fails", "no_node": "has no node", "held_back": "is held back"}
+
+
+async def gather(client: Client) -> dict[str, Trigger]:
+    """By the names of their schedules. Who may not see them is told nothing about them."""
+    found: dict[str, Trigger] = {}
+    cursor = None
+    with suppress(ApiError):
+        while True:
+            schedules, cursor = await client.schedules.list(limit=500, cursor=cursor)
+            found |= {each.name: each.trigger for each in schedules if each.trigger is not None}
+            if cursor is None:
+                break
+    return found
+
+
+def findings(triggers: Mapping[str, Trigger]) -> list[Finding]:
+    """One for each kind of trouble, or one that there is none."""
+    found = []
+    for state, words in _ILL.items():
+        if names := [name for name, each in triggers.items() if each.state == state]:
+            others = f" (also {some(names[1:])})" if names[1:] else ""
+            advice = f"It goes on by itself when that is over: `thaiyyal-node schedules show {names[0]}`."
+            found.append(
+                Finding("triggers", "warn", f"{names[0]} {words}: {triggers[names[0]].why}{others}", advice)
+            )
+    if triggers and not found:
+        found.append(
+            Finding("triggers", "ok", some([f"{name} is {each.state}" for name, each in triggers.items()]))
+        )
+    return found

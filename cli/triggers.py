@@ -1,0 +1,121 @@
+"""Schedules that messages start: `schedules begin`, dry runs, and how a trigger stands, for people."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Sequence
+from dataclasses import asdict
+from typing import Final
+
+import click
+
+from cli.held import held_options
+from cli.options import json_option, node_option
+from cli.output import age_text, note, print_json, print_table, tell
+from cli.schedule_names import ask_about, name_argument
+from thaiyyal.client import Client
+from thaiyyal.schedules import Schedule
+from thaiyyal.triggers import Partition, Trigger, WouldStart
+
+_LOOKS, _LOOK_S = 30, 0.25
+_PARTITIONS_SHOWN: Final = 32
+
+
+@click.command()
+@name_argument
+@click.argument("at", metavar="[WHERE]", required=False)
+@click.option(
+    "--position", metavar="TEXT", help="Instead of WHERE: behind this position, as `show` prints it."
+)
+@click.option("--partition", metavar="NAME", help="Only this one.")
+@click.option("--dry-run", is_flag=True, help="Only show what the first ten messages from WHERE would start.")
+@held_options
+@node_option
+@json_option
+def begin_command(
+    name: str,
+    at: str | None,
+    position: str | None,
+    partition: str | None,
+    dry_run: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Let a trigger go on elsewhere: messages start again, or are passed over.
+
+    WHERE is `earliest`, `latest`, or what else its package takes, such as a time.
+    """
+    if (at is None) == (position is None):
+        raise click.UsageError("give WHERE (earliest, latest, …) or --position, one of the two")
+    if dry_run:
+        if position is not None or partition is not None:
+            raise click.UsageError("--dry-run goes with WHERE alone")
+        print_dry_run(
+            ask_about(addresses, lambda client: client.schedules.dry_run(name, at=at)), as_json=as_json
+        )
+        return
+    schedule = ask_about(
+        addresses, lambda client: client.schedules.begin(name, at, position=position, partition=partition)
+    )
+    text = f"{name} goes on " + (f"from {at}" if at else f"behind {position}")
+    tell(text + (", once it is resumed" if schedule.paused else ""), schedule.raw, as_json=as_json)
+
+
+def print_dry_run(found: Sequence[WouldStart], *, as_json: bool) -> None:
+    """A row for each execution."""
+    if as_json:
+        print_json({"items": list(map(asdict, found))})
+        return
+    if not found:
+        note("no message waits; for earlier ones begin at `earliest`")
+        return
+    rows = []
+    for each in found:
+        shown = json.dumps(each.event if each.inputs is None else each.inputs, ensure_ascii=False)
+        texts = each.refused, f"not shown: {each.withheld}" if each.withheld else shown
+        place = " at ".join(filter(None, (each.partition, each.position))) or str(len(rows) + 1)
+        rows.append((place, "fail" if each.refused else "start", "; ".join(filter(None, texts))))
+    print_table(("MESSAGE", "WOULD", "DETAIL"), rows)
+    note("nothing was started or changed; --json has the whole messages")
+
+
+async def once_begun(client: Client, schedule: Schedule) -> Schedule:
+    """When its trigger reads or fails, or after some seconds: a wrong password is told at once."""
+    for _ in range(_LOOKS):
+        if schedule.trigger is None or schedule.trigger.state != "starting":
+            break
+        await asyncio.sleep(_LOOK_S)
+        schedule = await client.schedules.get(schedule.name)
+    return schedule
+
+
+def state_text(found: Trigger | Partition) -> str:
+    """`held back`"""
+    return found.state.replace("_", " ")
+
+
+def flow_text(found: Trigger | Partition) -> str:
+    """`12.5 messages/s, 300 behind`, and what is in its way."""
+    behind = "" if found.behind is None else f", {found.behind:,} behind"
+    return (f"{found.why}; " if found.why else "") + f"{found.rate_per_s:g} messages/s{behind}"
+
+
+def trigger_lines(trigger: Trigger) -> list[str]:
+    """All that is known of one."""
+    lines = [] if trigger.state == "paused" else [f"{state_text(trigger)}: {flow_text(trigger)}"]
+    again = f", {trigger.repeated:,} came again" if trigger.repeated else ""
+    lines.append(f"{trigger.messages:,} taken, {trigger.refused:,} refused{again}; by {trigger.package}")
+    for each in trigger.partitions[:_PARTITIONS_SHOWN]:
+        texts = [f"on {each.node}" if each.node else "", f"position {each.position}" if each.position else ""]
+        if len(trigger.partitions) > 1:
+            texts += [state_text(each), f"{each.behind:,} behind" if each.behind else ""]
+        if text := ", ".join(filter(None, texts)):
+            lines.append(f"partition {each.name}: {text}" if each.name else text)
+    if len(trigger.partitions) > _PARTITIONS_SHOWN:
+        lines.append(f"--json has all {len(trigger.partitions)} partitions")
+    if (error := trigger.last_error) is not None and error["message"] != trigger.why:
+        lines.append(f"last error, on {error['node']} {age_text(error['at'])}: {error['message']}")
+    for refused in trigger.last_refused[:3]:
+        lines.append(f"refused {age_text(refused['at'])}, {refused['execution_id']}: {refused['reason']}")
+    return lines

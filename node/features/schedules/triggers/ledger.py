@@ -1,0 +1,209 @@
+"""How far a partition is, and the steps by which its holder moves that. Pure.
+
+A holder opens a *reading*, which ends the one before, and numbers its steps from 0. A step counts only in the present
+reading, and only as the next one; it is in one command with the start of its messages. Within a reading a number always
+means the same messages. So a step may be sent any number of times and in any order: what counts is a prefix, once.
+
+Where the server has no positions, messages are known by keys, each in one of three lists:
+
+    started ─> unacked ─ acknowledged ─> acked (only ids; the key of a content is dropped)
+                  │                        │ sweep
+                  └── another reading ─> left ─ sweep ─> forgotten
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct, field
+
+from node.values.fields import Plain
+from workflow import codec
+
+if TYPE_CHECKING:
+    from node.worker.hosts.terms import Read
+
+KEY_BYTES: Final = 8
+IDS_KEPT: Final = 32_768
+"""Acknowledged messages of a partition that are still known by their ids: a broker that is killed delivers those of its
+last seconds again."""
+LEFT_MAX: Final = IDS_KEPT + 10_000
+"""Keys from before the last sweep and of earlier readings; the oldest are forgotten."""
+BATCH_BYTES_MAX: Final = 8 * 1024 * 1024
+"""A `batch` ends before the message that would make it bigger."""
+
+
+class Step(Struct, array_like=True, gc=False):
+    """What some events in a row change."""
+
+    partition: str
+    reading: int
+    number: int
+    released: int = 0  # see Ledger
+    position: str | None = None  # None: it stays
+    messages: int = 0  # that it starts
+    repeated: int = 0  # that had started something before
+    keys: Plain = b""  # of both
+    used_up: Plain = b""  # of `left`: each stands for one delivery
+    sweeps: bool = False
+
+
+class Ledger(Struct, array_like=True):
+    """Changed in place, by `apply`; the holder has a copy, which is ahead by the steps that are on their way."""
+
+    reading: int = 0
+    steps: int = 0  # of this reading
+    position: str | None = None
+    released: int = 0  # messages of this reading that have left `unacked`
+    unacked: bytearray = field(default_factory=bytearray)
+    acked: bytearray = field(default_factory=bytearray)
+    left: bytearray = field(default_factory=bytearray)
+
+    def open(self, reading: int) -> None:
+        """Nothing of the reading before counts any more. `reading`: its number at least."""
+        self.reading, self.steps, self.released = max(reading, self.reading + 1), 0, 0
+        self.left += self.unacked
+        del self.left[: -LEFT_MAX * KEY_BYTES]
+        self.unacked.clear()
+
+    def copy(self) -> Ledger:
+        """For its holder."""
+        lists = self.unacked[:], self.acked[:], self.left[:]
+        return Ledger(self.reading, self.steps, self.position, self.released, *lists)
+
+    def is_next(self, step: Step) -> bool:
+        """Would it count?"""
+        return step.number == self.steps and step.reading == self.reading
+
+    def advance(self, step: Step) -> None:
+        """By the next step."""
+        self.steps += 1
+        if step.position is not None:
+            self.position = step.position
+        if step.released > self.released:
+            self.release(step.released)
+        self.unacked += step.keys
+        for key in _keys_in(step.used_up) if step.used_up else ():
+            _take_out(self.left, key)
+        if step.sweeps:
+            self.left, self.acked = self.acked, bytearray()
+
+    def release(self, released: int) -> None:
+        """The server has the acknowledgements of the first so many messages of this reading."""
+        size = max(released - self.released, 0) * KEY_BYTES
+        self.acked += b"".join([key for key in _keys_in(bytes(self.unacked[:size])) if _is_of_id(key)])
+        del self.acked[: -IDS_KEPT * KEY_BYTES]
+        del self.unacked[:size]
+        self.released += size // KEY_BYTES
+
+
+class Planned(Struct):
+    """A step with its messages, none if it starts nothing. It stands for so many `reads`."""
+
+    step: Step
+    messages: list[Read]
+    reads: int = 0
+
+
+class Planner:
+    """The holder's side: events become steps. Owner of its copy of the ledger."""
+
+    def __init__(self, partition: str, ledger: Ledger, *, has_positions: bool, batch: int, salt: str) -> None:
+        """`batch`: messages of one step at most."""
+        self.ledger = ledger
+        self._partition = partition
+        self._has_positions = has_positions
+        self._batch = batch
+        self._salt = salt.encode()
+
+    def plan(self, reads: Sequence[Read]) -> list[Planned]:
+        """Only the last step may be without messages. Events behind it change nothing."""
+        found: list[Planned] = []
+        planned, size = Planned(self._next(), []), 0
+        for read in reads:
+            more = len(codec.encode(read.value)) if self._batch > 1 else 0
+            if planned.messages and (read.problem or size + more > BATCH_BYTES_MAX):
+                planned, size = self._close(planned, found), 0
+            self._add(planned, read)
+            size += more
+            if len(planned.messages) == self._batch or (read.problem and planned.messages):
+                planned, size = self._close(planned, found), 0
+        if planned.messages or planned.step.keys or planned.step.position is not None:
+            self._close(planned, found)
+        return found
+
+    def sweep(self) -> Planned:
+        """What has not come again by now will not."""
+        step = self._next()
+        step.sweeps = True
+        self.ledger.advance(step)
+        return Planned(step, [])
+
+    def acknowledged(self, steps: Sequence[Planned]) -> None:
+        """The server knows of these; the next step says so."""
+        if not self._has_positions:
+            self.ledger.release(
+                self.ledger.released + sum(len(each.step.keys) for each in steps) // KEY_BYTES
+            )
+
+    def _next(self) -> Step:
+        return Step(self._partition, self.ledger.reading, self.ledger.steps, self.ledger.released)
+
+    def _close(self, planned: Planned, found: list[Planned]) -> Planned:
+        found.append(planned)
+        self.ledger.steps += 1
+        return Planned(self._next(), [])
+
+    def _add(self, planned: Planned, read: Read) -> None:
+        ledger, step = self.ledger, planned.step
+        planned.reads += 1
+        if self._has_positions and read.position not in (None, ledger.position):
+            ledger.position = step.position = read.position
+        if not read.is_message:
+            return
+        if not self._has_positions and self._is_repeated(step, read):
+            step.repeated += 1
+        else:
+            step.messages += 1
+            planned.messages.append(read)
+
+    def _is_repeated(self, step: Step, read: Read) -> bool:
+        """Either way it is unacknowledged from here on."""
+        ledger, key, is_known = self.ledger, self._key_of(read), False
+        if read.redelivered and _take_out(ledger.left, key):
+            step.used_up += key
+            is_known = True
+        elif read.redelivered and read.id is not None:
+            is_known = _place_of(ledger.unacked, key) >= 0 or _place_of(ledger.acked, key) >= 0
+        ledger.unacked += key
+        step.keys += key
+        return is_known
+
+    def _key_of(self, read: Read) -> bytes:
+        known_by = codec.encode((read.problem or read.value) if read.id is None else read.id)
+        digest = blake2b(known_by, digest_size=KEY_BYTES, key=self._salt).digest()
+        return bytes([digest[0] & 0xFE | (read.id is not None)]) + digest[1:]
+
+
+def _is_of_id(key: bytes) -> bool:
+    return bool(key[0] & 1)
+
+
+def _keys_in(keys: bytes) -> list[bytes]:
+    return [keys[at : at + KEY_BYTES] for at in range(0, len(keys), KEY_BYTES)]
+
+
+def _place_of(keys: bytearray, key: bytes) -> int:
+    at = keys.find(key)
+    while at > 0 and at % KEY_BYTES:
+        at = keys.find(key, at + 1)
+    return at
+
+
+def _take_out(keys: bytearray, key: bytes) -> bool:
+    at = _place_of(keys, key)
+    if at >= 0:
+        del keys[at : at + KEY_BYTES]
+    return at >= 0

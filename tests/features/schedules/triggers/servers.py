@@ -1,0 +1,120 @@
+"""Two servers in memory, as hosts read them: a topic with positions, and a queue that delivers again."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from node.worker.hosts.terms import HostFailed, Read, Source, Wanted
+
+
+@dataclass(eq=False)
+class Message:
+    value: Any
+    id: str | None
+    was_delivered: bool = False
+
+
+class Servers:
+    """Implements `Sources`."""
+
+    def __init__(self) -> None:
+        self.topic: dict[str, list[Any]] = {"0": []}
+        self.queue: list[Message] = []
+        self.acknowledged: list[Message] = []
+        self.readings: list[Consumer] = []
+        self.acks_to_lose = 0  # the connection breaks before the server has them
+        self.answers_to_lose = 0  # or afterwards
+
+    def append(self, *values: Any, partition: str = "0") -> None:
+        self.topic.setdefault(partition, []).extend(values)
+        self._wake()
+
+    def publish(self, *values: Any, with_ids: bool = False) -> None:
+        self.queue += [Message(each, repr(each) if with_ids else None) for each in values]
+        self._wake()
+
+    def kill(self, *, forgets: int = 0) -> None:
+        """It has lost its last acknowledgements, and does not know what it has delivered."""
+        for each in self.readings:
+            each.is_broken = True
+        for _ in self.acknowledged[:forgets]:
+            self.queue.insert(0, self.acknowledged.pop())
+        for message in self.queue:
+            message.was_delivered = True
+        self._wake()
+
+    def _wake(self) -> None:
+        for each in self.readings:
+            each.news.set()
+
+    async def partitions(self, source: Source) -> list[str]:
+        return list(self.topic) if source.trigger == "acme.topic" else [""]
+
+    @asynccontextmanager
+    async def read(self, source: Source, wanted: Wanted) -> AsyncIterator[Consumer]:
+        consumer = Consumer(self, wanted, is_of_topic=source.trigger == "acme.topic")
+        self.readings.append(consumer)
+        try:
+            yield consumer
+        finally:
+            self.readings.remove(consumer)
+            self.queue[:0] = filter(None, consumer.held)
+            self._wake()
+
+
+class Consumer:
+    """Implements `Reading`."""
+
+    def __init__(self, servers: Servers, wanted: Wanted, *, is_of_topic: bool) -> None:
+        self._servers, self._wanted = servers, wanted
+        self._more = self._of_topic if is_of_topic else self._of_queue
+        self._at = None if wanted.position is None else int(wanted.position)
+        self.held: list[Message | None] = []
+        self.news = asyncio.Event()
+        self.is_broken = False
+
+    async def take(self) -> list[Read]:
+        while not self.is_broken:
+            if reads := self._more(self._wanted.context.prefetch - len(self.held)):
+                return reads
+            self.news.clear()
+            await self.news.wait()
+        raise HostFailed("the connection has broken", code="connection_failed")
+
+    def _of_topic(self, room: int) -> list[Read]:
+        values = self._servers.topic[self._wanted.partition]
+        if self._at is None:
+            self._at = 0 if self._wanted.context.begin == "earliest" else len(values)
+            reads = [Read(False, None, str(self._at), None, False, None)]
+        else:
+            some = enumerate(values[self._at : self._at + room], self._at + 1)
+            reads = [Read(True, value, str(at), None, True, len(values) - at) for at, value in some]
+            self._at += len(reads)
+        self.held += [None] * len(reads)
+        return reads
+
+    def _of_queue(self, room: int) -> list[Read]:
+        some = self._servers.queue[:room]
+        del self._servers.queue[:room]
+        reads = [Read(True, each.value, None, each.id, each.was_delivered, None) for each in some]
+        for each in some:
+            each.was_delivered = True
+        self.held += some
+        return reads
+
+    async def acknowledge(self, count: int) -> None:
+        servers = self._servers
+        await asyncio.sleep(0.002)
+        if self.is_broken or servers.acks_to_lose:
+            servers.acks_to_lose -= not self.is_broken
+            raise HostFailed("the connection has broken")
+        assert count <= len(self.held)
+        servers.acknowledged += filter(None, self.held[:count])
+        del self.held[:count]
+        if servers.answers_to_lose:
+            servers.answers_to_lose -= 1
+            raise HostFailed("the connection has broken")

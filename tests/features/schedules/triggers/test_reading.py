@@ -1,0 +1,295 @@
+"""What becomes of messages, with a leader and its holders, in virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from msgspec import json as msgspec_json
+from msgspec.structs import replace
+
+from node.coordinator.operations import Retry
+from node.errors import Conflict, RequestInvalid
+from node.features.schedules.questions import PutSchedule
+from node.features.schedules.triggers import reader, state
+from node.features.schedules.triggers.questions import BeginElsewhere
+from node.features.schedules.triggers.rows import PARTITIONS, TRIGGERS, slice_of
+from tests.features.schedules.triggers.rig import ACME, world
+from tests.unit.coordinator.dispatch_rig import stays, virtual
+from workflow import codec
+
+
+@virtual
+async def test_it_begins_with_what_comes_and_reads_a_later_partition_whole(tmp_path):
+    async with world(tmp_path) as w:
+        w.servers.append("old")
+        await w.put("topic")
+        w.restart("v1")
+        w.servers.append("new")
+        w.servers.append("first", partition="1")
+        assert sorted(await w.started()) == ["first", "new"]
+        slices = {slice_of(("default", "s", name)) for name in "01"}
+        assert {x.id[:2] for x in w.executions()} == slices != {"00"}
+
+
+@virtual
+async def test_many_messages_share_an_entry(tmp_path):
+    async with world(tmp_path, behave=stays) as w:
+        await w.put("topic")
+        before = len(w.cluster.entries)
+        w.servers.append(*map(str, range(500)))
+        assert len(await w.started()) == 500
+        assert len(w.cluster.entries) - before == 2
+
+
+@virtual
+async def test_equal_contents_are_recognised_as_often_as_they_were_in_flight(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("queue", {"prefetch": 3})
+        w.servers.acks_to_lose = 1
+        w.servers.publish(*["ping"] * 10)
+        await asyncio.sleep(0.2)
+        w.servers.kill()
+        assert await w.started() == ["ping"] * 10
+        assert (await w.trigger()).repeated == 3
+        w.servers.publish("ping")
+        w.servers.kill()
+        assert len(await w.started()) == 11, "what is acknowledged swallows nothing"
+
+
+@virtual
+async def test_what_never_comes_again_is_forgotten_and_swallows_no_first_delivery(tmp_path, monkeypatch):
+    monkeypatch.setattr(reader, "SWEEP_S", 30.0)
+    async with world(tmp_path) as w:
+        await w.put("queue")
+        w.servers.answers_to_lose = 1
+        w.servers.publish("ping")
+        await asyncio.sleep(3.0)
+        w.servers.publish("ping")
+        assert (await w.started(), len(w.ledger().left)) == (["ping"] * 2, 8)
+        await w.schedules.pause()
+        await asyncio.sleep(60.0)
+        await w.schedules.pause(pause=False)
+        await asyncio.sleep(5.0)
+        assert w.ledger().left, "only time of reading counts"
+        await asyncio.sleep(40.0)
+        assert not w.ledger().left
+
+
+@pytest.mark.parametrize("turns", [{}, {"key": "'all'"}])
+@virtual
+async def test_while_runs_have_no_room_nothing_is_read_or_written(tmp_path, turns):
+    async with world(tmp_path, behave=stays) as w:
+        await w.put("queue", concurrency=turns)
+        w.servers.publish(*map(str, range(2000)))
+        count = len(await w.started())
+        entries, trigger = len(w.cluster.entries), await w.trigger()
+        assert 1000 < count == len(w.servers.acknowledged) <= 1064
+        assert (trigger.state, trigger.why) == (
+            "held_back",
+            "1000 runs wait for their turn (concurrency.max: 1)",
+        )
+        assert (len(await w.started(10.0)), len(w.cluster.entries)) == (count, entries)
+        assert len(w.servers.queue) >= 2000 - count - 256
+
+
+@virtual
+async def test_it_goes_on_when_the_cluster_takes_starts_again(tmp_path):
+    async with world(tmp_path, executions_live_max=5) as w:
+        await w.put("topic")
+        w.servers.append(*map(str, range(60)))
+        assert await w.started(10.0) == list(map(str, range(60)))
+
+
+@virtual
+async def test_with_reject_a_message_that_meets_a_run_is_skipped(tmp_path):
+    async with world(tmp_path, behave=stays) as w:
+        await w.put("queue", concurrency={"on_full": "reject"})
+        w.servers.publish("a", "b", "c")
+        assert (await w.started(), len(w.servers.acknowledged)) == (["a"], 3)
+        assert [(what, count) for what, _, count in await w.schedules.log()] == [
+            ("started", 1),
+            ("skipped", 2),
+        ]
+
+
+@virtual
+async def test_a_refused_message_is_a_failed_execution_that_holds_it(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("topic", inputs={"event": "{{ schedule.event.id }}"}, tell="told")
+        w.servers.append({"id": "a"}, {"di": "b"}, {"id": "c"})
+        await asyncio.sleep(3.0)
+        lines = await w.schedules.lines()
+        assert [(each.what, each.status) for each in lines] == [
+            ("started", "completed"),
+            ("refused", "failed"),
+            ("started", "completed"),
+        ]
+        [x] = [x for x in w.executions() if x.id == lines[1].execution_id]
+        assert (x.error.code, codec.decode(x.context)) == ("message_refused", {"schedule_event": {"di": "b"}})
+        assert [each["execution_id"] for each in w.schedules.told()] == [x.id]
+        with pytest.raises(Conflict, match="fork it with others"):
+            await w.cluster.coordinator.operate(x.id, Retry(), key="k")
+
+
+@virtual
+async def test_refusals_in_a_row_pause_it_and_the_rest_stays_with_the_server(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("queue", inputs={"n": "{{ schedule.event.n }}"}, pause_after=2)
+        w.servers.publish(*"abcde")
+        assert len(await w.started()) == 2
+        assert ([each.value for each in w.servers.queue], w.ledger().unacked) == (list("cde"), b"")
+        assert (await w.trigger()).state == "paused"
+
+
+@virtual
+async def test_messages_wait_while_their_workflow_is_not_there(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("queue", version=2)
+        w.servers.publish("a")
+        assert await w.started() == []
+        trigger = await w.trigger()
+        assert (trigger.state, trigger.last_error.code) == ("failing", "not_found")
+        await w.put("queue")
+        assert await w.started() == ["a"]
+
+
+@virtual
+async def test_a_batch_starts_when_it_is_full_or_its_time_is_over(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("topic", {"batch": 3, "batch_within": "10s"})
+        w.servers.append(*"abcd")
+        assert await w.started(6.0) == [list("abc")]
+        w.servers.append("e")
+        assert await w.started(5.0) == [list("abc"), list("de")]
+
+
+@virtual
+async def test_beginning_elsewhere_counts_once(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("topic")
+        w.servers.append(*"abc")
+        for at, position, once in (("earliest", None, "1"), ("earliest", None, "1"), ("", "2", "2")):
+            await asyncio.sleep(2.0)
+            await w.schedules.ask(BeginElsewhere("default", "s", None, at, position, once))
+        assert await w.started() == list("abcabcc")
+
+
+@virtual
+async def test_a_person_says_whether_positions_hold_for_other_fields(tmp_path):
+    async with world(tmp_path) as w:
+
+        async def put(fields, positions=""):
+            text = msgspec_json.encode(
+                {"workflow": "work", "when": {"acme.topic": fields, "begin": "earliest"}}
+            )
+            await w.schedules.ask(PutSchedule("default", "s", text, None, positions=positions))
+            return await w.started()
+
+        w.servers.append("a")
+        assert await put({"topic": "x"}) == await put({"topic": "x", "poll_s": 5}) == ["a"]
+        with pytest.raises(Conflict, match=r"topic of acme\.topic would change"):
+            await put({"topic": "y"})
+        assert await put({"topic": "y"}, "keep") == ["a"]
+        assert await put({"topic": "z"}, "forget") == ["a", "a"]
+
+
+@virtual
+async def test_it_keeps_its_version_until_it_is_put_again(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("queue")
+        w.add(replace(ACME, version="2.0"))
+        assert TRIGGERS.of(w.cluster.coordinator.state).needing(ACME, None) == [("default", "schedule", "s")]
+        await w.put("queue")
+        assert (await w.trigger()).package == "acme==2.0"
+        await w.put("queue", {"version": "1.0"})
+        assert (await w.trigger()).package == "acme==1.0"
+
+
+@virtual
+async def test_a_wrong_when_is_refused_at_its_place(tmp_path):
+    async with world(tmp_path) as w:
+        for when, said in [
+            ({"acme.topik": {}}, "when.acme.topik: there is no such trigger; did you mean 'acme.topic'"),
+            ({"kafka.messages": {}}, "packages add"),
+            ({"acme.topic": {"poll_s": "often"}}, "when.acme.topic.poll_s"),
+            ({"acme.topic": {"topic": "x" * 20_000}}, "more than 16384 bytes"),
+            ({"acme.topic": []}, "must be an object"),
+            ({"acme.topic": {}, "topic": "x"}, "its own fields go into"),
+            ({"acme.topic": {}, "cron": "* * * * *"}, "not cron and acme.topic"),
+            ({"acme.topic": {}, "batch": 1001}, "when.batch"),
+            ({"acme.topic": {}, "batch": 10, "prefetch": 9}, "when.prefetch"),
+            ({"acme.topic": {}, "batch": 10, "batch_within": "soon"}, "when.batch_within"),
+            ({"acme.topic": {}, "node_labels": {"a": 1}}, "when.node_labels"),
+            ({"acme.topic": {}, "version": "3"}, "in 1.0, not in 3"),
+        ]:
+            with pytest.raises(RequestInvalid, match=said):
+                await w.schedules.put(when=when)
+
+
+@virtual
+async def test_partitions_are_shared_by_the_nodes_that_fit_and_stay_when_the_leader_changes(tmp_path):
+    async with world(tmp_path, voters=3) as w:
+
+        async def nodes():
+            await asyncio.sleep(4.0)
+            return sorted(each.node for each in (await w.trigger()).partitions)
+
+        w.servers.topic, w.lacking = {name: [] for name in "012"}, {"v1", "v2", "v3"}
+        await w.put("topic")
+        assert (await w.trigger()).why.startswith("v1 lacks acme==1.0: no build for it")
+        w.lacking = {"v1", "v2"}
+        assert await nodes() == ["v3"] * 3
+        w.lacking = set()
+        assert await nodes() == ["v1", "v2", "v3"]
+        readings = list(w.servers.readings)
+        w.cluster.elect("v2")
+        assert (await nodes(), w.servers.readings) == (["v1", "v2", "v3"], readings)
+        await w.put("topic", {"node_labels": {"zone": "a"}})
+        assert (await w.trigger()).why == "no node takes the queue 'default' and has the label zone=a"
+        assert not w.servers.readings
+
+
+@virtual
+async def test_another_node_tries_where_one_fails_again_and_again(tmp_path):
+    async with world(tmp_path, voters=2) as w:
+        await w.put("queue")
+        while (await w.trigger()).partitions[0].node == "v1":
+            w.servers.kill()
+            await asyncio.sleep(0.1)
+            assert w.calls < 40
+        assert (await w.trigger()).last_error.node == "v1"
+
+
+@virtual
+async def test_too_many_partitions_are_told(tmp_path, monkeypatch):
+    monkeypatch.setattr(state, "PARTITIONS_PER_TRIGGER_MAX", 2)
+    async with world(tmp_path) as w:
+        w.servers.topic = {name: [] for name in "012"}
+        await w.put("topic")
+        assert (await w.trigger()).why == "it has 3 partitions (limit: 2)"
+
+
+@virtual
+async def test_after_a_recovery_it_waits_to_be_resumed(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("topic")
+        TRIGGERS.of(w.cluster.coordinator.state).begin_again()
+        w.servers.append("a")
+        assert (await w.started(), (await w.schedules.view()).paused.by) == ([], "recovery")
+        await w.schedules.pause(pause=False)
+        assert await w.started() == ["a"]
+
+
+@virtual
+async def test_an_idle_trigger_writes_nothing_and_without_one_nobody_is_called(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("topic")
+        entries = len(w.cluster.entries)
+        await asyncio.sleep(50.0)
+        assert len(w.cluster.entries) == entries
+        await w.schedules.delete()
+        await asyncio.sleep(2.0)
+        calls = w.calls
+        await asyncio.sleep(20.0)
+        assert (w.calls, w.servers.readings, PARTITIONS.of(w.cluster.coordinator.state)) == (calls, [], {})
