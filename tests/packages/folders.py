@@ -25,15 +25,16 @@ def wheels_of(name: str, parent: Path) -> Path:
     folder = parent / name
     folder.mkdir(parents=True)
     build(name, folder)
-    project = tomllib.loads((PACKAGES / name / "pyproject.toml").read_text())["project"]
-    for library in _needed(project.get("dependencies", [])):
+    for library in libraries_of(name):
         _pack(distribution(library), folder)
     return folder
 
 
-def _needed(requirements: list[str]) -> set[str]:
+def libraries_of(package: str) -> set[str]:
+    """Those that it declares, and theirs."""
+    project = tomllib.loads((PACKAGES / package / "pyproject.toml").read_text())["project"]
     seen: set[tuple[str, str]] = set()
-    waiting = [(text, "") for text in requirements]
+    waiting = [(text, "") for text in project.get("dependencies", [])]
     while waiting:
         text, extra = waiting.pop()
         wanted = Requirement(text)

@@ -1,0 +1,49 @@
+"""What all packages keep to. Each is imported from its wheel, with only the libraries that it declares."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import zipfile
+from importlib.metadata import distribution
+
+import pytest
+
+from packages.build import build, names
+from tests.packages import PACKAGES
+from tests.packages.folders import libraries_of
+
+DESCRIBE = """
+import json, sys
+sys.path.append(sys.argv[1])
+from importlib.metadata import entry_points
+from thaiyyal.contract.describing import describe_all
+(entry,) = entry_points(group="thaiyyal.steps")
+entry.load()
+print(json.dumps(describe_all()))
+"""
+
+
+@pytest.mark.parametrize("name", names())
+def test_a_wheel_is_whole_and_all_that_it_has_is_described(name, tmp_path):
+    with zipfile.ZipFile(build(name, tmp_path)) as wheel:
+        wheel.extractall(tmp_path)
+    (tmp_path / "thaiyyal").symlink_to(PACKAGES.parent / "thaiyyal")
+    for library in map(distribution, libraries_of(name)):
+        for top in {file.parts[0] for file in library.files}:
+            if not (tmp_path / top).exists():
+                (tmp_path / top).symlink_to(library.locate_file(top))
+    done = subprocess.run(
+        [sys.executable, "-ISc", DESCRIBE, tmp_path], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    manual = (PACKAGES / name / "README.md").read_text()
+    for kind in json.loads(done.stdout).values():
+        for title, described in kind.items():
+            assert title in manual
+            fields = described["schema"]["properties"]
+            assert {field for field in fields if not fields[field].get("description")} <= {"connection"}, (
+                title
+            )
+    assert f"({name}/README.md)" in (PACKAGES / "README.md").read_text()
