@@ -122,6 +122,13 @@ async def test_what_libreoffice_has_saved_is_read_and_damage_is_said():
                 tables.read(bytes(damaged))
 
 
+async def test_a_stray_cell_behind_very_many_empty_columns_holds_nothing_up():
+    between = "," * 200_000
+    assert await rows_of(f"a,b{between}\n1,2{between}x\n", delimiter=",", header=1) == [
+        {"a": 1, "b": 2, "": "x"}
+    ]
+
+
 async def test_a_long_table_comes_in_pages_whose_columns_have_one_kind():
     text = "n,zip\n" + "".join(f"{n},10115\n" for n in range(10_000)) + "10000,01067\n"
     assert (await failure(rows_of(text))).code == "result_too_large"

@@ -136,7 +136,7 @@ class _Table:
         self._columns: list[Column] = []
         self._named = 0  # cells that a row has at least: behind the last name there may be none
         self._header_line = 0
-        self._unnamed: list[int] = []  # places of columns without a name and, so far, without a cell
+        self._unnamed: set[int] = set()  # places of columns without a name and, so far, without a cell
         self._table: list[dict[str, Value]] = []
 
     def read(self) -> list[dict[str, Value]]:
@@ -232,7 +232,7 @@ class _Table:
         types = self._options.types
         _check_names(types, names)
         self._names = names
-        self._unnamed = [place for place, name in enumerate(names) if not name]
+        self._unnamed = {place for place, name in enumerate(names) if not name}
         self._named = max([place for place, name in enumerate(names, 1) if name], default=1)
         self._columns = [self._source.column() for _ in names]
         for name, column in zip(names, self._columns, strict=True):
@@ -278,10 +278,10 @@ class _Table:
 
     def _find_unnamed(self, cells: Sequence[Sequence[str]]) -> None:
         """A column without a name is none while it has no cells: many programs end each line with a delimiter."""
-        found = [place for place in self._unnamed if any(cells[place])]
+        found = {place for place in self._unnamed if any(cells[place])}
         if not found:
             return
-        self._unnamed = [place for place in self._unnamed if place not in found]
+        self._unnamed -= found
         others = [place for place, name in enumerate(self._names) if not name and place not in self._unnamed]
         if len(others) > 1:
             places = " and ".join(str(place + 1) for place in others)
