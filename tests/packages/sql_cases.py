@@ -312,6 +312,16 @@ class AnyServer(AnyDatabase):
             assert way.lost.is_set()
         assert await db.column() == ["a"]
 
+    async def test_a_repetition_that_cannot_look_up_its_key_says_nothing_of_the_attempt_before(
+        self, db, connect, server
+    ):
+        ctx = Context()
+        await db.insert("a", ctx=ctx)
+        for word in (b"insert", b"select result"):
+            async with losing(server.port, word) as way, opened(connect(port=way.port)) as connection:
+                error = await failure(Db(db.package, connection).insert("a", ctx=ctx))
+            assert (error.code, error.retryable) == ("connection_failed", True)
+
     async def test_a_command_without_an_answer_has_an_unknown_outcome(self, db, connect, server):
         async with losing(server.port, b"truncate") as way, opened(connect(port=way.port)) as connection:
             assert (
@@ -332,7 +342,7 @@ class AnyServer(AnyDatabase):
 
     async def test_a_user_who_may_not_make_the_table_of_keys_is_told_its_statement(self, watcher):
         error = await failure(watcher.insert("a"))
-        assert (error.code, "create table" in error.message) == ("permission_denied", True)
+        assert (error.code, "create table" in error.message) == ("connection_failed", True)
 
     @pytest.mark.parametrize("end", ["commit", "rollback"])
     async def test_a_row_waits_for_an_open_transaction_with_a_smaller_id(self, db, watcher, end):

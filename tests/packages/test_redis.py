@@ -131,6 +131,13 @@ async def test_a_user_without_the_right_to_leave_keys_is_told(server):
         )
 
 
+async def test_a_server_that_takes_no_writes_now_says_nothing_of_the_attempt_before(run, cache):
+    await cache.ask("CONFIG", "SET", "min-replicas-to-write", 1)
+    error = await failure(run(redis.increment, key="n"))
+    await cache.ask("CONFIG", "SET", "min-replicas-to-write", 0)
+    assert (error.code, error.retryable) == ("connection_failed", True)
+
+
 async def test_a_query_cannot_write(run):
     await run(redis.add, key="s", fields={"a": 1})
     for name, *rest in (

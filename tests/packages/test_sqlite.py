@@ -94,12 +94,12 @@ async def test_sql_reaches_no_other_file(db, tmp_path):
 
 async def test_a_file_that_is_only_read_or_locked_is_not_written(connect, path):
     async with opened(connect(mode="read")) as connection:
-        assert (await failure(Db(thaiyyal_sqlite, connection).insert("a"))).code == "read_only"
+        assert "readonly" in (await failure(Db(thaiyyal_sqlite, connection).insert("a"))).message
     async with opened(connect(timeout_s=0.01)) as connection:
         with closing(sqlite3.connect(path)) as other:
             other.execute("begin immediate")
             error = await failure(Db(thaiyyal_sqlite, connection).insert("a"))
-    assert (error.code, error.retryable) == ("database_busy", True)
+    assert (error.message, error.retryable) == ("the write was not begun: database is locked", True)
 
 
 async def test_a_cancelled_step_is_stopped_and_leaves_nothing(db, path):

@@ -19,6 +19,13 @@ def kept_s(keys_days: int) -> int:
     return keys_days * 86400
 
 
+def not_begun(error: StepFailed) -> ConnectionFailed:
+    """For a failure before the key was looked up. With any other code the cluster would take it as proof that no
+    earlier attempt has written, and a redrive would get a new key."""
+    is_passing = error.retryable or error.code == "read_only"  # as during a failover
+    return ConnectionFailed(f"the write was not begun: {error.message}", retryable=is_passing)
+
+
 def unanswered(reason: object) -> StepFailed:
     text = (
         f"the write was sent and not answered ({reason}): another attempt finds out, and does nothing twice"

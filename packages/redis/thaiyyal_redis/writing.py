@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from thaiyyal import StepContext, StepFailed
 from thaiyyal_kit.bounds import invalid, rows_max, too_large
-from thaiyyal_kit.keys import key_of, unanswered
+from thaiyyal_kit.keys import key_of, not_begun, unanswered
 from thaiyyal_kit.sockets import Unanswered
 from thaiyyal_redis.connection import Redis
 from thaiyyal_redis.session import Refused
@@ -56,9 +56,6 @@ async def once(connection: Redis, commands: list[list[bytes]], ctx: StepContext)
             raise too_large(
                 "the answer", f"the commands have taken effect, and it is kept in {key}"
             ) from error
-        if error.code == "permission_denied":
-            text = f"{error.message}; writes need EVAL, and GET, SET and DEL of {connection.keys_prefix}*"
-            raise StepFailed(text, code=error.code, retryable=False) from error
         raise
     if failure:
         refused = Refused(failure.decode(errors="replace"))
@@ -75,6 +72,10 @@ async def once(connection: Redis, commands: list[list[bytes]], ctx: StepContext)
 async def _ask(connection: Redis, script: list[Any]) -> Any:
     try:
         return await connection.ask(*script)
+    except Refused as error:  # of the script itself, not of a command in it
+        if error.code == "permission_denied":
+            error.message += f"; writes need EVAL, and GET, SET and DEL of {connection.keys_prefix}*"
+        raise not_begun(error) from error
     except Unanswered:
         try:
             return await connection.ask(*script)

@@ -15,7 +15,7 @@ from typing import Any, Final, TypedDict, cast
 
 from thaiyyal import StepContext, StepFailed
 from thaiyyal_kit.bounds import invalid, too_large
-from thaiyyal_kit.keys import kept_s, key_of, unanswered
+from thaiyyal_kit.keys import kept_s, key_of, not_begun, unanswered
 from thaiyyal_kit.sql.sessions import Answer, Call, Full, Lost, Pool, Refused, Row, Session
 from thaiyyal_kit.sql.statements import Dialect, Statement, read
 from thaiyyal_kit.values import packed, unpacked
@@ -70,29 +70,33 @@ class Writer:
                 raise unanswered(error.message) from error
 
     async def _persist(self, plan: Plan, key: str) -> Written:
-        for count in range(1, tries_max):
+        tries, is_first = 0, False
+        while True:
             try:
-                return await self._transact(plan, key)
-            except Refused as error:
-                if error.code != "conflict":
-                    raise
-            await asyncio.sleep(random.uniform(0, 0.02 * 2**count))  # noqa: S311
-        return await self._transact(plan, key)
+                async with self._pool.session() as session:
+                    is_first = await self._claim(session, key)
+                    return await (
+                        self._commit(session, plan, key) if is_first else self._first_result(session, key)
+                    )
+            except (Refused, Lost) as error:
+                tries += 1
+                if error.code != "conflict" or tries == tries_max:
+                    if is_first:
+                        raise
+                    raise not_begun(error) from error
+            await asyncio.sleep(random.uniform(0, 0.02 * 2**tries))  # noqa: S311
 
-    async def _transact(self, plan: Plan, key: str) -> Written:
+    async def _commit(self, session: Session, plan: Plan, key: str) -> Written:
         call = self._pool.call
-        async with self._pool.session() as session:
-            if not await self._claim(session, key):
-                return await self._first_result(session, key)
-            session.is_spent = any(statement.may_last for statement, _ in plan)
-            written = await _run(session, plan, "nothing was written; return less, or write in parts")
-            keep = f"update {self._table} set result = %(result)s where id = %(id)s"
-            restore = map(call, self._dialect.restore if session.is_spent else ())
-            try:
-                await session.run([*restore, call(keep, id=key, result=packed(written)), call("commit")])
-            except Lost as error:
-                raise _CommitLost("at the commit") from error
-            return written
+        session.is_spent = any(statement.may_last for statement, _ in plan)
+        written = await _run(session, plan, "nothing was written; return less, or write in parts")
+        keep = f"update {self._table} set result = %(result)s where id = %(id)s"
+        restore = map(call, self._dialect.restore if session.is_spent else ())
+        try:
+            await session.run([*restore, call(keep, id=key, result=packed(written)), call("commit")])
+        except Lost as error:
+            raise _CommitLost("at the commit") from error
+        return written
 
     async def _claim(self, session: Session, key: str) -> bool:
         """Begins the transaction. False if one with this key has been committed."""
