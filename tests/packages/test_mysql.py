@@ -41,7 +41,8 @@ async def db(connect):
 
 
 @pytest.fixture
-async def watcher(db, connect):
+async def watcher(db, connect, monkeypatch):
+    monkeypatch.setattr("thaiyyal_mysql.rising.lock_pause_s", 0.2)
     await db.command("grant select, lock tables on shop.* to watcher identified by 'watches'")
     async with opened(connect(user="watcher", password="watches")) as connection:
         yield Db(thaiyyal_mysql, connection)
@@ -114,8 +115,7 @@ async def test_what_commits_by_itself_is_refused_or_not_done_twice(db):
     assert (codes, await db.column()) == (["sql_failed", "outcome_unknown"], [None])
 
 
-async def test_a_row_waits_for_a_number_that_is_drawn_and_not_written(db, watcher, monkeypatch):
-    monkeypatch.setattr("thaiyyal_mysql.rising.lock_pause_s", 0.2)
+async def test_a_row_behind_a_gap_waits_for_a_writer_who_has_inserted_nothing_yet(db, watcher):
     pool = db.connection.pool
     await db.execute(
         "insert into items (id, name) values (5, 'old'), (7, 'gone'); delete from items where id = 7"

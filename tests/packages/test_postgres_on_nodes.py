@@ -77,7 +77,7 @@ def set_connection(cluster, name, port, tls):
 def test_each_node_reaches_the_database_and_a_query_gives_its_rows(cluster):
     assert len(re.findall(r"PostgreSQL [\d.]+, TLS verified", command(cluster, "connections test shop"))) == 3
     with cluster.client() as client:
-        found = client.run({"language": 2, "nodes": [OPEN]}).result
+        found = client.run({"language": 2, "nodes": [OPEN]}).final_output
     assert found["rows"] == [{"id": 1, "total": 19.9, "placed_at": "2026-01-31T12:00:00Z", "paid": False}]
 
 
@@ -124,11 +124,10 @@ async def test_a_write_that_is_lost_with_its_node_after_the_commit_is_repeated_a
         started = await client.start({"language": 2, "nodes": [SAVE | {"data": data}]})
         await asyncio.wait_for(way.lost.wait(), 60)
         (row,) = shop.execute(written).fetchall()
-        history = await client.history(started.id)
-        (holder,) = (name for name, node_id in cluster.ids.items() if node_id in str(history[-1]))
+        why = await asyncio.to_thread(command, cluster, f"why {started.id} --json")
+        (holder,) = (name for name, node_id in cluster.ids.items() if node_id in why)
         cluster.nodes[holder].kill()
         ended = await client.wait(started.id, timeout_s=120)
-        print(await client.history(started.id))
         assert PASSWORD not in str(await client.history(started.id))
-    assert (ended.status, ended.result["rows"]) == ("succeeded", [{"id": row[0]}])
+    assert (ended.status, ended.final_output["rows"]) == ("completed", [{"id": row[0]}])
     assert shop.execute(written).fetchall() == [row]
