@@ -147,7 +147,18 @@ def test_no_password_is_in_any_answer_log_history_error_or_file(tmp_path):
             )["field"]
             == "password"
         )
-        # TRIGGER
+        ask("POST", "/v1/workflows", {"id": "told", "workflow": one_step("a", "number", value=1)})
+        ask("PUT", "/v1/schedules/news", {"workflow": "told", "when": {"blab.news": {"connection": "me"}}})
+        assert ask("GET", "/v1/connections/me")["used_by"]["schedules"] == ["news"]
+        eventually(
+            lambda: "ValueError: [secret" in str(ask("GET", "/v1/schedules/news")["trigger"]["last_error"]),
+            timeout_s=30,
+            what="the error of its second reading",
+            every_s=0.2,
+        )
+        assert ask("GET", "/v1/schedules/news")["trigger"]["messages"] == 1
+        ask("GET", "/v1/schedules/news/log")
+        ask("POST", "/v1/schedules/news/dry-run", {"at": "earliest", "count": 1})
         eventually(
             lambda: "printed [secret" in str(ask("GET", f"/v1/executions/{ended['id']}/logs")),
             timeout_s=10,
