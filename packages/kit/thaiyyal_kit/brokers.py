@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
 from thaiyyal import Connection, ConnectionFailed, Secret
+from thaiyyal_kit.sockets import dial
 from thaiyyal_kit.tls import Tls, context, not_offered, not_trusted
 
 
@@ -38,7 +38,7 @@ class _Broker(Connection):
     timeout_s: float = 30
 
     def prepare(self) -> None:
-        """Check the fields, before the first `dial`. Raises ConnectionFailed."""
+        """Check the fields, before anything is dialled. Raises ConnectionFailed."""
         if not 1 <= self.timeout_s <= 300:
             raise wrong("timeout_s", f"timeout_s is {self.timeout_s}: give a number from 1 to 300")
         if self.password and not self.user:
@@ -55,29 +55,9 @@ class _Broker(Connection):
             text = "certificate and private_key are no pair: give both as PEM, the key without a passphrase"
             raise wrong("private_key" if self.certificate else "certificate", text) from None
 
-    async def dial(self, host: str, port: int) -> socket.socket:
-        """To the first of its checked addresses that answers; not blocking, and before TLS. Raises ConnectionFailed."""
-        addresses = await self.reach(host, port)
-        failure = OSError("it has no address")
-        for address in addresses:
-            try:
-                with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as made:
-                    made.setblocking(False)
-                    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    async with asyncio.timeout(self.timeout_s / len(addresses)):
-                        await asyncio.get_running_loop().sock_connect(made, (address, port))
-                    return made.dup()
-            except OSError as error:
-                failure = error
-        why = os.strerror(failure.errno).lower() if failure.errno else str(failure) or "no answer in time"
-        raise ConnectionFailed(
-            f"{host} is not reached at port {port} ({why}): check host and port, and that the broker runs",
-            field="port" if isinstance(failure, ConnectionRefusedError) else "host",
-        )
-
     async def streams(self, host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """`dial`, and TLS. Raises ConnectionFailed."""
-        made, name = await self.dial(host, port), host if self.tls_context else None
+        """To a checked address, with TLS. Raises ConnectionFailed."""
+        made, name = await dial(self, host, port, self.timeout_s), host if self.tls_context else None
         try:
             async with asyncio.timeout(self.timeout_s):
                 return await asyncio.open_connection(sock=made, ssl=self.tls_context, server_hostname=name)

@@ -14,6 +14,7 @@ from typing import Any, Final, Literal
 from thaiyyal import ConnectionFailed
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.brokers import _Broker, no_handshake, wrong
+from thaiyyal_kit.sockets import dial
 from thaiyyal_kit.tls import SAID
 from thaiyyal_mqtt.link import Broken, Link
 
@@ -66,7 +67,7 @@ class Mqtt(_Broker):
     async def connect(self, link: Link, prefetch: int = 1) -> Link:
         """Raises ConnectionFailed."""
         link.client.username_pw_set(self.user or None, self.password or None)
-        dialled = await self.dial(*self.addresses()[0])
+        dialled = await dial(self, *self.addresses()[0], self.timeout_s)
         if self.tls_context is not None:
             dialled = await asyncio.to_thread(self._secured, self.tls_context, dialled)
         try:
