@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import os
-import random
 import signal
-import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Self
 
 from tests.packages.servers.certificates import certificates
+from tests.postgres import lasting_port
 
 READY_TIMEOUT_S = 240.0
 
@@ -89,10 +88,7 @@ def _kill(process: subprocess.Popen[bytes]) -> None:
 
 
 def _free_ports(count: int) -> list[int]:
-    """Below those that the kernel hands out: none is taken by a client while its broker is down."""
     found: set[int] = set()
     while len(found) < count:
-        port = random.SystemRandom().randrange(12_000, 20_000)
-        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            found.add(port)
+        found.add(lasting_port())
     return list(found)

@@ -44,7 +44,7 @@ class KafkaServer(Broker):
 
     def send(self, topic: str, values: Iterable[bytes | None], **more: Any) -> None:
         failed: list[Any] = []
-        producer = Producer(self.settings(max_in_flight=1, retries=100, sticky_partitioning_linger_ms=0))
+        producer = Producer(self.settings(enable_idempotence=True, sticky_partitioning_linger_ms=0))
         for value in values:
             producer.produce(topic, value, on_delivery=lambda error, _: failed.append(error), **more)
         assert producer.flush(120) == 0
@@ -78,6 +78,7 @@ class KafkaServer(Broker):
             num.network.threads=1
             num.io.threads=2
             broker.heartbeat.interval.ms=500
+            broker.session.timeout.ms=4000
             offsets.topic.num.partitions=1
             offsets.topic.replication.factor=1
             transaction.state.log.num.partitions=1

@@ -24,10 +24,10 @@ class RabbitServer(Broker):
         return {**super().plain(), "user": self.user, "password": self.password}
 
     @asynccontextmanager
-    async def channel(self) -> AsyncIterator[AbstractChannel]:
+    async def channel(self, **how: Any) -> AsyncIterator[AbstractChannel]:
         login = {"login": self.user, "password": self.password}
         async with await aio_pika.connect(host="127.0.0.1", port=self.port, **login) as connection:
-            yield await connection.channel()
+            yield await connection.channel(**how)
 
     async def create(self, queue: str, kind: str = "classic", **arguments: Any) -> None:
         async with self.channel() as channel:

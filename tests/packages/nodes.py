@@ -1,0 +1,31 @@
+"""Three real nodes that may reach the servers of tests, and have our packages."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from node.identity.master_keys import new_key_text
+from tests.cluster_process import Cluster, running_cluster
+from tests.packages.folders import wheels_of
+
+ECHO = {
+    "language": 2,
+    "nodes": [{"id": "echo", "type": "expression", "data": {"expression": "inputs.n"}}],
+    "edges": [],
+}
+
+
+@contextmanager
+def nodes_with(folder: Path, *packages: str) -> Iterator[Cluster]:
+    key = folder / "master.key"
+    key.touch(0o600)
+    key.write_text(new_key_text(os.urandom(32)))
+    options = ("--slots", "1", "--allow-localhost", "--master-key-file", str(key))
+    with running_cluster(folder, options=options) as cluster:
+        with cluster.client() as client:
+            for name in packages:
+                client.packages.add(sorted(wheels_of(name, folder / "wheels").iterdir()))
+        yield cluster
