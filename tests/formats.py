@@ -80,6 +80,8 @@ from node.features.releases.nodes import Use
 from node.features.rules import past
 from node.features.schedules import rows as schedules
 from node.features.schedules import views as due_times
+from node.features.schedules.triggers import questions as triggers
+from node.features.schedules.triggers import wire as holding
 from node.features.statistics import questions as insight
 from node.features.statistics import summary
 from node.features.step_logs import lines as steplogs
@@ -238,6 +240,10 @@ FAMILIES: Final[dict[str, Family]] = {
     "vault": Family((), (vault_rows.RowsAnswer, vault_rows.PutCall, vault_rows.DeleteCall)),
     "questions": Family((), (ASKED["engine.question"], asking.QuestionView)),
     "decisions": Family((), (approvals.ApprovalView, requests.RequestView)),
+    "triggers": Family(
+        (),
+        (holding.Hold, holding.Held, holding.Peek, triggers.ToRead, triggers.Progress, triggers.NextMessages),
+    ),
     "schedules": Family(
         (), (schedules.Claim, due_times.DueView, due_times.ScheduleView, due_times.CalendarView)
     ),

@@ -163,6 +163,16 @@ def test_big_and_marked_messages_are_on_no_disk_and_shown_to_no_viewer_also_when
         assert not file.is_file() or secret.encode() not in file.read_bytes(), file
 
 
+def test_messages_are_shared_between_the_versions_of_a_release(client, tmp_path):
+    client.register_workflow(ORDER, workflow_id="shared")
+    client.register_workflow(flow(step("a", "expression", expression="-1")), workflow_id="shared", hold=True)
+    client.releases.release("shared@2", steps=[50], every_s=3600)
+    when = lines(tmp_path, *[{"n": 1}] * 40)
+    client.schedules.put("shared", {"workflow": "shared", "when": when, "concurrency": {"max": 40}})
+    assert {client.get(each.execution_id).final_output for each in ended(client, "shared", 40)} == {1, -1}
+    client.schedules.delete("shared")
+
+
 def test_each_message_starts_once_while_its_holder_stands_still_and_the_leader_is_killed(
     cluster, client, tmp_path
 ):

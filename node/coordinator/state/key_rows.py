@@ -145,7 +145,7 @@ class KeyRows:
     def page(
         self, after: bytes = b"", *, up_to: bytes = LAST, limit: int = 1000
     ) -> list[tuple[bytes, KeyRow]]:
-        """Rows in the order of ids, which is that of their making; fewer than `limit` only at the end."""
+        """Rows in the order of ids; fewer than `limit` only at the end."""
         newer = {id: row for id, row in (self._flushing | self._changed).items() if after < id <= up_to}
         gone = list(newer.values()).count(None)
         shelved = self.shelf.rows(after, up_to, limit + gone) if self.shelf is not None else []

@@ -35,6 +35,8 @@ VOTERS_ONLY = {
     "call.packages.follow",
     "call.connections.test_here",
     "call.node.facts",
+    "call.triggers.hold",
+    "call.triggers.peek",
     "call.admin.create_token",
     "call.admin.replace_trust",
     "call.admin.backup",

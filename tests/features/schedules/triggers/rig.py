@@ -7,6 +7,7 @@ import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from itertools import compress
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ import msgspec
 
 from node.cluster.questions import answer_reader
 from node.coordinator.state.packages import KeptPackage
-from node.errors import OutcomeUnknown, ThaiyyalError
+from node.errors import OutcomeUnknown, Overloaded, ThaiyyalError
 from node.features.schedules.triggers.duty import Means
 from node.features.schedules.triggers.holders import Holder
 from node.features.schedules.triggers.office import Office
@@ -75,7 +76,7 @@ class World:
         means = Means(
             node_id=id,
             ask=self._ask,
-            start=lambda requests: self._sent(lambda: self.cluster.coordinator.start(requests)),
+            start=lambda requests: self._sent(partial(self._start, requests)),
             sources=self.servers,
             sealer_for_new=lambda tenant: asyncio.sleep(0),
             rng=self.rng,
@@ -96,6 +97,12 @@ class World:
         if peer in self.deaf:
             raise OutcomeUnknown("no answer")
         return await self._sent(partial(self.holders[peer][0].hold, "leader", payload))
+
+    async def _start(self, requests: list[Any]) -> list[Any]:
+        """Some in the middle may be refused before they are proposed."""
+        passes = [self.rng.random() >= self.trouble / 2 for _ in requests]
+        answers = iter(await self.cluster.coordinator.start(list(compress(requests, passes))))
+        return [next(answers) if each else Overloaded("full", limit="inbox") for each in passes]
 
     async def _ask(self, question: Any) -> Any:
         answer = await self._sent(partial(self.schedules.ask, question))

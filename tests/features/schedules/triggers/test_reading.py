@@ -262,6 +262,16 @@ async def test_another_node_tries_where_one_fails_again_and_again(tmp_path):
 
 
 @virtual
+async def test_a_tenant_with_connect_rules_is_read_only_behind_walls(tmp_path, monkeypatch):
+    async with world(tmp_path) as w:
+        await w.put("queue")
+        monkeypatch.setattr(w.cluster.coordinator.leader.dispatching.ruled, "has_walls", lambda *_: True)
+        await asyncio.sleep(2.0)
+        assert (await w.trigger()).why.startswith("v1 has no walls")
+        assert not w.servers.readings
+
+
+@virtual
 async def test_too_many_partitions_are_told(tmp_path, monkeypatch):
     monkeypatch.setattr(state, "PARTITIONS_PER_TRIGGER_MAX", 2)
     async with world(tmp_path) as w:

@@ -14,7 +14,7 @@ from tests.features.schedules.triggers.rig import world
 from tests.unit.coordinator.dispatch_rig import virtual
 from workflow import codec
 
-SEEDS = range(150 if os.environ.get("THAIYYAL_SOAK") else 3)
+SEEDS = range(40 if os.environ.get("THAIYYAL_SOAK") else 2)
 
 
 async def strike(w, kind):

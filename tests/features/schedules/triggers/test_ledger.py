@@ -1,0 +1,74 @@
+"""The pure core at its bounds."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from node.features.schedules.triggers import ledger
+from node.features.schedules.triggers.ledger import Ledger, Planner
+from node.features.schedules.triggers.placing import placed
+from node.features.schedules.triggers.rows import PARTITIONS, Partition
+from node.worker.hosts.terms import Read
+
+
+def message(value, *, id=None, problem=""):
+    return Read(True, value, None, id, True, None, problem)
+
+
+def opened(row, *, batch=1):
+    row.open(0)
+    return Planner("", row.copy(), has_positions=False, batch=batch, salt="s")
+
+
+def started(row, ids):
+    """Of these, in a new reading that acknowledges them."""
+    planner = opened(row)
+    steps = planner.plan([message(id, id=id) for id in ids])
+    for each in steps:
+        assert row.is_next(each.step)
+        row.advance(each.step)
+    planner.acknowledged(steps)
+    row.release(planner.ledger.released)
+    assert row == planner.ledger
+    return "".join(read.value for each in steps for read in each.messages)
+
+
+def test_a_step_counts_once_in_its_turn_and_only_in_its_reading():
+    row = Ledger()
+    first, second = [each.step for each in opened(row).plan([message("a"), message("b")])]
+    assert (row.is_next(first), row.is_next(second)) == (True, False)
+    row.advance(first)
+    assert (row.is_next(first), row.is_next(second)) == (False, True)
+    opened(row)
+    assert (row.is_next(first), row.is_next(second)) == (False, False)
+
+
+def test_the_newest_acknowledged_ids_are_known_however_often_they_come_also_from_the_disk(monkeypatch):
+    monkeypatch.setattr(ledger, "IDS_KEPT", 3)
+    row = Ledger()
+    assert started(row, "abcd") == "abcd"
+    row = PARTITIONS.unpack(PARTITIONS.pack(Partition("latest", row))).ledger
+    assert [started(row, ids) for ids in ("bcd", "bcd", "a")] == ["", "", "a"]
+
+
+def test_an_id_outlasts_one_sweep_and_not_two():
+    row = Ledger()
+    started(row, "ab")
+    row.advance(opened(row).sweep().step)
+    assert started(row, "a") == ""
+    row.advance(opened(row).sweep().step)
+    assert started(row, "ab") == "b"
+
+
+def test_a_batch_ends_before_it_is_too_big_and_an_unreadable_message_is_alone(monkeypatch):
+    monkeypatch.setattr(ledger, "BATCH_BYTES_MAX", 25)
+    reads = [*[message("x" * 10)] * 3, message(None, problem="too big"), message("y" * 99), message("z")]
+    assert [len(each.messages) for each in opened(Ledger(), batch=10).plan(reads)] == [2, 1, 1, 1, 1]
+
+
+def test_a_partition_that_moves_has_no_node_in_between_and_then_all_stay():
+    fitting = {("t", "s", str(number)): ("a", "b", "c") for number in range(9)}
+    between = placed(fitting, dict.fromkeys(fitting, "a"), {})
+    after = placed(fitting, between, {})
+    assert (Counter(between.values()), Counter(after.values())) == ({"a": 3}, {"a": 3, "b": 3, "c": 3})
+    assert placed(fitting, after, {}) == after
