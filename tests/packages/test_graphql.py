@@ -100,6 +100,9 @@ async def test_numbers_stay_exact_and_only_a_mutation_is_left_in_doubt():
         server.body = {"errors": [{"message": "slow", "extensions": {"code": "THROTTLED"}}]}
         with failing("rate_limited"):
             await run_step(query, query="{ a }", connection=api)
+        server.body = {"data": None, "errors": [{"path": ["b"], "extensions": {"code": "UNAUTHENTICATED"}}]}
+        with failing("refused", "may have run"):
+            await run_step(mutate, mutation="mutation { a b }", connection=api)
         server.status = None
         with failing("unavailable"):
             await run_step(query, query="{ a }", connection=api)

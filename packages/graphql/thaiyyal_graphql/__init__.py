@@ -178,6 +178,8 @@ def _failure(result: Result) -> StepFailed:
     text = f"the service says: {excerpt('; '.join(said))}"
     if result["data"]:
         text += "; other fields may have succeeded, and partial takes such an answer"
+    elif any(error.get("path") for error in result["errors"]):
+        text += "; fields before it may have run"
     elif codes & {"THROTTLED", "RATE_LIMITED"}:
         return StepFailed(f"{text}; try again later, by a retry policy", code="rate_limited")
     elif codes & {"UNAUTHENTICATED", "invalid-jwt"}:
