@@ -86,8 +86,9 @@ def test_the_name_of_an_attachment_is_decoded_and_has_no_folders(given):
     assert file.name == "März.pdf"
 
 
-def test_an_attached_mail_keeps_its_letters():
+def test_an_attached_mail_stays_as_it_is_however_long_its_headers():
     inner = "Subject: Grüße\r\nContent-Type: text/plain; charset=utf-8\r\n\r\nGrüße\r\n".encode()
+    inner = b"X-Long: " + b"a " * 1_000_000 + b"\r\n" + inner
     assert parse(b"Content-Type: message/rfc822\r\n\r\n" + inner)["attachments"] == [inner]
 
 
@@ -109,6 +110,8 @@ def test_a_mail_beyond_the_bounds_keeps_its_headers_and_says_so():
         b"Content-Type: multipart/mixed; boundary=b\n\n" + b"--b\n\na\n" * 501,
         b'Content-Type: text/plain; a="' + b";" * 100_000,
         b"\n" * 1_000_001,
+        b"a: b\n" * 2000,
+        b"To: all:" + b"a," * 20_000,
     ):
         mail = parse(b"Subject: a\n" + body)
         assert mail["subject"] == "a"

@@ -172,3 +172,7 @@ async def test_what_is_wrong_is_said_at_its_field(server, mails):
     async with mails(folder="Inbx") as found:
         with failing("not_found", "there are: .*INBOX"):
             await found.take()
+    for wrong in ({"position": "7"}, {"ctx": TriggerContext(begin="yesterday")}, {"every_s": 0}):
+        async with mails(**wrong) as found:
+            with failing("invalid_data"):
+                await found.take()

@@ -52,7 +52,7 @@ async def received(
     """
     if not 0.1 <= every_s <= 1500:  # servers end a session after 30 idle minutes
         raise invalid(f"every_s is {every_s}: give 0.1 to 1500")
-    reader = _Reader(folder, sender, subject, Position(**json.loads(position)) if position else None)
+    reader = _Reader(folder, sender, subject, _position(position) if position else None)
     while True:
         async with connection.session() as session:
             is_sound = True
@@ -149,6 +149,15 @@ class _Reader:
             **head,
             "problems": [*head["problems"], problem],
         }
+
+
+def _position(text: str) -> Position:
+    try:
+        return Position(**json.loads(text))
+    except (ValueError, TypeError):
+        raise invalid(
+            f"{text!r} is no position of this trigger: give one that it has shown, or begin at a time"
+        ) from None
 
 
 def _beginning(begin: str, validity: int, last: int) -> Position:

@@ -22,6 +22,8 @@ head_bytes_max: Final = 256 << 10
 parts_max: Final = 500
 lines_max: Final = 1_000_000  # the parser keeps an object for each
 depth_max: Final = 20  # it compares every line with the boundary of each level
+headers_max: Final = 2000  # of one part: it goes through them for each part within
+people_chars_max: Final = 32_000  # of To and its kin, whose groups it reads in quadratic time
 parameter_chars_max: Final = 4000  # of Content-Type and its kin, which it reads in quadratic time
 
 # What mail programs mean by these names.
@@ -64,6 +66,10 @@ class Content(TypedDict):
 
 class _AsItCame(Compat32):
     """Headers as texts in one line, also those with eight bits."""
+
+    def fold_binary(self, name: str, value: str) -> bytes:
+        """For attached mails. Folding anew would take quadratic time."""
+        return f"{name}: {value}\r\n".encode("utf-8", "surrogateescape")
 
     def header_fetch_parse(self, name: str, value: str) -> str:
         if name.lower().startswith("content-") and len(value) > parameter_chars_max:
@@ -138,6 +144,11 @@ def _tree(raw: bytes) -> Message:
 
     class Part(Message):
         depth = 0
+
+        def set_raw(self, name: str, value: str) -> None:
+            if len(self) >= headers_max:
+                raise ValueError(f"a part has more than {headers_max:,} headers")
+            super().set_raw(name, value)
 
         def attach(self, payload: Any) -> None:
             payload.depth = self.depth + 1
@@ -215,6 +226,11 @@ def _words(value: str) -> str:
 
 def _people(header: str, values: list[str], problems: list[str]) -> list[Person]:
     """Names are decoded after the addresses are found, so that no name passes for one."""
+    if sum(map(len, values)) > people_chars_max:
+        problems.append(
+            f"its header {header} has more than {people_chars_max:,} characters, and is only in headers"
+        )
+        return []
     found: list[Person] = []
     with suppress(RecursionError):
         pairs = getaddresses([each.strip(", ") for each in values])
