@@ -198,7 +198,7 @@ def examine(facts: Facts) -> list[Finding]:
         _certificates(facts),
         _versions(facts),
         _python(facts),
-        step_health.python_steps(facts.statuses, facts.reach),
+        step_health.python_steps(facts.statuses, facts.reach, facts.packages),
         *step_health.walls(facts.members, facts.statuses, facts.reach),
         *step_health.refusals(facts.reach),
         *step_health.packages(facts.packages),

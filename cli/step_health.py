@@ -16,7 +16,9 @@ Reach = Mapping[str, Any]
 """What `client.access.reach` answers."""
 
 
-def python_steps(statuses: Mapping[str, Mapping[str, Any]], reach: Reach | None) -> Finding:
+def python_steps(
+    statuses: Mapping[str, Mapping[str, Any]], reach: Reach | None, added: Sequence[Package] = ()
+) -> Finding:
     """Without walls no illness, and no tick either: nobody checks what they do."""
     if not any("modules" in status for status in statuses.values()):
         return Finding("python steps", "unknown", "not known: the nodes that could be asked do not tell")
@@ -25,6 +27,7 @@ def python_steps(statuses: Mapping[str, Mapping[str, Any]], reach: Reach | None)
         for node_id, status in sorted(statuses.items())
         if (modules := status.get("modules"))
     ]
+    loading += [f"packages ({some(each.name for each in added)})"] if added else []
     if not loading:
         return Finding("python steps", "ok", "no node that could be asked loads any")
     if reach is not None and reach["behind_walls"]:

@@ -19,6 +19,7 @@ import pytest
 
 from cli.package_index import sha256_of
 from node.identity.master_keys import VARIABLE, new_key_text
+from tests import forks
 from tests.cluster_process import Cluster, eventually, running_cluster
 from tests.node_process import NodeProcess, node, run_cli
 from tests.package_index import PASSWORD, package_index
@@ -76,6 +77,36 @@ def cluster(tmp_path_factory) -> Iterator[Cluster]:
 @pytest.fixture
 def voter(cluster: Cluster) -> NodeProcess:
     return cluster.nodes["v0"]
+
+
+def test_a_new_package_is_built_added_and_runs_on_each_of_three_nodes(cluster, voter, tmp_path):
+    env = {
+        **os.environ,
+        "THAIYYAL_NODE": voter.address,
+        "UV_NO_BUILD_ISOLATION": "1",
+    }  # our hatchling builds it
+    for words in (["new", "acme"], ["add", "./acme", "--no-index"]):
+        subprocess.run([*forks.AS_SCRIPT, "packages", *words], cwd=tmp_path, env=env, check=True)
+    definition = json.loads((tmp_path / "acme" / "workflow.json").read_text())
+    for name, via in cluster.nodes.items():
+        assert "Hello, Ada!" in str(results(via, definition | {"policy": {"labels": {"name": name}}}))
+
+
+def test_a_tenant_sees_packages_but_not_their_wheels_nor_who_else_needs_them(voter, tmp_path):
+    wheel = make_wheel(tmp_path, "shared", source("shared.say"))
+    packages(voter, "add", wheel, "--no-index")
+    voter.request("POST", "/v1/workflows", {"id": "ours", "workflow": workflow("shared.say")})
+    token = run_cli("access", "create", "shop", "--role", "admin", "--tenant", "shop", node=voter)
+    assert token.returncode == 0, token.stderr
+    with SyncClient(voter.address, token=token.stdout.strip()) as client:
+        seen = client.packages.get("Shared")
+        assert (seen.steps, seen.needed_total, seen.nodes[0].node) == (["shared.say"], 0, "#1")
+        for change in (lambda: client.packages.add([wheel]), lambda: client.packages.remove("shared")):
+            with pytest.raises(ApiError, match="cluster:admin"):
+                change()
+    stored = voter.request("PUT", f"/v1/wheels/{wheel.name}", "bytes")
+    with pytest.raises(HTTPError, match="404"):
+        voter.request("GET", f"/v1/payloads/{stored['payload']}")
 
 
 def test_two_packages_with_other_versions_of_a_library_of_the_node_run_in_one_workflow(

@@ -45,7 +45,7 @@ async def add(call: Call, part: StepPackages, body: PackageBody) -> tuple[str, b
         for_machines,
         own,
         known.wheels if known else (),
-        [each.wheel for each in read],
+        [each.wheel for each in read if each.wheel.name != own.name or each.wheel.version == own.version],
         await part.machines(),
         needed={part.node.node_id} if body.partial else None,
     )

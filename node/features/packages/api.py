@@ -77,7 +77,7 @@ async def list_packages(call: Call) -> AnyReply:
     rows, shelf = catalog.rows, catalog.known
     pins = list(shelf)[int(cursor) : end]
     nodes = await call.ask(WhoHas(pins)) if pins else {}
-    found = [render.row_object(rows[pin], shelf, nodes[pin]) for pin in pins]
+    found = [render.row_object(rows[pin], shelf, nodes[pin], call.caller) for pin in pins]
     return Reply(as_json({"packages": found, "next_cursor": str(end) if end < len(shelf) else None}))
 
 
@@ -202,7 +202,7 @@ async def _pins(call: Call) -> list[str]:
 async def _whole(call: Call, pin: str) -> dict[str, Any]:
     row, shelf = await call.node.catalog.row(pin), call.node.catalog.known
     needs, nodes = await call.ask(WhoNeeds(pin)), await call.ask(WhoHas([pin]))
-    return render.row_object(row, shelf, nodes[pin]) | render.details_object(row, shelf, needs)
+    return render.row_object(row, shelf, nodes[pin], call.caller) | render.details_object(row, shelf, needs)
 
 
 def _sha256(path: Path) -> str:

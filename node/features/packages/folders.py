@@ -115,7 +115,7 @@ class Folders:
     async def _unpack(self, folder: Path, wheels: Sequence[Path]) -> None:
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", f"{__package__}.unpack"),
-            *(folder, str(self._payloads.settings.disk_reserve_bytes), *wheels),
+            *map(str, (folder, self._payloads.settings.disk_reserve_bytes, *wheels)),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,

@@ -8,15 +8,21 @@ from itertools import groupby
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from node.api.openapi.schema import COUNT, TAGS, TEXT, TEXT_OR_NULL, TIME, Json, object_of, ref
 from node.api.render import time_text
+from node.caller import Caller
 from node.coordinator.state.packages import KINDS, KeptPackage, Shelf, Wheel
 from node.features.packages.questions import Needs, OnNode
+from node.rights.permissions import Permission, permits
 
 
-def row_object(row: KeptPackage, shelf: Shelf, nodes: Sequence[OnNode]) -> dict[str, Any]:
-    """As lists have it."""
+def row_object(row: KeptPackage, shelf: Shelf, nodes: Sequence[OnNode], caller: Caller) -> dict[str, Any]:
+    """As lists have it. Who may not look at the cluster learns the names of neither its nodes nor its admins."""
+    if not permits(caller, Permission.CLUSTER):
+        row = replace(row, added_by="an admin")
+        nodes = [replace(each, node=f"#{number}") for number, each in enumerate(nodes, 1)]
     package = row.described
     return {
         "pin": package.pin,

@@ -10,6 +10,7 @@ from node.coordinator.state.connections import Connection
 from node.coordinator.state.effects import Refused
 from node.coordinator.state.packages import KeptPackage, Wheel
 from node.coordinator.state.tables import encode
+from node.coordinator.state.vault import VaultRow
 from node.features.packages import state
 from node.features.packages.state import AddPackage, RemovePackage
 from node.values.references import manifest_of
@@ -80,7 +81,7 @@ def test_it_is_removed_with_its_plans_when_no_workflow_or_execution_needs_it():
     assert "by workflow order@1 of tenant shop, execution x1:" in refusal(machine, RemovePackage("acme==1"))
     machine.do(c.DeleteWorkflow("shop/order"))
     assert "by execution x1:" in refusal(machine, RemovePackage("acme==1"))
-    machine.do(c.Terminate("x1", "", ""))
+    machine.do(c.Terminate("x1", "", "", ""))
     assert not refusal(machine, RemovePackage("acme==1"))
     assert not machine.state.definitions
 
@@ -89,8 +90,6 @@ def test_a_connection_holds_the_last_version_that_has_its_type():
     machine = Machine()
     machine.do(*[AddPackage(uploaded(machine, version=version), "") for version in "12"])
     kept = encode(Connection("acme", "{}", (), (), "s"))
-    machine.state.vault.put(
-        ("shop", "connection", "desk"), kept, 0.0, machine.state.limits.vault, instead_of=None
-    )
+    machine.state.vault.keep(("shop", "connection", "desk"), VaultRow(kept, 0.0, 0.0))
     assert not refusal(machine, RemovePackage("acme==2"))
     assert "by connection desk of tenant shop" in refusal(machine, RemovePackage("acme==1"))
