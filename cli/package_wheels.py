@@ -65,9 +65,7 @@ class Gathering:
                 paths = self._for(machine, versions)
             except Unresolved as error:
                 if not partial or (number == len(machines) and not found):
-                    advice = (
-                        "Nothing is built on a node: build what is missing, and give it by --find-links DIR"
-                    )
+                    advice = "Check names and index. Nothing is built on a node: give missing wheels by --find-links DIR"
                     more = "; --partial leaves such nodes out" if len(machines) > 1 and not partial else ""
                     raise _stop(f"{error.message}\n{advice}{more}.") from None
                 note(f"left out: {error.message}")

@@ -10,6 +10,7 @@ from typing import Any, Final
 import click
 
 from cli import exits
+from cli.held import held_options
 from cli.new_package import new_command
 from cli.options import Group, json_option, node_option
 from cli.output import age_text, note, one_line, print_json, print_table, shown, size_text, some, tell
@@ -49,6 +50,7 @@ command.add_command(new_command)
     help="Only wheels that this pylock.toml has, with its hashes.",
 )
 @click.option("--partial", is_flag=True, help="Also if some nodes have no build; they get no steps of it.")
+@held_options
 @node_option
 @json_option
 def add_command(
@@ -164,6 +166,7 @@ def show_command(name: str, as_lock: bool, addresses: list[str], as_json: bool) 
 
 @command.command("remove")
 @click.argument("name", metavar="NAME[==VERSION]")
+@held_options
 @node_option
 def remove_command(name: str, addresses: list[str]) -> None:
     """Remove a version from every node; refused while something needs it."""

@@ -177,7 +177,7 @@ def test_times_are_told_as_people_say_them() -> None:
 
 
 NEVER_HELD = """
-connections list, connections show, connections test, connections types,
+connections list, connections show, connections test, connections types, packages list, packages show,
 data check, data find, data reads, data class list, data hold list,
 data erasures list, data erasures show, data erasures receipt,
 access reach, workflows diff, workflows labels, workflows plan, workflows export,

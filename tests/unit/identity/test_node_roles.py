@@ -33,6 +33,8 @@ VOTERS_ONLY = {
     "call.audit.piece",
     "call.erasure.has_keys",
     "call.packages.follow",
+    "call.packages.machine",
+    "call.packages.machines",
     "call.connections.test_here",
     "call.node.facts",
     "call.triggers.hold",
