@@ -359,23 +359,28 @@ class AnyServer(AnyDatabase):
     async def test_no_row_of_concurrent_writers_is_passed_over(self, db, watcher):
         await self.follow_writers(db, watcher, "select id from items order by id")
 
-    async def follow_writers(self, db, watcher, all_ids, **fields):
-        """Some roll back, and the trigger is called anew from its position every few rows."""
+    async def follow_writers(self, db, watcher, all_ids, ahead_max=10, **fields):
+        """Some roll back, and the trigger is called anew from its position every few rows. Writers wait for it:
+        far behind them it would meet no open transaction."""
 
         async def write(chance):
             for turn in range(30):
+                await until(lambda: 2 * len(committed) - len(found) < ahead_max)
                 sql = f"insert into items (n) values (1), (2); select {self.sleep}(%(s)s)"
                 with suppress(StepFailed):
                     await db.execute(
                         sql + "; select wrong" * (turn % 6 == 0), {"s": chance.random() ** 3 / 15}
                     )
+                    committed.append(turn)
 
-        found, position = [], None
+        committed, found, position = [], [], None
         async with asyncio.TaskGroup() as writers:
             for seed in range(6):
                 writers.create_task(write(random.Random(seed)))
             while len(found) < 300:
                 async with watcher.rows(position=position, **fields) as rows:
-                    events = await rows.take(25)
-                found, position = found + [event.value["id"] for event in events], events[-1].position
+                    for _ in range(25):
+                        (event,) = await rows.take()
+                        found.append(event.value["id"])
+                position = event.position
         assert found == await db.column(all_ids)

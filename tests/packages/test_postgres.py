@@ -70,7 +70,9 @@ class TestAsOtherDatabases(AnyServer):
             "alter table items drop id, add id uuid primary key default gen_random_uuid(), "
             "add at timestamptz(0) default now()"
         )
-        await self.follow_writers(db, watcher, "select id from items order by at, id", column="at", delay_s=1)
+        await self.follow_writers(
+            db, watcher, "select id from items order by at, id", 300, column="at", delay_s=1
+        )
 
 
 async def test_values_are_exact_also_when_a_write_gives_them_again(db):
