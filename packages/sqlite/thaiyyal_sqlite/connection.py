@@ -58,6 +58,7 @@ class Sqlite(Connection):
         except sqlite3.Error as error:
             kind, text = error.sqlite_errorcode & 0xFF, f"{self.path}: {error}"
             if kind == sqlite3.SQLITE_CANTOPEN:
-                text += '; it has to be on this machine, and open to the user of steps. The mode "create" makes it'
+                text += "; it has to be on this machine, and open to the user of steps (behind walls: by --wall-write "
+                text += 'and a rule). The mode "create" makes it'
             raise ConnectionFailed(text, field="path", retryable=kind == sqlite3.SQLITE_BUSY) from error
         return session
