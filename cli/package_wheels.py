@@ -65,7 +65,7 @@ class Gathering:
                 paths = self._for(machine, versions)
             except Unresolved as error:
                 if not partial or (number == len(machines) and not found):
-                    advice = "Check names and index. Nothing is built on a node: give missing wheels by --find-links DIR"
+                    advice = "Check names and index. Nothing is built on a node: give missing wheels by --find-links"
                     more = "; --partial leaves such nodes out" if len(machines) > 1 and not partial else ""
                     raise _stop(f"{error.message}\n{advice}{more}.") from None
                 note(f"left out: {error.message}")

@@ -6,6 +6,7 @@ import base64
 import os
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,7 +14,11 @@ import pytest
 from tests.cluster_process import Cluster, eventually, running_cluster
 from tests.issuer import Issuer, running_issuer
 from tests.node_process import NodeProcess
+from tests.process.test_cluster_packages import source
 from tests.process.test_cluster_rules import Person, workflow
+from tests.wheels import make_wheel
+from thaiyyal import SyncClient
+from thaiyyal.held import WaitsForAgreement
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -68,6 +73,23 @@ def by_token(issuer: Issuer, node: NodeProcess, maker: Person, name: str, role: 
     person = Person(issuer, name)
     person.token = made["text"]
     return person
+
+
+def test_nothing_of_a_package_is_unpacked_before_the_agreement(
+    cluster: Cluster, issuer: Issuer, tmp_path: Path
+) -> None:
+    junior, finance, node = (
+        Person(issuer, "jo", "admins", "juniors"),
+        Person(issuer, "fay", "finance"),
+        cluster.leader(),
+    )
+    wheel = make_wheel(tmp_path, "acme", source("acme.say"))
+    with SyncClient(node.address, token=junior.token) as client:
+        with pytest.raises(WaitsForAgreement) as waits:
+            client.packages.add([wheel])
+        assert not (node.data_dir / "packages").exists()
+        agree(node, finance, {"request": waits.value.request})
+        assert not client.packages.add([wheel]).lacking
 
 
 def test_a_secret_is_put_when_it_is_sent_again_and_is_on_no_disk_before(
