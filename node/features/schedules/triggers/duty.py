@@ -50,6 +50,7 @@ class Means:
     sealer_for_new: Callable[[str], Awaitable[object]]
     rng: random.Random = field(default_factory=random.Random)
     counts: Counter[str] = field(default_factory=Counter)
+    backlog_turn: asyncio.Lock = field(default_factory=asyncio.Lock)  # see sending.py
     wall_offset: float = 0.0
 
     def wall(self) -> float:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import nullcontext
 from typing import Final
 
 from node.api.ids import new_execution_id
@@ -20,11 +21,13 @@ from node.features.schedules.triggers.ledger import Planned
 from node.features.schedules.triggers.questions import GetProgress, Progress, TakeStep
 from node.features.schedules.triggers.rows import PartitionKey, slice_of
 from node.features.schedules.triggers.starting import Starts, without_inputs
-from node.features.schedules.triggers.when import PREFETCH_MAX
 from node.values.marking import MARKS_NEEDED
 from node.values.policy_keys import KEYS_NEEDED
 from workflow.messages import Marks
 
+_FEW, _TOGETHER_MAX = 8, 128
+"""Partitions with more than a few starts take turns on their node: with all of their backlogs at once the leader would
+miss its heartbeats."""
 _TOGETHER_BYTES_MAX: Final = 4 * 1024 * 1024
 _TURN_S: Final = 0.005
 """Of filling in inputs; then others have the event loop."""
@@ -42,7 +45,7 @@ class Sending:
         self._marks_question = marks
         self._marks: list[Marks | None] = []  # asked once for a call, if at all
         self._refused: dict[int, tuple[str, bool]] = {}  # by step: why, and whether its inputs are left out
-        self._at_once = PREFETCH_MAX
+        self._at_once = _TOGETHER_MAX
         self._asks_first = False  # room is short, or nobody knows what has counted
         self.obstacle: ThaiyyalError | None = None
 
@@ -76,11 +79,12 @@ class Sending:
         if not steps[0].messages:
             await self._means.ask(TakeStep(*self._key[:2], first))
             return 1
-        requests = await self._requests(steps[:most])
-        answers = await self._means.start(requests)
+        async with self._means.backlog_turn if min(most, len(steps)) > _FEW else nullcontext():
+            requests = await self._requests(steps[:most])
+            answers = await self._means.start(requests)
         errors = [(at, each) for at, each in enumerate(answers) if isinstance(each, ThaiyyalError)]
         if not errors:
-            self._at_once = min(2 * self._at_once, PREFETCH_MAX)
+            self._at_once = min(2 * self._at_once, _TOGETHER_MAX)
             return len(requests)
         for at, error in errors:
             if not isinstance(error, Conflict) and not await self._refuses(steps[at], error):

@@ -33,13 +33,15 @@ async def test_it_begins_with_what_comes_and_reads_a_later_partition_whole(tmp_p
 
 
 @virtual
-async def test_many_messages_share_an_entry(tmp_path):
+async def test_many_messages_share_an_entry_and_backlogs_take_turns(tmp_path):
     async with world(tmp_path, behave=stays) as w:
+        w.servers.topic = {name: [] for name in "01234567"}
         await w.put("topic")
         before = len(w.cluster.entries)
-        w.servers.append(*map(str, range(500)))
-        assert len(await w.started()) == 500
-        assert len(w.cluster.entries) - before == 2
+        for name in w.servers.topic:
+            w.servers.append(*map(str, range(100)), partition=name)
+        assert len(await w.started()) == 800
+        assert len(w.cluster.entries) - before == 8
 
 
 @virtual
