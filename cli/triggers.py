@@ -70,7 +70,7 @@ def print_dry_run(found: Sequence[WouldStart], *, as_json: bool) -> None:
     if not found:
         note("no message waits; for earlier ones begin at `earliest`")
         return
-    rows = []
+    rows: list[tuple[str, str, str]] = []
     for each in found:
         shown = json.dumps(each.event if each.inputs is None else each.inputs, ensure_ascii=False)
         texts = each.refused, f"not shown: {each.withheld}" if each.withheld else shown
