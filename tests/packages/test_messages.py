@@ -27,12 +27,17 @@ from thaiyyal_kit.messages import read_body, write_body
         (b"NaN", "json", "NaN", "text", True),
         (b'"\\ud800"', "json", '"\\ud800"', "text", True),
         pytest.param(b"[" * 100_000, "json", "[" * 100_000, "text", True, id="deep"),
-        pytest.param(b"1" * 5000, "json", "1" * 5000, "text", True, id="long"),
+        pytest.param(b"1" * 1001, "json", "1" * 1001, "json", False, id="long"),
     ],
 )
 def test_every_body_is_read_as_something(body, wanted, value, found, has_problem):
     read = read_body(body, wanted)
     assert (read["value"], read["format"], bool(read["problem"])) == (value, found, has_problem)
+
+
+def test_json_that_is_too_deep_for_a_workflow_is_kept_as_text():
+    bodies = [b"[[]," + b'{"a":' * depth + b"1" + b"}" * depth + b"]" for depth in (63, 64)]
+    assert [read_body(each, "auto")["format"] for each in bodies] == ["json", "text"]
 
 
 def test_texts_and_files_are_sent_as_they_are_and_the_rest_as_json():

@@ -18,6 +18,8 @@ Format = Literal["auto", "json", "text", "bytes"]
 
 KEY_HEADER: Final = "idempotency-key"
 
+depth_max: Final = 64  # deeper JSON comes as text: a node would refuse it, and not keep it
+
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
 
 
@@ -41,12 +43,27 @@ def read_body(body: bytes | None, wanted: Format) -> Body:
         return {"value": text, "format": "text", "problem": None}
     try:
         value = _JSON.decode(text.removeprefix("\ufeff"))
+        if text.count("[") + text.count("{") > depth_max:
+            check_depth(value)
         if _SURROGATE.search(text):  # half a pair cannot be stored
             json.dumps(value, ensure_ascii=False).encode()
     except (ValueError, RecursionError) as error:
         problem = f"it is not JSON: {error}" if wanted == "json" else None
         return {"value": text, "format": "text", "problem": problem}
     return {"value": value, "format": "json", "problem": None}
+
+
+def check_depth(value: Any) -> None:
+    """Raises ValueError."""
+    level = [value]
+    for _ in range(depth_max + 1):
+        inner = [
+            each.values() if type(each) is dict else each for each in level if type(each) in (dict, list)
+        ]
+        if not inner:
+            return
+        level = [part for each in inner for part in each]
+    raise ValueError(f"more than {depth_max} levels are nested")
 
 
 def text_or_bytes(raw: bytes) -> str | bytes:
@@ -91,6 +108,10 @@ def _for_json(value: Any) -> Any:
     return value.isoformat() if isinstance(value, datetime) else in_json(value)
 
 
+def _whole(text: str) -> int | str:
+    return int(text) if len(text) <= 1000 else text  # the digits that a workflow's number may have
+
+
 def _fraction(text: str) -> float | str:
     number = float(text)
     return number if math.isfinite(number) else text
@@ -100,4 +121,4 @@ def _no_number(text: str) -> NoReturn:
     raise ValueError(f"{text} is no number")
 
 
-_JSON: Final = json.JSONDecoder(parse_float=_fraction, parse_constant=_no_number)
+_JSON: Final = json.JSONDecoder(parse_int=_whole, parse_float=_fraction, parse_constant=_no_number)

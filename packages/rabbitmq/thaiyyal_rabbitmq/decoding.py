@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from pamqp import decode
 
-from thaiyyal_kit.messages import text_or_bytes
+from thaiyyal_kit.messages import check_depth, text_or_bytes
 
 UNREADABLE: Final = "thaiyyal-unreadable"  # the one header of a message whose own cannot be read
 
@@ -48,7 +48,8 @@ def _time(raw: bytes) -> tuple[int, datetime | None]:
 
 def _table(raw: bytes) -> tuple[int, Any]:
     try:
-        return decode.field_table(raw)
+        size, table = decode.field_table(raw)
+        check_depth(table)
     except (ValueError, ArithmeticError, RecursionError):
-        size = 4 + int.from_bytes(raw[:4])
-        return size, {UNREADABLE: True}
+        return 4 + int.from_bytes(raw[:4]), {UNREADABLE: True}
+    return size, table
