@@ -24,7 +24,7 @@ from tests.cluster_process import Cluster, eventually
 from tests.packages.nodes import ECHO, nodes_with
 from tests.packages.servers import kafka, rabbitmq
 from tests.postgres import POSTGRES, postgres
-from thaiyyal import SyncClient
+from thaiyyal import Client, SyncClient
 
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 MESSAGES, ROUNDS = (20_000, 10) if SOAK else (1200, 1)
@@ -118,7 +118,7 @@ def test_each_message_has_one_execution_whoever_is_killed(cluster: Cluster, name
                     wait_for(client, name, sent)
         seen = wait_for(client, name, MESSAGES, behind=0)
         client.schedules.pause(name)
-        found = results(client, name)
+        found = asyncio.run(results(cluster, name))
     print(f"{name}: {found.total()} executions, {seen.repeated} repetitions recognised")
     assert {each - FIRST: found[each] for each in numbers if found[each] != 1} == {}
     assert found.total() == seen.messages == MESSAGES
@@ -160,11 +160,13 @@ def killed(cluster: Cluster, source: Source, victim: str, seen: Any) -> Iterator
     cluster.wait_formed(voters=3, up=3)
 
 
-def results(client: SyncClient, workflow: str) -> Counter[int]:
+async def results(cluster: Cluster, workflow: str) -> Counter[int]:
     found: Counter[int] = Counter()
     cursor = None
-    while True:
-        page = client.list(workflow=workflow, limit=200, cursor=cursor)
-        found.update(client.wait(each.id, timeout_s=60).final_output for each in page.executions)
-        if (cursor := page.cursor) is None:
-            return found
+    async with Client([node.address for node in (cluster.leader(), *cluster.alive())]) as client:
+        while True:
+            page = await client.list(workflow=workflow, limit=100, cursor=cursor)
+            ended = await asyncio.gather(*(client.wait(each.id, timeout_s=60) for each in page.executions))
+            found.update(each.final_output for each in ended)
+            if (cursor := page.cursor) is None:
+                return found
