@@ -68,7 +68,7 @@ def print_dry_run(found: Sequence[WouldStart], *, as_json: bool) -> None:
         print_json({"items": list(map(asdict, found))})
         return
     if not found:
-        note("no message waits; for earlier ones begin at `earliest`")
+        note("no message waits; where the server keeps earlier ones, begin at `earliest`")
         return
     rows: list[tuple[str, str, str]] = []
     for each in found:

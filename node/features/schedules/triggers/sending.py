@@ -151,7 +151,8 @@ class Sending:
         claim = Claim(None, None, step=step)
         if first.problem:
             place = f" at {first.position[:100]}" if first.position else ""
-            self._refused.setdefault(step.number, (f"the message{place} is not kept: {first.problem}", True))
+            why = f"the message{place} is not kept: {first.problem.removeprefix('the message: ')}"
+            self._refused.setdefault(step.number, (why, True))
         elif step.number not in self._refused:
             try:
                 return self._starts.request(id, event, claim)
