@@ -11,7 +11,7 @@ export default defineConfig({
     outDir: "../node/features/console/static",
     emptyOutDir: true,
     assetsInlineLimit: 0, // the node's content security policy allows no data: scripts and fonts
-    chunkSizeWarningLimit: 900,
+    chunkSizeWarningLimit: 1000,
     modulePreload: false, // the editor is the only other script, and is fetched when it is opened
   },
   server: { proxy: { "/v1": { target: node, changeOrigin: true, headers: { origin: node } } } },

@@ -161,6 +161,9 @@ export interface Workflow {
 
 export const ENDED: ReadonlySet<string> = new Set(["completed", "failed", "cancelled", "terminated"])
 
+/** It has run nothing: it holds a trigger's message that its workflow does not take. */
+export const holdsMessage = ({ error }: Execution) => error?.code === "message_refused" && !error.node
+
 export interface Place {
   path: string
   message: string

@@ -15,6 +15,7 @@ import {
   ListTree,
   type LucideIcon,
   Pin,
+  Plug,
   Repeat,
   Send,
   ShieldAlert,
@@ -61,6 +62,7 @@ export interface StepData extends Look, Record<string, unknown> {
 export type StepNodeType = Node<StepData, "step">
 
 const ICONS: [RegExp, LucideIcon][] = [
+  [/\./, Plug], // of a package
   [/^http/, Globe],
   [/^(condition|switch|split|partition)$/, GitFork],
   [/^(join|parallel)$/, GitMerge],

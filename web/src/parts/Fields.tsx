@@ -122,6 +122,8 @@ interface LinesFieldProps {
   onChange: (value: Json | undefined) => void
   hint?: string
   problem?: string
+  refused?: string
+  required?: boolean
 }
 
 export function linesOf(text: string): Json | undefined {

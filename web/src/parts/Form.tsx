@@ -63,6 +63,7 @@ export function Form({ work, onDone, children }: FormProps) {
       aria-busy={isBusy}
       onSubmit={(event) => {
         event.preventDefault()
+        event.stopPropagation() // React would hand it on to the form that has opened this one's dialog
         const button = (event.nativeEvent as SubmitEvent).submitter
         void run(button instanceof HTMLButtonElement ? button.value : "")
       }}
@@ -70,6 +71,7 @@ export function Form({ work, onDone, children }: FormProps) {
         if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return
         event.preventDefault()
         const form = event.currentTarget
+        if (!form.contains(event.target as Node)) return
         const button = form.querySelector<HTMLButtonElement>("footer .primary, footer .danger:only-child")
         if (!button?.disabled) form.requestSubmit(button)
       }}

@@ -2,7 +2,7 @@
 
 import type { DragEvent } from "react"
 
-export const onDropped = (take: (file: File) => void) => ({
+export const onDropped = (take: (file: File, all: File[]) => void) => ({
   onDragOver: (event: DragEvent<HTMLElement>) => {
     if (!event.dataTransfer.types.includes("Files")) return
     event.preventDefault()
@@ -15,6 +15,6 @@ export const onDropped = (take: (file: File) => void) => ({
     if (!file) return
     event.preventDefault()
     event.stopPropagation()
-    take(file)
+    take(file, [...event.dataTransfer.files])
   },
 })

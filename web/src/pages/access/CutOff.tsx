@@ -22,6 +22,7 @@ export interface StepsTrial {
 const WISHES = {
   connect: "connect to",
   secret: "read the secret",
+  use: "use the connection",
   identity: "show its name to",
   write: "write to",
 }

@@ -6,6 +6,7 @@ import { TextField } from "../../parts/SimpleFields"
 export const OF_STEPS: Record<string, [string, string, string]> = {
   connect: ["a step: connect", "to this host and port", "api.bank.example:443"],
   secret: ["a step: read a secret", "of this name", "refund_db"],
+  use: ["a step: use a connection", "of this name", "shop"],
   identity: ["a step: show its name", "to this audience", "sts.amazonaws.com"],
   write: ["a step: write", "to this folder", "/data/out"],
 }

@@ -2,7 +2,6 @@
 
 import { Save } from "lucide-react"
 import { type ReactNode, useCallback, useEffect, useMemo, useState } from "react"
-import { useQuery } from "../../live"
 import { Showing } from "../../masks/Showing"
 import { say } from "../../parts/basics"
 import { Level } from "../../parts/Fields"
@@ -23,14 +22,14 @@ import { SaveDialog } from "./drafts/SaveDialog"
 import { type Opened, useStory } from "./drafts/useStory"
 import { definitionOf } from "./drawing"
 import { type Editing, EditingContext, useEditing } from "./editing"
-import type { Schema } from "./fields/SchemaForm"
 import { Asked } from "./running/Asked"
 import { RunButtons } from "./running/RunButtons"
 import { RunLine } from "./running/RunLine"
 import { RunningContext, useRunning } from "./running/useRunning"
 import { StepForm } from "./StepForm"
-import { type StepType, typesAt } from "./steps/catalogue"
+import { typesAt } from "./steps/catalogue"
 import { StepPalette } from "./steps/StepPalette"
+import { useCatalogue } from "./steps/useCatalogue"
 import { VerdictLine } from "./VerdictLine"
 import { WorkflowForm } from "./WorkflowForm"
 import "./running/running.css"
@@ -50,13 +49,7 @@ function Drawn(start: Opened) {
   const { base: workflow, present: drawing, doubts } = story
   const [dialog, setDialog] = useState<"save">()
   const mayWrite = useMay("workflows:write")
-  const { data: known } = useQuery<{ step_types: StepType[]; functions: Editing["functions"] }>(
-    "/v1/step-types",
-    { live: false },
-  )
-  const { data: schema } = useQuery<{ $defs: Record<string, Schema> }>("/v1/schema/workflow.json", {
-    live: false,
-  })
+  const { known, schema } = useCatalogue(drawing.rest)
   const definition = useMemo(() => definitionOf(drawing), [drawing])
   const checked = useValidation(definition, true)
   const verdict = useMemo(

@@ -15,6 +15,7 @@ import { type Declared, withSampleOf } from "./inputs/declaring"
 import { useRenaming } from "./inputs/useRenaming"
 import { SubjectField } from "./Marks"
 import { Panel } from "./Panel"
+import { Versions } from "./steps/Versions"
 
 const LEVEL1_KEYS = ["type", "required", "default", "description", "label"]
 
@@ -78,6 +79,7 @@ export function WorkflowForm() {
           ["2", "2: parallel, signals, loops, strict"],
         ]}
       />
+      <Versions />
       {level === 2 && (
         <Fold title="Data about people" open={!!rest.subject}>
           <SubjectField

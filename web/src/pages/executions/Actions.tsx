@@ -2,7 +2,7 @@
 
 import { GitFork, Pause, Pencil, Play, RotateCcw, Square } from "lucide-react"
 import { useState } from "react"
-import { at, type Definition, ENDED, type Execution, type Json, post } from "../../api"
+import { at, type Definition, ENDED, holdsMessage, type Execution, type Json, post } from "../../api"
 import { sentAhead } from "../../files"
 import { sendable } from "../../json"
 import { checkUnmasked, hasMasks } from "../../masks/classes"
@@ -51,7 +51,7 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
     <div className="actions">
       <ShowButton />
       {edit}
-      {execution.status === "failed" && (
+      {execution.status === "failed" && !holdsMessage(execution) && (
         <button className="primary" onClick={() => run("retry", "It runs again from where it failed")}>
           <RotateCcw size={14} aria-hidden="true" /> Retry
         </button>
@@ -67,7 +67,7 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
         </button>
       )}
       {isLive && <button onClick={() => setDialog("signal")}>Signal…</button>}
-      <button onClick={() => setDialog("fork")}>
+      <button className={holdsMessage(execution) ? "primary" : ""} onClick={() => setDialog("fork")}>
         <GitFork size={14} aria-hidden="true" /> Fork…
       </button>
       {isLive && (

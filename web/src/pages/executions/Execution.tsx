@@ -1,7 +1,15 @@
 /** One execution: its graph in colour, its timeline, its history, and what can be done about it. */
 
 import { useEffect, useMemo, useRef, useState } from "react"
-import { at, ENDED, type Definition, type Execution, type HistoryEvent, type Workflow } from "../../api"
+import {
+  at,
+  ENDED,
+  holdsMessage,
+  type Definition,
+  type Execution,
+  type HistoryEvent,
+  type Workflow,
+} from "../../api"
 import { duration, fullMoment, moment, ms, shortId } from "../../format"
 import { Canvas } from "../../graph/Canvas"
 import { edgeLook, portTaken } from "../../graph/FlowEdge"
@@ -68,7 +76,7 @@ export function ExecutionPage({ id }: { id: string }) {
   const { events, isWhole } = useHistory(id, execution && isLive, reload, reader)
   const { definition, inputs } = useDefinition(id, execution)
   const now = useNow(isLive ? 500 : 60_000)
-  const tab = (query.get("tab") ?? "timeline") as Tab
+  const tab = (query.get("tab") ?? (execution && holdsMessage(execution) ? "data" : "timeline")) as Tab
   const chosen = query.get("step") ?? undefined
 
   const past = seq !== undefined && events.length > 0 && seq < events.at(-1)!.seq

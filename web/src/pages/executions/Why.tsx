@@ -39,6 +39,7 @@ export const useWhy = (id: string, by = get) =>
 const COUNTDOWN = /(?<=is due at [\d :-]{19} UTC), in [\w.]+(?=")/g
 
 const FOLLOWS = new Set(["steps_before", "join"]) // these wait for others, whose own reason says more
+const OF_CONNECTIONS = new Set(["connection_failed", "connection_missing"])
 const SHOWN = 4
 
 interface WhyProps {
@@ -99,7 +100,12 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
                 for <Masked text={item} />
               </>
             )}
-            : <Masked text={message} /> <small>{code}</small>
+            : <Masked text={message} /> <small>{code}</small>{" "}
+            {OF_CONNECTIONS.has(code) && (
+              <a className="button" href={href(["connections"])}>
+                See the connections
+              </a>
+            )}
           </li>
           {refusals}
         </ul>
@@ -221,6 +227,14 @@ function Remedy({
           Open it
         </a>
       ) : null
+    case "no_package": {
+      const [name, version] = `${detail.package}`.split("==")
+      return (
+        <a className="button" href={href(["packages", name], { version })}>
+          See the package
+        </a>
+      )
+    }
     case "no_worker":
     case "no_walls":
     case "workers_full":

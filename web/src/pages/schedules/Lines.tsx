@@ -23,6 +23,12 @@ export interface LogLine extends Line {
   id: string
 }
 
+export const LINES = (answer: Record<string, unknown>) =>
+  (answer.items as Line[]).map((line): LogLine => {
+    const { what, time, execution_id = "", backfill = "", reason = "" } = line
+    return { ...line, id: [what, time, execution_id, backfill, reason].join(" ") }
+  })
+
 interface ItemProps {
   entry: Entry
   title: string
@@ -44,7 +50,7 @@ function WhyFailed({ id }: { id: string }) {
 }
 
 function Item({ entry: { line, due, outcome, time }, title, schedule, isOne, canRun }: ItemProps) {
-  const sent = line?.delivery // what a hook was sent is taken again
+  const sent = !schedule.trigger && line?.delivery // what a hook was sent is taken again
   const key = `${schedule.name} ${time} ${line?.execution_id ?? ""}` // a second click starts nothing more
   const body = sent ? { delivery: sent } : { time, key }
   const run = () => attempt("Started", () => post<Execution>(at("schedules", schedule.name, "run"), body))
@@ -174,7 +180,9 @@ export function Log({ lines, schedule }: { lines: LogLine[]; schedule: Schedule 
   return (
     <>
       <h2>Log</h2>
-      {!lines.length && <p className="hint">Nothing has been due yet.</p>}
+      {!lines.length && (
+        <p className="hint">{schedule.trigger ? "No message has come yet." : "Nothing has been due yet."}</p>
+      )}
       <Growing all={lines} of="line">
         {(part) =>
           part.map((line) => {

@@ -3,7 +3,7 @@
 import { CalendarClock, Plus } from "lucide-react"
 import { useCallback, useEffect, useMemo } from "react"
 import type { Page } from ".."
-import { count, ms, several } from "../../format"
+import { count, ms, several, words } from "../../format"
 import { useNow } from "../../live"
 import { Empty, ProblemNote } from "../../parts/basics"
 import { useRows } from "../../parts/rows"
@@ -15,6 +15,7 @@ import { OutcomeMark } from "./marks"
 import { outcomeOf, type Schedule, startedBy } from "./shapes"
 import { SchedulePage } from "./Schedule"
 import { ScheduleForm } from "./ScheduleForm"
+import { LOOKS, toldRate } from "./triggers/shapes"
 import "./page.css"
 
 export const page: Page = {
@@ -49,17 +50,24 @@ const isMissed = (row: Row) => withoutRun(row)?.what === "missed"
 const STATES: [string, string, (row: Row) => boolean][] = [
   ["paused", "paused", ({ paused }) => !!paused],
   ["waiting", "at risk", ({ at_risk }) => !!at_risk],
-  ["failed", "failed", ({ failures }) => failures > 0],
+  [
+    "failed",
+    "failed",
+    ({ failures, trigger }) => failures > 0 || (!!trigger && LOOKS[trigger.state] === "failed"),
+  ],
   ["missed", "missed", isMissed],
 ]
 
 /** What somebody should know first, beside how the last run has ended. */
 function stateOf(row: Row): [look: string, text: string, more?: string] | undefined {
-  const { paused, at_risk, failures, running, waiting } = row
+  const { paused, at_risk, failures, running, waiting, trigger } = row
   const other = withoutRun(row)
   if (paused) return ["paused", "paused", paused.reason]
+  if (trigger && trigger.state !== "reading") return [LOOKS[trigger.state], words(trigger.state), trigger.why]
   if (at_risk) return ["waiting", "at risk", at_risk]
   if (failures > 1) return ["failed", `${failures} failures`]
+  if (trigger)
+    return trigger.refused ? ["waiting", `${count(trigger.refused)} refused`] : ["completed", "reading"]
   if (other)
     return [other.what, `${(other.count ?? 1) > 1 ? `${other.count} ` : ""}${other.what}`, other.reason]
   if (running.length > 1) return ["running", `${running.length} under way`]
@@ -131,7 +139,7 @@ function Schedules() {
           ) : (
             <If may="workflows:write">
               <a href={href(["schedules"], { new: "1" })}>Make one</a>: it starts a workflow each night, every
-              two weeks, or at listed times.
+              two weeks, at listed times, or for each message.
             </If>
           )}
         </Empty>
@@ -154,7 +162,7 @@ function Schedules() {
             </>
           }
           cells={(row) => {
-            const { name, definition, next, last_run: last, paused } = row
+            const { name, definition, next, last_run: last, paused, trigger } = row
             const [following] = next
             const state = stateOf(row)
             return (
@@ -169,7 +177,12 @@ function Schedules() {
                   {row.in_words}
                 </span>
                 <span role="gridcell" title={following?.closed ?? following?.time}>
-                  {following ? (
+                  {trigger ? (
+                    <>
+                      {toldRate(trigger.rate_per_s)}
+                      {trigger.behind !== null && `, ${count(trigger.behind)} behind`}
+                    </>
+                  ) : following ? (
                     <>
                       {shortTime(following.time)}{" "}
                       <small>

@@ -1,44 +1,28 @@
 /** One schedule: its month, its log, and what can be done with it. */
 
-import { Pause, Pencil, Play, Trash2 } from "lucide-react"
+import { Play } from "lucide-react"
 import { useEffect, useMemo, useState } from "react"
-import { at, type Execution, post, send } from "../../api"
-import { ago, count } from "../../format"
+import { at, type Execution, post } from "../../api"
+import { count } from "../../format"
 import { useNow, useQuery } from "../../live"
-import { attempt, CopyButton, Dialog, Empty, ExecutionId, Fact, ProblemNote } from "../../parts/basics"
+import { Dialog, Empty, ProblemNote } from "../../parts/basics"
 import { Form, useKey } from "../../parts/Form"
 import { useRows } from "../../parts/rows"
-import { TextArea } from "../../parts/TextArea"
 import { go, href, refine, useRoute } from "../../route"
-import { If, nameOf } from "../../session"
+import { If } from "../../session"
 import { BackfillDialog, Backfills } from "./Backfills"
-import {
-  dayOf,
-  isDay,
-  isMonth,
-  localTime,
-  monthOf,
-  plusDays,
-  plusMonths,
-  shortTime,
-  untilThen,
-  weeksOf,
-} from "./days"
-import { Day, Log, type LogLine } from "./Lines"
-import { OutcomeMark, Reason } from "./marks"
+import { dayOf, isDay, isMonth, localTime, monthOf, plusDays, plusMonths, shortTime, weeksOf } from "./days"
+import { Facts } from "./Facts"
+import { Head } from "./Head"
+import { Day, LINES, Log } from "./Lines"
 import { Month } from "./Month"
 import { daysOf } from "./sums"
-import { type DueTime, type Line, outcomeOf, type Schedule, startedBy, zoneOf } from "./shapes"
+import { type DueTime, type Schedule, startedBy, zoneOf } from "./shapes"
+import { TriggerPage } from "./triggers/Trigger"
 
 /** Decisions that are read without being asked for: some days of a schedule that is due each minute. */
 const LINES_MAX = 5000
 const NO_TIMES: DueTime[] = []
-
-const LINES = (answer: Record<string, unknown>) =>
-  (answer.items as Line[]).map((line): LogLine => {
-    const { what, time, execution_id = "", backfill = "", reason = "" } = line
-    return { ...line, id: [what, time, execution_id, backfill, reason].join(" ") }
-  })
 
 export function SchedulePage({ name }: { name: string }) {
   const { data: schedule, error, reload } = useQuery<Schedule>(at("schedules", name))
@@ -49,6 +33,8 @@ export function SchedulePage({ name }: { name: string }) {
       </Empty>
     )
   if (!schedule) return <ProblemNote problem={error} />
+  if (schedule.trigger)
+    return <TriggerPage key={name} schedule={schedule} trigger={schedule.trigger} reload={reload} />
   return <Content schedule={schedule} reload={reload} />
 }
 
@@ -100,10 +86,10 @@ function useDays(schedule: Schedule, month: string) {
 
 const earliest = (one: string, other: string) => (one < other ? one : other)
 
-type Asked = "run" | "pause" | "backfill" | "delete"
+type Asked = "run" | "backfill"
 
 function Content({ schedule, reload }: { schedule: Schedule; reload: () => void }) {
-  const { name, definition, paused } = schedule
+  const { definition } = schedule
   const { query } = useRoute()
   const zone = zoneOf(schedule)
   const now = useNow(10_000)
@@ -114,46 +100,22 @@ function Content({ schedule, reload }: { schedule: Schedule; reload: () => void 
   const { days, lines, error, dense, readOn } = useDays(schedule, month)
   const [dialog, setDialog] = useState<Asked>()
   const close = () => setDialog(undefined)
-  const resume = () =>
-    void attempt("It starts again, from the next due time on", () =>
-      post(at("schedules", name, "resume"), { reason: "" }),
-    ).then(reload)
   return (
     <div className="page fixed execution">
-      <header className="top">
-        <div>
-          <a className="crumb" href={href(["schedules"])}>
-            Schedules
-          </a>
-          <h1>{name}</h1>
-          {definition.description && <em>{String(definition.description)}</em>}
-        </div>
-        <div className="actions">
-          <If may="workflows:write">
-            <button className="quiet" aria-label="Delete this schedule" onClick={() => setDialog("delete")}>
-              <Trash2 size={14} aria-hidden="true" />
-            </button>
-            <a className="button" href={href(["schedules", name], { edit: "1" })}>
-              <Pencil size={13} aria-hidden="true" /> Edit
-            </a>
-          </If>
-          <If may="executions:operate">
-            {!definition.when.event && !definition.when.hook && (
-              <button onClick={() => setDialog("backfill")}>Backfill…</button>
-            )}
-            {paused ? (
-              <button onClick={resume}>Resume</button>
-            ) : (
-              <button onClick={() => setDialog("pause")}>
-                <Pause size={13} aria-hidden="true" /> Pause…
-              </button>
-            )}
-            <button className="primary" onClick={() => setDialog("run")}>
-              <Play size={14} aria-hidden="true" /> Run now…
-            </button>
-          </If>
-        </div>
-      </header>
+      <Head
+        schedule={schedule}
+        reload={reload}
+        before={
+          !definition.when.event &&
+          !definition.when.hook && <button onClick={() => setDialog("backfill")}>Backfill…</button>
+        }
+      >
+        <If may="executions:operate">
+          <button className="primary" onClick={() => setDialog("run")}>
+            <Play size={14} aria-hidden="true" /> Run now…
+          </button>
+        </If>
+      </Head>
       <Facts schedule={schedule} now={now} />
       <ProblemNote problem={error} />
       <div className="split">
@@ -196,7 +158,6 @@ function Content({ schedule, reload }: { schedule: Schedule; reload: () => void 
         </aside>
       </div>
       {dialog === "run" && <RunDialog schedule={schedule} onClose={close} />}
-      {dialog === "pause" && <PauseDialog name={name} reload={reload} onClose={close} />}
       {dialog === "backfill" && (
         <BackfillDialog
           schedule={schedule}
@@ -205,129 +166,7 @@ function Content({ schedule, reload }: { schedule: Schedule; reload: () => void 
           onClose={close}
         />
       )}
-      {dialog === "delete" && (
-        <Dialog title={`Delete ${name}`} onClose={close}>
-          <Form
-            onDone={() => go(["schedules"])}
-            work={async () => {
-              await send("DELETE", at("schedules", name))
-              return "Deleted"
-            }}
-          >
-            <p>Runs under way go on; those that wait for their turn are cancelled.</p>
-            <footer>
-              <button className="danger">Delete it</button>
-            </footer>
-          </Form>
-        </Dialog>
-      )}
     </div>
-  )
-}
-
-/** What it is, and how it stands; what somebody should know of it first. */
-function Facts({ schedule, now }: { schedule: Schedule; now: number }) {
-  const { definition, paused, next, last_run: last, failures, running, waiting, at_risk, address } = schedule
-  const zone = zoneOf(schedule)
-  const following = next.find(({ closed }) => !closed) ?? next.at(0)
-  return (
-    <>
-      {paused && (
-        <p className="note">
-          <strong>Paused</strong> {ago(paused.since, now)} {paused.by && `by ${nameOf(paused.by)}`}
-          {paused.reason && `: ${paused.reason}`}. What is due meanwhile is skipped.
-        </p>
-      )}
-      {at_risk && (
-        <p className="note wait">
-          <strong>At risk</strong>: <Reason text={at_risk} zone={zone} />
-        </p>
-      )}
-      {failures > 1 && <p className="note bad">The last {failures} runs have failed.</p>}
-      <dl className="facts">
-        <Fact name="Workflow">
-          <a href={href(["workflows", definition.workflow], { version: `${definition.version ?? ""}` })}>
-            {startedBy(definition)}
-          </a>
-        </Fact>
-        <Fact name="When">{schedule.in_words}</Fact>
-        <Fact name="Next">
-          {following ? (
-            <span title={following.time}>
-              {shortTime(following.time)},{" "}
-              {paused ? "unless it is still paused" : (following.closed ?? untilThen(following.time, now))}
-            </span>
-          ) : (
-            "–"
-          )}
-        </Fact>
-        <Fact name="Last run">
-          {last ? (
-            <>
-              {shortTime(last.time)} <OutcomeMark outcome={outcomeOf(last, running)} />
-              <ExecutionId id={last.execution_id!} href={href(["executions", last.execution_id!])} />
-            </>
-          ) : (
-            "–"
-          )}
-        </Fact>
-        {address && (
-          <Fact name="Address">
-            <CopyButton
-              text={new URL(address, location.origin).href}
-              label="Copy the address of the web hook"
-            />
-          </Fact>
-        )}
-        {running.length + waiting > 0 && (
-          <Fact name="Now">
-            {[running.length && `${running.length} under way`, waiting && `${waiting} waiting`]
-              .filter(Boolean)
-              .join(", ")}
-          </Fact>
-        )}
-        {definition.calendar && (
-          <Fact name="Calendar">
-            <a href={href(["calendars", definition.calendar])}>{definition.calendar}</a>
-          </Fact>
-        )}
-        {!!definition.after?.length && (
-          <Fact name="After">
-            {definition.after.map((other) => (
-              <a key={other} href={href(["schedules", other])}>
-                {other}
-              </a>
-            ))}
-          </Fact>
-        )}
-      </dl>
-    </>
-  )
-}
-
-function PauseDialog({ name, reload, onClose }: { name: string; reload: () => void; onClose: () => void }) {
-  const [reason, setReason] = useState("")
-  const pause = async () => {
-    await post(at("schedules", name, "pause"), { reason })
-    reload()
-    return "Paused"
-  }
-  return (
-    <Dialog title={`Pause ${name}`} onClose={onClose}>
-      <Form work={pause} onDone={onClose}>
-        <p>What runs goes on. What is due is skipped until somebody resumes it.</p>
-        <TextArea
-          label="Why"
-          text={reason}
-          onText={setReason}
-          hint="stands beside each due time that is skipped"
-          isLine
-        />
-        <footer>
-          <button className="primary">Pause it</button>
-        </footer>
-      </Form>
-    </Dialog>
   )
 }
 

@@ -4,14 +4,15 @@ import { X } from "lucide-react"
 import { type ReactNode, useEffect, useId, useMemo, useState } from "react"
 import { at, type Json, type Problem, send, type Workflow } from "../../api"
 import { useQuery } from "../../live"
-import { Empty, Fold, ProblemNote } from "../../parts/basics"
+import { Empty, ProblemNote } from "../../parts/basics"
 import { InputField, inputsOf, JsonField, Level } from "../../parts/Fields"
+import { FoldedFields } from "../../parts/FoldedFields"
 import { Form } from "../../parts/Form"
 import { listOf, useAll } from "../../parts/rows"
 import { pinOf } from "../../releases/labels"
 import { PinField } from "../../releases/PinField"
 import { useStarted } from "../../releases/useStarted"
-import { go, href } from "../../route"
+import { go, href, useRoute } from "../../route"
 import { nameOf } from "../../session"
 import {
   begun,
@@ -32,6 +33,7 @@ import { SelectField, type SelectFieldProps, TextField } from "../../parts/Simpl
 import { ownZone } from "../../parts/zones"
 import { NextTimes } from "./NextTimes"
 import type { Definition, Schedule, When } from "./shapes"
+import { DryRun } from "./triggers/DryRun"
 import { usePreview } from "./usePreview"
 import { WhenFields } from "./WhenFields"
 
@@ -51,9 +53,16 @@ export function ScheduleForm({ name }: { name: string | undefined }) {
   return <Content latest={data} isGone={error?.status === 404} />
 }
 
+function askAt(question: HTMLElement | null) {
+  question?.querySelector("select")?.focus()
+  question?.scrollIntoView({ block: "center" })
+}
+
 /** `isGone`: somebody has deleted it since it was read. */
 function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boolean }) {
-  const [draft, setDraft] = useState(() => kept(latest) ?? begun(latest, ownZone()))
+  const trigger = useRoute().query.get("trigger")
+  const [draft, setDraft] = useState(() => kept(latest) ?? begun(latest, ownZone(), trigger))
+  const [positions, setPositions] = useState<string>() // undefined until the node asks what becomes of them
   const [problems, setProblems] = useState<ReadonlyMap<string, string>>(new Map())
   const [edition, setEdition] = useState(0) // fields begin anew where all of the draft is another one
   const { base, name, definition } = draft
@@ -67,6 +76,7 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
     setProblems((before) => new Map([...before].filter(([field]) => !(field.split(".")[0] in changes))))
   }
   const setWhen = (kind: Kind, when: When) => {
+    setPositions(undefined)
     setDraft((before) => ({ ...before, kind, whens: { ...before.whens, [kind]: when } }))
     setProblems((before) => new Map([...before].filter(([field]) => !field.startsWith("when"))))
   }
@@ -74,12 +84,16 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
     setProblems(new Map())
     try {
       const path = `${at("schedules", name)}?if_revision=${isGone ? 0 : (base?.revision ?? 0)}`
-      const saved = await send<Schedule>("PUT", path, sent)
+      const saved = await send<Schedule>("PUT", positions ? `${path}&positions=${positions}` : path, sent)
       forget(draft)
       go(["schedules", saved.name])
       return "Saved"
     } catch (error) {
       const problem = error as Problem
+      if (problem.message.includes("positions=keep")) {
+        setPositions("")
+        return ""
+      }
       const found = problemsOf(problem)
       if (/has revision \d/.test(problem.message)) {
         problem.message = base
@@ -93,14 +107,16 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
   }
   const replace = (next: Draft) => {
     setDraft(next)
+    setPositions(undefined)
     setProblems(new Map())
     setEdition(edition + 1)
   }
   const discard = () => {
     forget(draft)
-    replace(begun(latest, ownZone()))
+    replace(begun(latest, ownZone(), trigger))
   }
   const hasTimes = !isSent(draft.kind)
+  const isTrigger = draft.kind === "trigger"
   const isNewer = !!latest && !!base && latest.revision > base.revision
   const text = (field: string) => (typeof definition[field] === "string" ? (definition[field] as string) : "")
   const own = (field: string) => ({
@@ -181,11 +197,22 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
               inputs={definition.inputs ?? {}}
               onChange={(inputs) => set({ inputs })}
               problem={problemAt("inputs")}
-              isSent={!hasTimes}
+              kind={draft.kind}
             />
             <WhenFields draft={draft} problemAt={problemAt} onWhen={setWhen} words={preview?.words ?? ""} />
           </div>
-          <NextTimes preview={preview} isOld={isOld} isKnown={hasTimes} />
+          {isTrigger ? (
+            <aside className="next" aria-label="Next messages">
+              <h2>Next messages</h2>
+              <DryRun
+                name={name}
+                definition={sent}
+                onRefused={(problem) => setProblems(problemsOf(problem))}
+              />
+            </aside>
+          ) : (
+            <NextTimes preview={preview} isOld={isOld} isKnown={hasTimes} />
+          )}
           <div className="fields">
             {hasTimes && (
               <Part
@@ -204,7 +231,7 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
               </Part>
             )}{" "}
             <Part
-              title="Late, long and failed runs"
+              title={isTrigger ? "Runs at once, long and failed runs" : "Late, long and failed runs"}
               fields={["concurrency", "start_within", "finish_within", "tell", "pause_after"]}
               of={definition}
               problems={problems}
@@ -270,6 +297,21 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
                 />
               )}{" "}
             </Part>
+            {positions !== undefined && (
+              <div className="note wait" ref={askAt}>
+                <SelectField
+                  label="It may read something else now. Its positions"
+                  value={positions}
+                  onText={setPositions}
+                  options={[
+                    ["", "choose…"],
+                    ["keep", "stay: these are the same messages"],
+                    ["forget", "are forgotten: it begins anew"],
+                  ]}
+                  required
+                />
+              </div>
+            )}
             <footer>
               <a className="button" href={href(["schedules", ...(base ? [base.name] : [])])}>
                 Back
@@ -283,7 +325,6 @@ function Content({ latest, isGone }: { latest: Schedule | undefined; isGone: boo
   )
 }
 
-/** Folded, unless something is said there, or is wrong. */
 function Part({
   title,
   fields,
@@ -298,19 +339,8 @@ function Part({
   children: ReactNode
 }) {
   const isWrong = [...problems.keys()].some((field) => fields.includes(field.split(".")[0]))
-  const [isSaid] = useState(() => fields.some((field) => of[field] !== undefined))
-  const [refusals, setRefusals] = useState(0)
-  const [wasWrong, setWasWrong] = useState(false)
-  if (isWrong !== wasWrong) {
-    setWasWrong(isWrong)
-    if (isWrong) setRefusals(refusals + 1)
-  }
-  return (
-    // Each refusal opens it. What is mended there stays open, with the cursor where it is.
-    <Fold key={refusals} title={title} open={isSaid || refusals > 0}>
-      {children}
-    </Fold>
-  )
+  const isSaid = fields.some((field) => of[field] !== undefined)
+  return <FoldedFields {...{ title, isSaid, isWrong, children }} />
 }
 
 const WORKFLOWS = listOf<Workflow>("workflows")
@@ -330,8 +360,7 @@ interface InputsProps {
   inputs: Record<string, Json>
   onChange: (inputs: Record<string, Json>) => void
   problem?: string
-  /** Whether an event or a hook brings something. */
-  isSent: boolean
+  kind: Kind
 }
 
 function Inputs({ workflow, pin, ...props }: InputsProps) {
@@ -345,7 +374,7 @@ function Declared({
   inputs,
   onChange,
   problem,
-  isSent,
+  kind,
 }: Omit<InputsProps, "workflow"> & { definition: Workflow["workflow"] & object }) {
   const declared = inputsOf(definition)
   const isDeclared = (name: string) => declared.some(([known]) => known === name)
@@ -366,7 +395,7 @@ function Declared({
           <InputField
             key={name}
             name={name}
-            declaration={declaration}
+            declaration={kind === "trigger" ? { ...declaration, required: false } : declaration}
             value={inputs[name]}
             onChange={(value) => put(name, value)}
             isDefinition
@@ -389,18 +418,25 @@ function Declared({
         )}
       </Level>
       <small className={problem ? "bad" : ""}>
-        {problem || (
-          <>
-            In a text, <code>{"{{ schedule.time }}"}</code> is the due time, and{" "}
-            <code>{"{{ schedule.since }}"}</code> the one that the last run was for
-            {isSent && (
-              <>
-                ; <code>{"{{ schedule.event }}"}</code> is what was sent
-              </>
-            )}
-            .
-          </>
-        )}
+        {problem ||
+          (kind === "trigger" ? (
+            <>
+              With all left empty, the fields of the message are the inputs. Else{" "}
+              <code>{"{{ schedule.event }}"}</code> is the message, and{" "}
+              <code>{"{{ schedule.event.id }}"}</code> a field of it.
+            </>
+          ) : (
+            <>
+              In a text, <code>{"{{ schedule.time }}"}</code> is the due time, and{" "}
+              <code>{"{{ schedule.since }}"}</code> the one that the last run was for
+              {isSent(kind) && (
+                <>
+                  ; <code>{"{{ schedule.event }}"}</code> is what was sent
+                </>
+              )}
+              .
+            </>
+          ))}
       </small>
     </fieldset>
   )

@@ -8,6 +8,7 @@ import type { Draft, Kind } from "./draft"
 import { SelectField, TextField } from "../../parts/SimpleFields"
 import { zones } from "../../parts/zones"
 import type { When } from "./shapes"
+import { TriggerFields } from "./triggers/TriggerFields"
 
 const KINDS: [Kind, string][] = [
   ["cron", "Cron"],
@@ -15,6 +16,7 @@ const KINDS: [Kind, string][] = [
   ["at", "Listed times"],
   ["event", "Event"],
   ["hook", "Web hook"],
+  ["trigger", "Trigger"],
 ]
 
 const EXAMPLES = {
@@ -32,7 +34,7 @@ interface WhenFieldsProps {
   onWhen: (kind: Kind, when: When) => void
 }
 
-export function WhenFields({ draft: { kind, whens }, words, problemAt, onWhen }: WhenFieldsProps) {
+export function WhenFields({ draft: { kind, whens, base }, words, problemAt, onWhen }: WhenFieldsProps) {
   const when = whens[kind] ?? {}
   const [known] = useState(zones)
   const [other] = useState(whens.other) // of a newer version: as it was written
@@ -127,6 +129,14 @@ export function WhenFields({ draft: { kind, whens }, words, problemAt, onWhen }:
       )}
       {kind === "hook" && (
         <HookFields when={when} onWhen={(next) => onWhen(kind, next)} problemAt={problemAt} />
+      )}
+      {kind === "trigger" && (
+        <TriggerFields
+          when={when}
+          saved={base?.trigger}
+          onWhen={(next) => onWhen(kind, next)}
+          problemAt={problemAt}
+        />
       )}
       {kind === "other" && (
         <JsonField

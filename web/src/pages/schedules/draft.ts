@@ -2,9 +2,10 @@
 
 import type { Json, Problem } from "../../api"
 import type { Definition, Schedule, When } from "./shapes"
+import { triggerIn } from "./triggers/shapes"
 
 const KINDS = ["cron", "every", "at", "event", "hook"] as const
-export type Kind = (typeof KINDS)[number] | "other"
+export type Kind = (typeof KINDS)[number] | "trigger" | "other"
 
 export interface Draft {
   /** What was there when it was begun; of a new one there is nothing. */
@@ -19,17 +20,17 @@ export interface Draft {
 }
 
 export const kindOf = (when: When): Kind => {
-  return KINDS.find((name) => name in when) ?? "other"
+  return KINDS.find((name) => name in when) ?? (triggerIn(when) ? "trigger" : "other")
 }
 
 /** What is sent starts these; they have no due times, and nothing that goes with those. */
-export const isSent = (kind: Kind) => kind === "event" || kind === "hook"
+export const isSent = (kind: Kind) => kind === "event" || kind === "hook" || kind === "trigger"
 const OF_TIMES = new Set(["calendar", "on_closed", "after", "start_within", "spread"])
 
-export function begun(base: Schedule | undefined, zone: string): Draft {
+export function begun(base: Schedule | undefined, zone: string, trigger?: string | null): Draft {
   const { name, definition } = base ?? {
     name: "",
-    definition: { workflow: "", when: { cron: "0 2 * * *", zone } },
+    definition: { workflow: "", when: trigger ? { [trigger]: {}, zone } : { cron: "0 2 * * *", zone } },
   }
   const kind = kindOf(definition.when)
   const draft = { base, untouched: definition, name, definition, kind, whens: { [kind]: definition.when } }
@@ -91,7 +92,7 @@ export function problemsOf({ message, places }: Problem): Map<string, string> {
   }
   for (const { path, message } of places ?? [])
     add(path, message.replace(`${path}: `, "").replace(`${path} `, ""))
-  const [, path, text] = /^([a-z_]+(?:\.[a-z_]+)?(?:\[\d+\])?): (.*)$/s.exec(message) ?? []
+  const [, path, text] = /^([a-z_]+(?:\.[\w-]+)*(?:\[\d+\])?): (.*)$/s.exec(message) ?? []
   if (path) add(path, text)
   return found
 }

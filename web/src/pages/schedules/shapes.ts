@@ -1,6 +1,7 @@
 /** What the API says of schedules. Its times are on the clocks of the schedule, with their offset. */
 
 import type { Json } from "../../api"
+import type { Trigger } from "./triggers/shapes"
 
 export interface DueTime {
   time: string
@@ -59,6 +60,7 @@ export interface Schedule {
   running: string[]
   waiting: number
   at_risk: string
+  trigger?: Trigger
   address?: string // of its hook, for those who may write it
 }
 

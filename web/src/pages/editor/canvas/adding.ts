@@ -72,7 +72,7 @@ export function withNewStep(
   middle: Point,
 ): Drawing {
   const level = levelOf(drawing.rest)
-  const id = freeId(idsOf(drawing), type)
+  const id = freeId(idsOf(drawing), type.replaceAll(".", "_")) // so that `node.ID` reads it
   const node: WorkflowNode = { id, type, data: level === 2 ? data : { ...data, label: id } }
   const { behind, before, into, at } = Object.keys(where).length ? where : whereChosen(drawing)
   const height = heightOf(portsOf(node, [], level))

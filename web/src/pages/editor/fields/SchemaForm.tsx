@@ -14,6 +14,7 @@ import { Cases } from "./Cases"
 import { Choice } from "./Choice"
 import { Others } from "./Others"
 import { isObject } from "./paths"
+import { StepConnection } from "./StepConnection"
 import { type Flaw, flawsLeft, flawsOf, isTemplate, toldFlaws, useShown } from "./typed"
 import { ValueField } from "./ValueField"
 import { type About, Written } from "./Written"
@@ -28,6 +29,7 @@ export interface Schema {
   additionalProperties?: Schema | boolean
   items?: Schema
   required?: string[]
+  format?: string
   title?: string
   description?: string
   contentMediaType?: string
@@ -44,6 +46,10 @@ export interface Schema {
   "x-file"?: boolean
   "x-input"?: boolean
   "x-open"?: boolean
+  /** Of a package: the other side runs it; it lies in the vault; it names a connection of this type. */
+  "x-code"?: boolean
+  "x-secret"?: boolean
+  "x-connection"?: string
   /** An object that is switched on and off, and what it begins with. */
   "x-begins"?: Record<string, Json>
   /** Declared fields, of a step that has these ports. */
@@ -66,7 +72,13 @@ export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], wit
   const fields = Object.entries(schema.properties ?? {}).filter(([name]) => !skip.includes(name))
   const isRequired = (name: string) => !!schema.required?.includes(name)
   const rank = (name: string) =>
-    isRequired(name) ? 0 : schema.anyOf?.some(({ required }) => required?.includes(name)) ? 1 : 2
+    name === "connection"
+      ? -1
+      : isRequired(name)
+        ? 0
+        : schema.anyOf?.some(({ required }) => required?.includes(name))
+          ? 1
+          : 2
   fields.sort(([a], [b]) => rank(a) - rank(b))
   // What is set when the form opens is not hidden, and no field moves while one types in it.
   const [wasSet] = useState(() => new Set(Object.keys(value).filter((name) => value[name] !== null)))
@@ -187,6 +199,14 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
       </div>
     )
   }
+  if (schema["x-connection"] && isSimple)
+    return (
+      <StepConnection
+        {...about}
+        {...{ isRequired, hasTemplates, problem, value, onChange }}
+        type={schema["x-connection"]}
+      />
+    )
   if (choices && isSimple)
     return <Choice {...about} {...{ choices, preset, isRequired, hasTemplates, problem, value, onChange }} />
   if (types.has("string") && isSimple) {
@@ -202,6 +222,17 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
       onText: (next: string) =>
         onChange(next === "" && !isRequired ? undefined : isNumber ? valueOf(next, value) : next),
     }
+    if (schema["x-code"])
+      return (
+        <TextArea
+          {...text}
+          hint={hintWith(/template/.test(told) ? "" : "It takes no templates.")}
+          isLine={false}
+          rows={3}
+          isCode
+          hasFiles
+        />
+      )
     if (takes === "plain") return <TextArea {...text} />
     return <Written {...text} syntax={takes} isWhole={isNumber} only={schema["x-names"]} />
   }
@@ -234,6 +265,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
   if (
     items &&
     typesOf(items).has("string") &&
+    !items["x-code"] && // each may have several lines
     (isTemplate(value) || isListOf((item) => typeof item === "string"))
   ) {
     const lines = { label, value, onChange, problem }
@@ -277,7 +309,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
       </fieldset>
     )
   }
-  const each = typeof own.additionalProperties === "object" ? own.additionalProperties : {}
+  const each = typeof own.additionalProperties === "object" ? plain(own.additionalProperties) : {}
   return (
     <ValueField
       {...about}
@@ -291,7 +323,10 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
               ? "array"
               : undefined
       }
-      holds={{ isText: each.type === "string" || name === "headers", choices: each.enum?.map(String) }}
+      holds={{
+        isText: each.type === "string" || items?.["x-code"] || name === "headers",
+        choices: each.enum?.map(String),
+      }}
     />
   )
 }

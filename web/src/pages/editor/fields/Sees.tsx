@@ -9,6 +9,7 @@ import { Fold, say } from "../../../parts/basics"
 import { PATH_TYPE } from "./Code"
 import { glimpse } from "./completing"
 import { isObject, partsOf, type Path, pathText } from "./paths"
+import { sketched } from "./sketches"
 import { type Look, useValues, type Values } from "./values"
 
 const PIECE = 50
@@ -206,7 +207,7 @@ const Tree = memo(({ roots, hands, level }: { roots: Root[]; hands: Values["hand
                 <>
                   <span className="name">{brief(path.at(-1), 80)}</span>{" "}
                   {(!isOpen || Array.isArray(value)) && (
-                    <b className={toneOf(value)}>
+                    <b className={sketched(value) ? "" : toneOf(value)}>
                       <Masked text={glimpse(value, 80)} />
                     </b>
                   )}{" "}

@@ -4,6 +4,7 @@ import type { Json } from "../../../api"
 import { brief, several } from "../../../format"
 import { isFile, isStored } from "../../../json"
 import { isName, isObject, type Names, partOf, partsOf, quoted } from "./paths"
+import { sketched } from "./sketches"
 
 export interface Told {
   name: string
@@ -62,6 +63,8 @@ export const tokensOf = (text: string, level = 2): Token[] =>
 
 export function glimpse(value: Json | undefined, width = 40): string {
   if (value === undefined) return ""
+  const kind = sketched(value)
+  if (kind) return kind
   if (typeof value === "string") return brief(JSON.stringify(value.slice(0, width)), width)
   if (Array.isArray(value)) return `[${several(value.length, "item")}]`
   if (!isObject(value) || isFile(value) || isStored(value)) return brief(value, width)

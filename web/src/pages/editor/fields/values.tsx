@@ -5,8 +5,10 @@ import { type Json, post, type Problem, type WorkflowNode } from "../../../api"
 import { useQuery } from "../../../live"
 import type { Drawing } from "../drawing"
 import { useEditing } from "../editing"
+import { type StepType, typeOfStep } from "../steps/catalogue"
 import { type Known, LEVEL_1 } from "./completing"
 import { ARRAY_STEPS, atElement, type Names, type Path } from "./paths"
+import { sketchOf } from "./sketches"
 
 const PAUSE_MS = 150
 const AGAIN_MS = 2000
@@ -64,6 +66,23 @@ function readable({ steps, edges }: Drawing, id: string): string[] {
   return steps.map((step) => step.id).filter((one) => !behind.has(one))
 }
 
+/** Of steps that have no value yet, the fields that their types promise. */
+function withSketches(look: Look, { steps, edges }: Drawing, step: string, types: StepType[]): Look {
+  const missing = new Set(look.missing)
+  const sketches = new Map(
+    steps.flatMap(({ id, data }) => {
+      const result = missing.has(id) ? typeOfStep(types, data.node)?.result : undefined
+      return result && (result.items ?? result).properties ? [[id, sketchOf(result)] as const] : []
+    }),
+  )
+  if (!sketches.size) return look
+  const edge = edges.find(({ target }) => target === step)
+  const input = edge && !edge.sourceHandle && !("input" in look.names) && sketches.get(edge.source)
+  const node = { ...(look.names.node as object), ...Object.fromEntries(sketches) }
+  const names = { ...look.names, node }
+  return input ? { ...look, names: { ...names, input }, from: [edge.source] } : { ...look, names }
+}
+
 export function StepValues({ node, children }: { node: WorkflowNode; children: ReactNode }) {
   const { drawing, definition, level, source, types, functions } = useEditing()
   const step = node.id
@@ -115,7 +134,8 @@ export function StepValues({ node, children }: { node: WorkflowNode; children: R
   )
 
   const values = useMemo((): Values => {
-    const given = seen.look?.names ?? {}
+    const look = seen.look && withSketches(seen.look, drawing, step, types)
+    const given = look?.names ?? {}
     const roots =
       level === 1
         ? ["input", "item", "node", "variables", "context"]
@@ -146,7 +166,7 @@ export function StepValues({ node, children }: { node: WorkflowNode; children: R
     const isArrayStep = ARRAY_STEPS.has(node.type ?? "")
     return {
       step,
-      look: seen.look,
+      look,
       refusal: seen.refusal,
       isArrayStep,
       known,
@@ -154,7 +174,7 @@ export function StepValues({ node, children }: { node: WorkflowNode; children: R
       evaluate,
       hands,
     }
-  }, [around, seen, kept, functions, readsSecrets, evaluate])
+  }, [around, seen, kept, types, functions, readsSecrets, evaluate])
   return <ValuesContext value={values}>{children}</ValuesContext>
 }
 

@@ -2,9 +2,11 @@
 
 import type { Json, WorkflowNode } from "../../../api"
 import { portsOf } from "../../../graph/layout"
+import { toldKind } from "../../../packages/described"
 import { coded, Fold, say } from "../../../parts/basics"
 import { useEditing } from "../editing"
 import { type StepType, typeNamed } from "./catalogue"
+import { OfPackage } from "./Versions"
 import "./steps.css"
 
 interface AboutProps {
@@ -35,6 +37,7 @@ export function About({ node, onChange }: AboutProps) {
           <b>Outside:</b> {coded(type.outside)}
         </p>
       )}
+      {type.package && <OfPackage name={type.package} version={type.version!} />}
       <Fold title={type.outcome ? "Example and ports" : "Result and ports"}>
         <dl>
           <Example type={type} />
@@ -56,12 +59,17 @@ export function About({ node, onChange }: AboutProps) {
   )
 }
 
-function Example({ type: { example, outcome, returns } }: { type: StepType }) {
+function Example({ type: { example, outcome, returns, result } }: { type: StepType }) {
   if (!outcome)
     return (
       <>
         <dt>Gives</dt>
         <dd>{coded(returns || "What the function returns.")}</dd>
+        {Object.entries(result?.properties ?? {}).map(([name, field]) => (
+          <dd key={name}>
+            <code>{name}</code> <em>{toldKind(field)}</em> {coded(field.description ?? "")}
+          </dd>
+        ))}
       </>
     )
   const { given, when, gives, has_more } = outcome

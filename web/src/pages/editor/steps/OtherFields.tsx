@@ -17,7 +17,7 @@ export function OtherFields({ node, onChange }: OtherFieldsProps) {
   const called = functionOf(schemas, level, node)
   const isTask = node.type === "task"
   const all = (isTask ? node.data?.args : node.data) ?? {}
-  if (!called || !isObject(all)) return null
+  if (!called || called.additionalProperties === false || !isObject(all)) return null
   const isOther = (name: string) =>
     !Object.hasOwn(called.properties ?? {}, name) && (isTask || !/^(label$|_)/.test(name))
   const those = (fits: (name: string) => boolean) =>

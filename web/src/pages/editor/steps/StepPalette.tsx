@@ -1,5 +1,6 @@
 /** Every type of step that this node runs, to be found by what it is for: drag one onto the canvas, or choose it. */
 
+import { ChevronRight } from "lucide-react"
 import { type KeyboardEvent, memo, useEffect, useId, useMemo, useRef, useState } from "react"
 import { words } from "../../../format"
 import { iconOf } from "../../../graph/StepNode"
@@ -10,6 +11,7 @@ import { waysFor } from "./ways"
 import "./steps.css"
 
 export const DRAGGED = "application/x-thaiyyal-step"
+const UNFOLDED_MAX = 8
 
 interface PaletteProps {
   types: StepType[]
@@ -28,9 +30,22 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
   const [isAwaited, setAwaited] = useState(false) // Enter came before the node's answer
   const isSearch = !!text.trim()
   const found = useMemo(() => search(types, text), [types, text])
-  const ways = useMemo(() => waysFor(text), [text])
+  const ways = useMemo(
+    () =>
+      waysFor(
+        text,
+        found.some((one) => one.package),
+      ),
+    [text, found],
+  )
   const place = moved ?? (isSearch ? 0 : -1)
   const active: StepType | undefined = found[place]
+  // The steps of many packages would push all others out of sight. The arrows open each that they come to.
+  const [opened, setOpened] = useState("")
+  const packaged = types.filter((one) => one.package)
+  const canFold = (group: string) =>
+    packaged.length > UNFOLDED_MAX && packaged.some((one) => one.group === group)
+  const isOpen = (group: string) => !canFold(group) || group === opened || group === active?.group
   const type = (next: string) => {
     setText(next)
     setMoved(undefined)
@@ -103,8 +118,26 @@ function Palette({ types, onAdd, isPopover }: PaletteProps) {
           ? found.map(offer)
           : [...new Set(found.map(({ group }) => group))].map((group) => (
               <section key={group}>
-                <h2>{group}</h2>
-                {found.filter((one) => one.group === group).map(offer)}
+                <h2>
+                  {canFold(group) ? (
+                    <button
+                      type="button"
+                      className="quiet"
+                      tabIndex={-1}
+                      aria-expanded={isOpen(group)}
+                      onClick={() => {
+                        setOpened(isOpen(group) ? "" : group)
+                        setMoved(undefined)
+                      }}
+                    >
+                      <ChevronRight size={14} aria-hidden="true" />
+                      <span>{group}</span>
+                    </button>
+                  ) : (
+                    group
+                  )}
+                </h2>
+                {isOpen(group) && found.filter((one) => one.group === group).map(offer)}
               </section>
             ))}
       </div>

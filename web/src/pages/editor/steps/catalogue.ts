@@ -1,6 +1,7 @@
 /** What the node says of its types of steps (`GET /v1/step-types`). */
 
-import type { Json } from "../../../api"
+import type { Json, WorkflowNode } from "../../../api"
+import type { Schema } from "../fields/SchemaForm"
 
 interface Told {
   does: string
@@ -19,6 +20,10 @@ export interface StepType extends Told {
   effect: string
   levels: number[]
   user?: boolean
+  package?: string
+  version?: string
+  /** Of a step in Python. */
+  result?: Schema
   group: string
   rank: number
   /** What people look for it by, the likeliest first. */
@@ -31,10 +36,14 @@ export const typesAt = (all: StepType[], level: number): StepType[] =>
   all
     .filter(({ levels }) => levels.includes(level))
     .map((type) => (level === 1 ? { ...type, ...type.level1 } : type))
-    .sort((a, b) => a.rank - b.rank)
+    .sort((a, b) => a.rank - b.rank || (a.package ?? "").localeCompare(b.package ?? ""))
 
 export const typeNamed = (types: StepType[], name: Json | undefined) =>
   types.find((type) => type.name === name)
+
+/** Of a task, the one that it calls. */
+export const typeOfStep = (types: StepType[], { type, data }: WorkflowNode) =>
+  typeNamed(types, type === "task" ? data?.step : type)
 
 /** The data of a new step: something that works, where the type has such a thing. */
 export const beginningOf = (types: StepType[], name: string) => typeNamed(types, name)?.begins ?? {}

@@ -1,6 +1,7 @@
 /** The form of one step. That of a function in Python depends on which it is, and on whether an edge leads to it. */
 
 import type { WorkflowNode } from "../../../api"
+import { typesOf } from "../../../packages/described"
 import type { Schema } from "../fields/SchemaForm"
 
 type Schemas = Record<string, Schema>
@@ -18,12 +19,27 @@ export function functionOf(
 
 export function schemaOfStep(schemas: Schemas, level: number, node: WorkflowNode, hasInput: boolean) {
   const [own, called] = [schemas[`level${level}.${node.type}`], functionOf(schemas, level, node)]
+  if (own && node.type === "http" && level === 2) return withClient(own)
   if (!called) return own
   if (called === own) return withInput(called, hasInput, node.data)
   const args = node.data?.args
   if (typeof args === "string") return own // a template gives all of them
   const { description: _, ...form } = withInput(called, hasInput, args)
   return { ...own, properties: { ...own.properties, args: { ...form, "x-takes": "template" as const } } }
+}
+
+/** Its `client` is a connection, and stands below its address. */
+function withClient(schema: Schema): Schema {
+  const { url, client, ...others } = schema.properties ?? {}
+  const description = "A connection with the address and the login; the url is then a path below it."
+  return {
+    ...schema,
+    properties: {
+      url,
+      client: { ...client, description, "x-connection": "http", "x-rare": false },
+      ...others,
+    },
+  }
 }
 
 /** The first parameter is a field where no edge brings its value, or while something stands in it. */
@@ -36,7 +52,20 @@ function withInput(schema: Schema, hasInput: boolean, given: unknown): Schema {
       field["x-file"] && "A file.",
       field["x-input"] && (hasInput ? "Not used: an edge brings it." : "Or let an edge bring it."),
     ]
-    return [[name, { ...field, description: told.filter(Boolean).join(" ") }]]
+    // As a mere text it could never become a list: its kind is chosen, as that of any value.
+    const types = typesOf(field.anyOf?.[0] ?? field)
+    const isMixed =
+      types.includes("string") && types.some((one) => /array|object/.test(one)) && !field["x-code"]
+    return [
+      [
+        name,
+        {
+          ...field,
+          ...(isMixed && { type: undefined, anyOf: undefined }),
+          description: told.filter(Boolean).join(" "),
+        },
+      ],
+    ]
   })
   return { ...schema, properties: Object.fromEntries(fields) }
 }

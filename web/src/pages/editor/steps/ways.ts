@@ -19,10 +19,12 @@ const way = (words: string, how: string, link?: Way["link"]): Way => ({
 
 const NEW_SCHEDULE = { title: "New schedule", target: href(["schedules"], { new: "1" }) }
 
+const PACKAGES = { title: "Packages", target: href(["packages"]) }
+
 const WAYS = [
   way(
     "webhook, web hook, hook, trigger, endpoint, incoming",
-    "A web hook is no step: save the workflow, and let a schedule start it by a web hook.",
+    "A web hook is no step: save the workflow, and let a schedule start it by a web hook, or by the trigger of a package.",
     NEW_SCHEDULE,
   ),
   way(
@@ -32,17 +34,24 @@ const WAYS = [
   ),
   way(
     "email, e mail, mail, smtp, gmail, slack, sms, telegram, notify, notification",
-    "Mail and messages are sent by an `http` step to your service, with its key as `{{ secrets.NAME }}`, or by a step in Python.",
+    "Mail and messages are sent by the steps of a package, or by an `http` step to your service.",
+    PACKAGES,
   ),
   way(
     "python, script, code, package, javascript",
-    "Your own code is a Python function with `@step_type`, in a module that the nodes start with `--load`. It is then listed here.",
+    "Your own code is a Python function with `@step_type`, in a package or in a module that the nodes start with `--load`. It is then listed here.",
   ),
   way(
-    "database, sql, postgres, mysql, sqlite, redis, s3, ftp",
-    "A database or a store of files is reached by a step in Python, or by `http` where it has an API.",
+    "database, sql, postgres, mysql, sqlite, redis, s3, ftp, ssh, kafka, rabbitmq, mqtt",
+    "A database, a queue or a store of files is reached by the steps of a package, which an admin adds.",
+    PACKAGES,
   ),
 ]
 
-/** Those whose word is typed to its end, or nearly. */
-export const waysFor = (text: string) => (text.trim().length < 3 ? [] : search(WAYS, text, 31).slice(0, 2))
+/** Those whose word is typed to its end, or nearly. `hasPackage`: steps of one were found, so none is to be added. */
+export const waysFor = (text: string, hasPackage = false) =>
+  text.trim().length < 3
+    ? []
+    : search(WAYS, text, 31)
+        .filter(({ link }) => !hasPackage || link !== PACKAGES)
+        .slice(0, 2)

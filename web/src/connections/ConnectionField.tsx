@@ -1,0 +1,107 @@
+/** The connection of a step or a trigger: one of those that fit, or a new one. */
+
+import { Plus } from "lucide-react"
+import { type ReactNode, useEffect, useId, useState } from "react"
+import { coded } from "../parts/coded"
+import { useRows } from "../parts/rows"
+import { useMay } from "../session"
+import { ConnectionDialog } from "./ConnectionDialog"
+import { type Connection, CONNECTIONS } from "./shapes"
+import { TestedAsSaved, useTest } from "./Tested"
+
+interface ConnectionFieldProps {
+  label: string
+  type: string
+  value: string
+  onChange: (name: string | undefined) => void
+  required: boolean
+  hint?: ReactNode
+  problem?: string
+  /** Beside the label. */
+  tools?: ReactNode
+}
+
+export function ConnectionField({
+  label,
+  type,
+  value,
+  onChange,
+  required,
+  hint,
+  problem,
+  tools,
+}: ConnectionFieldProps) {
+  const id = useId()
+  const mayWrite = useMay("workflows:write")
+  const path = `/v1/connections?${new URLSearchParams({ type })}`
+  const { rows, isLoading, hasMore, error, onView } = useRows(path, CONNECTIONS)
+  useEffect(() => onView(0, Infinity), [onView])
+  const [dialog, setDialog] = useState<"new" | "edit">()
+  const [saved, setSaved] = useState<Connection>() // until the list has it
+  useEffect(() => setSaved(undefined), [rows])
+  const test = useTest(value)
+  const chosen = saved?.name === value ? saved : rows.find(({ name }) => name === value)
+  const isWhole = !isLoading && !hasMore && !error
+  const edit = mayWrite && chosen?.source === "cluster" ? () => setDialog("edit") : undefined
+  const isEmpty = isWhole && !rows.length
+  const wrong = error?.message ?? problem
+  return (
+    <div className="field connection-field">
+      <div className="head">
+        <label htmlFor={id}>{label}</label>
+        {tools}
+        {edit && (
+          <button type="button" className="link" aria-label={`Edit the connection ${value}`} onClick={edit}>
+            Edit…
+          </button>
+        )}
+      </div>
+      <div className="line">
+        <select
+          id={id}
+          required={required}
+          value={value}
+          aria-invalid={!!problem}
+          aria-describedby={`${id}-hint`}
+          onChange={({ target }) => onChange(target.value || undefined)}
+        >
+          <option value="">{!required ? "none" : isEmpty ? `none to ${type} yet` : "choose…"}</option>
+          {value && !rows.some(({ name }) => name === value) && (
+            <option value={value}>{isWhole && !chosen ? `${value} (not there)` : value}</option>
+          )}
+          {rows.map(({ name }) => (
+            <option key={name}>{name}</option>
+          ))}
+        </select>
+        {edit && (
+          <button type="button" onClick={() => void test.run()}>
+            Test
+          </button>
+        )}
+        {mayWrite && (
+          <button type="button" aria-label="New connection" onClick={() => setDialog("new")}>
+            <Plus size={13} aria-hidden="true" /> New
+          </button>
+        )}
+      </div>
+      <small id={`${id}-hint`} className={wrong ? "bad" : ""}>
+        {wrong ? coded(wrong) : hint}
+      </small>
+      <TestedAsSaved of={test} onCorrect={edit} />
+      {dialog && (
+        <ConnectionDialog
+          connection={dialog === "edit" ? chosen : undefined}
+          tried={test.testing.nodes}
+          type={type}
+          name={chosen ? "" : value}
+          onSaved={(made) => {
+            setSaved(made)
+            test.forget()
+            if (made.name !== value) onChange(made.name)
+          }}
+          onClose={() => setDialog(undefined)}
+        />
+      )}
+    </div>
+  )
+}

@@ -1,0 +1,164 @@
+/** The fields of a connection or a trigger, from its schema. Unlike those of a step they take no templates. */
+
+import { useId, useState } from "react"
+import type { Json } from "../api"
+import { words } from "../format"
+import { textOf } from "../json"
+import { coded } from "../parts/coded"
+import { OneOf } from "../parts/ChoiceFields"
+import { JsonField, LinesField, NumberInput } from "../parts/Fields"
+import { FoldedFields } from "../parts/FoldedFields"
+import { TextField } from "../parts/SimpleFields"
+import { TextArea } from "../parts/TextArea"
+import { type Schema, typesOf, type Values } from "./described"
+import { SecretField } from "./SecretField"
+import "./packages.css"
+
+/** Fewer than so many are not worth a fold. */
+const FOLDED_MIN = 3
+/** Texts that lie in files. */
+const OF_FILES = /^ca$|certificate|host_key|known_hosts/
+
+interface SettingsProps {
+  schema: Schema
+  values: Values
+  onChange: (name: string, value: Json | undefined) => void
+  problemAt: (name: string) => string | undefined
+  /** Those that the node has. */
+  secrets?: string[]
+}
+
+export function Settings({ schema, values, onChange, problemAt, secrets }: SettingsProps) {
+  const { properties = {}, required = [] } = schema
+  const [wasSet] = useState(() => Object.keys(values))
+  const names = Object.keys(properties).filter((name) => !properties[name]["x-connection"])
+  // Authors write what is seldom needed last.
+  const last = names.findLastIndex(
+    (name) => required.includes(name) || properties[name]["x-secret"] || name === "tls",
+  )
+  const rare = names.slice(last + 1).filter((name) => !wasSet.includes(name))
+  const folded = last < 0 || rare.length < FOLDED_MIN ? [] : rare
+  const field = (name: string) => (
+    <Setting
+      key={name}
+      name={name}
+      schema={properties[name]}
+      required={required.includes(name)}
+      isSet={!!secrets?.includes(name)}
+      value={values[name] ?? undefined}
+      problem={problemAt(name)}
+      onChange={(value) => onChange(name, value)}
+    />
+  )
+  const others = [...Object.keys(values), ...(secrets ?? [])].filter(
+    (name) => !Object.hasOwn(properties, name) && values[name] !== null,
+  )
+  return (
+    <>
+      <div className="settings">{names.filter((name) => !folded.includes(name)).map(field)}</div>
+      {schema.additionalProperties === false &&
+        others.map((name) => (
+          <p key={name} className="note wait">
+            This version of its package has no field <code>{name}</code>.{" "}
+            <button
+              type="button"
+              className="link"
+              onClick={() => onChange(name, secrets?.includes(name) ? null : undefined)}
+            >
+              Remove <span className="unseen">{name}</span>
+            </button>
+          </p>
+        ))}
+      {folded.length > 0 && (
+        <FoldedFields
+          title={
+            <>
+              More <small className="folded">{folded.map(labelOf).join(", ")}</small>
+            </>
+          }
+          isWrong={folded.some(problemAt)}
+        >
+          <div className="settings">{folded.map(field)}</div>
+        </FoldedFields>
+      )}
+    </>
+  )
+}
+
+export const labelOf = (name: string) => words(name.replace(/_s$/, " in seconds"))
+
+interface SettingProps {
+  name: string
+  schema: Schema
+  required: boolean
+  isSet: boolean
+  value: Json | undefined
+  problem: string | undefined
+  onChange: (value: Json | undefined) => void
+}
+
+function Setting({ name, schema, required, isSet, value, problem, onChange }: SettingProps) {
+  const id = useId()
+  const { description = "", default: preset } = schema
+  const type = typesOf(schema).join()
+  const label = `${labelOf(name)}${required ? " *" : ""}`
+  const placeholder = textOf(preset)
+  const field = { required, value, onChange, hint: description.replaceAll("`", "") }
+  const text = { label, required, hint: coded(description) }
+  const onText = (next: string) => onChange(next || undefined)
+  if (
+    schema["x-secret"] ||
+    schema.items?.["x-secret"] ||
+    (schema.additionalProperties as Schema)?.["x-secret"]
+  ) {
+    const read = (typed: string): Json => {
+      try {
+        return type.includes("string") ? typed : JSON.parse(typed)
+      } catch {
+        return typed // the node says what it has to be
+      }
+    }
+    const hint = type.includes("string") ? text.hint : coded(`${description} In JSON.`)
+    return (
+      <SecretField
+        {...text}
+        {...{ isSet, problem, hint }}
+        onChange={(next) => onChange(next && read(next))}
+      />
+    )
+  }
+  const choices = type === "boolean" ? [true, false] : schema.enum?.filter((one) => one !== null)
+  if (choices) return <OneOf {...field} {...{ label, choices, preset, problem }} />
+  if (type === "integer" || type === "number")
+    return (
+      <div className="field">
+        <label htmlFor={id}>{label}</label>
+        <NumberInput {...field} {...{ id, problem, placeholder }} />
+      </div>
+    )
+  if (type === "string" && (schema["x-code"] || OF_FILES.test(name) || textOf(value).includes("\n")))
+    return (
+      <TextArea
+        {...text}
+        {...{ onText, placeholder }}
+        text={textOf(value)}
+        refused={problem}
+        isCode
+        hasFiles
+      />
+    )
+  if (type === "string")
+    return <TextField {...text} {...{ onText, placeholder, problem }} value={textOf(value)} />
+  if (schema.items?.type === "string")
+    return <LinesField {...field} label={label} hint={field.hint.replace(/\.$/, "")} refused={problem} />
+  return (
+    <JsonField
+      {...field}
+      label={label}
+      refused={problem}
+      placeholder={placeholder || (type === "object" ? '{"name": "value"}' : "")}
+      rows={1}
+      isStructure={type === "object" || type === "array"}
+    />
+  )
+}

@@ -1,0 +1,35 @@
+/** The types of steps and their schemas, of the versions of packages that a drawing has. */
+
+import { useEffect, useState } from "react"
+import type { Definition, Json } from "../../../api"
+import { useQuery } from "../../../live"
+import type { Told } from "../fields/completing"
+import { isObject } from "../fields/paths"
+import type { Schema } from "../fields/SchemaForm"
+import type { StepType } from "./catalogue"
+
+/** By package. Files of other tools may have anything under this key. */
+export const versionsIn = ({ packages }: Definition) =>
+  (isObject(packages as Json) ? packages : {}) as Record<string, Json>
+
+/** The answer before stays until there is a new one, so that no form goes meanwhile. */
+function useLatest<T>(path: string): T | undefined {
+  const { data, reload } = useQuery<T>(path, { live: false })
+  const [latest, setLatest] = useState(data)
+  if (data && data !== latest) setLatest(data)
+  useEffect(() => {
+    addEventListener("focus", reload) // back from where a package was added
+    return () => removeEventListener("focus", reload)
+  }, [reload])
+  return latest
+}
+
+export function useCatalogue(definition: Definition) {
+  const pins = Object.entries(versionsIn(definition)).map(([name, version]) => `${name}==${version}`)
+  const packages = pins.filter((pin) => /^[\w.-]+==[\w.!+]+$/.test(pin)).join()
+  const query = packages && `?${new URLSearchParams({ packages })}`
+  return {
+    known: useLatest<{ step_types: StepType[]; functions: Told[] }>(`/v1/step-types${query}`),
+    schema: useLatest<{ $defs: Record<string, Schema> }>(`/v1/schema/workflow.json${query}`),
+  }
+}

@@ -1,0 +1,191 @@
+/** One version of a package: which nodes have it, what needs it, and what is in it. */
+
+import { Trash2 } from "lucide-react"
+import { useState } from "react"
+import { at, send } from "../../api"
+import { ConnectionDialog } from "../../connections/ConnectionDialog"
+import { bytes, moment, several } from "../../format"
+import { useQuery } from "../../live"
+import type { OnNode, WholePackage } from "../../packages/described"
+import { coded, CopyButton, Dialog, Empty, Fact, Fold, More, ProblemNote } from "../../parts/basics"
+import { Form } from "../../parts/Form"
+import { go, href, useRoute } from "../../route"
+import { If, nameOf, useMay, useSession } from "../../session"
+import { Contents } from "./Contents"
+
+const LOOKS = { lacking: "failed", unpacking: "running", ready: "completed", down: "cancelled" }
+
+export function NodesMark({ nodes }: { nodes: OnNode[] }) {
+  const so = (state: string) => nodes.filter((one) => one.state === state).length
+  const [, look = "cancelled"] = Object.entries(LOOKS).find(([state]) => so(state)) ?? []
+  return (
+    <span className={`status is-${look}`}>
+      <i aria-hidden="true" />
+      on {so("ready")} of {nodes.length}
+    </span>
+  )
+}
+
+export function PackagePage({ name }: { name: string }) {
+  const asked = useRoute().query.get("version")
+  const { data, error } = useQuery<WholePackage>(at("packages", asked ? `${name}==${asked}` : name), {
+    gap_ms: 1000,
+  })
+  const seesAll = useMay("cluster:admin")
+  const [isRemoving, setRemoving] = useState(false)
+  const [connecting, setConnecting] = useState<string>()
+  if (error?.status === 404)
+    return (
+      <Empty title={`There is no package ${name} ${asked ?? ""}`}>
+        <a href={href(["packages"])}>All packages</a>
+      </Empty>
+    )
+  if (!data) return <ProblemNote problem={error} />
+  const { version, described, wheels } = data
+  return (
+    <div className="page sheet">
+      <header className="top">
+        <div>
+          <a className="crumb" href={href(["packages"])}>
+            Packages
+          </a>
+          <h1>{data.name}</h1>
+        </div>
+        <If may="cluster:admin">
+          <button className="quiet" aria-label="Remove this version" onClick={() => setRemoving(true)}>
+            <Trash2 size={14} aria-hidden="true" />
+          </button>
+        </If>
+      </header>
+      {data.summary && <p>{data.summary}</p>}
+      <ProblemNote problem={error} />
+      <dl className="facts">
+        <Fact name="Version">
+          {data.versions.map((one) =>
+            one === version ? (
+              <b key={one} className="strong" aria-current="true">
+                {one}
+              </b>
+            ) : (
+              <a key={one} href={href(["packages", data.name], { version: one })}>
+                {one}
+              </a>
+            ),
+          )}
+        </Fact>
+        <Fact name="Added">
+          {moment(data.added_at)} {data.added_by && `by ${nameOf(data.added_by)}`}
+        </Fact>
+        <Fact name="Size">{bytes(data.bytes)}</Fact>
+      </dl>
+      <div className="cards">
+        <section className="card" aria-label="Nodes">
+          <h2>Nodes</h2>
+          <ul className="tested">
+            {data.nodes.map(({ node, state, reason }) => (
+              <li key={node}>
+                <span className={`status is-${LOOKS[state]}`}>
+                  <i aria-hidden="true" />
+                  {state}
+                </span>{" "}
+                {node}
+                {state === "lacking" && <>: {coded(reason)}</>}
+              </li>
+            ))}
+          </ul>
+        </section>
+        <section className="card" aria-label="Needed by">
+          <h2>Needed by</h2>
+          {data.needed_total ? (
+            <Needs of={data} />
+          ) : (
+            <p className="hint">{seesAll ? "Nothing needs" : "None of your workflows needs"} this version.</p>
+          )}
+        </section>
+      </div>
+      <Contents
+        title="Types of connections"
+        all={described.connections}
+        action={(type) => (
+          <If may="workflows:write">
+            <button onClick={() => setConnecting(type)}>New connection…</button>
+          </If>
+        )}
+      />
+      <Contents title="Steps" all={described.steps} />
+      <Contents
+        title="Triggers"
+        all={described.triggers}
+        action={(trigger) => (
+          <If may="workflows:write">
+            <a className="button" href={href(["schedules"], { new: "1", trigger })}>
+              New schedule
+            </a>
+          </If>
+        )}
+      />
+      <Fold title={several(wheels.length, "wheel")}>
+        <ul>
+          {wheels.map(({ file, sha256, bytes: size, license }) => (
+            <li key={file} className="line">
+              <code>{file}</code>
+              <small>{[bytes(size), license].filter(Boolean).join(", ")}</small>
+              <CopyButton text={sha256} label={`Copy the SHA-256 of ${file}`} />
+            </li>
+          ))}
+        </ul>
+      </Fold>
+      {connecting && (
+        <ConnectionDialog
+          type={connecting}
+          onClose={(saved) => (saved ? go(["connections", saved.name]) : setConnecting(undefined))}
+        />
+      )}
+      {isRemoving && (
+        <Dialog title={`Remove ${data.name} ${version}`} onClose={() => setRemoving(false)}>
+          <Form
+            work={() => send("DELETE", at("packages", data.pin)).then(() => "Removed")}
+            onDone={() => go(["packages"])}
+          >
+            <p>
+              {data.needed_total
+                ? "It stays while these need it. Remove them, or give them another version:"
+                : "Its wheels leave the cluster, for all tenants. Other versions stay."}
+            </p>
+            <Needs of={data} />
+            <footer>
+              <button className="danger" disabled={data.needed_total > 0}>
+                Remove it
+              </button>
+            </footer>
+          </Form>
+        </Dialog>
+      )}
+    </div>
+  )
+}
+
+const WITH_PAGES = ["workflow", "execution", "schedule", "connection"]
+
+function Needs({ of: { needed_by, needed_total } }: { of: WholePackage }) {
+  const { who } = useSession()
+  return (
+    <div>
+      {needed_by.map(({ tenant, kind, name }) => {
+        const [id, version] = name.split("@")
+        const isOwn = tenant === who.tenant
+        return (
+          <div key={`${tenant} ${kind} ${name}`} className="line">
+            {isOwn && WITH_PAGES.includes(kind) ? (
+              <a href={href([`${kind}s`, id], { version })}>{name}</a>
+            ) : (
+              name
+            )}{" "}
+            <small>{isOwn ? kind : `${kind} of the tenant ${tenant}`}</small>
+          </div>
+        )
+      })}
+      <More left={needed_total - needed_by.length} of="use" />
+    </div>
+  )
+}

@@ -1,0 +1,121 @@
+/** The name of a schedule, and what can be done with one of any kind. */
+
+import { Pause, Pencil, Trash2 } from "lucide-react"
+import { type ReactNode, useState } from "react"
+import { at, post, send } from "../../api"
+import { attempt, Dialog } from "../../parts/basics"
+import { Form } from "../../parts/Form"
+import { TextArea } from "../../parts/TextArea"
+import { go, href } from "../../route"
+import { If } from "../../session"
+import type { Schedule } from "./shapes"
+
+interface HeadProps {
+  schedule: Schedule
+  reload: () => void
+  /** Buttons of its kind: one for operators before Pause, and the last. */
+  before: ReactNode
+  children: ReactNode
+}
+
+export function Head({ schedule, reload, before, children }: HeadProps) {
+  const { name, definition, paused, trigger } = schedule
+  const [dialog, setDialog] = useState<"pause" | "delete">()
+  const close = () => setDialog(undefined)
+  const resume = () =>
+    void attempt(
+      trigger ? "It reads on from where it was" : "It starts again, from the next due time on",
+      () => post(at("schedules", name, "resume"), { reason: "" }),
+    ).then(reload)
+  return (
+    <>
+      <header className="top">
+        <div>
+          <a className="crumb" href={href(["schedules"])}>
+            Schedules
+          </a>
+          <h1>{name}</h1>
+          {definition.description && <em>{String(definition.description)}</em>}
+        </div>
+        <div className="actions">
+          <If may="workflows:write">
+            <button className="quiet" aria-label="Delete this schedule" onClick={() => setDialog("delete")}>
+              <Trash2 size={14} aria-hidden="true" />
+            </button>
+            <a className="button" href={href(["schedules", name], { edit: "1" })}>
+              <Pencil size={13} aria-hidden="true" /> Edit
+            </a>
+          </If>
+          <If may="executions:operate">
+            {before}
+            {paused ? (
+              <button onClick={resume}>Resume</button>
+            ) : (
+              <button onClick={() => setDialog("pause")}>
+                <Pause size={13} aria-hidden="true" /> Pause…
+              </button>
+            )}
+          </If>
+          {children}{" "}
+        </div>
+      </header>
+      {dialog === "pause" && <PauseDialog schedule={schedule} reload={reload} onClose={close} />}
+      {dialog === "delete" && (
+        <Dialog title={`Delete ${name}`} onClose={close}>
+          <Form
+            onDone={() => go(["schedules"])}
+            work={async () => {
+              await send("DELETE", at("schedules", name))
+              return "Deleted"
+            }}
+          >
+            <p>
+              Runs under way go on; those that wait for their turn are cancelled.
+              {trigger?.has_positions && " How far it has read is forgotten."}
+            </p>
+            <footer>
+              <button className="danger">Delete it</button>
+            </footer>
+          </Form>
+        </Dialog>
+      )}
+    </>
+  )
+}
+
+function PauseDialog({
+  schedule: { name, trigger },
+  reload,
+  onClose,
+}: {
+  schedule: Schedule
+  reload: () => void
+  onClose: () => void
+}) {
+  const [reason, setReason] = useState("")
+  const pause = async () => {
+    await post(at("schedules", name, "pause"), { reason })
+    reload()
+    return "Paused"
+  }
+  return (
+    <Dialog title={`Pause ${name}`} onClose={onClose}>
+      <Form work={pause} onDone={onClose}>
+        <p>
+          What runs goes on. {trigger ? "No message is read" : "What is due is skipped"} until somebody
+          resumes it.
+        </p>
+        <TextArea
+          label="Why"
+          text={reason}
+          onText={setReason}
+          hint={trigger ? "" : "stands beside each due time that is skipped"}
+          isLine
+        />
+        <footer>
+          <button className="primary">Pause it</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
