@@ -192,6 +192,7 @@ def body_of(route: Route, about: Things) -> Any:
         "putSchedule": {"workflow": about.name, "when": {"cron": "0 3 1 1 *"}},
         "previewSchedule": {"when": {"cron": "0 3 1 1 *"}},
         "startBackfill": {"from": "2019-01-01", "to": "2020-01-01", "dry_run": True},
+        "beginTriggerElsewhere": {"at": "earliest"},
         "tryMigration": {"from": 1, "to": 2},
         "startMigration": {"from": 1, "to": 2},
         "resolveDeadLetter": {"value": 1},
