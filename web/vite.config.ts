@@ -11,8 +11,8 @@ export default defineConfig({
     outDir: "../node/features/console/static",
     emptyOutDir: true,
     assetsInlineLimit: 0, // the node's content security policy allows no data: scripts and fonts
-    chunkSizeWarningLimit: 1000,
-    modulePreload: false, // the editor is the only other script, and is fetched when it is opened
+    chunkSizeWarningLimit: 900,
+    modulePreload: false, // other scripts are fetched when their pages are opened
   },
   server: { proxy: { "/v1": { target: node, changeOrigin: true, headers: { origin: node } } } },
 })

@@ -1,109 +1,15 @@
-/** Packages of the cluster: what each brings, and whether the nodes have it. */
+/** The page of packages, which is fetched when somebody first opens it. */
 
-import { Package as PackageIcon, Plus } from "lucide-react"
-import { useState } from "react"
+import { Package as PackageIcon } from "lucide-react"
+import { lazy, Suspense } from "react"
 import type { Page } from ".."
-import { several } from "../../format"
-import { type Package, usePackages } from "../../packages/described"
-import { coded, Empty, ProblemNote } from "../../parts/basics"
-import { Count, Table } from "../../parts/Table"
-import { go, href, refine, useRoute } from "../../route"
-import { If } from "../../session"
-import { AddDialog } from "./AddDialog"
-import { NodesMark, PackagePage } from "./Package"
-import "./page.css"
 
 export const page: Page = { place: 48, title: "Packages", key: "b", icon: PackageIcon, may: "workflows:read" }
 
-export default ({ id }: { id?: string }) => (id ? <PackagePage key={id} name={id} /> : <Packages />)
+const Packages = lazy(() => import("./Packages"))
 
-const idOf = ({ pin }: Package) => pin
-const queryOf = ({ newest, version }: Package) => (newest ? {} : { version })
-
-function Packages() {
-  const text = useRoute().query.get("text") ?? ""
-  const { packages, error } = usePackages()
-  const [isAdding, setAdding] = useState(false)
-  const rows = (packages ?? []).filter(({ name, summary, steps, triggers }) =>
-    `${name} ${summary} ${steps} ${triggers}`.toLowerCase().includes(text.trim().toLowerCase()),
-  )
-  return (
-    <div className="page fixed">
-      <header className="top">
-        <h1>Packages</h1>
-        <If may="cluster:admin">
-          <button className="primary" onClick={() => setAdding(true)}>
-            <Plus size={14} aria-hidden="true" /> Add…
-          </button>
-        </If>
-      </header>
-      <div className="filters">
-        <input
-          type="search"
-          data-filter=""
-          placeholder="Package, step or trigger"
-          aria-label="Find by package, step or trigger"
-          value={text}
-          onChange={({ target }) => refine({ text: target.value })}
-        />
-      </div>
-      <ProblemNote problem={error} />
-      {packages && !rows.length ? (
-        <Empty title={text ? "No package fits" : "No packages yet"}>
-          {text ? (
-            <a href={href(["packages"])}>Show all packages</a>
-          ) : (
-            <>
-              <p>A package brings the steps and triggers for a database, a queue, files or mail.</p>
-              <p>
-                {coded(
-                  "An admin of the cluster adds one; `thaiyyal-node packages new acme` begins your own.",
-                )}
-              </p>
-            </>
-          )}
-        </Empty>
-      ) : (
-        <Table
-          label="Packages"
-          className="packages"
-          rows={rows}
-          id={idOf}
-          onOpen={(row) => go(["packages", row.name], queryOf(row))}
-          head={["Package", "Version", "For", "Has", "Nodes"].map((title) => (
-            <span key={title} role="columnheader">
-              {title}
-            </span>
-          ))}
-          cells={(row) => (
-            <>
-              <span role="gridcell">
-                <a
-                  className={row.newest ? "strong" : "quiet"}
-                  href={href(["packages", row.name], queryOf(row))}
-                >
-                  {row.name}
-                </a>
-              </span>
-              <span role="gridcell" className="figure">
-                {row.version}
-              </span>
-              <span role="gridcell" title={row.summary}>
-                {row.summary}
-              </span>
-              <span role="gridcell">
-                {several(row.steps.length, "step")}
-                {row.triggers.length > 0 && `, ${several(row.triggers.length, "trigger")}`}
-              </span>
-              <span role="gridcell">
-                <NodesMark nodes={row.nodes} />
-              </span>
-            </>
-          )}
-        />
-      )}
-      <Count of="package" rows={new Set(rows.map(({ name }) => name)).size} hasMore={false} first="first" />
-      {isAdding && <AddDialog onClose={() => setAdding(false)} />}
-    </div>
-  )
-}
+export default ({ id }: { id?: string }) => (
+  <Suspense>
+    <Packages id={id} />
+  </Suspense>
+)

@@ -1,7 +1,7 @@
 /** Schedules: what is due next, how the last run went, and what somebody should look at. */
 
 import { CalendarClock, Plus } from "lucide-react"
-import { useCallback, useEffect, useMemo } from "react"
+import { lazy, Suspense, useCallback, useEffect, useMemo } from "react"
 import type { Page } from ".."
 import { count, ms, several, words } from "../../format"
 import { useNow } from "../../live"
@@ -13,8 +13,6 @@ import { If, useMay } from "../../session"
 import { shortTime, untilThen } from "./days"
 import { OutcomeMark } from "./marks"
 import { outcomeOf, type Schedule, startedBy } from "./shapes"
-import { SchedulePage } from "./Schedule"
-import { ScheduleForm } from "./ScheduleForm"
 import { LOOKS, toldRate } from "./triggers/shapes"
 import "./page.css"
 
@@ -26,11 +24,18 @@ export const page: Page = {
   may: "executions:read",
 }
 
+const SchedulePage = lazy(() => import("./Schedule"))
+const ScheduleForm = lazy(() => import("./ScheduleForm"))
+
 export default function SchedulesPage({ id }: { id?: string }) {
   const { query } = useRoute()
   const mayWrite = useMay("workflows:write")
-  if (mayWrite && (query.get("edit") || query.get("new"))) return <ScheduleForm name={id} />
-  return id ? <SchedulePage name={id} /> : <Schedules />
+  const isWriting = mayWrite && (query.get("edit") || query.get("new"))
+  return (
+    <Suspense>
+      {isWriting ? <ScheduleForm name={id} /> : id ? <SchedulePage name={id} /> : <Schedules />}
+    </Suspense>
+  )
 }
 
 interface Row extends Schedule {

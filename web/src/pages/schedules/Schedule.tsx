@@ -24,7 +24,7 @@ import { TriggerPage } from "./triggers/Trigger"
 const LINES_MAX = 5000
 const NO_TIMES: DueTime[] = []
 
-export function SchedulePage({ name }: { name: string }) {
+export default function SchedulePage({ name }: { name: string }) {
   const { data: schedule, error, reload } = useQuery<Schedule>(at("schedules", name))
   if (error?.status === 404)
     return (

@@ -40,7 +40,7 @@ import { WhenFields } from "./WhenFields"
 // Also from another page: what was typed is in this one's memory.
 addEventListener("beforeunload", (event) => isAnyKept() && event.preventDefault())
 
-export function ScheduleForm({ name }: { name: string | undefined }) {
+export default function ScheduleForm({ name }: { name: string | undefined }) {
   const { data, error } = useQuery<Schedule>(name ? at("schedules", name) : null)
   if (name && !data)
     return error?.status === 404 ? (

@@ -7,6 +7,7 @@ import { coded, Fold, ProblemNote } from "../../../parts/basics"
 import { JsonView } from "../../../parts/JsonView"
 import type { Definition } from "../shapes"
 import type { Peeked } from "./shapes"
+import "../../../packages/packages.css"
 
 interface DryRunProps {
   name: string
