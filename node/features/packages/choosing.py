@@ -6,6 +6,7 @@ of a library, `Wheel.machines` says which were resolved together.
 
 from __future__ import annotations
 
+import threading
 from collections import deque
 from collections.abc import Sequence
 from typing import Final
@@ -22,6 +23,8 @@ from node.features.packages.machines import Machine
 GIVEN: Final = "thaiyyal-node"
 """Whoever requires it means the module `thaiyyal`, which a host has."""
 
+_PARSING: Final = threading.Lock()
+
 
 class NoBuild(ThaiyyalError):
     """The wheels do not do for a machine."""
@@ -37,6 +40,12 @@ def choose(name: str, wheels: Sequence[Wheel], machine: Machine) -> list[Wheel]:
         except NoBuild as error:
             failures.append(error)
     raise failures[0]
+
+
+def requirement_of(text: str) -> Requirement:
+    """One thread at a time: markers are read with `ast`, which in Python 3.11 raises SystemError if two are in it."""
+    with _PARSING:
+        return Requirement(text)
 
 
 def _followed(name: str, wheels: Sequence[Wheel], machine: Machine, like: str) -> list[Wheel]:
@@ -91,7 +100,7 @@ def _required(wheel: Wheel, machine: Machine, extra: str) -> list[Requirement]:
     try:
         return [
             each
-            for each in map(Requirement, wheel.requires)
+            for each in map(requirement_of, wheel.requires)
             if not each.marker or each.marker.evaluate(markers)
         ]
     except (ValueError, KeyError) as error:

@@ -10,14 +10,13 @@ from email.parser import HeaderParser
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name, parse_wheel_filename
 from packaging.version import Version
 
 from node.coordinator.state.packages import Wheel
 from node.errors import RequestInvalid
-from node.features.packages.choosing import GIVEN
+from node.features.packages.choosing import GIVEN, requirement_of
 
 GROUP: Final = "thaiyyal.steps"
 _TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -56,7 +55,9 @@ def package_among(read: Sequence[WheelRead], name: str | None) -> Wheel:
     found = [each.wheel for each in read if each.has_steps and each.wheel.name != GIVEN]
     if name is None:
         needed = {
-            (canonicalize_name(Requirement(line).name), each.name) for each in found for line in each.requires
+            (canonicalize_name(requirement_of(line).name), each.name)
+            for each in found
+            for line in each.requires
         }
         libraries = {library for library, by in needed if library != by}
         found = [each for each in found if each.name not in libraries] or found
@@ -101,7 +102,7 @@ def _read(path: Path, archive: zipfile.ZipFile, sha256: str, payload: str) -> Wh
         or Version(about.get("Version", "")) != version
     ):
         raise ValueError(f"its METADATA is that of {about['Name']} {about['Version']}")
-    requires = tuple(str(Requirement(each)) for each in about.get_all("Requires-Dist", ()))
+    requires = tuple(str(requirement_of(each)) for each in about.get_all("Requires-Dist", ()))
     python = str(SpecifierSet(about.get("Requires-Python", "")))
     licences = [
         about.get("License-Expression", ""),

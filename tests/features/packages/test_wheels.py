@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import ast
+import time
 import tomllib
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -218,3 +221,21 @@ def test_the_projects_own_names_come_only_from_an_index_that_was_named(tmp_path,
 )
 def test_a_platform_is_the_nearest_that_uv_knows(tag, name):
     assert uv_platform(tag) == name
+
+
+def test_no_two_threads_that_choose_wheels_are_in_ast_at_once(tmp_path, monkeypatch):
+    """As when a node with several packages starts."""
+    wheels = [wheel(make_wheel(tmp_path, "acme", requires=[f"lib; extra == 'e{n}'" for n in range(5)]))]
+    parse, inside, together = ast.parse, [], set()
+
+    def interrupted(*arguments, **more):
+        inside.append(1)
+        time.sleep(0.002)  # hands over, as a finalizer may
+        together.add(len(inside))
+        inside.pop()
+        return parse(*arguments, **more)
+
+    monkeypatch.setattr(ast, "parse", interrupted)
+    with ThreadPoolExecutor(4) as threads:
+        assert list(threads.map(lambda _: choose("acme", wheels, OLD), range(4))) == [wheels] * 4
+    assert together == {1}
