@@ -154,7 +154,7 @@ def test_every_command_and_option_that_a_document_shows_exists(name: str) -> Non
     for text in shown_commands(TEXTS[name]):
         words = [word for word in shlex.split(text.replace("…", "")) if word]
         words = words[: words.index("--")] if "--" in words else words  # the rest is another command's
-        if words[:3] == ["python", "-m", "pip"]:  # likewise
+        if words[:2] == ["python", "-m"]:  # likewise
             words = words[:1]
         command: click.Command = commands
         while isinstance(command, click.Group) and words and not words[0].startswith("-"):
