@@ -7,6 +7,7 @@ and never of a whole row, which may grow.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from hashlib import sha256
 from typing import Final
@@ -89,6 +90,12 @@ def _connection(state: State, tenant: str, name: str) -> object:
     return row.changed_at if row is not None else None
 
 
+def _packages(state: State, tenant: str, name: str) -> object:
+    """All versions of the name: without one of them it may come to mean another."""
+    begin = re.sub(r"[-_.]+", "-", name.partition("==")[0]).lower() + "=="
+    return sorted((pin, row.revision) for pin, row in state.packages.items() if pin.startswith(begin))
+
+
 def _breaker(state: State, tenant: str, id: str) -> object:
     row = state.breakers.rows.get(id)
     return (row.state, row.since) if row is not None and row.forced else None
@@ -145,6 +152,7 @@ _ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "dead_letters": lambda state, tenant, id: None,  # one is never changed: the next failure is another one
     "secrets": _secret,
     "connections": _connection,
+    "packages": _packages,
     "breakers": _breaker,
     "members": _members,
     "marks": _marks,

@@ -120,6 +120,7 @@ async def add_package(call: Call) -> AnyReply:
     Permission.CLUSTER_ADMIN,
     {204: None},
     problems=(400, 404, 409, 429, 503, 507),
+    row="packages name",
 )
 async def remove_package(call: Call) -> AnyReply:
     """Remove a version that nothing needs: `NAME==VERSION`, or the only one of a name."""
