@@ -70,7 +70,7 @@ QUICK = Settings(breaker_calls_min=4, breaker_open_s=0.2, breaker_probe_s=0.5)
 class Compiler:
     """Every payload is the plan, with the text of its steps."""
 
-    def __call__(self, raw):
+    def __call__(self, raw, packages):
         return Compiled(WRITE.hash, PAYLOAD, WRITE, msgspec.msgpack.encode(WRITE), "w")
 
 

@@ -607,6 +607,7 @@ async def test_a_queue_that_nobody_takes_waits_and_says_so(tmp_path):
             "slots_free": 0,
             "by_priority": {"5": 1},
             "needs_walls": False,
+            "package": "",
         }
         view = await cluster.ended(waits)
         assert view.error.code == "schedule_to_start"
