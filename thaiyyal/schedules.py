@@ -362,9 +362,17 @@ class SyncSchedules:
         self._calls = calls
         self._wait = wait
 
-    def put(self, name: str, definition: Mapping[str, Any], **options: Any) -> Schedule:
+    def put(
+        self,
+        name: str,
+        definition: Mapping[str, Any],
+        *,
+        if_revision: int | None = None,
+        positions: str | None = None,
+    ) -> Schedule:
         """See ScheduleCalls.put."""
-        return cast(Schedule, self._wait(self._calls.put(name, definition, **options)))
+        putting = self._calls.put(name, definition, if_revision=if_revision, positions=positions)
+        return cast(Schedule, self._wait(putting))
 
     def get(self, name: str) -> Schedule:
         """See ScheduleCalls.get."""
