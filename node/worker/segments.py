@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final
@@ -44,7 +44,7 @@ class LoadedPlan:
     plan: Plan
     kinds: list[SegmentKind]
     questions: LinkedQuestions | None = None  # where steps make links
-    hosted: dict[str, tuple[str, str]] = field(default_factory=dict)
+    hosted: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     """Id of each step of a package -> its type, and how many of its inputs that takes."""
 
     @cached_property
