@@ -127,7 +127,8 @@ class Guard:
         if name is None:
             return
         program, x = ready.program, ready.execution
-        what = told(name.step_type, result.error, program.last_steps[key[1]])
+        of_package = bool(program.segments[key[1]].package)
+        what = told(name.step_type, result.error, program.last_steps[key[1]], of_package=of_package)
         if x.tags and is_trial(x.workflow_id, x.tags):
             what = NOTHING  # what is being drawn may be wrong, and says nothing about the service
         slow = what == ANSWERED and (took_s(result, program.segments[key[1]].steps[-1]) >= self._rules.slow_s)

@@ -254,9 +254,11 @@ class Windows:
 FAILED: Final = "failed"
 ANSWERED: Final = "answered"
 NOTHING: Final = "nothing"
+_IS_DOWN: Final = frozenset({"connection_failed", "connection_lost", "unavailable", "rate_limited"})
+"""Codes by which a package's step says that its destination gives no service."""
 
 
-def told(step_type: str, error: StepError | None, node: str) -> str:
+def told(step_type: str, error: StepError | None, node: str, *, of_package: bool = False) -> str:
     """What an attempt says about its destination: it failed, it answered, or nothing (it was not asked)."""
     if error is None:
         return ANSWERED
@@ -265,7 +267,7 @@ def told(step_type: str, error: StepError | None, node: str) -> str:
     if error.code == "timeout":
         return FAILED
     if step_type != "http":
-        return NOTHING
+        return FAILED if of_package and error.retryable and error.code in _IS_DOWN else NOTHING
     if error.code in ("http_failed", "http_status"):
         return FAILED if error.retryable else ANSWERED
     if error.code == "http_bad_json":

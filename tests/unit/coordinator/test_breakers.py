@@ -206,6 +206,14 @@ def test_what_an_error_says_about_its_destination(error, what):
     assert told("http", error, "s") == what
 
 
+@pytest.mark.parametrize("code", ["connection_failed", "connection_lost", "unavailable", "rate_limited"])
+def test_a_step_of_a_package_says_by_its_code_that_its_destination_is_down(code):
+    assert told("db.query", StepError(code, "", "s"), "s", of_package=True) == FAILED
+    assert told("db.query", StepError(code, "", "s", False), "s", of_package=True) == NOTHING
+    assert told("db.query", StepError("refused", "", "s"), "s", of_package=True) == NOTHING
+    assert told("mine", StepError(code, "", "s"), "s") == NOTHING
+
+
 def test_of_other_steps_only_timeouts_count():
     assert told("mine", StepError("bug", "", "s"), "s") == NOTHING
     assert told("mine", StepError("timeout", "", "s"), "s") == FAILED
