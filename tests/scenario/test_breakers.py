@@ -51,7 +51,7 @@ def sink(monkeypatch: pytest.MonkeyPatch) -> Sink:
     sink = Sink()
     monkeypatch.setattr(forwarding, "behave", sink)
     compiled = Compiled(PLAN.hash, PAYLOAD, PLAN, msgspec.msgpack.encode(PLAN), "w")
-    monkeypatch.setattr(forwarding, "Plans", lambda *_: lambda raw: compiled)
+    monkeypatch.setattr(forwarding, "Plans", lambda *_: lambda raw, packages: compiled)
     return sink
 
 
