@@ -32,37 +32,39 @@ from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.caller import DRY_RUN, acting_as
 from node.errors import ThaiyyalError
+from node.features.schedules.backfills.questions import (
+    ChangeBackfill,
+    ListBackfills,
+    PlanBackfill,
+    PutBackfill,
+)
 from node.features.schedules.definition import (
     ScheduleBody,
     definition_of,
     with_beginning,
     with_secret,
 )
+from node.features.schedules.deliveries.questions import GetDelivery
+from node.features.schedules.deliveries.receiving import ask_hook as ask_hook
+from node.features.schedules.deliveries.receiving import ask_hook_options as ask_hook_options
+from node.features.schedules.deliveries.receiving import send_events as send_events
+from node.features.schedules.deliveries.receiving import send_to_hook as send_to_hook
 from node.features.schedules.openapi import SCHEMAS as SCHEMAS
 from node.features.schedules.questions import (
-    ChangeBackfill,
     DeleteCalendar,
     DeleteSchedule,
-    GetDelivery,
     GetLog,
     GetSchedule,
-    ListBackfills,
     ListCalendars,
     ListSchedules,
     NewAddress,
     NextTimes,
     PauseSchedule,
-    PlanBackfill,
     PlanRun,
-    PutBackfill,
     PutCalendar,
     PutSchedule,
     read_definition,
 )
-from node.features.schedules.receiving import ask_hook as ask_hook
-from node.features.schedules.receiving import ask_hook_options as ask_hook_options
-from node.features.schedules.receiving import send_events as send_events
-from node.features.schedules.receiving import send_to_hook as send_to_hook
 from node.features.schedules.render import (
     backfill_object,
     calendar_object,

@@ -31,7 +31,7 @@ from node.errors import (
     ThaiyyalError,
     Unavailable,
 )
-from node.features.schedules.backfilling import Backfilling
+from node.features.schedules.backfills.backfilling import Backfilling
 from node.features.schedules.deciding import SCHEDULES
 from node.features.schedules.definition import Definition
 from node.features.schedules.looking import outlook_of, rules_of

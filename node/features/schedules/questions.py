@@ -5,36 +5,46 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from node.cluster.questions import Change, Question
 from node.coordinator.leader.rights import workflow_of
 from node.coordinator.state.members import Paused
 from node.coordinator.state.workflows import LABELS_LEVEL, resolve
-from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, TooLarge
+from node.errors import AgreementNeeded, Conflict, NotFound, RequestInvalid
 from node.features.schedules import state as commands
+from node.features.schedules.backfills.questions import (
+    BackfillView,
+    ChangeBackfill,
+    ListBackfills,
+    PlanBackfill,
+    PutBackfill,
+)
 from node.features.schedules.deciding import SCHEDULES, TELLS_MARKED
 from node.features.schedules.definition import (
-    INPUTS_BYTES_MAX,
     Definition,
     DefinitionInvalid,
     definition_of,
     with_beginning,
 )
-from node.features.schedules.looking import completed_times, due_before, is_marked, outlook_of
+from node.features.schedules.deliveries.questions import (
+    FindByEvent,
+    GetDelivery,
+    GetHook,
+    HookView,
+    KeepDelivery,
+    Started,
+)
+from node.features.schedules.looking import due_before, is_marked, outlook_of
 from node.features.schedules.plan import Decide, Outlook, Run, next_step, passed_over
+from node.features.schedules.refusals import invalid_at
 from node.features.schedules.rows import (
-    BACKFILLS,
     CALENDARS,
-    DELIVERIES,
     NAME,
     PLACES,
     UNSETTLED,
-    Backfill,
-    Delivery,
     Key,
     Line,
     Place,
@@ -80,6 +90,8 @@ from thaiyyal.names import Pin, split_name
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
+_OF_DELIVERIES: Final = (HookView, GetHook, Started, FindByEvent, GetDelivery, KeepDelivery)
+_OF_BACKFILLS: Final = (BackfillView, PlanBackfill, ListBackfills, PutBackfill, ChangeBackfill)
 _OF_TRIGGERS: Final = (
     BeginElsewhere,
     ListPartitions,
@@ -100,10 +112,6 @@ _CALENDARS_BYTES_MAX: Final = 1024 * 1024
 """Of the calendars in one page: each may have ten thousand days."""
 _AT_ONCE: Final = 50
 """Due times that are worked out between two turns of the event loop of the leader: some 2 ms."""
-_BACKFILL_MAX: Final = 100_000
-"""Due times of one backfill: a year of every five minutes."""
-_STARTED_MAX: Final = 1000
-"""By one request: this is worked out between two turns of the leader's event loop."""
 _PATIENCE, _PAUSE_S = 20, 0.05
 _TRIES: Final = 10
 """A change goes on from the mark that it has seen; while due times are decided that may move."""
@@ -205,147 +213,11 @@ class NextTimes(Question[list[DueView]], frozen=True, tag=3):
         return found
 
 
-class HookView(Struct, frozen=True, array_like=True):
-    """What a delivery to a hook is judged by, and starts. `now`: what the voters' clocks show."""
-
-    definition: Plain
-    inputs: Value | None
-    key: Value
-    since: float
-    now: float
-    is_marked: bool = False  # its workflow is: then nothing that it is sent is kept beside the run
-
-
 def _check_named(leader: Coordinator, tenant: str, workflow_id: str, pin: Pin) -> None:
     """Raises NotFound for a label or version that a workflow lacks. That it is not registered, the command says."""
     workflow = leader.state.workflows.get(key_of(tenant, workflow_id))
     if workflow is not None and isinstance(why := resolve(workflow, workflow_id, pin, 0), str):
         raise NotFound(why)
-
-
-def _starts_marked(leader: Coordinator, tenant: str, name: str) -> bool:
-    schedule = SCHEDULES.of(leader.state).get((tenant, name))
-    if schedule is None or not leader.state.vault.has_class_keys:
-        return False
-    return is_marked(leader, tenant, schedule.workflow, definition_of(schedule.definition).body.version)
-
-
-class GetHook(Question[HookView], frozen=True, tag=9):
-    """Raises NotFound."""
-
-    method = "engine.schedules"
-    asked_by = "any node"
-    tenant: str
-    name: str
-
-    async def answer(self, leader: Coordinator) -> HookView:
-        key = self.tenant, self.name
-        schedule = schedule_of(leader, key)
-        if not schedule.hook:
-            raise NotFound(f"{self.name!r} has no hook")
-        since = PLACES.of(leader.state)[key].since
-        now = leader.judged_wall()
-        return HookView(
-            schedule.definition,
-            schedule.inputs or None,
-            schedule.hook,
-            since,
-            now,
-            _starts_marked(leader, *key),
-        )
-
-
-class Started(Struct, frozen=True, array_like=True):
-    """A schedule that an event starts. `event`: its place among those that were asked about; `now`: see HookView."""
-
-    event: int
-    name: str
-    definition: Plain
-    inputs: Value | None
-    since: float
-    now: float
-    is_seen: bool = True
-    """Else the sender is not told of it."""
-
-
-class FindByEvent(Question[list[Started]], frozen=True, tag=10):
-    """Schedules for events of these types and sources, but for those that a rule lets nobody start who asks. Raises
-    AgreementNeeded, TooLarge."""
-
-    method = "engine.schedules"
-    asked_by = "any node"
-    tenant: str
-    events: list[tuple[str, str]]
-
-    async def answer(self, leader: Coordinator) -> list[Started]:
-        schedules, found, now = SCHEDULES.of(leader.state), [], leader.judged_wall()
-        for number, (kind, source) in enumerate(self.events):
-            for name in schedules.started_by(self.tenant, kind):
-                schedule = schedules[self.tenant, name]
-                wanted = definition_of(schedule.definition).body.when.get("source")
-                if wanted in (None, source) and leader.rights.may_start(schedule.workflow, or_wait=True):
-                    since = PLACES.of(leader.state)[self.tenant, name].since
-                    inputs = schedule.inputs or None
-                    is_seen = leader.rights.may_read(workflow_of(schedule.workflow))
-                    found.append(Started(number, name, schedule.definition, inputs, since, now, is_seen))
-            if len(found) > _STARTED_MAX:
-                text = f"these events start more than {_STARTED_MAX} runs; send fewer at once"
-                raise TooLarge(f"{text} (limit: started_max)")
-        return found
-
-
-class GetDelivery(Question[Value], frozen=True, tag=11):
-    """What a hook was sent. Raises NotFound."""
-
-    method = "engine.schedules"
-    asked_by = "any node"
-    tenant: str
-    name: str
-    id: str
-
-    async def answer(self, leader: Coordinator) -> Value:
-        schedule_of(leader, (self.tenant, self.name))
-        row = DELIVERIES.of(leader.state).get((self.tenant, self.name, self.id))
-        if row is None or not row.event:
-            kept = leader.state.limits.schedules.deliveries_kept
-            text = f"what {self.name!r} was sent as {self.id!r} is not kept"
-            if _starts_marked(leader, self.tenant, self.name):
-                raise NotFound(
-                    f"{text}, since its workflow is marked: retry or fork the run, or have it sent again"
-                )
-            raise NotFound(f"{text}: the last {kept} are, of up to {INPUTS_BYTES_MAX} bytes each")
-        return row.event
-
-
-_MAY_QUOTE: Final = (
-    "the inputs of the schedule",
-    "concurrency.key",
-    "policy key",
-    "the body",
-    "the query",
-)
-"""So refusals begin that may have a part of what was sent."""
-
-
-class KeepDelivery(Change[None], frozen=True, tag=131):
-    """Write into the log that something that was sent is refused, and keep it."""
-
-    asked_by = "any node"
-    tenant: str
-    name: str
-    id: str
-    event: Value | None
-    reason: str
-
-    async def answer(self, leader: Coordinator, in_doubt: bool) -> None:
-        row = Delivery(leader.judged_wall(), self.event or b"", self.reason)
-        if _starts_marked(leader, self.tenant, self.name):  # no erasure would find it
-            what = self.reason.partition(":")[0]
-            row = Delivery(
-                row.at, b"", f"{what}: the sender was told why" if what.startswith(_MAY_QUOTE) else row.reason
-            )
-        command = commands.KeepDelivery(self.tenant, self.name, self.id, row)
-        await leader.propose(command, size=len(row.event))
 
 
 class RunPlan(Struct, frozen=True, array_like=True):
@@ -384,7 +256,7 @@ class PlanRun(Question[RunPlan], frozen=True, tag=6):
         if self.time > now or due is None or due[1] != self.time:
             zone = definition.zone
             near = f"; the next one was at {moment_text(due[1], zone)}" if due and due[1] <= now else ""
-            raise _invalid("time", f"{self.name!r} was not due at {moment_text(self.time, zone)}{near}")
+            raise invalid_at("time", f"{self.name!r} was not due at {moment_text(self.time, zone)}{near}")
         since = due_before(definition, self.time)
         return RunPlan(schedule.definition, inputs, self.time, since)
 
@@ -576,117 +448,6 @@ class PauseSchedule(Change[ScheduleView], frozen=True, tag=123):
         raise Conflict(f"{self.name!r} changes all the time; try again")
 
 
-class BackfillView(Struct, frozen=True, array_like=True):
-    """A backfill, or what one would do: then it has no id."""
-
-    id: str
-    backfill: Backfill
-    times: list[float] = []  # the first due times that it starts
-    zone: str = "UTC"
-
-
-class PlanBackfill(Question[BackfillView], frozen=True, tag=7):
-    """What a backfill from one time to another would start. Raises NotFound, RequestInvalid."""
-
-    method = "engine.schedules"
-    asked_by = "any node"
-    tenant: str
-    name: str
-    first: float
-    last: float
-    most: int
-    again: bool
-
-    async def answer(self, leader: Coordinator) -> BackfillView:
-        key = self.tenant, self.name
-        schedule = schedule_of(leader, key)
-        outlook = outlook_of(leader.state, key, schedule)
-        definition = outlook.definition
-        if definition.rule is None:
-            raise _invalid("from", f"{self.name!r} has no due times: events, a hook or messages start it")
-        last = min(self.last, leader.judged_wall())
-        completed = frozenset() if self.again else await completed_times(leader, key, self.first, last)
-        mark = first_mark = mark_at(self.first - 60.0, definition.zone)
-        times: list[float] = []
-        left_out = 0
-        looked_at = 0
-        while (due := outlook.after(mark)) is not None and due.time <= last:
-            mark = due.mark
-            if due.time < self.first:
-                first_mark = mark
-            elif due.closed or due.time in completed:
-                left_out += 1
-            else:
-                times.append(due.time)
-            if len(times) + left_out > _BACKFILL_MAX:
-                raise _invalid("to", f"more than {_BACKFILL_MAX} due times; take a shorter part")
-            looked_at += 1
-            if looked_at % 200 == 0:
-                await asyncio.sleep(0)
-        since = due_before(definition, times[0]) if times else self.first
-        by = leader.asker("")[0]
-        backfill = Backfill(
-            self.first,
-            last,
-            first_mark,
-            self.most,
-            self.again,
-            by,
-            0.0,
-            planned=len(times),
-            left_out=left_out,
-            since=since,
-        )
-        return BackfillView("", backfill, times[:_NEXT_MAX], definition.zone)
-
-
-class ListBackfills(Question[list[BackfillView]], frozen=True, tag=8):
-    """Of a schedule, newest first. Raises NotFound."""
-
-    method = "engine.schedules"
-    asked_by = "any node"
-    tenant: str
-    name: str
-
-    async def answer(self, leader: Coordinator) -> list[BackfillView]:
-        key, rows = (self.tenant, self.name), BACKFILLS.of(leader.state)
-        zone = definition_of(schedule_of(leader, key).definition).zone
-        ids = sorted(rows.of_schedule(key), key=lambda id: -rows[(*key, id)].created_at)
-        return [BackfillView(id, rows[(*key, id)], zone=zone) for id in ids]
-
-
-class PutBackfill(Change[BackfillView], frozen=True, tag=126):
-    """Begin one that was planned. Raises NotFound, Overloaded."""
-
-    asked_by = "any node"
-    tenant: str
-    name: str
-    id: str
-    backfill: Backfill
-
-    async def answer(self, leader: Coordinator, in_doubt: bool) -> BackfillView:
-        schedule = schedule_of(leader, (self.tenant, self.name))
-        leader.rights.check_workflow(schedule.workflow, also=Permission.START)
-        backfill = replace(self.backfill, left_out=0)
-        row = await leader.propose(commands.PutBackfill(self.tenant, self.name, self.id, backfill))
-        return BackfillView(self.id, row)
-
-
-class ChangeBackfill(Change[BackfillView], frozen=True, tag=127):
-    """Pause it, let it go on, or cancel it. Raises NotFound, Conflict."""
-
-    asked_by = "any node"
-    tenant: str
-    name: str
-    id: str
-    status: Literal["running", "paused", "cancelled"]
-
-    async def answer(self, leader: Coordinator, in_doubt: bool) -> BackfillView:
-        schedule_of(leader, (self.tenant, self.name))
-        command = commands.ChangeBackfill(self.tenant, self.name, self.id, self.status)
-        return BackfillView(self.id, await leader.propose(command))
-
-
 class PutCalendar(Change[CalendarView], frozen=True, tag=129):
     """Say which days are closed. Raises Overloaded."""
 
@@ -807,19 +568,14 @@ def read_definition(text: bytes) -> Definition:
     try:
         return definition_of(text)
     except DefinitionInvalid as error:
-        raise _invalid(error.path, str(error)) from None
+        raise invalid_at(error.path, str(error)) from None
 
 
 def _check_comes(rule: Rule, now: float) -> None:
     try:
         check(rule, now)
     except WhenInvalid as error:
-        raise _invalid(error.path, str(error)) from None
-
-
-def _invalid(path: str, message: str) -> RequestInvalid:
-    problem = Problem(path=path, message=message)
-    return RequestInvalid(f"{path}: {message}", code="invalid_value", status=400, problems=[problem])
+        raise invalid_at(error.path, str(error)) from None
 
 
 def _mark(leader: Coordinator, key: Key) -> object:

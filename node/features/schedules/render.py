@@ -8,8 +8,8 @@ from msgspec import json as msgspec_json
 from msgspec.structs import asdict
 
 from node.api.render import plain, time_or_null, time_text
+from node.features.schedules.backfills.questions import BackfillView
 from node.features.schedules.definition import definition_of
-from node.features.schedules.questions import BackfillView
 from node.features.schedules.rows import Line
 from node.features.schedules.starting import moment_text
 from node.features.schedules.triggers.views import TriggerView

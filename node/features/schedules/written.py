@@ -19,8 +19,8 @@ from node.features.schedules.definition import (
     with_beginning,
     with_secret,
 )
+from node.features.schedules.deliveries.receiving import check_secrets
 from node.features.schedules.questions import read_definition
-from node.features.schedules.receiving import check_secrets
 from node.features.schedules.starting import check_inputs
 from node.values.references import named_in_json
 from workflow.level2.scope import ExpressionError

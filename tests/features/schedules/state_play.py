@@ -25,7 +25,7 @@ from node.coordinator.state.state import Execution, Gate, State, encode_executio
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, ThaiyyalError
 from node.features.schedules import questions as q
-from node.features.schedules.backfilling import _next, _request
+from node.features.schedules.backfills.backfilling import _next, _request
 from node.features.schedules.deciding import SCHEDULES
 from node.features.schedules.definition import Definition, definition_of
 from node.features.schedules.looking import outlook_of

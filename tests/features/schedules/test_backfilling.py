@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from node.caller import Caller, acting_as
 from node.errors import RequestInvalid
+from node.features.schedules.backfills.questions import ChangeBackfill, PlanBackfill, PutBackfill
 from node.features.schedules.deciding import SCHEDULES
-from node.features.schedules.questions import ChangeBackfill, PlanBackfill, PutBackfill
 from node.features.schedules.rows import BACKFILLS
 from node.features.schedules.starting import filled
 from tests.features.schedules.rig import scheduled

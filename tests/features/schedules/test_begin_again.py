@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from node.features.backup.state import BeginAgain
-from node.features.schedules.questions import ListBackfills, PlanBackfill, PutBackfill
+from node.features.schedules.backfills.questions import ListBackfills, PlanBackfill, PutBackfill
 from tests.features.schedules.rig import scheduled
 from tests.unit.coordinator.dispatch_rig import stays, virtual
 

@@ -24,13 +24,11 @@ from msgspec.structs import replace
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import OutcomeUnknown, Overloaded, ThaiyyalError
+from node.features.schedules.backfills.questions import BackfillView, PlanBackfill, PutBackfill
 from node.features.schedules.background import Timekeeper
 from node.features.schedules.questions import (
-    BackfillView,
     CalendarView,
     PauseSchedule,
-    PlanBackfill,
-    PutBackfill,
     PutCalendar,
     PutSchedule,
     ScheduleView,

@@ -39,7 +39,7 @@ from node.coordinator.engine import TERMINAL, ExecutionView, StartRequest
 from node.coordinator.leader.waits import LIMIT as CLIENTS_WAITING
 from node.errors import Conflict, NotFound, Overloaded, Problem, RequestInvalid, ThaiyyalError, TooLarge
 from node.features.schedules.definition import INPUTS_BYTES_MAX, definition_of, secret_names
-from node.features.schedules.questions import FindByEvent, GetHook, HookView, KeepDelivery, Started
+from node.features.schedules.deliveries.questions import FindByEvent, GetHook, HookView, KeepDelivery, Started
 from node.features.schedules.rows import Claim
 from node.features.schedules.starting import run_request
 from node.rights.permissions import Permission

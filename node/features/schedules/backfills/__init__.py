@@ -1,0 +1,1 @@
+"""Runs for due times of the past."""

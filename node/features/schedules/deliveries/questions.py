@@ -1,0 +1,169 @@
+"""What any node may ask the leader about hooks, events and what was delivered."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.cluster.questions import Change, Question
+from node.coordinator.leader.rights import workflow_of
+from node.errors import NotFound, TooLarge
+from node.features.schedules import state as commands
+from node.features.schedules.deciding import SCHEDULES
+from node.features.schedules.definition import (
+    INPUTS_BYTES_MAX,
+    definition_of,
+)
+from node.features.schedules.looking import is_marked
+from node.features.schedules.rows import (
+    DELIVERIES,
+    PLACES,
+    Delivery,
+)
+from node.features.schedules.views import (
+    schedule_of,
+)
+from node.values.fields import Plain, Value
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_STARTED_MAX: Final = 1000
+"""By one request: this is worked out between two turns of the leader's event loop."""
+
+
+class HookView(Struct, frozen=True, array_like=True):
+    """What a delivery to a hook is judged by, and starts. `now`: what the voters' clocks show."""
+
+    definition: Plain
+    inputs: Value | None
+    key: Value
+    since: float
+    now: float
+    is_marked: bool = False  # its workflow is: then nothing that it is sent is kept beside the run
+
+
+def _starts_marked(leader: Coordinator, tenant: str, name: str) -> bool:
+    schedule = SCHEDULES.of(leader.state).get((tenant, name))
+    if schedule is None or not leader.state.vault.has_class_keys:
+        return False
+    return is_marked(leader, tenant, schedule.workflow, definition_of(schedule.definition).body.version)
+
+
+class GetHook(Question[HookView], frozen=True, tag=9):
+    """Raises NotFound."""
+
+    method = "engine.schedules"
+    asked_by = "any node"
+    tenant: str
+    name: str
+
+    async def answer(self, leader: Coordinator) -> HookView:
+        key = self.tenant, self.name
+        schedule = schedule_of(leader, key)
+        if not schedule.hook:
+            raise NotFound(f"{self.name!r} has no hook")
+        since = PLACES.of(leader.state)[key].since
+        now = leader.judged_wall()
+        return HookView(
+            schedule.definition,
+            schedule.inputs or None,
+            schedule.hook,
+            since,
+            now,
+            _starts_marked(leader, *key),
+        )
+
+
+class Started(Struct, frozen=True, array_like=True):
+    """A schedule that an event starts. `event`: its place among those that were asked about; `now`: see HookView."""
+
+    event: int
+    name: str
+    definition: Plain
+    inputs: Value | None
+    since: float
+    now: float
+    is_seen: bool = True
+    """Else the sender is not told of it."""
+
+
+class FindByEvent(Question[list[Started]], frozen=True, tag=10):
+    """Schedules for events of these types and sources, but for those that a rule lets nobody start who asks. Raises
+    AgreementNeeded, TooLarge."""
+
+    method = "engine.schedules"
+    asked_by = "any node"
+    tenant: str
+    events: list[tuple[str, str]]
+
+    async def answer(self, leader: Coordinator) -> list[Started]:
+        schedules, found, now = SCHEDULES.of(leader.state), [], leader.judged_wall()
+        for number, (kind, source) in enumerate(self.events):
+            for name in schedules.started_by(self.tenant, kind):
+                schedule = schedules[self.tenant, name]
+                wanted = definition_of(schedule.definition).body.when.get("source")
+                if wanted in (None, source) and leader.rights.may_start(schedule.workflow, or_wait=True):
+                    since = PLACES.of(leader.state)[self.tenant, name].since
+                    inputs = schedule.inputs or None
+                    is_seen = leader.rights.may_read(workflow_of(schedule.workflow))
+                    found.append(Started(number, name, schedule.definition, inputs, since, now, is_seen))
+            if len(found) > _STARTED_MAX:
+                text = f"these events start more than {_STARTED_MAX} runs; send fewer at once"
+                raise TooLarge(f"{text} (limit: started_max)")
+        return found
+
+
+class GetDelivery(Question[Value], frozen=True, tag=11):
+    """What a hook was sent. Raises NotFound."""
+
+    method = "engine.schedules"
+    asked_by = "any node"
+    tenant: str
+    name: str
+    id: str
+
+    async def answer(self, leader: Coordinator) -> Value:
+        schedule_of(leader, (self.tenant, self.name))
+        row = DELIVERIES.of(leader.state).get((self.tenant, self.name, self.id))
+        if row is None or not row.event:
+            kept = leader.state.limits.schedules.deliveries_kept
+            text = f"what {self.name!r} was sent as {self.id!r} is not kept"
+            if _starts_marked(leader, self.tenant, self.name):
+                raise NotFound(
+                    f"{text}, since its workflow is marked: retry or fork the run, or have it sent again"
+                )
+            raise NotFound(f"{text}: the last {kept} are, of up to {INPUTS_BYTES_MAX} bytes each")
+        return row.event
+
+
+_MAY_QUOTE: Final = (
+    "the inputs of the schedule",
+    "concurrency.key",
+    "policy key",
+    "the body",
+    "the query",
+)
+"""So refusals begin that may have a part of what was sent."""
+
+
+class KeepDelivery(Change[None], frozen=True, tag=131):
+    """Write into the log that something that was sent is refused, and keep it."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    id: str
+    event: Value | None
+    reason: str
+
+    async def answer(self, leader: Coordinator, in_doubt: bool) -> None:
+        row = Delivery(leader.judged_wall(), self.event or b"", self.reason)
+        if _starts_marked(leader, self.tenant, self.name):  # no erasure would find it
+            what = self.reason.partition(":")[0]
+            row = Delivery(
+                row.at, b"", f"{what}: the sender was told why" if what.startswith(_MAY_QUOTE) else row.reason
+            )
+        command = commands.KeepDelivery(self.tenant, self.name, self.id, row)
+        await leader.propose(command, size=len(row.event))
