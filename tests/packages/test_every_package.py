@@ -46,4 +46,4 @@ def test_a_wheel_is_whole_and_all_that_it_has_is_described(name, tmp_path):
             assert {field for field in fields if not fields[field].get("description")} <= {"connection"}, (
                 title
             )
-    assert f"({name}/README.md)" in (PACKAGES / "README.md").read_text()
+    assert (PACKAGES / "README.md").read_text().count(f"| [{name}]({name}/README.md)") == 1

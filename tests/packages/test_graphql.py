@@ -111,3 +111,10 @@ async def test_numbers_stay_exact_and_only_a_mutation_is_left_in_doubt():
                 mutate, mutation="mutation { a }", connection=api, ctx=Context(idempotency_key="k")
             )
     assert [server.requests[-1].headers[name] for name in ("x-key", "idempotency-key")] == ["t", "k"]
+
+
+async def test_a_mutation_whose_answer_is_too_large_keeps_its_key():
+    async with scripted(200, "x" * (9 << 20)) as server, opened(GraphQL(url=server.url)) as api:
+        with failing("outcome_unknown", "8 MiB") as caught:
+            await run_step(mutate, mutation="mutation { a }", connection=api)
+    assert not caught.value.retryable

@@ -11,7 +11,7 @@ from imapclient import IMAPClient
 from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.mail import CORPUS, DOVECOT, PASSWORD, USER, dovecot
 from thaiyyal import TriggerContext
-from thaiyyal.testing import opened, reading, run_step
+from thaiyyal.testing import Context, opened, reading, run_step
 from thaiyyal_mail import Imap, arrivals, folders, mark, move, read, received
 from thaiyyal_mail.parsing import parse
 
@@ -176,3 +176,8 @@ async def test_what_is_wrong_is_said_at_its_field(server, mails):
         async with mails(**wrong) as found:
             with failing("invalid_data"):
                 await found.take()
+
+
+async def test_a_repeated_mark_of_a_mail_that_is_gone_says_nothing_of_the_attempt_before(imap):
+    with failing("connection_failed", "not there any more"):
+        await run_step(mark, mail="INBOX:1:1", seen=True, connection=imap, ctx=Context(attempt=2))

@@ -237,3 +237,13 @@ async def test_sentinels_name_the_primary_which_has_to_be_allowed_also_after_a_f
 
                 await until(answers)
                 assert await run_step(redis.increment, connection=cache, key="n") == {"value": 2}
+
+
+async def test_a_write_whose_answer_is_too_large_keeps_its_key(run):
+    both = commands(("SETRANGE", "large", 9 << 20, "x"), ("GET", "large"))
+    error = await failure(run(redis.execute, commands=both))
+    assert (error.code, error.retryable) == ("outcome_unknown", False)
+
+
+async def test_no_argument_is_run_as_a_script(run):
+    assert "script" in (await failure(run(redis.query, command="eval_ro", arguments=["return 1", 0]))).message

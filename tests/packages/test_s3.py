@@ -13,7 +13,7 @@ from tests.packages.failing import failing, refusal_of
 from tests.packages.servers.scripted import scripted
 from tests.s3_store import ACCESS_KEY, SECRET_KEY, WEED, s3_store, signed
 from thaiyyal import File
-from thaiyyal.testing import opened, run_step
+from thaiyyal.testing import Context, opened, run_step
 from thaiyyal_s3 import S3, copy, delete, link, list_objects, read, write
 
 
@@ -159,3 +159,14 @@ async def test_other_answers_are_no_success_and_are_not_followed():
             with failing(code, said):
                 await run_step(write, "a", key="a", connection=store)
     assert len(server.requests) == 5
+
+
+async def test_a_repetition_that_is_turned_away_says_nothing_of_the_attempt_before():
+    async with scripted(body="") as server, opened(S3(url=server.url, bucket="shop")) as store:
+        for function, fields in ((write, {"content": "a"}), (copy, {"to": "b"}), (delete, {})):
+            for server.status, code in ((429, "rate_limited"), (403, "permission_denied")):
+                with failing(code):
+                    await run_step(function, key="a", connection=store, **fields)
+                with failing("connection_failed", str(server.status)) as caught:
+                    await run_step(function, key="a", connection=store, ctx=Context(attempt=2), **fields)
+                assert caught.value.retryable == (server.status == 429)

@@ -48,7 +48,7 @@ async def test_an_unknown_or_changed_host_key_is_refused_and_shown(server):
         refusal = await refusal_of(Ssh(**server.fields | {"host_key": given}))
         assert (refusal.field, refusal.message.rpartition(": ")[2]) == ("host_key", server.fields["host_key"])
         assert said in refusal.message
-    scanned = f"# comment\n{other_key()}[127.0.0.1]:22 {server.fields['host_key']}"
+    scanned = f"\ufeff# comment\n{other_key()}[127.0.0.1]:22 {server.fields['host_key']}"
     async with opened(Ssh(**server.fields | {"host_key": scanned})) as ssh:
         assert (await ssh.test()).startswith("OpenSSH")
 
@@ -66,7 +66,12 @@ async def test_what_is_wrong_is_said_at_its_field(server):
 async def test_a_locked_key_lets_in_also_without_its_ends_of_lines(server):
     text = server.key.export_private_key(passphrase="opens it", rounds=1, ignore_few_rounds=True).decode()
     fields = server.fields | {"password": None}
-    for given in (text, text.replace("\n", ""), text.replace("\n", " ")):
+    for given in (
+        text,
+        text.replace("\n", ""),
+        text.replace("\n", " "),
+        "\ufeff" + text.replace("\n", "\r  "),
+    ):
         async with opened(Ssh(**fields, private_key=given, passphrase="opens it")):
             pass
     for wrong in (None, "wrong"):
@@ -110,7 +115,7 @@ async def test_a_command_gives_its_status_and_output(step):
     assert got == {"status": 3, "stdout": "3000000\n", "stderr": "no \\xff"}
     with failing("command_failed", "status 3: no"):
         await step(run, command=command)
-    with failing("result_too_large"):
+    with failing("outcome_unknown", "8 MiB"):
         await step(run, command="head -c 20000000 /dev/zero")
     assert (await step(run, command="true", stdin=b"x" * 5_000_000))["status"] == 0
 
@@ -214,3 +219,14 @@ async def test_large_files_and_folders_come_in_parts(server, step, monkeypatch):
         await step(read, path="many/a.csv", encoding="ascii", limit=4, after=after) for after in (None, 4)
     ]
     assert [(each["text"], each["next"]) for each in parts] == [("1234", 4), ("5", None)]
+
+
+async def test_a_repetition_that_cannot_see_the_file_says_nothing_of_the_attempt_before(server, step):
+    await step(write, "a", path="drop/a")
+    again = partial(step, path="drop/a", ctx=Context(attempt=2))
+    with failing("already_exists"):
+        await again(write, "b", overwrite=False)
+    (server.home / "drop").chmod(0)
+    for function, fields in ((write, {"content": "a", "overwrite": False}), (delete, {})):
+        with failing("connection_failed", "Permission denied"):
+            await again(function, **fields)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from thaiyyal import ConnectionFailed, StepContext, StepFailed
+from thaiyyal_kit.sockets import writing
 
 
 def key_of(ctx: StepContext) -> str:
@@ -24,6 +27,22 @@ def not_begun(error: StepFailed) -> ConnectionFailed:
     earlier attempt has written, and a redrive would get a new key."""
     is_passing = error.retryable or error.code == "read_only"  # as during a failover
     return ConnectionFailed(f"the write was not begun: {error.message}", retryable=is_passing)
+
+
+@contextmanager
+def repeating(what: str, ctx: StepContext) -> Iterator[None]:
+    """`writing`, for a write that leaves no key. That a later attempt is turned away says nothing of those before it,
+    unless it has seen other content: see `not_begun`."""
+    try:
+        with writing(what):
+            yield
+    except StepFailed as error:
+        stays = error.code in ("already_exists", "invalid_data", "outcome_unknown")
+        if ctx.attempt == 1 or stays or isinstance(error, ConnectionFailed):
+            raise
+        raise ConnectionFailed(
+            f"{what} was not repeated: {error.message}", retryable=error.retryable
+        ) from error
 
 
 def unanswered(reason: object) -> StepFailed:

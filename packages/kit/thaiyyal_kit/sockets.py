@@ -25,12 +25,14 @@ class Unanswered(StepFailed):
 
 @contextmanager
 def writing(what: str) -> Iterator[None]:
-    """Within it, Unanswered becomes `outcome_unknown`."""
+    """Within it, an answer that is missing or too large becomes `outcome_unknown`, after which a step keeps its key."""
     try:
         yield
-    except Unanswered as error:
+    except StepFailed as error:
+        if not isinstance(error, Unanswered) and error.code != "result_too_large":
+            raise
         text = f"{error.message}; {what} may have taken effect: look there before you repeat it"
-        raise StepFailed(text, code="outcome_unknown") from error
+        raise StepFailed(text, code="outcome_unknown", retryable=error.retryable) from error
 
 
 async def dial(connection: Connection, host: str, port: int, timeout_s: float) -> socket.socket:

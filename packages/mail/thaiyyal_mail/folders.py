@@ -8,9 +8,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypedDict, TypeVar
 
-from thaiyyal import StepFailed, step_type
+from thaiyyal import StepContext, StepFailed, step_type
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.files import file_bytes_max
+from thaiyyal_kit.keys import repeating
 from thaiyyal_kit.sockets import excerpt, writing
 from thaiyyal_mail.imap import Imap, Mail, Place, Session, checked_folder
 
@@ -52,6 +53,7 @@ async def mark(
     flagged: bool | None = None,
     answered: bool | None = None,
     connection: Imap,
+    ctx: StepContext,
 ) -> Marked:
     """Sets or clears marks of a mail. Those that are left out stay as they are.
 
@@ -72,7 +74,7 @@ async def mark(
                     [place.uid], [flag], silent=True
                 )
 
-    with writing("the marking"):
+    with repeating("the marking", ctx):
         await _on(connection, mail, work, readonly=False)
     return {"id": mail}
 

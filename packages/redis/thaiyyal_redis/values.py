@@ -28,6 +28,10 @@ def words_of(command: str, arguments: Sequence[Any]) -> list[bytes]:
         raise invalid(
             f"{command[:80]!r} is no command: give one word, such as HSET, and the rest as arguments"
         )
+    if command.upper() in ("EVAL", "EVAL_RO"):
+        raise invalid(
+            f"{command} would run an argument as a script, and arguments take templates: give commands"
+        )
     if len(arguments) > arguments_max:
         raise invalid(
             f"{command} has {len(arguments):,} arguments: give one command at most {arguments_max:,}"

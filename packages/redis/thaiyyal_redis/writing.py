@@ -53,9 +53,10 @@ async def once(connection: Redis, commands: list[list[bytes]], ctx: StepContext)
         answers, failure = await _ask(connection, script)
     except StepFailed as error:
         if error.code == "result_too_large":
-            raise too_large(
-                "the answer", f"the commands have taken effect, and it is kept in {key}"
-            ) from error
+            text = too_large("the answer", f"the commands have taken effect, and it is kept in {key}").message
+            raise StepFailed(
+                text, code="outcome_unknown", retryable=False
+            ) from error  # a redrive keeps the key
         raise
     if failure:
         refused = Refused(failure.decode(errors="replace"))

@@ -9,10 +9,11 @@ from base64 import b64encode
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, Literal, TypedDict
 
-from thaiyyal import File, StepFailed, step_type
+from thaiyyal import File, StepContext, StepFailed, step_type
 from thaiyyal_kit import files
 from thaiyyal_kit.bounds import check_limit, invalid, result_bytes_max, rows_max, size_of, too_large
-from thaiyyal_kit.sockets import excerpt, writing
+from thaiyyal_kit.keys import repeating
+from thaiyyal_kit.sockets import excerpt
 from thaiyyal_s3.connection import S3
 
 key_bytes_max: Final = 1024
@@ -104,6 +105,7 @@ async def write(
     metadata: dict[str, str] | None = None,
     overwrite: bool = True,
     connection: S3,
+    ctx: StepContext,
 ) -> Written:
     """Writes an object.
 
@@ -126,7 +128,7 @@ async def write(
                 f"{name!r} is sent as a header: give a plain name, and one line of ASCII as its value"
             )
     md5, sha256 = hashlib.md5(body, usedforsecurity=False), hashlib.sha256(body).hexdigest()
-    with writing("the write"):
+    with repeating("the write", ctx):
         try:
             got = await connection.call(
                 "put_object",
@@ -194,27 +196,27 @@ async def list_objects(
 
 
 @step_type("s3.copy", repeatable=True)
-async def copy(*, key: str, to: str, connection: S3) -> Named:
+async def copy(*, key: str, to: str, connection: S3, ctx: StepContext) -> Named:
     """Copies an object within the bucket. It does not pass through the node.
 
     Args:
         key: The object.
         to: The key of the copy. What is there is replaced.
     """
-    with writing("the copy"):
+    with repeating("the copy", ctx):
         source = {"Bucket": connection.bucket, "Key": _checked(key)}
         await connection.call("copy_object", Key=_checked(to), CopySource=source)
     return {"key": to}
 
 
 @step_type("s3.delete", repeatable=True)
-async def delete(*, key: str, connection: S3) -> Named:
+async def delete(*, key: str, connection: S3, ctx: StepContext) -> Named:
     """Deletes an object. It is no error if there is none.
 
     Args:
         key: Its name in the bucket.
     """
-    with writing("the deletion"):
+    with repeating("the deletion", ctx):
         await connection.call("delete_object", Key=_checked(key))
     return {"key": key}
 

@@ -145,11 +145,10 @@ class Ssh(Connection):
 
     def _host_keys(self) -> list[asyncssh.SSHKey]:
         """Lines of a .pub file or of ssh-keyscan."""
-        lines = [line.strip() for line in (self.host_key or "").splitlines()]
         try:
             return [
                 asyncssh.import_public_key(re.sub(r"^[^@\s]\S*\s+(?=\S+\s+AAAA)", "", line))
-                for line in lines
+                for line in _lines(self.host_key or "")
                 if line and not line.startswith("#")
             ]
         except ValueError:
@@ -161,7 +160,7 @@ class Ssh(Connection):
     def _own_keys(self) -> list[asyncssh.SSHKey] | None:
         if not self.private_key:
             return None
-        text = self.private_key.strip()
+        text = "\n".join(_lines(self.private_key)).strip()
         if flat := re.fullmatch(r"(-----[A-Z ]+-----)([\w+/= ]+)(-----[A-Z ]+-----)", text):
             text = "\n".join(
                 [flat[1], *flat[2].split(), flat[3]]
@@ -175,6 +174,11 @@ class Ssh(Connection):
                 ) from None
             why = "private_key is no key: give the text of its file, from -----BEGIN on"
             raise ConnectionFailed(why, field="private_key", retryable=False) from None
+
+
+def _lines(text: str) -> list[str]:
+    """Without what editors put around them."""
+    return [line.strip() for line in text.removeprefix("\ufeff").splitlines()]
 
 
 class _Witness(asyncssh.SSHClient):

@@ -19,6 +19,7 @@ import asyncssh
 from thaiyyal import File, StepContext, StepFailed, step_type
 from thaiyyal_kit import files
 from thaiyyal_kit.bounds import Room, invalid, rows_max, too_large
+from thaiyyal_kit.keys import repeating
 from thaiyyal_kit.sockets import Unanswered, excerpt, reason_of, writing
 from thaiyyal_ssh.connection import Ssh
 
@@ -113,7 +114,7 @@ async def write(
         posixpath.join(posixpath.dirname(path), f"{_ASIDE}{key}-{attempt}.part")
         for attempt in range(max(1, ctx.attempt - 10), ctx.attempt + 1)
     )
-    with writing("the write"):
+    with repeating("the write", ctx):
         async with _session(connection, path) as sftp:
             for left in earlier:
                 await _discard(sftp, left)
@@ -185,13 +186,13 @@ async def move(*, path: str, to: str, overwrite: bool = False, connection: Ssh) 
 
 
 @step_type("ssh.delete", repeatable=True)
-async def delete(*, path: str, connection: Ssh) -> Named:
+async def delete(*, path: str, connection: Ssh, ctx: StepContext) -> Named:
     """Deletes a file. It is no error if there is none.
 
     Args:
         path: Absolute, or from the account's home.
     """
-    with writing("the deletion"):
+    with repeating("the deletion", ctx):
         async with _session(connection, path) as sftp:
             with suppress(asyncssh.SFTPNoSuchFile):
                 await sftp.remove(path)
