@@ -132,7 +132,8 @@ class AnyDatabase:
             assert (await failure(db.query(self.numbers.format(count)))).code == "result_too_large"
         wide = f"select n, {self.megabyte} as text from ({self.numbers.format(10)}) as numbers"
         assert (await failure(db.query(wide))).code == "result_too_large"
-        first = await db.query(wide, order_by=["n"])
+        assert (await failure(db.query(wide, order_by=["n"]))).code == "result_too_large"
+        first = await db.query(wide, order_by=["n"], limit=10)
         second = await db.query(wide, order_by=["n"], after=first["next"])
         assert (first["count"], second["count"], second["next"]) == (8, 2, None)
 
@@ -249,6 +250,15 @@ class AnyServer(AnyDatabase):
             async with opened(connect(tls=tls, ca=server.ca * (tls == "verify"))) as connection:
                 assert (await connection.test()).endswith(f", {said}")
 
+    async def test_an_authority_is_taken_as_editors_and_forms_leave_it(self, connect, server):
+        both = certificates().ca + server.ca
+        for ca in (
+            f"\ufeff# Főtanúsítvány\n{both}",
+            *(both.replace("\n", end) for end in ("\r", "", "\n  ")),
+        ):
+            async with opened(connect(tls="verify", ca=ca)):
+                pass
+
     async def test_what_is_wrong_is_said_at_its_field(self, connect, server):
         with socket.socket() as closed:
             closed.bind(("127.0.0.1", 0))
@@ -327,6 +337,13 @@ class AnyServer(AnyDatabase):
             assert (
                 await failure(Db(db.package, connection).command("truncate items"))
             ).code == "outcome_unknown"
+
+    async def test_a_command_that_returns_too_much_has_an_unknown_outcome(self, db):
+        assert (await failure(db.command(self.numbers.format(10_001)))).code == "outcome_unknown"
+
+    async def test_a_query_without_an_answer_has_the_code_of_all_packages(self, db, connect, server):
+        async with losing(server.port, b"items") as way, opened(connect(port=way.port)) as connection:
+            assert (await failure(Db(db.package, connection).column())).code == "unavailable"
 
     async def test_steps_go_on_after_a_restart_of_the_server(self, db, connect, server):
         ctx = Context()

@@ -149,3 +149,35 @@ async def test_a_server_without_tls_gets_no_password(connect, server):
     finally:
         server.kill()
         server.start()
+
+
+async def test_a_step_does_not_see_the_last_id_of_the_one_before(db):
+    await db.insert("a")
+    written = await db.execute("insert ignore into items (name) values ('a'); select last_insert_id() as id")
+    assert written["rows"] == [{"id": 0}]
+
+
+async def test_nothing_is_cut_on_a_lenient_server(db, connect):
+    settings = "set global sql_mode = {}, global group_concat_max_len = {}, global sql_select_limit = {}"
+    await db.command(settings.format("''", 4, 1))
+    try:
+        async with opened(connect()) as connection:
+            lenient = Db(thaiyyal_mysql, connection)
+            assert await lenient.column("select group_concat(seq) from seq_1_to_3") == ["1,2,3"]
+            assert await lenient.column("select seq from seq_1_to_3") == [1, 2, 3]
+            assert (await failure(lenient.insert("x" * 51))).code == "value_refused"
+    finally:
+        await db.command(settings.format(*["default"] * 3))
+
+
+@pytest.mark.parametrize(
+    ("kind", "values", "said"),
+    [
+        ("enum('low', 'mid', 'high')", "('low'), ('mid'), ('high')", "does not compare"),
+        ("float", "(0.1), (0.7)", "does not compare"),
+        ("text", "('ada'), ('Ada')", "the same v"),
+    ],
+)
+async def test_pages_that_would_lose_or_repeat_rows_are_refused(db, kind, values, said):
+    await db.command(f"create or replace table odd (v {kind})", f"insert into odd values {values}")
+    assert said in (await failure(db.query("select * from odd", order_by=["v"], limit=1))).message

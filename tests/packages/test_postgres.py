@@ -23,7 +23,7 @@ NOON = datetime(2026, 1, 31, 12, 0, 0, 123456, UTC)
 def server():
     made = certificates(("127.0.0.1",))
     tls = {"ssl": "on", "ssl_cert_file": "../certificate", "ssl_key_file": "../key"}
-    odd = {"DateStyle": "German", "TimeZone": "Asia/Kolkata"}
+    odd = {"DateStyle": "German", "TimeZone": "Asia/Kolkata", "extra_float_digits": 0}
     with postgres(made._asdict(), max_prepared_transactions=2, deadlock_timeout=50, **tls, **odd) as running:
         running.ca = made.ca
         yield running
@@ -80,6 +80,7 @@ async def test_values_are_exact_also_when_a_write_gives_them_again(db):
         "9223372036854775807": 2**63 - 1,
         "10::numeric ^ 30 + 1": 10**30 + 1,
         "19.90": 19.9,
+        "0.1::float8 + 0.2": 0.1 + 0.2,
         "0.12345678901234567890": "0.12345678901234567890",
         "'NaN'::numeric": "NaN",
         "'-inf'::float8": "-Infinity",
@@ -205,3 +206,33 @@ async def test_tables_whose_rows_could_be_passed_over_are_refused(db):
     assert "CACHE 1" in await db.refused_rows(table="t")
     assert "primary key" in await db.refused_rows(table="t", column="n")
     assert "is a view" in await db.refused_rows(table="v")
+
+
+async def test_rows_of_the_hour_that_comes_twice_come_once(db, connect):
+    await db.execute(
+        "create table t (at timestamp primary key, name text); insert into t values "
+        "('2025-10-26 02:10', 'a'), ('2025-10-26 02:20', 'b'), ('2025-10-26 03:30', 'c')"
+    )
+    async with opened(connect(time_zone="Europe/Berlin")) as connection:
+        berlin, position, after = Db(thaiyyal_postgres, connection), None, None
+        for name in "abc":
+            async with berlin.rows(table="t", column="at", position=position) as rows:
+                (event,) = await rows.take()
+            page = await berlin.query("table t", order_by=["at"], limit=1, after=after)
+            assert event.value["name"] == page["rows"][0]["name"] == name
+            position, after = event.position, page["next"]
+
+
+async def test_what_a_function_leaves_in_its_session_does_not_reach_the_next_step(db):
+    await db.execute(
+        "create function enter() returns void as $$ begin set app.customer = '7'; perform pg_advisory_lock(1); "
+        "create temp table scratch (); insert into items default values; end $$ language plpgsql"
+    )
+    left = "select current_setting('app.customer', true) = '7' or exists (select from pg_locks "
+    left += "where locktype = 'advisory' and pid = pg_backend_pid())"
+    for step in (db.execute, db.execute, db.command):
+        await step("select enter()")
+        assert await db.column(left) != [True]
+        assert "not yet defined" in (await failure(db.execute("select lastval()"))).message
+    await failure(db.execute("select enter(); select wrong"))
+    assert await db.column(left) != [True]

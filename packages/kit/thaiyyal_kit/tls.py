@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import ssl
 from typing import Final, Literal
 
@@ -24,11 +25,22 @@ def context(tls: Tls, ca: str | None) -> ssl.SSLContext | None:
         made.load_default_certs()
     else:
         try:
-            made.load_verify_locations(cadata=ca)
+            made.load_verify_locations(cadata=authorities(ca))
         except (ssl.SSLError, TypeError, ValueError) as error:
             text = "ca is no certificate: give the text of a PEM file, from -----BEGIN CERTIFICATE----- on"
             raise ConnectionFailed(text, field="ca", retryable=False) from error
     return made
+
+
+def authorities(ca: str) -> str:
+    """Its certificates as OpenSSL wants them: editors put a mark before them, bundles have comments that are not
+    ASCII, and forms drop the ends of lines."""
+    lines = []
+    for begin, body, end in re.findall(
+        r"(-----BEGIN [A-Z0-9 ]*CERTIFICATE-----)([^-]*)(-----END [A-Z0-9 ]+-----)", ca
+    ):
+        lines += [begin, *re.findall(".{1,64}", "".join(body.split())), end]
+    return "".join(f"{line}\n" for line in lines)
 
 
 def not_trusted(host: str, reason: object) -> ConnectionFailed:

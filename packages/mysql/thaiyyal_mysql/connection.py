@@ -10,6 +10,7 @@ import pymysql
 from pymysql.constants import CLIENT, CR
 
 from thaiyyal import Connection, ConnectionFailed, Secret
+from thaiyyal_kit.bounds import result_bytes_max
 from thaiyyal_kit.sql.sessions import Pool
 from thaiyyal_kit.sql.writing import Writer
 from thaiyyal_kit.tls import SAID, Tls, context, not_offered, not_trusted
@@ -17,6 +18,10 @@ from thaiyyal_kit.values import zone_named
 from thaiyyal_mysql.dialect import MYSQL
 from thaiyyal_mysql.session import Session, readers
 
+_NOTHING_CUT: Final = (
+    "sql_mode = concat_ws(',', nullif(@@sql_mode, ''), 'STRICT_TRANS_TABLES'), "
+    f"group_concat_max_len = {2 * result_bytes_max}, sql_select_limit = {2**64 - 1}"
+)
 _FIELDS: Final = {
     1044: "database",
     1045: "password",
@@ -104,7 +109,7 @@ class Mysql(Connection):
             autocommit=True,
             client_flag=CLIENT.FOUND_ROWS,  # an update counts the rows that it meets, as in other databases
             # The transaction of a node that is cut off would hold its key against the next attempt.
-            init_command=f"set time_zone = '{zone}', wait_timeout = 60",
+            init_command=f"set time_zone = '{zone}', wait_timeout = 60, {_NOTHING_CUT}",
             program_name="thaiyyal",
             defer_connect=True,
         )

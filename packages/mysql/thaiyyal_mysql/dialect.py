@@ -21,7 +21,8 @@ class _Mysql(Dialect):
         "create table {0} (id char(64) character set ascii primary key, kept_until bigint not null, "
         "result longtext character set utf8mb4, index (kept_until)) engine = InnoDB",
     )
-    claim_key = f"insert ignore into {{0}} values (%(id)s, {now} + %(kept)s, null)"
+    # It also forgets the id that the step before has made.
+    claim_key = f"insert ignore into {{0}} values (%(id)s, {now} + %(kept)s + last_insert_id(0), null)"
     drop_keys = f"delete from {{0}} where kept_until < {now} order by kept_until, id limit %(count)s"
 
     def only_reads(self, statement: Statement) -> bool:

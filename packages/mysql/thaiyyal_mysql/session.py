@@ -12,7 +12,7 @@ from datetime import datetime, tzinfo
 from typing import Any, Final
 
 import pymysql
-from pymysql.constants import FIELD_TYPE
+from pymysql.constants import FIELD_TYPE, FLAG
 from pymysql.cursors import SSCursor
 
 from thaiyyal_kit.sql.sessions import Call, Lost, Refused
@@ -178,6 +178,11 @@ def _take(cursor: Any, call: Call) -> None:
         answer.last_id = cursor.lastrowid or answer.last_id
         return
     answer.name_columns(column[0] for column in cursor.description)
+    answer.unordered = {
+        field.name
+        for field in cursor._result.fields
+        if field.type_code == FIELD_TYPE.FLOAT or field.flags & (FLAG.ENUM | FLAG.SET)
+    }
     for row in cursor:
         answer.add(row)
         answer.changed += call.statement.words[0] in ("insert", "update", "delete", "replace")

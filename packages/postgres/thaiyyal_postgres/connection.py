@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import re
 import ssl
@@ -10,12 +11,13 @@ from typing import Any, Final
 
 import psycopg
 
-from thaiyyal import Connection, ConnectionFailed, Secret
+from thaiyyal import Connection, ConnectionFailed, Secret, StepFailed
+from thaiyyal_kit.sockets import unreached
 from thaiyyal_kit.sql.sessions import Pool
 from thaiyyal_kit.sql.writing import Writer
-from thaiyyal_kit.tls import SAID, Tls, context, not_offered, not_trusted
+from thaiyyal_kit.tls import SAID, Tls, authorities, context, not_offered, not_trusted
 from thaiyyal_kit.values import zone_named
-from thaiyyal_postgres.dialect import POSTGRES
+from thaiyyal_postgres.dialect import ALL_DIGITS, POSTGRES
 from thaiyyal_postgres.session import Session
 from thaiyyal_postgres.values import adapters
 
@@ -103,11 +105,11 @@ class Postgres(Connection):
         if not self.ca:  # the OpenSSL in psycopg's wheel does not know where this system keeps them
             return await self._dial("verify-full", ssl.get_default_verify_paths().cafile or "system")
         with tempfile.NamedTemporaryFile("w", suffix=".pem") as file:
-            file.write(self.ca)
+            file.write(authorities(self.ca))
             file.flush()
             return await self._dial("verify-full", file.name)
 
-    async def _dial(self, mode: str, authorities: str) -> Session:
+    async def _dial(self, mode: str, ca_file: str) -> Session:
         failures = []
         for address in await self.reach(self.host, self.port):
             try:
@@ -120,7 +122,7 @@ class Postgres(Connection):
                     user=self.user,
                     password=self.password,
                     sslmode=mode,
-                    sslrootcert=authorities,
+                    sslrootcert=ca_file,
                     connect_timeout=max(2, math.ceil(self.timeout_s)),
                     options=f"-c TimeZone={self.time_zone} -c DateStyle=ISO",
                     **_FIXED,
@@ -130,8 +132,19 @@ class Postgres(Connection):
                 if not failures[-1].retryable:
                     break
             else:
-                return Session(connection)
+                return await self._set_up(Session(connection))
         raise failures[-1]
+
+    async def _set_up(self, session: Session) -> Session:
+        try:
+            async with asyncio.timeout(max(2, self.timeout_s)):
+                await session.run([self.pool.call(ALL_DIGITS)])
+        except BaseException as error:
+            await session.close()
+            if isinstance(error, StepFailed | TimeoutError):
+                raise unreached(self.host, self.port, error, field="host") from error
+            raise
+        return session
 
     def _failure(self, error: psycopg.Error) -> ConnectionFailed:
         said = re.sub(r"^.*?port \d+ failed: (FATAL: +)?", "", str(error).partition("\n")[0])

@@ -7,6 +7,9 @@ from typing import Any, Final
 
 from thaiyyal_kit.sql.statements import Dialect, Statement
 
+# A server that is set to 0 rounds floats. Poolers refuse this among the options of a login.
+ALL_DIGITS: Final = "set extra_float_digits = 3"
+
 
 def _comment(depth: int) -> str:
     """Comments may stand in comments."""
@@ -21,6 +24,14 @@ class _Postgres(Dialect):
     # The transaction of a node that is cut off would hold its key against the next attempt.
     begin_writing = ("begin", "set local idle_in_transaction_session_timeout = '60s'")
     restore = ("set constraints all immediate", "reset role", "reset search_path")
+    tidy = (
+        "reset all",
+        "reset role",
+        "discard temp",
+        "discard sequences",
+        "select pg_advisory_unlock_all()",
+        ALL_DIGITS,
+    )
     now = "extract(epoch from now())::bigint"
     create_keys = (
         "create table {0} (id text primary key, kept_until bigint not null, result text)",

@@ -24,7 +24,8 @@ def adapters(zone: tzinfo) -> AdaptersMap:
     readers: dict[tuple[str, ...], Callable[[str], Any]] = {
         ("numeric",): number,
         ("float4", "float8"): lambda text: finite(float(text)),
-        ("timestamp", "timestamptz"): lambda text: moment(text, zone),
+        ("timestamp",): lambda text: _local(text, zone),
+        ("timestamptz",): lambda text: moment(text, zone),
         ("json", "jsonb"): read_json,
     }
     made = AdaptersMap(psycopg.adapters)
@@ -34,6 +35,12 @@ def adapters(zone: tzinfo) -> AdaptersMap:
         for name in names:
             made.register_loader(name, _loader(reader))
     return made
+
+
+def _local(text: str, zone: tzinfo) -> datetime | str:
+    """Of an hour that comes twice PostgreSQL means the second. As the first, a value would be less than its own row."""
+    first = moment(text, zone)
+    return first if isinstance(first, str) else max(first, first.replace(fold=1), key=datetime.timestamp)
 
 
 def _loader(reader: Callable[[str], Any]) -> type[Loader]:

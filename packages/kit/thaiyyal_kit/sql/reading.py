@@ -75,7 +75,10 @@ async def query(
     check_limit(limit)
     if order_by:
         source = f"(\n{statement.filled('%({})s'.format)}\n) as page"
-        return await _page(pool, source, values, _order(pool.dialect, order_by), limit or rows_max, after)
+        page = await _page(pool, source, values, _order(pool.dialect, order_by), limit or rows_max, after)
+        if page["next"] and not (limit or after):
+            raise too_large("the result", "read it in pages, with limit and after")
+        return page
     if limit or after:
         raise invalid(
             'pages need columns that tell the rows apart, as in "order_by": ["id"]; or write LIMIT in sql'
@@ -83,7 +86,7 @@ async def query(
     answer = Answer()
     await pool.read(Call(statement, values, answer))
     if answer.following is not None:
-        raise too_large("the result", 'read it in pages, with "order_by": ["id"] and after')
+        raise too_large("the result", 'read it in pages, with "order_by": ["id"], limit and after')
     return _rows(answer, None)
 
 
@@ -110,12 +113,29 @@ async def _page(pool: Pool, source: str, values: Row, order: Order, limit: int, 
     last = order.of(answer.rows[-1]) if answer.rows else None
     following = None if answer.following is None else order.of(answer.following)
     names = ", ".join(order.columns)
-    if following and (following == last or packed(following) == after):
+    if following and (odd := answer.unordered.intersection(order.columns)):
+        raise invalid(
+            f"{min(odd)} does not compare as it is sorted, so pages would lose rows: cast it in sql"
+        )
+    if following and (
+        following == last
+        or packed(following) == after
+        or await _is_shared(pool, source, values, order, following)
+    ):
         raise invalid(f"two rows have the same {names}: add a column to order_by that tells them apart")
     nulls = " or ".join(f"{pool.dialect.named(name)} is null" for name in order.columns)
     if following and not after and await pool.ask(f"select 1 from {source} where {nulls} limit 1", **values):
         raise invalid(f"a row has null in {names}, and would be on no page: order by columns without null")
     return _rows(answer, packed(following) if following else None)
+
+
+async def _is_shared(pool: Pool, source: str, values: Row, order: Order, key: list[Any]) -> bool:
+    """Only the database knows which texts are equal: to many collations `ada` is `Ada`."""
+    if not any(isinstance(each, str) for each in key):
+        return False
+    same = " and ".join(f"{pool.dialect.named(name)} = %(key:{at})s" for at, name in enumerate(order.columns))
+    _, given = order.beyond(key, including=True)
+    return len(await pool.ask(f"select 1 from {source} where {same} limit 2", **values | given)) > 1
 
 
 def _key(after: str, order: Order) -> list[Any]:

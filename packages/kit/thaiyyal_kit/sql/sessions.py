@@ -10,6 +10,7 @@ from typing import Any, Protocol
 from thaiyyal import StepFailed
 from thaiyyal_kit.bounds import Room
 from thaiyyal_kit.pools import Kept, Sessions
+from thaiyyal_kit.sockets import Unanswered
 from thaiyyal_kit.sql.statements import Dialect, Statement, read
 
 Row = dict[str, Any]
@@ -22,12 +23,12 @@ class Refused(StepFailed):
         super().__init__(message, code=code, retryable=code in ("conflict", "database_busy"))
 
 
-class Lost(StepFailed):
+class Lost(Unanswered):
     """The session has ended, and its open transaction with it."""
 
     def __init__(self, reason: object) -> None:
         said = " ".join(str(reason).split())
-        super().__init__(f"the connection to the database was lost: {said}", code="connection_lost")
+        super().__init__(f"the connection to the database was lost: {said}")
 
 
 class Full(Exception):
@@ -39,6 +40,7 @@ class Answer:
 
     def __init__(self, limit: int | None = None) -> None:
         self.columns: list[str] = []
+        self.unordered: set[str] = set()  # columns whose values do not compare as they are sorted
         self.rows: list[Row] = []
         self.following: Row | None = None
         self.changed = 0
@@ -106,19 +108,27 @@ class Pool(Sessions[Session]):
                 await session.run([*map(self.call, self.dialect.begin_reading), call, self.call("rollback")])
 
     @asynccontextmanager
-    async def session(self) -> AsyncIterator[Session]:
-        """An error ends its transaction. Raises ConnectionFailed."""
+    async def session(self, tidy: Sequence[str] = ()) -> AsyncIterator[Session]:
+        """An error ends its transaction. It is kept only if the statements of `tidy` pass. Raises ConnectionFailed."""
         session, is_clean = await self.take(), False
         try:
             yield session
-            is_clean = True
+            is_clean = await self._passes(session, tidy)
         except Refused:
             with suppress(Refused, Lost):
                 await session.roll_back()
-                is_clean = True
+                is_clean = await self._passes(session, tidy)
             raise
         except Lost:
             await self.drop_idle()
             raise
         finally:
             await self.give_back(session, is_clean=is_clean and not session.is_spent)
+
+    async def _passes(self, session: Session, statements: Sequence[str]) -> bool:
+        try:
+            if statements and not session.is_spent:
+                await session.run([*map(self.call, statements)])
+        except StepFailed:
+            return False
+        return True

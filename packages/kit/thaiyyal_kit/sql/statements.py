@@ -49,6 +49,7 @@ class Dialect:
     begin_reading: tuple[str, ...]
     begin_writing: tuple[str, ...]
     restore: tuple[str, ...] = ()  # undoes what would keep a transaction from finding its key
+    tidy: tuple[str, ...] = ()  # undoes what the functions and triggers of a write have left in its session
     now: str  # in seconds since 1970
     create_keys: tuple[str, ...]
     claim_key: str  # changes no row if %(id)s is there; waits for a transaction that has it

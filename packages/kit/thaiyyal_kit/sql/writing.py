@@ -16,6 +16,7 @@ from typing import Any, Final, TypedDict, cast
 from thaiyyal import StepContext, StepFailed
 from thaiyyal_kit.bounds import invalid, too_large
 from thaiyyal_kit.keys import kept_s, key_of, not_begun, unanswered
+from thaiyyal_kit.sockets import writing
 from thaiyyal_kit.sql.sessions import Answer, Call, Full, Lost, Pool, Refused, Row, Session
 from thaiyyal_kit.sql.statements import Dialect, Statement, read
 from thaiyyal_kit.values import packed, unpacked
@@ -73,7 +74,7 @@ class Writer:
         tries, is_first = 0, False
         while True:
             try:
-                async with self._pool.session() as session:
+                async with self._pool.session(self._dialect.tidy) as session:
                     is_first = await self._claim(session, key)
                     return await (
                         self._commit(session, plan, key) if is_first else self._first_result(session, key)
@@ -162,14 +163,10 @@ async def command(pool: Pool, sql: str, parameters: Row | None) -> Written:
     """One statement, without a transaction and without a key."""
     (statement,) = read(sql, pool.dialect, whole=True)
     statement.check(parameters or {})
-    try:
+    with writing("the statement"):
         async with pool.session() as session:
-            session.is_spent = statement.may_last
-            return await _run(session, [(statement, [parameters or {}])], "it may have taken effect")
-    except Lost as error:
-        raise StepFailed(
-            f"{error.message}; the statement may have taken effect", code="outcome_unknown"
-        ) from error
+            session.is_spent = True
+            return await _run(session, [(statement, [parameters or {}])], "return less")
 
 
 def _plan(dialect: Dialect, sql: str, parameters: Row, rows: list[Row] | None) -> Plan:
