@@ -156,3 +156,25 @@ async def test_what_cannot_be_read_or_written_says_why():
     ):
         error = await failure(run_step(step, given, **fields))
         assert (said in error.message, error.retryable) == (True, False), error
+
+
+async def test_what_s3_or_ssh_has_read_is_a_table_unless_it_is_a_part():
+    read = {"file": saved(June=SALES), "text": None, "size": 1, "next": None}
+    assert await rows_of(read) == [RICE]
+    assert (await run_step(tables.sheets, read))["sheets"][0]["name"] == "June"
+    read |= {"file": None, "text": "a,b\n1,2"}
+    assert await rows_of(read) == [{"a": 1, "b": 2}]
+    assert "only a part" in (await failure(rows_of(read | {"next": 7}))).message
+
+
+async def test_the_name_of_a_file_says_what_is_written():
+    for name, begin in (("a.CSV", b"a,b"), ("a.tsv", b"a\tb"), ("a.xlsx", b"PK")):
+        assert (await run_step(tables.write, [{"a": 1, "b": 2}], name=name)).startswith(begin)
+
+
+async def test_a_long_whole_number_that_a_program_has_saved_keeps_its_digits():
+    file, parts = io.BytesIO(), zipfile.ZipFile(io.BytesIO(saved(a=[["id", "n"], [777, 1]])))
+    with zipfile.ZipFile(file, "w") as changed:
+        for name in parts.namelist():
+            changed.writestr(name, parts.read(name).replace(b">777<", b">1234567890123456789<"))
+    assert await rows_of(file.getvalue()) == [{"id": 1234567890123456789, "n": 1}]

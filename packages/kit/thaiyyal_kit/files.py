@@ -29,11 +29,16 @@ def type_of(name: str) -> str:
     return _TYPES.get(posixpath.splitext(name)[1].lower(), "application/octet-stream")
 
 
+def what_was_read(value: Any) -> Any:
+    """Of the result of a `read` its file or text; any other value as it is."""
+    if isinstance(value, dict) and {"file", "text", "size", "next"} <= value.keys():
+        return value["text"] if value["file"] is None else value["file"]
+    return value
+
+
 def content_of(value: Any) -> bytes:
     """A file as it is, also the `file` of a step that has read one; a text as UTF-8; anything else as JSON."""
-    if isinstance(value, dict) and {"file", "text", "size", "next"} <= value.keys():
-        value = value["text"] if value["file"] is None else value["file"]
-    if value is None:
+    if (value := what_was_read(value)) is None:
         raise invalid("there is nothing to write: give content, or lead an edge to this step")
     if isinstance(value, bytes):
         return value

@@ -9,6 +9,7 @@ from typing import Any, Literal, NotRequired, TypedDict
 
 from thaiyyal import File, step_type
 from thaiyyal_kit.bounds import Room, invalid, too_large
+from thaiyyal_kit.files import what_was_read
 from thaiyyal_tables import reading, writing
 from workflow.level2.formats.tables import TableOptions
 
@@ -64,7 +65,7 @@ class Sheet(TypedDict):
 
 @step_type("tables.read", effect="pure")
 def read(
-    file: bytes | str,
+    file: bytes | str | dict[str, Any],
     *,
     sheet: str | None = None,
     header: int | None = None,
@@ -78,7 +79,7 @@ def read(
     """Reads the rows of a workbook (.xlsx, .xls, .ods) or of CSV.
 
     Args:
-        file: Its bytes, or the text of CSV.
+        file: Its bytes, the text of CSV, or the result of a step that has read it.
         sheet: The name of the sheet. Without it: the first.
         header: The number of the line with the names, 0 for none. Without it the table tells.
         skip: Numbers of lines that are no rows; -1 is the last.
@@ -94,7 +95,9 @@ def read(
     if (header or 0) < 0:
         raise invalid(f"header is {header}: give the number of a line, or 0 for none")
     with _said("the table cannot be read"):
-        table = reading.table(file, TableOptions(header, skip, types or {}), sheet, delimiter, encoding)
+        table = reading.table(
+            _whole(file), TableOptions(header, skip, types or {}), sheet, delimiter, encoding
+        )
     start = int(after or 0)
     rows = list(takewhile(room.takes, islice(table, start, None)))
     following = str(start + len(rows)) if start + len(rows) < len(table) else None
@@ -107,13 +110,13 @@ def read(
 
 
 @step_type("tables.sheets", effect="pure")
-def sheets(file: bytes) -> Sheets:
+def sheets(file: bytes | dict[str, Any]) -> Sheets:
     """Names the sheets of a workbook.
 
     Args:
-        file: Its bytes.
+        file: Its bytes, or the result of a step that has read it.
     """
-    with _said("the workbook cannot be read"), reading.sheets_of(file) as found:
+    with _said("the workbook cannot be read"), reading.sheets_of(_whole(file)) as found:
         return {"sheets": [{"name": each.title, "hidden": each.sheet_state != "visible"} for each in found]}
 
 
@@ -121,7 +124,7 @@ def sheets(file: bytes) -> Sheets:
 def write(
     rows: list[dict[str, Any]] | dict[str, Any],
     *,
-    output_type: Literal["EXCEL", "CSV", "TSV"] = "EXCEL",
+    output_type: Literal["EXCEL", "CSV", "TSV"] | None = None,
     name: str | None = None,
     columns: list[str] | None = None,
     include_headers: bool = True,
@@ -135,7 +138,7 @@ def write(
 
     Args:
         rows: An array of objects, or the result of a query.
-        output_type: What to write.
+        output_type: What to write. By default what `name` ends with, else Excel.
         name: That of the file.
         columns: Which columns, in this order. Without it: all.
         include_headers: Whether the first line has the names.
@@ -145,11 +148,12 @@ def write(
         encoding: CSV: that of the bytes. Excel recognises `utf-8-sig`.
         guard_formulas: CSV: puts a ' before a text that a spreadsheet would run as a formula.
     """
+    kind = output_type or {".csv": "CSV", ".tsv": "TSV"}.get((name or "")[-4:].lower(), "EXCEL")
     with _said("the table cannot be written"):
         table = writing.Table(sheet, rows, columns, include_headers, formats)
-        if output_type == "EXCEL":
+        if kind == "EXCEL":
             return writing.excel([table], name)
-        between = "\t" if output_type == "TSV" else delimiter
+        between = "\t" if kind == "TSV" else delimiter
         return writing.csv(table, name, delimiter=between, encoding=encoding, guard_formulas=guard_formulas)
 
 
@@ -163,6 +167,13 @@ def workbook(*, sheets: list[Sheet], name: str | None = None) -> File:
     """
     with _said("the workbook cannot be written"):
         return writing.excel([writing.Table(**each) for each in sheets], name)
+
+
+def _whole(given: Any) -> Any:
+    file = what_was_read(given)
+    if file is not given and given["next"] is not None:
+        raise ValueError("only a part of its file was read: leave out limit there")
+    return file
 
 
 @contextmanager

@@ -19,7 +19,7 @@ from python_calamine import (
     SheetVisibleEnum,
 )
 
-from thaiyyal_tables.survey import check_extent, check_size, errors_of
+from thaiyyal_tables.survey import check_extent, check_size, misread_cells
 from workflow.level2.formats.csv_reading import read_csv
 from workflow.level2.formats.encodings import text_of
 from workflow.level2.formats.excel import is_excel, read_sheet
@@ -59,7 +59,7 @@ class Sheet:
     def iter_rows(
         self, *, min_row: int = 1, max_row: int | None = None, values_only: bool
     ) -> Iterator[list[Any]]:
-        errors = errors_of(self._file, self.title)
+        exact = misread_cells(self._file, self.title)
         cells = self._book.get_sheet_by_name(self.title)
         if cells.end is None:
             return
@@ -67,7 +67,7 @@ class Sheet:
         check_extent(self.title, height, width)
         for line, row in islice(enumerate(cells.iter_rows(), 1), min_row - 1, max_row):
             whole = enumerate([*[""] * (width - len(row)), *row], 1)  # empty columns at the left are left out
-            yield [errors.get((line, column)) if cell == "" else cell for column, cell in whole]
+            yield [exact.get((line, column), None if cell == "" else cell) for column, cell in whole]
 
 
 @contextmanager

@@ -1,5 +1,5 @@
 """A look into an .xlsx before calamine reads it. Calamine holds every cell between a sheet's corners, also empty ones,
-and its binding gives `#DIV/0!` as an empty cell."""
+and its binding gives `#DIV/0!` as an empty cell, and every number as a float64."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ cells_max: Final = 5_000_000  # from A1 to a sheet's last row and column
 _BOOK: Final = ("xl/workbook.xml", "xl/_rels/workbook.xml.rels")
 _FILLED: Final = re.compile(rb'<(?:\w{1,20}:)?c [^<>]{0,200}?\br="([A-Z]{1,3})(\d{1,7})"[^<>/]{0,200}>(?!</)')
 _ERROR: Final = re.compile(rb"v>(#[^<]{1,20})<")
+_LONG: Final = re.compile(rb"<(?:\w{1,20}:)?v>(-?\d{16,100})<")
+_NO_NUMBER: Final = re.compile(rb' t="(?!n")')
 _CHUNK: Final = 1 << 20
 _CELL: Final = 1 << 16  # more than one with the longest formula takes
 
@@ -40,11 +42,12 @@ def check_extent(sheet: str, height: int, width: int) -> None:
         )
 
 
-def errors_of(file: bytes, sheet: str) -> dict[tuple[int, int], str]:
+def misread_cells(file: bytes, sheet: str) -> dict[tuple[int, int], str | int]:
     """By line and column, from 1; of other formats nothing. Raises TableWrong for a sheet that reaches too far."""
     if not file.startswith(b"PK"):
         return {}
-    errors, height, width, text = {}, 0, 0, b""
+    found: dict[tuple[int, int], str | int] = {}
+    height, width, text = 0, 0, b""
     with zipfile.ZipFile(io.BytesIO(file)) as parts:
         if (name := _part_of(parts, sheet)) not in parts.namelist():
             return {}
@@ -59,8 +62,11 @@ def errors_of(file: bytes, sheet: str) -> dict[tuple[int, int], str]:
                     if b't="e"' in cell[0] and (
                         said := _ERROR.search(text, cell.end(), text.find(b"c>", cell.end()))
                     ):
-                        errors[int(cell[2]), _number(cell[1])] = said[1].decode(errors="replace")
-    return errors
+                        found[int(cell[2]), _number(cell[1])] = said[1].decode(errors="replace")
+                for cell in _FILLED.finditer(text) if _LONG.search(text) else ():
+                    if not _NO_NUMBER.search(cell[0]) and (digits := _LONG.match(text, cell.end())):
+                        found[int(cell[2]), _number(cell[1])] = int(digits[1])
+    return found
 
 
 def _part_of(parts: zipfile.ZipFile, sheet: str) -> str:
