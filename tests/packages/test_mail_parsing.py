@@ -116,3 +116,22 @@ def test_a_mail_beyond_the_bounds_keeps_its_headers_and_says_so():
         mail = parse(b"Subject: a\n" + body)
         assert mail["subject"] == "a"
         assert "more than" in mail["problems"][0]
+
+
+@pytest.mark.parametrize("name", ["ada@a.test", "boss@b.test", "Shop [DE]", "Ada :)", "Müller, Jörg"])
+def test_a_name_that_lacks_its_quotes_does_not_hide_the_sender(name):
+    mail = parse(f"From: {name} <ada@a.test>\n\n".encode())
+    assert (mail["sender"], mail["problems"]) == ({"name": name, "address": "ada@a.test"}, [])
+
+
+@pytest.mark.parametrize(
+    "given", ["a@a.test; b@b.test;", "a@a.test, B <b@b.test>", "all: a@a.test, b@b.test;"]
+)
+def test_each_recipient_of_a_list_is_found(given):
+    assert [each["address"] for each in parse(f"To: {given}\n\n".encode())["to"]] == ["a@a.test", "b@b.test"]
+
+
+def test_an_attached_mail_in_base64_is_decoded():
+    inner = b"Subject: a\r\n\r\nb\r\n"
+    mail = parse(b"Content-Type: message/rfc822\nContent-Transfer-Encoding: base64\n\n" + b64encode(inner))
+    assert (mail["attachments"], mail["problems"]) == ([inner], [])

@@ -142,3 +142,11 @@ async def test_only_a_mail_without_an_answer_is_in_doubt(last_words, code):
         async with opened(Smtp(**fields, tls="off")) as smtp:
             with failing(code):
                 await run_step(send, to="b@example.test", subject="a", connection=smtp)
+
+
+async def test_an_attached_text_has_its_charset_and_the_name_that_it_was_read_by(server, sending):
+    of_s3 = {"key": "out/a.csv", "file": None, "text": "ä", "size": 2, "next": None}
+    sent = await sending(attachments=[of_s3, File(b"\xe4", "text/csv; charset=windows-1252", "b.csv")])
+    raw = server.get(f"{path_of(sent)}/raw")
+    for said in (b'filename="a.csv"', b"text/csv; charset=utf-8", b"text/csv; charset=windows-1252"):
+        assert said in raw

@@ -25,6 +25,7 @@ header_chars_max: Final = 2000
 
 _LOCAL: Final = re.compile(r"[\w!#$%&'*+/=?^`{|}~.-]{1,64}", re.ASCII)
 _DOMAIN: Final = re.compile(r"[\w-]+(\.[\w-]+)*", re.ASCII)
+_CHARSET: Final = re.compile(r'(?i)charset="?([\w-]{1,40})', re.ASCII)
 _CONTROL: Final = re.compile("[\x00-\x08\x0a-\x1f\x7f\x85\u2028\u2029]")
 _OURS: Final = re.compile(
     r"from|to|b?cc|sender|reply-to|subject|date|message-id|mime-version|(content|resent)-.*"
@@ -116,8 +117,12 @@ def _is_plain(text: str) -> bool:
 def _file(given: Any, at: int) -> File:
     named = given if isinstance(given, dict) else {"file": given}
     content = named.get("file")
+    charsets = _CHARSET.findall(getattr(content, "type", None) or "")
     if content is None and isinstance(named.get("text"), str):
-        content = File(named["text"].encode())
+        content = File(
+            named["text"].encode(), None, str(named.get("key", "")).rpartition("/")[2]
+        )  # as of s3.read
+        charsets = ["utf-8"]
     if not isinstance(content, bytes):
         raise invalid(
             f'attachment {at} is no file: give one, {{"name": …, "file": …}} or {{"name": …, "text": …}}'
@@ -131,6 +136,8 @@ def _file(given: Any, at: int) -> File:
     is_leaf = re.fullmatch(
         r"(?!multipart/|message/)[\w.+-]+/[\w.+-]+", kind, re.ASCII
     )  # those take no base64
+    if charsets and kind.startswith("text/"):  # without it a text is ASCII
+        kind += f"; charset={charsets[0]}"
     return File(content, kind if is_leaf else "application/octet-stream", name)
 
 

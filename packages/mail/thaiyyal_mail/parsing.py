@@ -171,7 +171,10 @@ def _leaves(part: Any, problems: list[str]) -> Iterator[Message]:
 
 def _body(part: Any) -> bytes:
     if part.is_multipart():
-        return b"".join(inner.as_bytes() for inner in part.get_payload())
+        raw = b"".join(inner.as_bytes() for inner in part.get_payload())
+        # An attached mail must not be in base64, and yet some programs send it so; others only say that they do.
+        is_coded = part.get("content-transfer-encoding", "").lower() == "base64" and b":" not in raw
+        return binascii.a2b_base64(raw + b"==") if is_coded else raw
     return part.get_payload(decode=True) or b""
 
 
@@ -233,11 +236,22 @@ def _people(header: str, values: list[str], problems: list[str]) -> list[Person]
         return []
     found: list[Person] = []
     with suppress(RecursionError):
-        pairs = getaddresses([each.strip(", ") for each in values])
+        pairs = [pair for each in values for pair in _pairs(each)]
         found = [{"name": _words(name), "address": address} for name, address in pairs if "@" in address]
     if not found and any("@" in each for each in values):
         problems.append(f"the addresses of its header {header} cannot be read")
     return found
+
+
+def _pairs(value: str) -> list[tuple[str, str]]:
+    """Names and addresses. Programs leave out the quotes of `Shop [DE]`, and put `;` between addresses: of such a
+    header Python gives nothing."""
+    one = re.fullmatch(r'([^"<>]*)<([^\s"<>@,:]+@[^\s"<>@,:]+)>', value)
+    if one and not ("@" in one[1] and re.search("[,;]", one[1])):
+        return [(one[1].strip(), one[2])]
+    if ":" not in value:  # else it may end a group
+        value = re.sub(r'("[^"]*")|;', lambda found: found[1] or ",", value)
+    return getaddresses([value.strip(", ")])
 
 
 def _date(text: str) -> datetime | None:
