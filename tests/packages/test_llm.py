@@ -111,3 +111,16 @@ async def test_a_service_that_ignores_the_schema_is_found_out():
         with failing("invalid_data", "not within it"):
             await run_step(extract, prompt="a", schema={"$ref": f"{server.url}/schema"}, connection=llm)
     assert {each.path for each in server.requests} == {"/chat/completions"}
+
+
+async def test_an_answer_that_the_service_broke_off_or_a_date_that_is_none_does_not_pass():
+    async with scripted() as server, opened(Llm(url=server.url, model="a")) as llm:
+        for end, code in (("model_length", "result_too_large"), ("error", "invalid_answer")):
+            server.body = {"choices": [{"message": {"content": "The sum is 1"}, "finish_reason": end}]}
+            with failing(code):
+                await run_step(chat, prompt="Hi", connection=llm)
+        server.body = saying(content='{"due": "next week"}')
+        with failing("invalid_answer", "due"):
+            await run_step(
+                extract, prompt="Hi", schema={"properties": {"due": {"format": "date"}}}, connection=llm
+            )

@@ -6,7 +6,7 @@ import json
 from base64 import b64encode
 from typing import Any, Final, Literal, TypedDict
 
-from jsonschema import Draft202012Validator, SchemaError, ValidationError
+from jsonschema import Draft202012Validator, FormatChecker, SchemaError, ValidationError
 from referencing import Registry
 from referencing.exceptions import Unresolvable
 
@@ -16,6 +16,8 @@ from thaiyyal_kit.sockets import excerpt
 from thaiyyal_llm.connection import Llm
 
 texts_max: Final = 256  # of one llm.embed: with 4,096 numbers for each they fill a result
+
+_FORMATS: Final = FormatChecker(("date", "email", "uuid"))
 
 
 class Turn(TypedDict):
@@ -98,12 +100,15 @@ async def chat(
     if refusal or end == "content_filter":
         why = excerpt(str(refusal or "its content filter"))
         raise StepFailed(f"the model declines ({why}): change the prompt", code="refused", retryable=False)
-    if end == "length" and not partial:
+    if end in ("error", "abort", "insufficient_system_resource"):
+        raise _unusable(f"the service has broken off its answer ({end})")
+    is_cut = end in ("length", "model_length", "max_tokens")
+    if is_cut and not partial:
         why = "the answer was cut off: raise max_tokens, shorten the prompt, or ask for less"
         raise StepFailed(why, code="result_too_large", retryable=False)
     if not isinstance(text, str):
         raise _unusable("the answer is no text")
-    return {"text": text, "complete": end != "length", "model": answer.get("model", ""), "tokens": tokens}
+    return {"text": text, "complete": not is_cut, "model": answer.get("model", ""), "tokens": tokens}
 
 
 @step_type("llm.extract", effect="read")
@@ -152,7 +157,8 @@ async def extract(
     )
     try:
         value = json.loads(reply["text"].strip().removeprefix("```json").strip("`"), parse_constant=int)
-        Draft202012Validator(schema, registry=Registry()).validate(value)  # an empty registry fetches nothing
+        # An empty registry fetches nothing.
+        Draft202012Validator(schema, registry=Registry(), format_checker=_FORMATS).validate(value)
     except ValidationError as error:
         raise _unusable(
             f"the answer does not fit schema at {error.json_path} ({excerpt(error.message)})"
