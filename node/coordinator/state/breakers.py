@@ -254,7 +254,7 @@ class Windows:
 FAILED: Final = "failed"
 ANSWERED: Final = "answered"
 NOTHING: Final = "nothing"
-_IS_DOWN: Final = frozenset({"connection_failed", "connection_lost", "unavailable", "rate_limited"})
+_IS_DOWN: Final = frozenset({"connection_failed", "unavailable", "rate_limited"})
 """Codes by which a package's step says that its destination gives no service."""
 
 

@@ -206,7 +206,7 @@ def test_what_an_error_says_about_its_destination(error, what):
     assert told("http", error, "s") == what
 
 
-@pytest.mark.parametrize("code", ["connection_failed", "connection_lost", "unavailable", "rate_limited"])
+@pytest.mark.parametrize("code", ["connection_failed", "unavailable", "rate_limited"])
 def test_a_step_of_a_package_says_by_its_code_that_its_destination_is_down(code):
     assert told("db.query", StepError(code, "", "s"), "s", of_package=True) == FAILED
     assert told("db.query", StepError(code, "", "s", False), "s", of_package=True) == NOTHING
