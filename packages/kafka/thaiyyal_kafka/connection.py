@@ -19,7 +19,7 @@ from thaiyyal_kafka.clients import Feed, Fetcher, Sender
 from thaiyyal_kafka.greeting import NO_KAFKA, Greeting, NotLetIn
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.brokers import _Broker, wrong
-from thaiyyal_kit.tls import SAID
+from thaiyyal_kit.tls import SAID, authorities
 
 topic_age_s_max: Final = 1.0  # of what is known about one; nobody deletes, makes and fills a topic so fast
 
@@ -236,7 +236,7 @@ class Kafka(_Broker):
         if self.tls == "unverified":
             settings["enable.ssl.certificate.verification"] = False
         elif self.tls == "verify":
-            settings |= {"ssl.ca.pem": self.ca} if self.ca else {"ssl.ca.location": "probe"}
+            settings |= {"ssl.ca.pem": authorities(self.ca)} if self.ca else {"ssl.ca.location": "probe"}
         return settings
 
 
