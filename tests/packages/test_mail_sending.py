@@ -150,3 +150,12 @@ async def test_an_attached_text_has_its_charset_and_the_name_that_it_was_read_by
     raw = server.get(f"{path_of(sent)}/raw")
     for said in (b'filename="a.csv"', b"text/csv; charset=utf-8", b"text/csv; charset=windows-1252"):
         assert said in raw
+
+
+async def test_a_parameter_stays_text_in_html(server, sending):
+    given = {"name": '<a href="x">%(n)s', "n": 0, "note": None}
+    sent = await sending(html="<p>%(name)s %(n)s%(note)s 5%</p>", parameters=given)
+    assert server.get(path_of(sent))["HTML"] == "<p>&lt;a href=&quot;x&quot;&gt;%(n)s 0 5%</p>"
+    for html, said in (("%(b)s", "b is not in"), (None, "for html"), ("%(a)s" * 10_000, "24 MiB")):
+        with failing("invalid_data", said):
+            await sending(html=html, parameters={"a": "x" * 1_000_000})

@@ -14,11 +14,12 @@ from email.message import Message
 from email.mime.multipart import MIMEMultipart
 from email.policy import compat32
 from email.utils import quote
+from html import escape
 from typing import Any, Final, NamedTuple
 
 from thaiyyal import File
 from thaiyyal_kit.bounds import invalid
-from thaiyyal_kit.files import file_bytes_max, type_of
+from thaiyyal_kit.files import as_json, file_bytes_max, type_of
 from thaiyyal_kit.sockets import excerpt
 
 header_chars_max: Final = 2000
@@ -82,13 +83,32 @@ def further_headers(given: Mapping[str, str]) -> dict[str, str]:
     return {name: header(name, value) for name, value in given.items()}
 
 
+def filled(html: str | None, parameters: Mapping[str, Any] | None) -> str | None:
+    """Each `%(name)s` becomes its value, escaped. Without parameters it is left alone, as in a forwarded mail."""
+    if parameters is None:
+        return html
+    if not html:
+        raise invalid("parameters are for html: in the other fields use templates")
+    size = 0
+
+    def shown(place: re.Match[str]) -> str:
+        nonlocal size
+        if place[1] not in parameters:
+            raise invalid(f"html has {place[0]}, and {place[1]} is not in parameters: add it there")
+        value = "" if parameters[place[1]] is None else parameters[place[1]]
+        text = escape(value if isinstance(value, str) else as_json(value, "parameters").strip('"'))
+        _check_size(size := size + len(text))
+        return text
+
+    return re.sub(r"%\(([^()%\n]{1,200})\)s", shown, html)
+
+
 def compose(
     headers: Mapping[str, str], text: str | None, html: str | None, attachments: Sequence[Any]
 ) -> bytes:
     """`headers` are encoded already. Of two with one name the later counts; empty ones are left out."""
     files = [_file(each, at) for at, each in enumerate(attachments, 1)]
-    if sum(map(len, files)) + len(text or "") + len(html or "") > file_bytes_max:
-        raise invalid(f"the mail has more than {file_bytes_max >> 20} MiB: send a link to its files instead")
+    _check_size(sum(map(len, files)) + len(text or "") + len(html or ""))
     bodies = [_text(each, kind) for kind, each in (("plain", text), ("html", html)) if each] or [
         _text("", "plain")
     ]
@@ -100,6 +120,11 @@ def compose(
         if value:
             mail[name] = value
     return mail.as_bytes(policy=compat32.clone(linesep="\r\n", max_line_length=998))
+
+
+def _check_size(size: int) -> None:
+    if size > file_bytes_max:
+        raise invalid(f"the mail has more than {file_bytes_max >> 20} MiB: send a link to its files instead")
 
 
 def _one_line(text: Any, field: str) -> str:

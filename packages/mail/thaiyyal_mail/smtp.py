@@ -15,7 +15,7 @@ from thaiyyal import Connection, ConnectionFailed, Secret, StepContext, StepFail
 from thaiyyal_kit.bounds import invalid
 from thaiyyal_kit.sockets import Unanswered, dial, excerpt, reason_of, unreached, writing
 from thaiyyal_kit.tls import SAID, Tls, context, not_offered
-from thaiyyal_mail.composing import compose, further_headers, header, mailbox, mailboxes
+from thaiyyal_mail.composing import compose, filled, further_headers, header, mailbox, mailboxes
 
 sessions_max: Final = 3  # at once, and more wait: providers allow an account only a few
 recipients_max: Final = 100  # what every server has to take
@@ -131,6 +131,7 @@ async def send(
     subject: str,
     text: str | None = None,
     html: str | None = None,
+    parameters: dict[str, Any] | None = None,
     attachments: list[Any] | None = None,
     cc: str | list[str] | None = None,
     bcc: str | list[str] | None = None,
@@ -148,7 +149,8 @@ async def send(
         to: One address, or a list of them.
         subject: One line.
         text: The mail as plain text.
-        html: The mail as HTML. What templates put in is not escaped.
+        html: The mail as HTML, with `%(name)s` for each value. What templates put in is not escaped.
+        parameters: The values for `html` by their names. They are escaped, and so stay text.
         attachments: Files, or objects with `name` and either `file` or `text`.
         cc: Who gets a copy.
         bcc: Who gets one unseen.
@@ -181,7 +183,7 @@ async def send(
         "Auto-Submitted": "auto-replied" if in_reply_to else "auto-generated",  # no program answers it
         **further_headers(headers or {}),
     }
-    mail = await asyncio.to_thread(compose, head, text, html, attachments or ())
+    mail = await asyncio.to_thread(compose, head, text, filled(html, parameters), attachments or ())
     async with connection.session() as client:
         refused = await _address(client, author.address, recipients, len(mail), partial=partial)
         with writing("the sending"):
