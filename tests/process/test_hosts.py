@@ -150,7 +150,7 @@ async def test_a_connection_is_shared_until_it_fails_or_changes(rig):
     assert await rig.value("t.say", data={"text": "a", **ECHO}) == "a"
     rig.change(host="elsewhere.test")
     error = (await rig.run("t.say", data={"text": "a", **ECHO})).error
-    assert (error.code, error.retryable) == ("address_refused", False)
+    assert (error.code, error.retryable, error.type) == ("address_refused", False, "ConnectionFailed")
     await until(lambda: rig.closed == 2)
     assert (rig.accepted, rig.told) == (2, [None, "", None, "host"])
 

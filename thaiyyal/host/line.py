@@ -106,9 +106,9 @@ def failure_of(error: BaseException) -> bytes:
     """Packed, in the words that a step of `--load` would fail with."""
     kind = type(error).__name__
     if isinstance(error, StepFailed):
-        found = Failure(
-            str(error.message), str(error.code), bool(error.retryable), field=str(getattr(error, "field", ""))
-        )
+        found = Failure(str(error.message), str(error.code), bool(error.retryable))
+        if isinstance(error, ConnectionFailed):
+            found = found._replace(type=ConnectionFailed.__name__, field=str(error.field))
     elif isinstance(error, MemoryError):
         found = Failure("the step ran out of memory", "out_of_memory", type=kind)
     else:

@@ -100,8 +100,14 @@ def leaves_doubt(level: int, attempt: Attempt, error: StepError) -> bool:
 
 
 def is_still_away(attempt: Attempt, error: StepError) -> bool:
-    """Nobody knows what came of a write, and its repetition has not reached the other side."""
-    return attempt.is_unsure and error.code in _NOT_CONNECTED
+    """Nobody knows what came of a repeatable write, and its repetition has not found out: it has not reached the other
+    side, or has let an exception through, which may be that of a broken socket."""
+    return attempt.is_unsure and (
+        error.code in _NOT_CONNECTED
+        or error.code == "store_unavailable"
+        or error.type == "ConnectionFailed"
+        or (error.code == "step_failed" and error.type not in ("", "StepFailed"))
+    )
 
 
 def has_used_its_key(x: Execution, attempt: Attempt) -> bool:

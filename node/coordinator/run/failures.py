@@ -42,11 +42,14 @@ def fail_attempt(
 ) -> None:
     """The attempt (no longer active) failed: another one follows if the policy allows, else the step has failed."""
     policy = program.retries[attempt.segment]
+    is_repeatable = program.segments[attempt.segment].repeatable
+    is_away = is_repeatable and is_still_away(attempt, error)
     if (
-        program.segments[attempt.segment].repeatable
+        is_repeatable
         and attempt.lost < _REPEATS.max_attempts
         and error.retryable
-        and (error.code == "outcome_unknown" or is_still_away(attempt, error))
+        and (error.code == "outcome_unknown" or is_away)
+        and error.type not in policy.non_retryable
         and error.code not in policy.non_retryable
     ):
         attempt.lost += 1
@@ -58,7 +61,7 @@ def fail_attempt(
     attempt.failures += 1
     if attempt.failures >= policy.max_attempts or not may_retry(policy, error):
         attempt.failures -= 1
-        if program.segments[attempt.segment].repeatable and is_still_away(attempt, error):
+        if is_away:
             error = replace(error, code="outcome_unknown", message=f"{_UNKNOWN}: {error.message}")
             result = result and replace(result, error=error)
         t.fail_for_good(x, program, scope, attempt, error, result, is_loop=is_loop)
@@ -67,7 +70,7 @@ def fail_attempt(
     if result is not None and result.retry_after_s > 0:
         delay = max(delay, min(result.retry_after_s, policy.max_interval_s, RETRY_AFTER_S_MAX))
     t.note_failure(program, attempt, error, attempt.failures)
-    attempt.is_unsure = leaves_doubt(t.state.level, attempt, error)
+    attempt.is_unsure = is_away or leaves_doubt(t.state.level, attempt, error)
     _retry(t, x, program, scope, attempt, error, delay, attempt.failures)
 
 

@@ -37,11 +37,11 @@ async def cluster(directory: Path, *outcomes: str, level: int = 11) -> AsyncIter
     def behave(task: Task) -> SegmentResult | Lost:
         if not left:
             return SegmentResult({0: codec.encode(None)}, (), None, {})
-        code = left.pop(0)
+        code, _, kind = left.pop(0).partition(" ")
         return (
             Lost("runner_died", "gone", True, False)
             if code == "runner_died"
-            else error_result(StepError(code, "", "a"))
+            else error_result(StepError(code, "", "a", type=kind))
         )
 
     async with running(directory, {}, level=level, compile_payload=language_compiler(), behave=behave) as rig:
@@ -133,7 +133,10 @@ async def test_plans_below_level_11_have_nothing_that_older_replicas_would_drop(
         (WRITE, ["runner_died"] * 9, 6, "outcome_unknown"),
         (WRITE, ["runner_died"] + ["connection_failed"] * 9, 6, "outcome_unknown"),
         (WRITE, ["connection_failed"], 1, "connection_failed"),
-        (WRITE, ["outcome_unknown", "step_failed"], 2, "step_failed"),
+        (WRITE, ["outcome_unknown", "step_failed StepFailed"], 2, "step_failed"),
+        (WRITE, ["runner_died", "busy ConnectionFailed", "store_unavailable"], 4, None),
+        (WRITE, ["runner_died"] + ["step_failed BrokenPipeError"] * 9, 6, "outcome_unknown"),
+        (WRITE, ["step_failed KeyError"], 1, "step_failed"),
         (one_step("acme.send"), ["runner_died"], 1, "outcome_unknown"),
     ],
 )
