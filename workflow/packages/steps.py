@@ -23,8 +23,9 @@ def step_type_of(pin: str, name: str, described: StepDescribed) -> StepType:
         if services.call_package is None:
             text = f"step type {name} is of the package {pin}, and runs only on a node"
             raise StepFailed(text, code="package_missing", retryable=False)
-        if inputs and described.input_field and described.inputs == "first":
-            _check(name, described, {**(step.data or {}), described.input_field: inputs[0]})
+        if inputs and described.input_field:
+            brought = list(inputs) if described.input_field == "inputs" else inputs[0]
+            _check(name, described, {**(step.data or {}), described.input_field: brought})
         elif type(step.data) is dict:  # else it is the `Data` that the loader has checked
             _check(name, described, step.data)
         return await services.call_package(step, inputs)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
+import msgspec
 import pytest
 from jsonschema import Draft202012Validator
 
@@ -18,6 +19,7 @@ from node.features.migrations.bridge import bridge_of
 from node.worker.means import Means
 from node.worker.user_steps import adapt
 from tests.described_packages import acme, one_step, query, querying
+from thaiyyal.contract.describing import describe_step
 from thaiyyal.contract.fields import Code
 from thaiyyal.step_types import describe
 from workflow.catalogue.own import described_in
@@ -25,6 +27,7 @@ from workflow.classes.reads import flows_of
 from workflow.definition import Definition, LoadError
 from workflow.execute import Result, run_local
 from workflow.node_labels import stand_in
+from workflow.packages.described import Package
 from workflow.packages.pins import pins_in
 from workflow.packages.steps import step_types_of
 from workflow.payload import load
@@ -46,11 +49,12 @@ def refusal(workflow: Any) -> str:
     return raised.value.text
 
 
-def ran(workflow: Any, **inputs: Any) -> Result:
-    async def call(step: Step, inputs: Sequence[Any]) -> Any:
-        return dict(step.data or {})
+async def echo(step: Step, inputs: Sequence[Any]) -> Any:
+    return dict(step.data or {})
 
-    return run_local(loaded(workflow), inputs, Services(call_package=call))
+
+def ran(workflow: Any, **inputs: Any) -> Result:
+    return run_local(loaded(workflow), inputs, Services(call_package=echo))
 
 
 def as_task(workflow: dict[str, Any]) -> dict[str, Any]:
@@ -188,6 +192,24 @@ def test_what_an_edge_brings_is_checked_too() -> None:
     workflow = one_step("acme.shout") | {"edges": [{"source": "n", "target": "a"}]}
     workflow["nodes"].append({"id": "n", "type": "number", "data": {"value": 1}})
     assert "text: must be a text" in str(ran(workflow).error)
+
+
+def with_context(text: str, ctx: Any) -> None: ...
+def with_others(text: str, *others: Any) -> None: ...
+def with_all(inputs: list[str]) -> None: ...
+
+
+@pytest.mark.parametrize("function", [with_context, with_others, with_all])
+def test_an_edge_is_checked_also_where_the_function_sees_all_inputs(function: Any) -> None:
+    steps = {"acme.see": describe_step(describe(function, name="acme.see"))}
+    shelf = Shelf([msgspec.convert({"name": "acme", "version": "1", "steps": steps}, Package)])
+    for expression, code in (("1", "invalid_data"), ("'a'", None)):
+        workflow = one_step("acme.see") | {"edges": [{"source": "n", "target": "a"}]}
+        workflow["nodes"].append({"id": "n", "type": "expression", "data": {"expression": expression}})
+        error = run_local(
+            load(workflow, packages=shelf, for_others=True), {}, Services(call_package=echo)
+        ).error
+        assert (error and error.code) == code
 
 
 def test_a_misspelt_type_is_looked_for_in_the_packages() -> None:
