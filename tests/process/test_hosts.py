@@ -171,6 +171,18 @@ async def test_the_password_is_taken_out_of_all_that_a_host_says(rig, caplog):
     assert PASSWORD not in caplog.text + repr(rig.logs)
 
 
+async def test_a_short_password_changes_no_data_of_others_and_cannot_be_guessed_by_them(rig):
+    long = "x7-" * 6
+    for password in (PASSWORD, long, "the-third"):
+        rig.change(password=password)
+        await rig.hosts.test(PIN, rig.echo)
+    assert await rig.value("t.say", data={"text": f"{PASSWORD} {long}", **ECHO}) == f"{PASSWORD} {HIDDEN}"
+    assert HIDDEN in (await rig.run("t.make", data={"what": PASSWORD})).error.message
+    rig.rules = 'permit (principal in Workflow::"other", action == Action::"use", resource);'
+    for guess in (PASSWORD, long[:-1]):
+        assert guess in (await rig.run("t.make", data={"what": guess})).error.message
+
+
 async def test_a_task_has_no_outcome_before_its_call_has_ended(rig, tmp_path):
     host = await rig.value("t.about")
     cancelled = await rig.waiting("tidies", tmp_path / "cancelled")

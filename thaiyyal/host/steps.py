@@ -133,11 +133,11 @@ class Call:
 
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any]) -> None:
         if self._logged < _LOGGED_CHARS_MAX and not self.is_over:
-            self._logged += len(text) + 1
             plain = {
                 name: each if isinstance(each, int | float | None) else str(each)[:_LOGGED_CHARS_MAX]
                 for name, each in fields.items()
             }
+            self._logged += len(text) + 1 + sum(len(each) for each in plain.values() if isinstance(each, str))
             self._say("log", stream, text[:_LOGGED_CHARS_MAX], plain)
 
     # ---- StepContext

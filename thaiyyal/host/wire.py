@@ -1,7 +1,7 @@
 """What passes between a node and a host. Both are started from the same files, so it has no version.
 
 A frame is its length, a kind, a number and a body, which is packed data (contract/plain.py). The number names a call, a
-connection or a question. What belongs to the call of a step is handed on, unread, to or from its runner.
+connection or a question. What belongs to the call of a step is handed on to or from its runner.
 """
 
 from __future__ import annotations

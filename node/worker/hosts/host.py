@@ -25,6 +25,8 @@ from node.worker.deliveries import WITHHELD, log_to_logger
 from node.worker.door import Door, StepRefused, Visit, may_pass
 from node.worker.hosts.process import HostProcess
 from node.worker.hosts.reaching import Handle
+from node.worker.hosts.showing import TEXT_CHARS_MAX, Showing
+from node.worker.hosts.strays import Strays
 from node.worker.hosts.terms import Connections, HostFailed, Opened
 from node.worker.messages import LogLine
 from node.worker.settings import WorkerSettings
@@ -39,7 +41,6 @@ if TYPE_CHECKING:
 log = logging.getLogger("thaiyyal.worker")
 
 _REACHING_MAX: Final = 1024  # questions of one host that are under way
-_TEXT_CHARS_MAX: Final = 2000
 
 
 class Purpose(NamedTuple):
@@ -81,6 +82,7 @@ class Lease:
         if handle is not None and not handle.is_sent:
             handle.is_sent = True
             self.host.has_secrets |= bool(handle.opened.secrets)
+            self.host.strays.add(handle.opened.name, handle.hidden)
             process.say(wire.KEEP, handle.number, pack([handle.opened.type, handle.opened.fields]))
         self.is_running = True
         process.say(kind, self.number, body)
@@ -135,6 +137,7 @@ class Host:
         self.owner: Final = owner
         self.numbers: Final = itertools.count(1)
         self.leases: Final[dict[int, Lease]] = {}
+        self.strays: Final = Strays()
         self.folder: Path | None = None
         self.process: HostProcess | None = None
         self.error: HostFailed | None = None
@@ -237,6 +240,10 @@ class Host:
 
     # ---- what it says
 
+    def showing(self, handle: Handle | None, visit: Visit | None) -> Showing:
+        """For what it says to this user."""
+        return Showing(self.strays, self.owner.door, handle, visit)
+
     def on_frame(self, kind: int, number: int, body: bytes) -> None:
         if not self.is_ready:
             self._loaded(kind, body)
@@ -244,7 +251,11 @@ class Host:
             self._of_connection(kind, number, body)
         elif (lease := self.leases.get(number)) is not None and lease.is_running:
             lease.is_running = kind == wire.SAY
-            lease.on_frame(kind, body)
+            try:
+                lease.on_frame(kind, body)
+            except (ValueError, msgspec.MsgspecError):
+                lease.is_running = True  # it has no answer, and is lost with the host
+                raise
         elif number == self._goodbye:
             self.kill("it is needed no more")
         else:
@@ -253,7 +264,7 @@ class Host:
     def on_output(self, stream: str, text: str) -> None:
         assert self.process is not None
         if not self.is_ready:
-            self._last_words = text[:_TEXT_CHARS_MAX]
+            self._last_words = text[:TEXT_CHARS_MAX]
         text = f"{self.purpose.pin}: {WITHHELD if self.has_secrets and self.is_ready else text}"
         if text != self._last_words:
             log_to_logger([LogLine(text, "stderr" if stream == "stderr" else "stdout", self.process.pid)])
@@ -264,7 +275,7 @@ class Host:
         assert self._timer is not None
         self._timer.cancel()
         if kind != wire.RESULT:
-            self.kill(failed(body, None).message)
+            self.kill(self.showing(None, None).failed(body).message)
         if self.killed_for or not self._open_passage():
             return
         self.is_ready = True
@@ -327,7 +338,8 @@ class Host:
         if handle is None:
             return
         if kind == wire.OPENED:
-            self.owner.connections.tell(handle.opened, None if body == b"null" else failed(body, handle))
+            error = None if body == b"null" else self.showing(handle, handle.visit).failed(body)
+            self.owner.connections.tell(handle.opened, error)
         elif len(self._tasks) < _REACHING_MAX:
             self.run(self._reach(handle, *msgspec.convert(unpack(body), tuple[int, str, int | None])))
         else:
@@ -354,16 +366,3 @@ class Host:
                 f"that is no address: {error}", "address_refused", False, "ConnectionFailed"
             )
         self.process.say(wire.REACHED, handle.number, pack([question, found, failure]))
-
-
-def failed(body: bytes, handle: Handle | None) -> HostFailed:
-    """What a host has said. Raises ValueError for what is no Failure."""
-    said = msgspec.convert(unpack(body), wire.Failure)
-    message, code, field = (shown(text, handle) for text in (said.message, said.code, said.field))
-    return HostFailed(message, code=code, field=field, retryable=said.retryable)
-
-
-def shown(text: str, handle: Handle | None) -> str:
-    """A text of a host without the secrets of the connection, and short."""
-    text = text if handle is None else handle.redactor.text(text)
-    return text[:_TEXT_CHARS_MAX].encode("utf-8", "replace").decode()

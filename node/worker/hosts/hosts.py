@@ -7,7 +7,6 @@ import contextlib
 import copy
 import itertools
 from collections.abc import AsyncIterator, Callable
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -16,7 +15,7 @@ import msgspec
 from node import clocks
 from node.errors import ThaiyyalError
 from node.worker.door import Door, Visit
-from node.worker.hosts.host import Host, Purpose, shown
+from node.worker.hosts.host import Host, Purpose
 from node.worker.hosts.operations import HostReading, Operation
 from node.worker.hosts.places import Place, leaving
 from node.worker.hosts.reaching import Handle
@@ -26,6 +25,7 @@ from node.worker.settings import WorkerSettings
 from node.worker.walls.cells import Work, cell_of, ruling_of
 from node.worker.walls.hatch import ports_max
 from node.worker.walls.wall import Wall
+from thaiyyal.contract.calling import partition_chars_max
 from workflow.packages.described import Package
 
 readings_max: Final = 32
@@ -96,7 +96,7 @@ class Hosts:
         await self._catch_up(connection.tenant)
         visit = _visit_of(connection.tenant, "", TEST)
         asked = Operation(self.host_for(self.purpose_of(pin, visit)), visit, copy.copy(connection), "test")
-        return shown(await asked.answer(str), asked.handle)
+        return asked.showing.text(await asked.answer(str))
 
     async def partitions(self, source: Source) -> list[str]:
         """`[""]` of a trigger that has none."""
@@ -107,9 +107,11 @@ class Hosts:
         host = self._serving.get(purpose._replace(group=1))
         host = self.host_for(purpose) if host is None or host.is_leaving else host
         asked = Operation(host, visit, opened, "partitions", source.trigger, source.fields)
-        names = [shown(name, None) for name in await asked.answer(list[str])]
-        if asked.handle is not None:
-            asked.handle.check_kept("the name of a partition", "\n".join(names))
+        names = [
+            name[:partition_chars_max].encode(errors="replace").decode()
+            for name in await asked.answer(list[str])
+        ]
+        asked.showing.check_kept("the name of a partition", "\n".join(names), source.fields)
         return names
 
     @contextlib.asynccontextmanager
@@ -117,10 +119,7 @@ class Hosts:
         """It fails with `connection_changed` when its connection does, or the rules about it."""
         visit = _visit_of(source.tenant, source.workflow, source.trigger)
         purpose, opened = await self._needs(source, visit)
-        arguments = source.trigger, source.fields, wanted.partition, wanted.position, asdict(wanted.context)
-        reading = HostReading(
-            self._reader_for(purpose), visit, opened, *arguments, prefetch=wanted.context.prefetch
-        )
+        reading = HostReading(self._reader_for(purpose), visit, opened, source, wanted)
 
         async def follow() -> None:
             while True:

@@ -97,6 +97,9 @@ class PackageCalls:
                 attempt.report_log(*msgspec.convert(line, tuple[Stream, str, dict[str, Any]]))
             case ["heartbeat", details]:
                 context.heartbeat(details)
+            case ["hide", *strays]:  # of the node: see strays.py
+                for name, text in strays:
+                    attempt.hide(name, text)
             case ["connects", str(host)]:
                 attempt.connects(host)
             case ["ask", int(question), str(what), thing]:

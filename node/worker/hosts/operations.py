@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import asdict
 from hashlib import sha256
 from typing import Any, Final
 
 import msgspec
 
 from node.worker.door import Visit
-from node.worker.hosts.host import Host, Lease, failed, shown
-from node.worker.hosts.terms import HostFailed, Opened, Read
+from node.worker.hosts.host import Host, Lease
+from node.worker.hosts.terms import HostFailed, Opened, Read, Source, Wanted
 from node.worker.user_steps import from_result
 from thaiyyal.contract.plain import pack, unpack
 from thaiyyal.host import wire
@@ -29,6 +30,7 @@ class Operation(Lease):
         self, host: Host, visit: Visit | None, opened: Opened | None, what: str, *arguments: Any
     ) -> None:
         super().__init__(host, visit, opened)
+        self.showing = host.showing(self.handle, visit)
         self._body = pack([what, 0 if self.handle is None else self.handle.number, *arguments])
         self._ended: Final = asyncio.Event()
         self._value: Any = None
@@ -76,7 +78,7 @@ class Operation(Lease):
         if kind == wire.SAY:
             raise ValueError("nothing is said to this")
         self._value = unpack(body)
-        self._end(None if kind == wire.RESULT else failed(body, self.handle))
+        self._end(None if kind == wire.RESULT else self.showing.failed(body))
 
     def on_gone(self, error: HostFailed, *, was_running: bool) -> None:
         self._end(error)
@@ -93,12 +95,14 @@ class HostReading(Operation):
     """See `terms.Reading`."""
 
     def __init__(
-        self, host: Host, visit: Visit, opened: Opened | None, *arguments: Any, prefetch: int
+        self, host: Host, visit: Visit, opened: Opened | None, source: Source, wanted: Wanted
     ) -> None:
         self._come: list[Read] = []
         self._changed = asyncio.Event()
-        self._room = prefetch
+        self._room = wanted.context.prefetch
+        self._fields = source.fields
         self._is_at_end = False
+        arguments = source.trigger, source.fields, wanted.partition, wanted.position, asdict(wanted.context)
         super().__init__(host, visit, opened, "read", *arguments)
 
     async def take(self) -> list[Read]:
@@ -112,11 +116,12 @@ class HostReading(Operation):
 
     async def acknowledge(self, count: int) -> None:
         self._room += count
+        asked = Operation(self.host, None, None, "acknowledge", self.number, count)
+        asked.showing = self.showing
         try:
-            await Operation(self.host, None, None, "acknowledge", self.number, count).answer(None)
+            await asked.answer(None)
         except HostFailed as error:
-            said = HostFailed(shown(error.message, self.handle), code=shown(error.code, self.handle))
-            raise self._error or said from None
+            raise self._error or HostFailed(error.message, code=error.code) from None
 
     def fail(self, error: HostFailed) -> None:
         """Nothing more is taken in. What has come can still be acknowledged."""
@@ -157,10 +162,10 @@ class HostReading(Operation):
             value = from_result(value, "the message")
         except StepFailed as error:
             value, problem = None, str(error)
-        if self.handle is not None and self.handle.redactor.may_be_in(body):
-            self.handle.check_kept("a position", position)
-            if id and self.handle.redactor.text(id) != id:
+        if (redactor := self.showing.of_data(body)).may_be_in(body):
+            self.showing.check_kept("a position", position or "", self._fields)
+            if id and redactor.text(id) != id:
                 id = sha256(id.encode()).hexdigest()
-            value = codec.decode(self.handle.redactor.value(codec.encode(value)))
-        problem = problem and shown(problem, self.handle)
+            value = codec.decode(redactor.value(codec.encode(value)))
+        problem = problem and self.showing.text(problem)
         return Read(is_message, value, position, id, redelivered, behind and min(behind, 2**53), problem)

@@ -15,7 +15,6 @@ from node.worker.redaction import Redactor, forms_of, parts_of
 
 reached_max: Final = 256
 """Different hosts and ports of one connection."""
-_TELLING_CHARS_MIN: Final = 10  # a shorter password may be an offset, or the name of a table, by chance
 
 
 @dataclass(eq=False)
@@ -45,14 +44,9 @@ class Handle:
         return Redactor(self.hidden)
 
     @cached_property
-    def _telling(self) -> set[str]:
-        return {form for _, text in self.hidden if len(text) >= _TELLING_CHARS_MIN for form in forms_of(text)}
-
-    def check_kept(self, what: str, text: str | None) -> None:
-        """Of a trigger's text that is stored and shown as it is. Raises HostFailed."""
-        if text and any(form in text for form in self._telling):
-            why = f"the trigger has put a secret of its connection into {what}, which is stored; correct the package"
-            raise HostFailed(why, code="trigger_invalid", retryable=False)
+    def forms(self) -> dict[str, tuple[str, str]]:
+        """The same by their disguises."""
+        return {form: part for part in self.hidden for form in forms_of(part[1])}
 
     async def reach(self, connections: Connections, gate: Gate | None, given: str, port: int) -> list[str]:
         """`gate`: behind a wall. That asks the rules too, but can give no reason. Raises ThaiyyalError."""

@@ -26,6 +26,7 @@ from node.worker.messages import FromCalls, StepError, TaskOutcome, ToCalls
 from node.worker.outside_errors import worded
 from node.worker.process import RunnerProcess
 from node.worker.supervisor import Runner
+from thaiyyal.contract.plain import pack
 from thaiyyal.host import wire
 
 _YES: Final = Verdict("yes")
@@ -93,7 +94,15 @@ class HostedTask(Lease):
                     self.host.owner.door.tell(
                         Use(self.visit, self.visit.kind.step_id, "connect", place_for(host, port), _YES)
                     )
-            self._tasks.to_runner(dispatch, kind, body)
+            self._hand_on(kind, body)
+
+    def _hand_on(self, kind: int, body: bytes) -> None:
+        """Its runner knows only the secrets of its own connection."""
+        if strays := self.host.strays.long_in(body, () if self.handle is None else self.handle.hidden):
+            self._tasks.to_runner(self._dispatch, wire.SAY, pack(["hide", *strays]))
+        if kind == wire.FAILED or (kind == wire.SAY and body.startswith(b'["log"')):
+            body = self.host.showing(self.handle, self.visit).for_runner(kind, body)
+        self._tasks.to_runner(self._dispatch, kind, body)
 
     def on_gone(self, error: HostFailed, *, was_running: bool) -> None:
         dispatch, host = self._dispatch, self.host

@@ -14,6 +14,7 @@ from tests.wheels import make_wheel
 
 CORE = "Zq7vK2xw9Lm4"  # no encoding of URLs, JSON or Python changes it
 PASSWORD = f"p@ss {CORE}/ö&\"'\\+%"
+SHORT = f"{CORE[:6]}-8"
 
 SOURCE = """
 import asyncio, base64, json, logging, os, subprocess, sys, threading, time, warnings
@@ -44,11 +45,14 @@ def shout(password):
     thread.join()
     return text
 
+KEPT = {}
+
 class Blab(Connection):
     user: str = ""
     password: Secret
 
     async def open(self):
+        KEPT[self.user] = self.password
         text = shout(self.password)
         if self.user == "nobody":
             raise ConnectionFailed(text, field="password")
@@ -63,11 +67,12 @@ class Blab(Connection):
         raise ValueError(shout(self.password))
 
 @step_type("blab.tell", effect="read")
-async def tell(*, how: str, connection: Blab, ctx: StepContext):
-    password = connection.password
+async def tell(*, how: str, of: str = "", connection: Blab | None = None, ctx: StepContext):
+    password = KEPT[of] if of else connection.password
     text = shout(password)
     ctx.log(text, **{"inner": [password], password: 1})
-    ctx.heartbeat({"text": text})
+    if of != "short":  # a short one stays in the data of others: see strays.py
+        ctx.heartbeat({"text": text})
     asyncio.get_running_loop().call_later(0.01, shout, password)
     if how == "raise":
         raise ValueError(text) from KeyError(password)
@@ -138,6 +143,13 @@ def test_no_password_is_in_any_answer_log_history_error_or_file(tmp_path):
             ask("PUT", f"/v1/connections/{user}", form)
             ended = said[user] = run(worker, user, one_step("a", "blab.tell", how="return", connection=user))
         assert ended["final_output"]["length"] == len(PASSWORD), "the package has had it"
+        ask("PUT", "/v1/connections/short", {"type": "blab", "fields": {"user": "short", "password": SHORT}})
+        assert ask("POST", "/v1/connections/short/test", {})["ok"], "the hosts of both nodes have had it"
+        for of, how in (("me", "return"), ("me", "fail"), ("short", "raise")):
+            for other in ({}, {"connection": "short" if of == "me" else "me"}):
+                name = f"stray-{len(said)}"
+                said[name] = run(worker, name, one_step("a", "blab.tell", how=how, of=of, **other))
+                assert "[secret " in str(said[name])
         for how in ("raise", "fail", "type", "long", "odd", "exit", "die"):
             said[how] = run(worker, how, one_step("a", "blab.tell", how=how, connection="me"))
             assert said[how]["error"]
@@ -148,17 +160,23 @@ def test_no_password_is_in_any_answer_log_history_error_or_file(tmp_path):
             == "password"
         )
         ask("POST", "/v1/workflows", {"id": "told", "workflow": one_step("a", "number", value=1)})
-        ask("PUT", "/v1/schedules/news", {"workflow": "told", "when": {"blab.news": {"connection": "me"}}})
-        assert ask("GET", "/v1/connections/me")["used_by"]["schedules"] == ["news"]
-        eventually(
-            lambda: "ValueError: [secret" in str(ask("GET", "/v1/schedules/news")["trigger"]["last_error"]),
-            timeout_s=30,
-            what="the error of its second reading",
-            every_s=0.2,
-        )
-        assert ask("GET", "/v1/schedules/news")["trigger"]["messages"] == 1
-        ask("GET", "/v1/schedules/news/log")
-        ask("POST", "/v1/schedules/news/dry-run", {"at": "earliest", "count": 1})
+        for name in ("me", "short"):
+            ask(
+                "PUT",
+                f"/v1/schedules/{name}",
+                {"workflow": "told", "when": {"blab.news": {"connection": name}}},
+            )
+            assert ask("GET", f"/v1/connections/{name}")["used_by"]["schedules"] == [name]
+        for path in ("/v1/schedules/me", "/v1/schedules/short"):
+            eventually(
+                lambda path=path: "ValueError: [secret" in str(ask("GET", path)["trigger"]["last_error"]),
+                timeout_s=30,
+                what="the error of its second reading",
+                every_s=0.2,
+            )
+            assert ask("GET", path)["trigger"]["messages"] == 1
+            ask("GET", f"{path}/log")
+            ask("POST", f"{path}/dry-run", {"at": "earliest", "count": 1})
         eventually(
             lambda: "printed [secret" in str(ask("GET", f"/v1/executions/{ended['id']}/logs")),
             timeout_s=10,
