@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import zipfile
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -245,6 +245,41 @@ async def test_steps_wait_for_a_place_and_an_idle_host_ends(tmp_path):
 def test_idle_hosts_make_room_first_and_busy_ones_after_their_turn(waiting, expected):
     places = [("busy", 0), ("idle", 99), ("idle", 1), ("busy", 99), ("stays", 0), ("leaving", 0)]
     assert leaving([Place(*each) for each in places], waiting=waiting, idle_s=60, now=100) == expected
+
+
+@pytest.mark.parametrize(("since", "expected"), [(99, []), (90, [1])])
+def test_the_next_busy_host_makes_room_when_the_first_takes_long(since, expected):
+    assert leaving([Place("finishing", since), Place("busy", 0)], waiting=1, idle_s=60, now=100) == expected
+
+
+async def test_no_step_waits_for_a_long_one_while_another_host_is_idle(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.worker.hosts.places.TURN_S", 0.0)
+    async with running(tmp_path, hosts_max=2) as rig:
+        long, short = [await rig.waiting("sleeps", tenant=each) for each in "ab"]
+        waiting = rig.submit("t.about", tenant="c")
+        await rig.until(lambda: any("hosts_max=2" in each.waits_for for each in rig.heartbeats))
+        rig.pool.cancel(*short)
+        assert (await rig.result(waiting)).error is None
+        rig.pool.cancel(*long)
+        assert (await rig.result(long)).error.code == "cancelled"
+
+
+async def test_triggers_fill_the_hosts_that_they_have_and_leave_one_for_steps(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.worker.hosts.hosts.readings_max", 2)
+    async with running(tmp_path, hosts_max=3) as rig, AsyncExitStack() as staying, AsyncExitStack() as going:
+
+        async def read(stack, tenant):
+            source, wanted = Source(PIN, "t.numbers", tenant, "w", ECHO), Wanted("", None, TriggerContext())
+            await (await stack.enter_async_context(rig.hosts.read(source, wanted))).take()
+
+        for stack in (going, going, staying):
+            await read(stack, "a")
+        await going.aclose()
+        await read(staying, "b")
+        await read(staying, "a")
+        with pytest.raises(HostFailed, match="2 hosts of this node read triggers"):
+            await read(staying, "a")
+        assert await rig.value("t.about")
 
 
 async def test_a_package_that_does_not_load_says_where(rig, tmp_path):

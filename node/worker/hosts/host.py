@@ -145,6 +145,7 @@ class Host:
         self.has_secrets = purpose.group > 0  # or values that may be sealed
         self.killed_for = ""
         self.ready_at = self.used_at = clocks.awake()
+        self.asked_at = self.used_at  # to make room
         self._handles: dict[int, Handle] = {}  # by the id of what is opened
         self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None

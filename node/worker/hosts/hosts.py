@@ -199,10 +199,12 @@ class Hosts:
     def _reader_for(self, purpose: Purpose) -> Host:
         """Triggers have hosts of their own: they never make room, and no step that hangs ends them."""
         most = max(self.settings.hosts_max * 3 // 4, 1)
-        for group in itertools.count(1):
-            host = self._serving.get(purpose._replace(group=group))
-            if host is None or host.is_leaving or not _readings(host):
-                break
+        readers = {
+            each.group: host
+            for each, host in self._serving.items()
+            if each._replace(group=0) == purpose and not host.is_leaving and _readings(host)
+        }
+        for host in readers.values():
             if _readings(host) < readings_max:
                 return host
         if sum(_readings(each) > 0 for each in self._all) >= most:
@@ -210,6 +212,7 @@ class Hosts:
                 f"{most} hosts of this node read triggers, {readings_max} each (limit: hosts_max); add a node"
             )
             raise HostFailed(text, code="host_not_started")
+        group = next(each for each in itertools.count(1) if each not in readers)
         return self.host_for(purpose._replace(group=group))
 
     async def _find_folder(self, host: Host, folder: Path | None) -> None:
@@ -247,7 +250,7 @@ class Hosts:
                 )
         places = [_place_of(each) for each in placed]
         for at in leaving(places, waiting=len(waiting[free:]), idle_s=settings.host_idle_s, now=now):
-            placed[at].is_leaving = True
+            placed[at].is_leaving, placed[at].asked_at = True, now
         for host in list(self._all):
             if host.error is None and not host.is_ending:
                 self._tend(host, now)
@@ -283,7 +286,7 @@ def _readings(host: Host) -> int:
 
 def _place_of(host: Host) -> Place:
     if host.is_leaving:
-        return Place("leaving", 0.0)
+        return Place("finishing" if host.leases else "leaving", host.asked_at)
     if not host.is_ready or _readings(host):
         return Place("stays", 0.0)
     return Place("busy", host.ready_at) if host.leases else Place("idle", host.used_at)

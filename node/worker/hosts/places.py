@@ -1,7 +1,8 @@
 """Which hosts start, and which make room for others. Pure.
 
 Those that wait are served in order. An idle host makes room at once; a busy one that has had its turn gets no new work,
-and ends with its last. Nothing that runs is ended, and a host that reads triggers stays.
+and ends with its last. That may take hours, so after a turn the next one is asked. Nothing that runs is ended, and a
+host that reads triggers stays.
 """
 
 from __future__ import annotations
@@ -13,9 +14,9 @@ TURN_S: Final = 2.0
 
 
 class Place(NamedTuple):
-    """Of a host that has a process. `since`: it is idle, or it was ready."""
+    """Of a host that has a process. `since`: it is idle, it was ready, or it is `finishing` its last work."""
 
-    state: Literal["idle", "busy", "stays", "leaving"]
+    state: Literal["idle", "busy", "stays", "finishing", "leaving"]
     since: float
 
 
@@ -25,4 +26,6 @@ def leaving(places: Sequence[Place], *, waiting: int, idle_s: float, now: float)
     idle = [at for at in by_age if places[at].state == "idle"]
     busy = [at for at in by_age if places[at].state == "busy" and now - places[at].since >= TURN_S]
     needed = waiting - sum(each.state == "leaving" for each in places)
-    return [*idle, *busy][: max(needed, sum(now - places[at].since >= idle_s for at in idle))]
+    soon = sum(each.state == "finishing" and now - each.since < TURN_S for each in places)
+    unused = sum(now - places[at].since >= idle_s for at in idle)
+    return [*idle[: max(needed, unused)], *busy[: max(needed - len(idle) - soon, 0)]]
