@@ -63,6 +63,12 @@ class Connection:
             raise StepTypeError(
                 f"connection {cls.__name__}: no field can be named {taken[0]}; choose another name"
             )
+        for method in ("open", "close", "test"):
+            written = getattr(cls, method)
+            if not any(map(inspect.iscoroutinefunction, (written, inspect.unwrap(written)))):
+                raise StepTypeError(
+                    f"connection {cls.__name__}: write `async def {method}`, with what blocks in asyncio.to_thread"
+                )
         inherited = [field for base in cls.__bases__ for field in getattr(base, "field_names", ())]
         cls.field_names = tuple(dict.fromkeys([*inherited, *own]))
         if cls.__name__.startswith("_") and not name:

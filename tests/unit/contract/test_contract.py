@@ -77,6 +77,11 @@ def test_a_connection_has_the_fields_of_its_bases_and_shows_nothing_of_a_secret(
     assert "sesame" not in repr(Desk(host="a"))
 
 
+def test_a_connection_whose_open_would_block_is_refused_where_it_is_written():
+    with pytest.raises(StepTypeError, match="write `async def open`"):
+        type("Blocking", (Connection,), {"open": lambda self: None})
+
+
 def test_a_step_tells_its_connection_its_code_and_its_result():
     found = describe_step(describe(close, name="desk.close", repeatable=True))
     assert (found["does"], found["connection"], found["repeatable"]) == ("Closes tickets.", "desk", True)
