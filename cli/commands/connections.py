@@ -26,6 +26,7 @@ command = Group()
 
 
 def _field_options(function: F) -> F:
+    """`type`, and the arguments of `fields_from`."""
     for option in (
         click.option("--unset", multiple=True, metavar="FIELD", help="Take this field away."),
         click.option(
@@ -56,13 +57,7 @@ def _field_options(function: F) -> F:
 @node_option
 @json_option
 def set_command(
-    name: str,
-    type: str | None,
-    written: Sequence[str],
-    asked: Sequence[str],
-    unset: Sequence[str],
-    addresses: list[str],
-    as_json: bool,
+    name: str, type: str | None, addresses: list[str], as_json: bool, **given: Sequence[str]
 ) -> None:
     """Keep a connection, or change some of its fields; the others stay.
 
@@ -75,7 +70,7 @@ def set_command(
 
     A change of where it leads (host, port, tls, …) needs its secrets again.
     """
-    fields = fields_from(_type_for(addresses, name, type), written, asked, unset)
+    fields = fields_from(_type_for(addresses, name, type), **given)
     kept = ask(addresses, lambda client: client.connections.set(name, fields, type=type))
     tell(f"kept; try it with: thaiyyal-node connections test {name}", asdict(kept), as_json=as_json)
 
@@ -86,20 +81,13 @@ def set_command(
 @node_option
 @json_option
 def test_command(
-    name: str,
-    type: str | None,
-    written: Sequence[str],
-    asked: Sequence[str],
-    unset: Sequence[str],
-    addresses: list[str],
-    as_json: bool,
+    name: str, type: str | None, addresses: list[str], as_json: bool, **given: Sequence[str]
 ) -> None:
     """Try a connection from each node that runs steps. The status is 1 if it fails on any.
 
     With fields it is tried as it would be after `set`, and nothing is kept.
     """
-    has_fields = written or asked or unset
-    fields = fields_from(_type_for(addresses, name, type), written, asked, unset) if has_fields else {}
+    fields = fields_from(_type_for(addresses, name, type), **given) if any(given.values()) else {}
     found = ask(addresses, lambda client: client.connections.test(name, fields, type=type))
     if as_json:
         print_json(asdict(found))
