@@ -13,6 +13,7 @@ import click
 from thaiyyal.connections import ConnectionType
 
 _FILE_BYTES: Final = 1024 * 1024
+_TYPED_BYTES: Final = 4095  # Linux drops the rest of a line
 
 
 def fields_from(
@@ -92,6 +93,8 @@ def _ask(name: str, *, is_only: bool) -> str:
         typed = str(click.prompt(name, hide_input=True, err=True))
         if typed.startswith("-----BEGIN"):
             raise click.UsageError(f"a key has several lines: give it by `-f {name}=@FILE`")
+        if len(typed.encode(errors="replace")) >= _TYPED_BYTES:
+            raise click.UsageError(f"a terminal cuts so long a line: give it by `-f {name}=@FILE`")
         return typed
     return _read(name, "-") if is_only else _text(name, sys.stdin.buffer.readline(_FILE_BYTES + 1))
 

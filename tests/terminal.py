@@ -69,6 +69,13 @@ class Screen:
             while part := os.read(self._ours, 65536):
                 self._written += part
 
+    @property
+    def echoes(self) -> bool:
+        return bool(termios.tcgetattr(self.theirs)[3] & termios.ECHO)
+
+    def type(self, keys: str) -> None:
+        os.write(self._ours, keys.encode())
+
     def text(self) -> str:
         """All of it as somebody copies it."""
         return "\n".join(copied(self._written.decode(errors="replace")))

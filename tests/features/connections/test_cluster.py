@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import json
+import select
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from urllib.request import Request, urlopen
 
 import pytest
 
+from tests import forks
 from tests.cluster_process import eventually, running_cluster
 from tests.door_rig import one_step, put_rules, run
 from tests.features.connections.rig import cli, echoing, key_file
 from tests.node_process import node, run_cli
+from tests.terminal import Screen
 from thaiyyal.client import SyncClient
 from thaiyyal.errors import ApiError, WaitsForAgreement
 
@@ -89,6 +94,38 @@ def test_the_commands_lead_from_a_new_connection_to_one_that_works(cluster, echo
     assert "first" in cli(worker, "list").output
     cli(worker, "remove", "first")
     assert "first" not in cli(worker, "list").output
+
+
+@pytest.mark.parametrize(
+    ("keys", "said"),
+    [
+        ("unseen token\r", "kept"),
+        ("unseen" * 700 + "\r", "token=@FILE"),
+        ("-----BEGIN\runseen\r", "token=@FILE"),
+    ],
+    ids=["typed", "cut", "pasted"],
+)
+def test_a_terminal_shows_nothing_of_a_secret_and_no_piece_of_one_is_kept(voter, client, echo, keys, said):
+    keep(client, "typed", echo, token="as-before")
+    command = [*forks.AS_SCRIPT, "connections", "set", "typed", "--ask", "token", "--node", voter.address]
+    with closing(Screen()) as screen:
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), screen.theirs)
+        process = subprocess.Popen(["setsid", "--ctty", *command], **streams)
+        try:
+            eventually(
+                lambda: "token:" in screen.text() and not screen.echoes, timeout_s=30, what="the question"
+            )
+            screen.type(keys)
+            assert (process.wait(30) == 0) == (said == "kept")
+        finally:
+            process.kill()
+        assert screen.echoes
+        assert not select.select([screen.theirs], [], [], 0)[0], "nothing is left for the shell"
+    assert said in screen.text()
+    assert "unseen" not in screen.text()
+    client.connections.test("typed")
+    assert echo.logins[-1] == ("Bearer unseen token" if said == "kept" else "Bearer as-before")
+    client.connections.remove("typed")
 
 
 def test_another_host_gets_neither_the_kept_secret_nor_the_allowance(client, echo):
