@@ -1,0 +1,75 @@
+"""Packages whose libraries dial by themselves, for a tenant with a `connect` rule. Kafka and RabbitMQ with
+`THAIYYAL_SOAK=1`."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from functools import partial
+
+import pytest
+
+from tests.cluster_process import eventually
+from tests.door_rig import one_step, put_rules, run
+from tests.features.connections.rig import key_file
+from tests.node_process import node
+from tests.packages.folders import wheels_of
+from tests.packages.servers import kafka, mqtt, rabbitmq
+from tests.packages.test_kills import SOAK, Source, queue, schedule, table, topic, wait_for
+from tests.postgres import POSTGRES
+from tests.walls import needs_walls
+
+pytestmark = needs_walls
+
+
+@contextmanager
+def subscription():
+    with mqtt.Mosquitto() as server:
+
+        def send(numbers):
+            server.send("orders", [b"%d" % each for each in numbers], retain=True)
+
+        yield Source(server, server.plain(), "mqtt.messages", {"topic": "orders"}, send)
+
+
+SOURCES = {
+    "postgres": (table, not POSTGRES, "execute", {"sql": "insert into orders (value) values (1)"}),
+    "mqtt": (subscription, mqtt.MISSING, "publish", {"topic": "orders", "value": 1}),
+    "kafka": (topic, kafka.MISSING, "publish", {"topic": "orders", "value": 1}),
+    "rabbitmq": (partial(queue, "classic"), rabbitmq.MISSING, "publish", {"key": "orders", "value": 1}),
+}
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("walls")
+    with node(folder / "data", "--slots", "1", *key_file(folder / "key")) as running:
+        yield running
+
+
+@pytest.mark.parametrize("name", SOURCES if SOAK else ("postgres", "mqtt"))
+def test_a_trigger_reads_what_a_step_writes_as_long_as_the_rules_permit_it(served, tmp_path, name):
+    running, missing, step, data = SOURCES[name]
+    if missing:
+        pytest.skip(f"no server for {name}")
+    with running() as source, served.client() as client:
+        place = f"127.0.0.1:{source.server.port}"
+        rule = f'permit (principal, action == Action::"connect", resource == Host::"{place}");'
+        put_rules(served, rule)
+        client.packages.add(sorted(wheels_of(name, tmp_path).iterdir()))
+        client.connections.set(name, source.connection, type=name)
+        assert client.connections.test(name).nodes[0].allow == place, "no rule opens a private address"
+        client.connections.allow(name, place)
+        assert (tested := client.connections.test(name)).ok, tested
+        source.send(range(1))
+        schedule(client, name, source)
+        wait_for(client, name, 1)
+        writing = one_step("a", f"{name}.{step}", connection=name, **data)
+        assert not run(served, f"to-{name}", writing).get("error")
+        wait_for(client, name, 2)
+        put_rules(served, rule.replace("principal", f'principal in Workflow::"to-{name}"'))
+        eventually(
+            lambda: "no rule permits it" in str(client.schedules.get(name).trigger.last_error),
+            timeout_s=30,
+            what="its refusal",
+        )
+        client.schedules.pause(name)
