@@ -51,7 +51,13 @@ def measure(cluster: Cluster, count: int, start: Callable[[], object]) -> tuple[
     start()
     eventually(lambda: ended() >= goal, timeout_s=600, what="all have completed", every_s=0.1)
     took_s = time.monotonic() - begun
-    time.sleep(1.0)  # the stores are written behind
+    applied = leader.request("GET", "/v1/status")["engine"]["applied_index"]
+
+    def are_written() -> bool:
+        stores = (node.request("GET", "/v1/status")["engine"]["store"] for node in cluster.alive())
+        return all(each["durable_index"] >= applied for each in stores)
+
+    eventually(are_written, timeout_s=60, what="the stores, which are written behind", every_s=0.1)
     return (sum(_used(node.pid) for node in cluster.alive()) - before) / count * 1e6, count / took_s
 
 
