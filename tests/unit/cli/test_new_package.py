@@ -22,7 +22,7 @@ def test_a_new_package_passes_its_own_tests_and_is_not_written_over(tmp_path, mo
         capture_output=True,
         text=True,
     )
-    assert (done.returncode, "Ran 4 tests" in done.stderr) == (0, True), done.stderr
+    assert (done.returncode, "Ran 5 tests" in done.stderr) == (0, True), done.stderr
     Path("help-desk/README.md").write_text("mine")
     assert CliRunner().invoke(new_command, ["help-desk"]).exit_code != 0
     assert Path("help-desk/README.md").read_text() == "mine"
