@@ -81,6 +81,21 @@ async def wait(*, how: str, path: str = "", ctx):
             Path(path).touch()
 
 
+@step_type("t.linger")
+def linger(*, how: str, path: str, ctx):
+    ctx.log("waiting")
+    while not ctx.cancelled:
+        time.sleep(0.01)
+    time.sleep(0.3)
+    Path(path).touch()
+
+
+@trigger("t.stuck")
+async def stuck():
+    time.sleep(60)
+    yield Event(1)
+
+
 @step_type("t.dial")
 async def dial(*, port: int):
     await asyncio.open_connection("127.0.0.1", port)

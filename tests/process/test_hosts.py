@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.worker.door import Door
+from node.worker.door import Door, StepRefused
 from node.worker.hosts.hosts import Hosts
 from node.worker.hosts.places import Place, leaving
 from node.worker.hosts.terms import HostFailed, Opened, Source, Wanted
@@ -56,8 +56,8 @@ class Rig(PoolUnderTest):
         frame = super().frame(step_type, definition=definition, level=11, **options)
         return msgspec.structs.replace(frame, tenant=tenant, workflow="refund")
 
-    async def waiting(self, how, path="", **options):
-        key = self.submit("t.wait", data={"how": how, "path": str(path)}, **options)
+    async def waiting(self, how, path="", step="t.wait", **options):
+        key = self.submit(step, data={"how": how, "path": str(path)}, **options)
         await self.until(lambda: any(line.execution_id == key[0] for line in self.logs))
         return key
 
@@ -155,6 +155,15 @@ async def test_a_connection_is_shared_until_it_fails_or_changes(rig):
     assert (rig.accepted, rig.told) == (2, [None, "", None, "host"])
 
 
+async def test_a_host_gets_only_a_connection_that_is_permitted_and_of_its_type(rig):
+    rig.echo = replace(rig.echo, type="postgres")
+    assert "name one of type echo" in (await rig.run("t.say", data={"text": "a", **ECHO})).error.message
+    rig.rules = 'permit (principal in Workflow::"other", action == Action::"use", resource);'
+    assert (await rig.run("t.say", data={"text": "a", **ECHO})).error.code == "step_refused"
+    with pytest.raises(StepRefused):
+        await rig.hosts.partitions(Source(PIN, "t.numbers", "shop", "refund", ECHO))
+
+
 async def test_the_password_is_taken_out_of_all_that_a_host_says(rig, caplog):
     assert await rig.value("t.blab", data={"fails": False, **ECHO}) == [HIDDEN, "[secret other]", "key-0"]
     assert [line.text for line in rig.logs] == [f"logged {HIDDEN}", f"printed {HIDDEN}"]
@@ -185,10 +194,11 @@ async def test_a_short_password_changes_no_data_of_others_and_cannot_be_guessed_
 
 async def test_a_task_has_no_outcome_before_its_call_has_ended(rig, tmp_path):
     host = await rig.value("t.about")
-    cancelled = await rig.waiting("tidies", tmp_path / "cancelled")
-    rig.pool.cancel(*cancelled)
-    assert (await rig.result(cancelled)).error.code == "cancelled"
-    assert (tmp_path / "cancelled").exists()
+    for step in ("t.wait", "t.linger"):
+        cancelled = await rig.waiting("tidies", tmp_path / step, step)
+        rig.pool.cancel(*cancelled)
+        assert (await rig.result(cancelled)).error.code == "cancelled"
+        assert (tmp_path / step).exists()
     orphan = await rig.waiting("tidies", tmp_path / "orphan")
     os.kill(rig.pool.stats().runner_pids[0], 9)
     assert (await rig.outcome(orphan)).lost.started
@@ -309,6 +319,16 @@ async def test_a_trigger_runs_ahead_by_its_prefetch_and_is_acknowledged_by_the_n
         await reading.take()
         rig.change(password="another-one")
         with pytest.raises(HostFailed, match="have changed"):
+            await reading.take()
+
+
+async def test_a_trigger_that_blocks_its_host_fails(rig, monkeypatch):
+    for name in ("silent_s_max", "LOOK_S"):
+        monkeypatch.setattr(f"node.worker.hosts.hosts.{name}", 0.05)
+    async with rig.hosts.read(
+        Source(PIN, "t.stuck", "shop", "w", {}), Wanted("", None, TriggerContext())
+    ) as reading:
+        with pytest.raises(HostFailed, match="blocks its event loop"):
             await reading.take()
 
 

@@ -24,8 +24,10 @@ from thaiyyal import (
     StepTypeError,
     trigger,
 )
+from thaiyyal.contract.calling import checked, partitions_of
 from thaiyyal.contract.describing import describe_connection, describe_step
 from thaiyyal.contract.plain import NotPlain, pack, unpack
+from thaiyyal.contract.triggers import Trigger
 from thaiyyal.step_types import describe
 from thaiyyal.testing import opened, reading, run_step
 
@@ -135,6 +137,24 @@ async def test_a_trigger_goes_on_behind_its_position_and_is_acknowledged_in_orde
         assert acknowledged == [3, 4]
         with pytest.raises(StepFailed, match="each of its events needs one"):
             await read.take()
+
+
+async def test_positions_and_partitions_are_bounded():
+    async def numbered(*, count):
+        return range(count)
+
+    checked(Event(1, position="ä" * 2048), has_positions=True)
+    with pytest.raises(StepFailed, match="4096 bytes"):
+        checked(Event(1, position="ä" * 2048 + "a"), has_positions=True)
+    declared = Trigger("desk.parts", numbered, numbered)
+    assert len(await partitions_of(declared, {"count": 1024}, None)) == 1024
+    with pytest.raises(StepFailed, match="1024 partitions"):
+        await partitions_of(declared, {"count": 1025}, None)
+
+
+def test_the_secret_of_another_library_is_not_taken_for_a_readable_field():
+    with pytest.raises(StepTypeError, match="with thaiyyal's Secret"):
+        describe_connection(type("_Other", (Connection,), {"__annotations__": {"word": "SecretStr"}}))
 
 
 def test_a_trigger_is_an_async_generator():
