@@ -100,7 +100,7 @@ def main() -> None:
             client.connections.set("bus", kafka.plain(), type="kafka")
             client.register_workflow(ECHO, workflow_id="echo")
             client.schedules.put("orders", SCHEDULE)
-        ways = {
+        ways: dict[str, Callable[[], object]] = {
             "api": lambda: asyncio.run(_ask_for(cluster, orders)),
             "kafka": partial(kafka.send, "orders", [json.dumps(each).encode() for each in orders]),
         }
