@@ -20,6 +20,7 @@ from node.identity.master_keys import new_key_text
 from tests.browser.asking import ask
 from tests.browser.conftest import CHROMIUM, WAIT_MS, login
 from tests.browser.scene import CUSTOMER, OPTIONS, fill, govern, plan, refund, release, trade
+from tests.browser.shop_scene import shop
 from tests.cluster_process import running_cluster
 from tests.ledger import Behaviour, ledger
 
@@ -38,6 +39,9 @@ PAGES = {
     "schedules": "schedules",
     "schedule": "schedules/daily-report",
     "schedule-form": "schedules/daily-report?edit=1",
+    "trigger": "schedules/new-orders",
+    "package": "packages/thaiyyal-postgres",
+    "connection": "connections/shop",
     "queues": "queues",
     "dead-letters": "dead-letters?letter=dl-2",
     "cluster": "cluster",
@@ -73,19 +77,21 @@ def main() -> None:
         running_cluster(
             Path(data), voters=3, workers=1, options=(*OPTIONS, *master_key(Path(data)))
         ) as cluster,
+        cluster.client() as client,
+        shop(client, Path(data)) as order,
     ):
         sink.behave = lambda _: Behaviour(status=503)
-        with cluster.client() as client:
-            ids = {code: execution.id for code, execution in fill(client, sink.url("parcels")).items()}
-            plan(client)
-            release(client)
-            ids["refund"] = refund(client, cluster.leader().address)
-            for day in range(DAYS):
-                ids["done"] = trade(client, day)
-                time.sleep(1)
-            asking = ask(client, approvers=["ann"])
-            ids["question"] = asking.page
-            ids["request"], asked = govern(client, cluster.leader().address)
+        ids = {code: execution.id for code, execution in fill(client, sink.url("parcels")).items()}
+        plan(client)
+        release(client)
+        ids["refund"] = refund(client, cluster.leader().address)
+        for day in range(DAYS):
+            ids["done"] = trade(client, day)
+            order()
+            time.sleep(1)
+        asking = ask(client, approvers=["ann"])
+        ids["question"] = asking.page
+        ids["request"], asked = govern(client, cluster.leader().address)
         with sync_playwright() as running:
             browser = running.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
             for theme in ("light", "dark"):
@@ -110,6 +116,9 @@ def main() -> None:
                     if name == "editor":
                         page.locator(".react-flow__node").nth(1).click()
                         page.wait_for_timeout(3000)
+                    if name == "connection":
+                        page.get_by_role("button", name="Test").click()
+                        page.get_by_text("Works").first.wait_for()
                     if name == "people":
                         page.get_by_label("Find a person").fill(CUSTOMER)
                         page.keyboard.press("Enter")
