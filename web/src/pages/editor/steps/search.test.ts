@@ -46,3 +46,13 @@ test("what is no step is told how it is done", () => {
   expect(waysFor("send a mail")[0].how).toContain("`http`")
   for (const text of ["", "s", "sort", "filter", "set", "http", "for each"]) expect(waysFor(text)).toEqual([])
 })
+
+test("the package that is named goes before another's step of that name", () => {
+  const steps = ["postgres.command", "redis.execute"].map((name) => ({
+    name,
+    words: [],
+    does: "",
+    user: true,
+  }))
+  expect(search(steps, "redis command")[0]?.name).toBe("redis.execute")
+})

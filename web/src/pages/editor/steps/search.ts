@@ -11,6 +11,8 @@ const QUERY_MAX = 100
 const FILLERS = new Set("a an the to of for in on from with and my i how do step some it is".split(" "))
 /** What is found less well than by the beginning of a word is a guess. */
 const SURE = 50
+/** Of "redis command" the first word says more. */
+const OF_PACKAGE = 20
 
 const partsOf = (text: string) => text.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? []
 const plain = (text: string) => partsOf(text).join(" ")
@@ -34,7 +36,8 @@ function scoreOf(typed: string, { name, words, does, user }: Findable): number {
   const scores = [0]
   const byName = own.split(" ")
   if (byName.includes(typed)) scores.push(user ? 95 : 86)
-  if (user && byName.some((part) => part.length > 3 && typed.endsWith(part))) scores.push(92) // email: send_mail
+  const isEnd = (part: string) => part.length > 3 && typed.endsWith(part) && !typed.endsWith(` ${part}`)
+  if (user && byName.some(isEnd)) scores.push(92) // email: send_mail
   if (own.startsWith(typed)) scores.push(75 + 1 / own.length)
   if (isFormOf(typed, own)) scores.push(88)
   if (byName.some((part) => part.startsWith(typed))) scores.push(64)
@@ -60,7 +63,9 @@ export function search<T extends Findable>(things: T[], text: string, least = 1)
   const scored = things.map((thing) => {
     const [whole, each] = [scoreOf(typed, thing), parts.map((part) => scoreOf(part, thing))]
     const best = Math.max(whole, ...each)
-    return { thing, best, score: each.reduce((sum, one) => sum + one, whole * (parts.length + 1)) }
+    const byPackage = parts.some((part) => thing.name.startsWith(`${part}.`)) ? OF_PACKAGE : 0
+    const score = each.reduce((sum, one) => sum + one, whole * (parts.length + 1) + byPackage)
+    return { thing, best, score }
   })
   const hasSure = scored.some(({ best }) => best >= SURE)
   return scored
