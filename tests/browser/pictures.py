@@ -110,6 +110,7 @@ def main() -> None:
                         page.locator(".who", has_text="ann").wait_for()
                     page.goto("about:blank")
                     page.goto(f"/#/{place.format(**ids)}")
+                    page.locator("main h1").first.wait_for()
                     page.wait_for_timeout(
                         2500
                     )  # for graphs to be laid out; streams never leave the network idle
