@@ -457,6 +457,7 @@ def run_command(
 @held_options
 @node_option
 def delete_command(name: str, addresses: list[str]) -> None:
-    """Forget a schedule and its log. What runs goes on; what waits for its turn is cancelled."""
+    """Forget a schedule and its log. What runs goes on; what waits for its turn is cancelled, unless it has a
+    trigger's message."""
     ask_about(addresses, lambda client: client.schedules.delete(name))
     note("deleted")

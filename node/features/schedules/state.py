@@ -149,7 +149,7 @@ class NewAddress(Command, frozen=True, tag=133):
 
 
 class DeleteSchedule(Command, frozen=True, tag=122):
-    """Forget a schedule. Its runs under way go on, but for those that have not begun."""
+    """Forget a schedule. Its runs under way go on, but for those that have not begun and are of no trigger."""
 
     feature_level: ClassVar[int] = _LEVEL
     tenant: str
@@ -165,7 +165,9 @@ class DeleteSchedule(Command, frozen=True, tag=122):
             raise Refusal(
                 "conflict", f"its runs are waited for by {names}: take it out of `after` there first"
             )
-        cancel_waiting(t, key, f"its schedule {self.name!r} was deleted before it began")
+        has_messages = key in TRIGGERS.of(t.state)  # acknowledged ones, which only their runs still have
+        if not has_messages:
+            cancel_waiting(t, key, f"its schedule {self.name!r} was deleted before it began")
         place = PLACES.of(t.state)[key]
         close_log(t, key, place)
         put_place(t, key, replace(place, start=0.0))  # no alarm rings
@@ -178,6 +180,8 @@ class DeleteSchedule(Command, frozen=True, tag=122):
             del DELIVERIES.of(t.state)[(*key, id)]
         put_trigger(t, key, None)
         del schedules[key]
+        if has_messages:
+            let_go_on(t, key)
 
     def told(self) -> Told:
         return Told("deleteSchedule", self.name)

@@ -305,3 +305,16 @@ async def test_an_idle_trigger_writes_nothing_and_without_one_nobody_is_called(t
         calls = w.calls
         await asyncio.sleep(20.0)
         assert (w.calls, w.servers.readings, PARTITIONS.of(w.cluster.coordinator.state)) == (calls, [], {})
+
+
+@virtual
+async def test_runs_that_wait_outlast_their_schedule_since_their_messages_are_acknowledged(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("queue")
+        w.servers.publish(*map(str, range(50)))
+        while not w.executions():
+            await asyncio.sleep(0.001)
+        await w.schedules.delete()
+        assert w.cluster.coordinator.state.executions
+        await asyncio.sleep(10.0)
+        assert [x.status for x in w.executions()] == ["completed"] * 50
