@@ -101,16 +101,16 @@ class Reader(OnDuty):
             if not count or taken is None:
                 await self._release()
             # Time in which it was held back, or stood still, has brought no redelivery any nearer.
-            await self._sweep_after(reading, min(self._loop.time() - begun, min(now - begun, wait_s) + 1.0))
+            self._unswept_s += min(self._loop.time() - begun, min(now - begun, wait_s) + 1.0)
+            if self._unswept_s >= SWEEP_S + listening.batch_within_s:  # one is looked up when its batch ends
+                await self._sweep(reading)
             if taken == []:
                 return
 
-    async def _sweep_after(self, reading: Reading, seconds: float) -> None:
-        self._unswept_s += seconds
-        if self._unswept_s >= SWEEP_S:
-            self._unswept_s = 0.0
-            if self._planner.ledger.left or self._planner.ledger.acked:
-                await self._commit(reading, [self._planner.sweep()])
+    async def _sweep(self, reading: Reading) -> None:
+        self._unswept_s = 0.0
+        if self._planner.ledger.left or self._planner.ledger.acked:
+            await self._commit(reading, [self._planner.sweep()])
 
     async def _pass_on(self, reading: Reading, reads: list[Read]) -> None:
         behind = None

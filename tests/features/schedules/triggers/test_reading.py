@@ -318,3 +318,13 @@ async def test_runs_that_wait_outlast_their_schedule_since_their_messages_are_ac
         assert w.cluster.coordinator.state.executions
         await asyncio.sleep(10.0)
         assert [x.status for x in w.executions()] == ["completed"] * 50
+
+
+@virtual
+async def test_a_redelivery_is_still_known_after_it_has_waited_for_its_batch(tmp_path, monkeypatch):
+    monkeypatch.setattr(reader, "SWEEP_S", 10.0)
+    async with world(tmp_path) as w:
+        await w.put("queue", {"batch": 5, "batch_within": "40s"})
+        w.servers.acks_to_lose = 1
+        w.servers.publish("a")
+        assert (await w.started(90.0), len(w.servers.acknowledged)) == ([["a"]], 1)
