@@ -4,11 +4,12 @@ A holder opens a *reading*, which ends the one before, and numbers its steps fro
 reading, and only as the next one; it is in one command with the start of its messages. Within a reading a number always
 means the same messages. So a step may be sent any number of times and in any order: what counts is a prefix, once.
 
-Where the server has no positions, messages are known by keys, each in one of three lists:
+Where the server has no positions, messages are known by keys, each in one of four lists:
 
     started ─> unacked ─ acknowledged ─> acked (only ids; the key of a content is dropped)
                   │                        │ sweep
                   └── another reading ─> left ─ sweep ─> forgotten
+                              └── ids ─> astray
 """
 
 from __future__ import annotations
@@ -29,6 +30,8 @@ KEY_BYTES: Final = 8
 IDS_KEPT: Final = 32_768
 """Acknowledged messages of a partition that are still known by their ids: a broker that is killed delivers those of its
 last seconds again."""
+ASTRAY_MAX: Final = 4096
+"""Ids that broken readings have left unacknowledged. They are kept for any time; the oldest are forgotten."""
 LEFT_MAX: Final = IDS_KEPT + 10_000
 """Keys from before the last sweep and of earlier readings; the oldest are forgotten."""
 BATCH_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -60,17 +63,22 @@ class Ledger(Struct, array_like=True):
     unacked: bytearray = field(default_factory=bytearray)
     acked: bytearray = field(default_factory=bytearray)
     left: bytearray = field(default_factory=bytearray)
+    astray: bytearray = field(default_factory=bytearray)
 
     def open(self, reading: int) -> None:
         """Nothing of the reading before counts any more. `reading`: its number at least."""
         self.reading, self.steps, self.released = max(reading, self.reading + 1), 0, 0
-        self.left += self.unacked
+        keys = _keys_in(bytes(self.unacked))
+        ids = dict.fromkeys(filter(_is_of_id, keys))
+        older = [key for key in _keys_in(bytes(self.astray)) if key not in ids]
+        self.astray = bytearray().join([*older, *ids][-ASTRAY_MAX:])
+        self.left += b"".join([key for key in keys if key not in ids])
         del self.left[: -LEFT_MAX * KEY_BYTES]
         self.unacked.clear()
 
     def copy(self) -> Ledger:
         """For its holder."""
-        lists = self.unacked[:], self.acked[:], self.left[:]
+        lists = self.unacked[:], self.acked[:], self.left[:], self.astray[:]
         return Ledger(self.reading, self.steps, self.position, self.released, *lists)
 
     def is_next(self, step: Step) -> bool:
@@ -176,7 +184,9 @@ class Planner:
             step.used_up += key
             is_known = True
         elif read.redelivered and read.id is not None:
-            is_known = _place_of(ledger.unacked, key) >= 0 or _place_of(ledger.acked, key) >= 0
+            is_known = any(
+                _place_of(keys, key) >= 0 for keys in (ledger.astray, ledger.unacked, ledger.acked)
+            )
         ledger.unacked += key
         step.keys += key
         return is_known

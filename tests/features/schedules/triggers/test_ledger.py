@@ -72,3 +72,14 @@ def test_a_partition_that_moves_has_no_node_in_between_and_then_all_stay():
     after = placed(fitting, between, {})
     assert (Counter(between.values()), Counter(after.values())) == ({"a": 3}, {"a": 3, "b": 3, "c": 3})
     assert placed(fitting, after, {}) == after
+
+
+def test_the_newest_ids_that_were_never_acknowledged_outlast_all_sweeps(monkeypatch):
+    monkeypatch.setattr(ledger, "ASTRAY_MAX", 3)
+    row = Ledger()
+    for ids in ("ab", "cd", "cd"):
+        for each in opened(row).plan([message(id, id=id) for id in ids]):
+            row.advance(each.step)
+    for _ in range(3):
+        row.advance(opened(row).sweep().step)
+    assert started(row, "abcd") == "a"
