@@ -10,6 +10,10 @@ Where the server has no positions, messages are known by keys, each in one of fo
                   │                        │ sweep
                   └── another reading ─> left ─ sweep ─> forgotten
                               └── ids ─> astray
+
+The log and the server cannot learn of an acknowledgement at once. With the server first, a break leaves the key of a
+message that never comes again, and an equal one is taken for it. With the log first, a break starts a message twice. So
+the server is first while contents tell messages apart, and the log once a partition `has_equals`.
 """
 
 from __future__ import annotations
@@ -32,6 +36,8 @@ IDS_KEPT: Final = 32_768
 last seconds again."""
 ASTRAY_MAX: Final = 4096
 """Ids that broken readings have left unacknowledged. They are kept for any time; the oldest are forgotten."""
+CONTENTS_KEPT: Final = 1024
+"""The last messages without ids among which a reading notices equal ones."""
 LEFT_MAX: Final = IDS_KEPT + 10_000
 """Keys from before the last sweep and of earlier readings; the oldest are forgotten."""
 BATCH_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -51,6 +57,7 @@ class Step(Struct, array_like=True, gc=False):
     keys: Plain = b""  # of both
     used_up: Plain = b""  # of `left`: each stands for one delivery
     sweeps: bool = False
+    finds_equals: bool = False
 
 
 class Ledger(Struct, array_like=True):
@@ -64,6 +71,7 @@ class Ledger(Struct, array_like=True):
     acked: bytearray = field(default_factory=bytearray)
     left: bytearray = field(default_factory=bytearray)
     astray: bytearray = field(default_factory=bytearray)
+    has_equals: bool = False  # messages without ids
 
     def open(self, reading: int) -> None:
         """Nothing of the reading before counts any more. `reading`: its number at least."""
@@ -79,7 +87,7 @@ class Ledger(Struct, array_like=True):
     def copy(self) -> Ledger:
         """For its holder."""
         lists = self.unacked[:], self.acked[:], self.left[:], self.astray[:]
-        return Ledger(self.reading, self.steps, self.position, self.released, *lists)
+        return Ledger(self.reading, self.steps, self.position, self.released, *lists, self.has_equals)
 
     def is_next(self, step: Step) -> bool:
         """Would it count?"""
@@ -95,11 +103,18 @@ class Ledger(Struct, array_like=True):
         self.unacked += step.keys
         for key in _keys_in(step.used_up) if step.used_up else ():
             _take_out(self.left, key)
+        if step.finds_equals:
+            self.find_equals()
         if step.sweeps:
             self.left, self.acked = self.acked, bytearray()
 
+    def find_equals(self) -> None:
+        """Contents of earlier readings are dropped: the server may have their acknowledgements."""
+        self.has_equals = True
+        self.left = bytearray().join([key for key in _keys_in(bytes(self.left)) if _is_of_id(key)])
+
     def release(self, released: int) -> None:
-        """The server has the acknowledgements of the first so many messages of this reading."""
+        """The server has, or is about to get, the acknowledgements of the first so many messages of this reading."""
         size = max(released - self.released, 0) * KEY_BYTES
         self.acked += b"".join([key for key in _keys_in(bytes(self.unacked[:size])) if _is_of_id(key)])
         del self.acked[: -IDS_KEPT * KEY_BYTES]
@@ -118,13 +133,29 @@ class Planned(Struct):
 class Planner:
     """The holder's side: events become steps. Owner of its copy of the ledger."""
 
-    def __init__(self, partition: str, ledger: Ledger, *, has_positions: bool, batch: int, salt: str) -> None:
-        """`batch`: messages of one step at most."""
+    def __init__(
+        self,
+        partition: str,
+        ledger: Ledger,
+        *,
+        has_positions: bool,
+        batch: int,
+        salt: str,
+        equals: bool | None = None,
+    ) -> None:
+        """`batch`: messages of one step at most. `equals`: whether there are any; None: that is to be seen."""
         self.ledger = ledger
         self._partition = partition
         self._has_positions = has_positions
         self._batch = batch
         self._salt = salt.encode()
+        self._equals = equals
+        self._contents = bytearray()
+
+    @property
+    def releases_first(self) -> bool:
+        """Must the log know of an acknowledgement before the server?"""
+        return self.ledger.has_equals and self._equals is not False
 
     def plan(self, reads: Sequence[Read]) -> list[Planned]:
         """Only the last step may be without messages. Events behind it change nothing."""
@@ -150,7 +181,7 @@ class Planner:
         return Planned(step, [])
 
     def acknowledged(self, steps: Sequence[Planned]) -> None:
-        """The server knows of these; the next step says so."""
+        """See `Ledger.release`; the next step says so."""
         if not self._has_positions:
             self.ledger.release(
                 self.ledger.released + sum(len(each.step.keys) for each in steps) // KEY_BYTES
@@ -180,6 +211,9 @@ class Planner:
     def _is_repeated(self, step: Step, read: Read) -> bool:
         """Either way it is unacknowledged from here on."""
         ledger, key, is_known = self.ledger, self._key_of(read), False
+        if read.id is None and not ledger.has_equals and self._shows_equals(read, key):
+            step.finds_equals = True
+            ledger.find_equals()
         if read.redelivered and _take_out(ledger.left, key):
             step.used_up += key
             is_known = True
@@ -190,6 +224,14 @@ class Planner:
         ledger.unacked += key
         step.keys += key
         return is_known
+
+    def _shows_equals(self, read: Read, key: bytes) -> bool:
+        if self._equals is not None or read.problem:
+            return bool(self._equals)
+        is_known = _place_of(self._contents, key) >= 0
+        self._contents += key
+        del self._contents[: -CONTENTS_KEPT * KEY_BYTES]
+        return is_known or (not read.redelivered and _place_of(self.ledger.left, key) >= 0)
 
     def _key_of(self, read: Read) -> bytes:
         known_by = codec.encode((read.problem or read.value) if read.id is None else read.id)

@@ -127,7 +127,7 @@ class TakeStep(Change[None], frozen=True, tag=351):
 
 
 class ReleaseMessages(Change[None], frozen=True, tag=352):
-    """See the command."""
+    """See the command. Raises Conflict."""
 
     asked_by = "any node"
     is_remembered = False

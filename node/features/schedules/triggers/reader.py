@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import asyncio
 from typing import Final
 
 from node.cluster.payloads.questions import GetMarks
 from node.errors import Conflict, ThaiyyalError
 from node.features.schedules.definition import definition_of
-from node.features.schedules.triggers.duty import OnDuty, source_of
+from node.features.schedules.triggers.duty import OnDuty, Superseded, source_of
 from node.features.schedules.triggers.ledger import Planned, Planner
 from node.features.schedules.triggers.questions import GetTrigger, OpenReading, ReleaseMessages
 from node.features.schedules.triggers.rows import PartitionKey
@@ -27,6 +27,7 @@ _QUIET_S: Final = 3.0
 _RELEASE_S: Final = 0.01
 """Acknowledgements wait so long for a step that can tell of them."""
 _ROOM_S, _ROOM_S_MAX = 0.02, 1.0
+_AGAIN_S: Final = 0.2
 
 
 class Reader(OnDuty):
@@ -54,6 +55,7 @@ class Reader(OnDuty):
             has_positions=trigger.has_positions,
             batch=listening.batch or 1,
             salt=trigger.known_as,
+            equals=listening.equal_messages,
         )
         starts = Starts((tenant, name), definition, told.inputs)
         self._sending = Sending(means, self._key, starts, GetMarks(tenant, None, body.workflow, body.version))
@@ -152,17 +154,30 @@ class Reader(OnDuty):
             self._failures = 0
             self._behind = self._behind and max(self._behind - messages, 0)
         self._released = max(self._released, steps[-1].step.released)
-        if reads := sum([each.reads for each in steps]):
+        if not (reads := sum([each.reads for each in steps])):
+            return
+        if self._planner.releases_first:
+            self._planner.acknowledged(steps)
+            while not await self._release():  # noqa: ASYNC110 - without a leader it is stopped
+                await asyncio.sleep(_AGAIN_S)
             await reading.acknowledge(reads)
-        self._planner.acknowledged(steps)
+        else:
+            await reading.acknowledge(reads)
+            self._planner.acknowledged(steps)
 
-    async def _release(self) -> None:
-        """Until the log has this, an equal message may be taken for a repetition by the next holder."""
+    async def _release(self) -> bool:
+        """Whether the log has it. Until then the next holder may take an equal message for a repetition. Raises
+        Superseded."""
         ledger = self._planner.ledger
         if ledger.released > self._released:
-            with suppress(ThaiyyalError):
+            try:
                 await self._means.ask(ReleaseMessages(*self._key, ledger.reading, ledger.released))
-                self._released = ledger.released
+            except Conflict:
+                raise Superseded from None
+            except ThaiyyalError:
+                return False
+            self._released = ledger.released
+        return True
 
 
 def _in_whole_batches(reads: list[Read], listening: Listening) -> int:

@@ -132,7 +132,7 @@ class TakeStep(Own, frozen=True, tag=351):
 
 
 class ReleaseMessages(Own, frozen=True, tag=352):
-    """See `Ledger.release`; when no step follows that could say it."""
+    """See `Ledger.release`; when no step follows that could say it. Refused when a later reading has their keys."""
 
     feature_level: ClassVar[int] = PACKAGES_LEVEL
     tenant: str
@@ -143,8 +143,11 @@ class ReleaseMessages(Own, frozen=True, tag=352):
 
     def apply(self, t: Transition) -> None:
         key, partitions = (self.tenant, self.name, self.partition), PARTITIONS.of(t.state)
-        if key in partitions and partitions[key].ledger.reading == self.reading:
-            partitions.to_change(key).ledger.release(self.released)
+        if key not in partitions:
+            return
+        if partitions[key].ledger.reading != self.reading:
+            raise Refusal("conflict", "another reading has been opened")
+        partitions.to_change(key).ledger.release(self.released)
 
 
 class ListPartitions(Own, frozen=True, tag=353):

@@ -18,7 +18,17 @@ FIELDS_BYTES_MAX: Final = 16 * 1024
 BATCH_WITHIN_S_MAX: Final = 600.0
 """Brokers take back what is not acknowledged for much longer."""
 _LABELS_MAX, _TEXT_CHARS_MAX = 32, 200
-_BESIDE: Final = ("begin", "batch", "batch_within", "prefetch", "queue", "node_labels", "version", "zone")
+_BESIDE: Final = (
+    "begin",
+    "batch",
+    "batch_within",
+    "prefetch",
+    "equal_messages",
+    "queue",
+    "node_labels",
+    "version",
+    "zone",
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,6 +41,7 @@ class Listening:
     batch: int
     batch_within_s: float
     prefetch: int
+    equal_messages: bool | None  # None: that is to be seen
     queue: str
     labels: dict[str, str]
     version: str
@@ -74,6 +85,8 @@ def listening_of(when: Mapping[str, Any], name: str) -> Listening:
     prefetch = _count(when, "prefetch", min(max(2 * batch, 256), PREFETCH_MAX))
     if prefetch < batch:
         raise WhenInvalid("when.prefetch", f"must be at least `batch`, {batch}")
+    if type(when.get("equal_messages", False)) is not bool:
+        raise WhenInvalid("when.equal_messages", "must be true or false, or left out")
     return Listening(
         type=name,
         fields=fields,
@@ -81,6 +94,7 @@ def listening_of(when: Mapping[str, Any], name: str) -> Listening:
         batch=batch,
         batch_within_s=_within_s(when),
         prefetch=prefetch,
+        equal_messages=when.get("equal_messages"),
         queue=_text(when, "queue", "default"),
         labels=labels,
         version=_text(when, "version", ""),

@@ -48,11 +48,12 @@ async def test_many_messages_share_an_entry_and_backlogs_take_turns(tmp_path):
 async def test_equal_contents_are_recognised_as_often_as_they_were_in_flight(tmp_path):
     async with world(tmp_path) as w:
         await w.put("queue", {"prefetch": 3})
-        w.servers.acks_to_lose = 1
         w.servers.publish(*["ping"] * 10)
-        await asyncio.sleep(0.2)
+        while not w.executions():
+            await asyncio.sleep(0.0005)
+        w.restart("v1")
         w.servers.kill()
-        assert await w.started() == ["ping"] * 10
+        assert await w.started(5.0) == ["ping"] * 10
         assert (await w.trigger()).repeated == 3
         w.servers.publish("ping")
         w.servers.kill()
@@ -63,7 +64,7 @@ async def test_equal_contents_are_recognised_as_often_as_they_were_in_flight(tmp
 async def test_what_never_comes_again_is_forgotten_and_swallows_no_first_delivery(tmp_path, monkeypatch):
     monkeypatch.setattr(reader, "SWEEP_S", 30.0)
     async with world(tmp_path) as w:
-        await w.put("queue")
+        await w.put("queue", {"equal_messages": False})
         w.servers.answers_to_lose = 1
         w.servers.publish("ping")
         await asyncio.sleep(3.0)
@@ -223,6 +224,7 @@ async def test_a_wrong_when_is_refused_at_its_place(tmp_path):
             ({"acme.topic": {}, "batch": 10, "prefetch": 9}, "when.prefetch"),
             ({"acme.topic": {}, "batch": 10, "batch_within": "soon"}, "when.batch_within"),
             ({"acme.topic": {}, "node_labels": {"a": 1}}, "when.node_labels"),
+            ({"acme.topic": {}, "equal_messages": "yes"}, "when.equal_messages"),
             ({"acme.topic": {}, "version": "3"}, "in 1.0, not in 3"),
         ]:
             with pytest.raises(RequestInvalid, match=said):
@@ -328,3 +330,37 @@ async def test_a_redelivery_is_still_known_after_it_has_waited_for_its_batch(tmp
         w.servers.acks_to_lose = 1
         w.servers.publish("a")
         assert (await w.started(90.0), len(w.servers.acknowledged)) == ([["a"]], 1)
+
+
+@pytest.mark.parametrize(
+    ("when", "before", "lost", "starts"),
+    [
+        ({}, "xy", "acks_to_lose", 2),
+        (
+            {},
+            "xy",
+            "answers_to_lose",
+            1,
+        ),  # to the holder it is the same as one message whose acknowledgement was lost
+        ({}, "xx", "answers_to_lose", 2),
+        ({}, "xx", "acks_to_lose", 3),
+        ({"equal_messages": True}, "", "answers_to_lose", 2),
+        ({"equal_messages": False}, "xx", "acks_to_lose", 2),
+    ],
+)
+@virtual
+async def test_where_messages_are_known_to_be_equal_a_break_doubles_and_does_not_lose(
+    tmp_path, when, before, lost, starts
+):
+    async with world(tmp_path) as w:
+        await w.put("queue", when)
+        w.servers.publish(*before)
+        await asyncio.sleep(1.0)
+        w.restart("v1")
+        await asyncio.sleep(4.0)
+        setattr(w.servers, lost, 1)
+        w.servers.publish("ping")
+        await asyncio.sleep(0.2)
+        w.servers.publish("ping")
+        w.servers.kill()
+        assert (await w.started()).count("ping") == starts

@@ -75,3 +75,22 @@ async def test_each_message_starts_one_execution(tmp_path, caplog, kind, seed):
         first, *others = [PARTITIONS.of(node.coordinator.state) for node in w.cluster.nodes.values()]
         assert others == [first, first]
         assert not [each for each in caplog.records if each.exc_info]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@virtual
+async def test_of_equal_messages_never_more_are_acknowledged_than_have_started(tmp_path, seed):
+    async with world(tmp_path, seed=seed, voters=3) as w:
+        await w.put("queue", {"prefetch": 4, "equal_messages": True}, concurrency={"max": 50})
+        w.trouble = 0.2
+        for turn in range(25):  # each has its own content, so that no repetition makes up for another's loss
+            w.servers.publish(*[str(turn)] * 8)
+            await asyncio.sleep(w.rng.random() / 25)
+            await strike(w, "contents")
+            await asyncio.sleep(0.3)
+            w.servers.kill()
+            await asyncio.sleep(2 * w.rng.random())
+        w.trouble, w.deaf, w.lacking = 0.0, set(), set()
+        started = Counter(await w.started(40.0))
+        assert len(w.servers.acknowledged) == 200
+        assert not Counter(each.value for each in w.servers.acknowledged) - started
