@@ -75,6 +75,9 @@ class Part:
         """Until cancelled. What ends by itself ends the node."""
         await asyncio.Event().wait()
 
+    async def let_go(self) -> None:
+        """The node is about to stop, and all of it still works: end what needs its hosts, in two seconds at most."""
+
     async def drain(self) -> None:
         """The node stops. Its runners have ended, and the others can still be told the rest, in a second at most."""
 

@@ -2,7 +2,7 @@
 
 Start                                              Stop (graceful)
  1. the data directory is locked                    1. the API takes no new connections; streams end
- 2. the user's step types are loaded                2. leadership goes to another voter
+ 2. the user's step types are loaded                2. triggers end; leadership goes to another voter
  3. the node knows who it is: founds, or joins      3. no more tasks are taken; running ones get their time
  4. the stores are opened (live state)              4. requests under way get their answers
  5. the API listens: alive, not ready (503)         5. runners end; what they had is reported
@@ -282,6 +282,8 @@ class Peer:
         """Nobody is kept waiting, and nothing is left to be done again."""
         node, runners = up.node, up.node.runners
         await up.api.stop_listening()
+        for part in node.background.values():
+            await part.let_go()
         if node.voter is not None:
             await node.control.steering.step_down(STEP_DOWN_S)
         runners.agent.drain()

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from cli.main import main
+from tests.cluster_load import restart
 from tests.cluster_process import Cluster, eventually, running_cluster
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.wheels import make_wheel
@@ -171,6 +172,18 @@ def test_messages_are_shared_between_the_versions_of_a_release(client, tmp_path)
     client.schedules.put("shared", {"workflow": "shared", "when": when, "concurrency": {"max": 40}})
     assert {client.get(each.execution_id).final_output for each in ended(client, "shared", 40)} == {1, -1}
     client.schedules.delete("shared")
+
+
+def test_a_node_that_stops_ends_its_readings_before_their_hosts(cluster, client, tmp_path):
+    client.schedules.put("stops", {"workflow": "order", "when": lines(tmp_path, {"n": 1})})
+    ended(client, "stops", 1)
+    worker = cluster.nodes["w0"]
+    before = worker.log_text().count("triggers.failing")
+    worker.stop()
+    assert worker.log_text().count("triggers.failing") == before
+    client.schedules.delete("stops")
+    restart(cluster, "w0")
+    cluster.wait_formed(voters=3, up=4)
 
 
 def test_each_message_starts_once_while_its_holder_stands_still_and_the_leader_is_killed(

@@ -112,10 +112,10 @@ class Timekeeper(Part):
                 group.create_task(self._triggering.run(), name="schedules.triggers")
             await self._keep_time()
 
-    async def drain(self) -> None:
+    async def let_go(self) -> None:
         """See Part."""
         if self._triggering is not None:
-            await self._triggering.holder.drain()
+            await self._triggering.holder.let_go()
 
     async def _keep_time(self) -> None:
         coordinator = self._coordinator

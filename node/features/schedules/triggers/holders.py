@@ -83,12 +83,12 @@ class Holder:
                 task = self._group.create_task(work, name="triggers.duty", context=contextvars.Context())
                 self._duties[duty] = each, task
 
-    async def drain(self) -> None:
+    async def let_go(self) -> None:
         """See Part."""
         self._group = None
         self._do({})
         if self._ending:
-            await asyncio.wait(self._ending.values(), timeout=1.0)
+            await asyncio.wait(self._ending.values(), timeout=STOP_S)
 
     def figures(self) -> dict[str, Any]:
         """Of this node."""
