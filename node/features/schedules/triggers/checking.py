@@ -81,8 +81,10 @@ def forgets(state: State, key: Key, trigger: Trigger, listening: Listening, said
     if _kind(known) != _kind(trigger):
         return True
     changed = listening.differences(before)
-    if not changed or not trigger.has_positions:
+    if not trigger.has_positions:
         return False
+    if not changed:  # a number may name what is read, too
+        return said == "forget" and listening.fields != before.fields
     rows = PARTITIONS.of(state)
     if said or all(rows[(*key, name)].ledger.position is None for name in rows.of_schedule(key)):
         return said != "keep"
@@ -90,6 +92,14 @@ def forgets(state: State, key: Key, trigger: Trigger, listening: Listening, said
         f"{', '.join(changed)} of {trigger.type} would change. If it reads the same messages as before, say "
         f"positions=keep; else positions=forget, and it begins at {listening.begin!r}"
     )
+
+
+def reads_the_same(state: State, key: Key, trigger: Trigger, listening: Listening) -> bool:
+    """Would the schedule keep its positions, without a person's word?"""
+    try:
+        return not forgets(state, key, trigger, listening, "")
+    except Conflict:
+        return False
 
 
 def _kind(trigger: Trigger) -> tuple[str, bool, bool]:

@@ -16,7 +16,7 @@ from node.features.schedules.definition import definition_of
 from node.features.schedules.looking import is_marked
 from node.features.schedules.triggers import state as commands
 from node.features.schedules.triggers.board import board_of, needs_of, nodes_for, why_no_node
-from node.features.schedules.triggers.checking import forgets, trigger_for
+from node.features.schedules.triggers.checking import reads_the_same, trigger_for
 from node.features.schedules.triggers.ledger import Ledger, Step
 from node.features.schedules.triggers.rows import PARTITIONS, TRIGGERS, Trigger, paused_of
 from node.features.schedules.triggers.wire import PEEK, PEEK_S, Peek, Peeked
@@ -206,7 +206,7 @@ class PeekMessages(Question[NextMessages], frozen=True, tag=3):
         if known is not None and schedule_of(leader, key).definition == self.definition:
             trigger = known
         places, begin = {}, self.at or listening.begin
-        if known is not None and not self.at and not forgets(state, key, trigger, listening, "forget"):
+        if known is not None and not self.at and reads_the_same(state, key, trigger, listening):
             for name in PARTITIONS.of(state).of_schedule(key):
                 row = PARTITIONS.of(state)[(*key, name)]
                 places[name], begin = (row.ledger.position, row.begin), "earliest"

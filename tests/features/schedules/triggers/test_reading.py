@@ -195,6 +195,7 @@ async def test_a_person_says_whether_positions_hold_for_other_fields(tmp_path):
             await put({"topic": "y"})
         assert await put({"topic": "y"}, "keep") == ["a"]
         assert await put({"topic": "z"}, "forget") == ["a", "a"]
+        assert await put({"topic": "z", "poll_s": 1}, "forget") == ["a", "a", "a"]
 
 
 @virtual
