@@ -44,6 +44,9 @@ class Peeking:
         failure: BaseException | None = None
         try:
             async with self._room, asyncio.timeout(PEEK_S), asyncio.TaskGroup() as group:
+                if not peek.count:
+                    await self._try_places(source, peek)
+                    return encode(found)
                 names = (await self._sources.partitions(source))[::-1]
                 for _ in names[:_PARTITIONS_AT_ONCE]:
                     group.create_task(self._read_some(source, peek, names, found), name="triggers.peek")
@@ -54,6 +57,14 @@ class Peeking:
         if failure is not None:
             raise Conflict(f"{source.trigger} cannot be read: {failure}")
         return encode(sorted(found, key=lambda each: each.partition))
+
+    async def _try_places(self, source: Source, peek: Peek) -> None:
+        for name, (position, begin) in peek.places.items():
+            context = TriggerContext(name=peek.known_as, begin=begin, prefetch=1, dry_run=True)
+            async with self._sources.read(source, Wanted(name, position, context)) as reading:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_FIRST_S):
+                        await reading.take()
 
     async def _read_some(self, source: Source, peek: Peek, names: list[str], found: list[Peeked]) -> None:
         while names and len(found) < peek.count:

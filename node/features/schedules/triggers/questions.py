@@ -169,8 +169,31 @@ class BeginElsewhere(Change[ScheduleView], frozen=True, tag=354):
     async def answer(self, leader: Coordinator, in_doubt: bool) -> ScheduleView:
         schedule = schedule_of(leader, (self.tenant, self.name))
         leader.rights.check_workflow(schedule.workflow, also=Permission.START)
+        if self.at not in ("earliest", "latest"):
+            await self._try(leader, schedule.definition)
         await leader.propose(commands.BeginElsewhere(*msgspec.structs.astuple(self)))
         return schedule_view(leader, (self.tenant, self.name), 0)
+
+    async def _try(self, leader: Coordinator, definition: bytes) -> None:
+        """Only the package knows a misspelt place, and the positions that it replaces cannot be had again. What else
+        is wrong the command says."""
+        key, rows = (self.tenant, self.name), PARTITIONS.of(leader.state)
+        trigger = TRIGGERS.of(leader.state).get(key)
+        if trigger is None or not trigger.has_positions or trigger.moved_by == self.once:
+            return
+        names = [
+            each
+            for each in rows.of_schedule(key)
+            if self.partition in (None, each) and not rows[(*key, each)].is_gone
+        ]
+        if not names or (self.position is not None and len(names) > 1):
+            return
+        places = {names[0]: (self.position, self.at or trigger.begin)}
+        peek = Peek(self.tenant, definition, trigger.pin, trigger.known_as, places, "", 0)
+        try:
+            await _peeked(leader, self.name, trigger, peek)
+        except Conflict as error:
+            raise Conflict(f"it stays where it is, since {error.message}") from None
 
 
 class NextMessages(Struct, frozen=True, array_like=True):
@@ -210,19 +233,9 @@ class PeekMessages(Question[NextMessages], frozen=True, tag=3):
             for name in PARTITIONS.of(state).of_schedule(key):
                 row = PARTITIONS.of(state)[(*key, name)]
                 places[name], begin = (row.ledger.position, row.begin), "earliest"
-        needs, board = needs_of(self.tenant, trigger), board_of(leader)
-        nodes = nodes_for(leader, needs)
-        if not nodes or board.calls is None:
-            raise Conflict(f"no node can read it: {why_no_node(leader, needs)}")
-        holders = [board.holders.get((*key, name), "") for name in places]
-        node = next((each for each in holders if each in nodes), nodes[0])
         known_as = (known or trigger).known_as
         peek = Peek(self.tenant, self.definition, trigger.pin, known_as, places, begin, self.count)
-        try:
-            answer = await board.calls.call(node, PEEK, encode(peek), timeout_s=PEEK_S + 2.0)
-        except (OutcomeUnknown, Unavailable) as error:  # or the asker would look for another leader
-            raise Conflict(f"{node} has not read it: {error.message}") from None
-        messages = msgspec.msgpack.decode(answer, type=list[Peeked])
+        node, messages = await _peeked(leader, self.name, trigger, peek)
         marked = is_marked(leader, self.tenant, body.workflow, body.version)
         return NextMessages(node, leader.judged_wall(), marked, messages)
 
@@ -263,3 +276,18 @@ class GetRefused(Question[BigValue], frozen=True, tag=5):
         if x.key_rows:
             raise Conflict(f"its message is marked: fork execution {self.id} with the right inputs")
         return x.context
+
+
+async def _peeked(leader: Coordinator, name: str, trigger: Trigger, peek: Peek) -> tuple[str, list[Peeked]]:
+    """With the node that has read them, a holder if there is one. Raises Conflict, Overloaded."""
+    needs, board = needs_of(peek.tenant, trigger), board_of(leader)
+    nodes = nodes_for(leader, needs)
+    if not nodes or board.calls is None:
+        raise Conflict(f"no node can read it: {why_no_node(leader, needs)}")
+    holders = [board.holders.get((peek.tenant, name, each), "") for each in peek.places]
+    node = next((each for each in holders if each in nodes), nodes[0])
+    try:
+        answer = await board.calls.call(node, PEEK, encode(peek), timeout_s=PEEK_S + 2.0)
+    except (OutcomeUnknown, Unavailable) as error:  # or the asker would look for another leader
+        raise Conflict(f"{node} has not read it: {error.message}") from None
+    return node, msgspec.msgpack.decode(answer, type=list[Peeked])

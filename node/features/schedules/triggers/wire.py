@@ -56,7 +56,8 @@ class Held(Struct, frozen=True, array_like=True):
 
 
 class Peek(Struct, frozen=True, array_like=True):
-    """Read `count` messages, and acknowledge none. `places`: (position, beginning) of partitions; others `begin`."""
+    """Read `count` messages, and acknowledge none. `places`: (position, beginning) of partitions; others `begin`.
+    With `count` 0 it is only tried whether the trigger takes these places."""
 
     tenant: str
     definition: Plain

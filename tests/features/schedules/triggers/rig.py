@@ -19,7 +19,9 @@ from node.errors import OutcomeUnknown, Overloaded, ThaiyyalError
 from node.features.schedules.triggers.duty import Means
 from node.features.schedules.triggers.holders import Holder
 from node.features.schedules.triggers.office import Office
+from node.features.schedules.triggers.peeking import Peeking
 from node.features.schedules.triggers.rows import PARTITIONS
+from node.features.schedules.triggers.wire import PEEK
 from tests.features.schedules.rig import Scheduled, scheduled
 from tests.features.schedules.triggers.servers import Servers
 from workflow import codec
@@ -96,6 +98,8 @@ class World:
         self.calls += 1
         if peer in self.deaf:
             raise OutcomeUnknown("no answer")
+        if method == PEEK:
+            return await Peeking(self.servers).peek("leader", payload)
         return await self._sent(partial(self.holders[peer][0].hold, "leader", payload))
 
     async def _start(self, requests: list[Any]) -> list[Any]:

@@ -88,6 +88,8 @@ class Consumer:
     def _of_topic(self, room: int) -> list[Read]:
         values = self._servers.topic[self._wanted.partition]
         if self._at is None:
+            if self._wanted.context.begin not in ("earliest", "latest"):
+                raise HostFailed("no such beginning", code="invalid_data")
             self._at = 0 if self._wanted.context.begin == "earliest" else len(values)
             reads = [Read(False, None, str(self._at), None, False, None)]
         else:

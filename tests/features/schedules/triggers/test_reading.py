@@ -365,3 +365,13 @@ async def test_where_messages_are_known_to_be_equal_a_break_doubles_and_does_not
         w.servers.publish("ping")
         w.servers.kill()
         assert (await w.started()).count("ping") == starts
+
+
+@virtual
+async def test_a_misspelt_beginning_costs_no_position(tmp_path):
+    async with world(tmp_path) as w:
+        await w.put("topic")
+        with pytest.raises(Conflict, match=r"stays where it is.*no such beginning"):
+            await w.schedules.ask(BeginElsewhere("default", "s", None, "earlist", None, "1"))
+        w.servers.append("a")
+        assert await w.started() == ["a"]
