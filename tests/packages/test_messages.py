@@ -62,3 +62,10 @@ async def test_a_round_serves_only_those_who_came_before_it_began():
     answers.put_nowait(1)
     await late
     assert asked.empty()
+
+
+def test_json_of_more_values_than_a_node_takes_in_at_once_comes_as_text(monkeypatch):
+    monkeypatch.setattr("thaiyyal_kit.messages.values_max", 3)
+    found = [read_body(each, "auto") for each in (b"[1,2,3]", b'["\\",,,,"]', b"a,b,c,d,e", b" [1,2,3,4]")]
+    assert [each["format"] for each in found] == ["json", "json", "text", "text"]
+    assert [each["problem"] for each in found] == [None, None, None, "it has more than 3 values"]

@@ -19,7 +19,11 @@ Format = Literal["auto", "json", "text", "bytes"]
 KEY_HEADER: Final = "idempotency-key"
 
 depth_max: Final = 64  # deeper JSON comes as text: a node would refuse it, and not keep it
+values_max: Final = (
+    500_000  # the same for JSON of more: a node that takes them in stands still, and is thought lost
+)
 
+_QUOTED: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
 
 
@@ -41,6 +45,8 @@ def read_body(body: bytes | None, wanted: Format) -> Body:
         return {"value": body, "format": "bytes", "problem": problem}
     if wanted == "text":
         return {"value": text, "format": "text", "problem": None}
+    if len(text) > values_max and _has_too_many_values(text):
+        return {"value": text, "format": "text", "problem": f"it has more than {values_max} values"}
     try:
         value = _JSON.decode(text.removeprefix("\ufeff"))
         if text.count("[") + text.count("{") > depth_max:
@@ -51,6 +57,13 @@ def read_body(body: bytes | None, wanted: Format) -> Body:
         problem = f"it is not JSON: {error}" if wanted == "json" else None
         return {"value": text, "format": "text", "problem": problem}
     return {"value": value, "format": "json", "problem": None}
+
+
+def _has_too_many_values(text: str) -> bool:
+    """Before it is parsed, which takes some twenty times its size."""
+    if not re.match(r"\ufeff?\s*[\[{]", text) or sum(map(text.count, ",[{")) <= values_max:
+        return False
+    return sum(map(_QUOTED.sub("", text, count=2 * values_max).count, ",[{")) > values_max
 
 
 def check_depth(value: Any) -> None:
