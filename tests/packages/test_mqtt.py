@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import uuid
 from contextlib import aclosing, asynccontextmanager
 
@@ -177,3 +178,25 @@ async def test_nothing_counts_as_confirmed_or_acknowledged_that_a_dying_broker_h
     server.start()
     assert [each.code for each in ends] == ["outcome_unknown", "connection_failed", "connection_failed"]
     assert await run_step(publish, connection=bus, topic=topic, value=2)
+
+
+async def test_a_killed_broker_goes_back_to_what_it_has_saved_and_ids_tell_what_comes_again(
+    server, bus, topic
+):
+    saved = server.folder / "mosquitto.db"
+    async with subscribed(bus, topic) as events:
+        await run_step(publish, connection=bus, topic=topic, value="saved")
+        first = await anext(events)
+        server.process.send_signal(signal.SIGUSR1)  # as at its autosave
+        while not saved.exists():
+            await asyncio.sleep(0.01)
+        await first.ack()
+        server.send(topic, [b"not saved"])
+        server.kill()
+    server.start()
+    server.send(topic, [b"afterwards"])
+    async with subscribed(bus, topic) as events:
+        again = await anext(events)
+        assert first.id
+        assert (again.id, again.redelivered) == (first.id, True)
+        assert await values(events, 1) == ["afterwards"]
