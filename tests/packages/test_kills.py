@@ -110,7 +110,7 @@ def test_each_message_has_one_execution_whoever_is_killed(cluster: Cluster, name
         schedule(client, name, source)
         for turn, victim in enumerate(victims):
             source.send(numbers[turn * burst : (turn + 1) * burst])
-            seen = wait_for(client, name, turn * burst + chance.randint(1, burst // 2))
+            seen = wait_for(client, name, turn * burst + chance.randint(1, burst // 2), every_s=0.02)
             sent = min((turn + 1) * burst, MESSAGES)
             with killed(cluster, source, victim, seen) as who:
                 print(f"{victim} ({who}) at {seen.messages} of {sent}")
@@ -133,7 +133,9 @@ def schedule(client: SyncClient, name: str, source: Source) -> None:
     client.schedules.put(name, {"when": when, **runs})
 
 
-def wait_for(client: SyncClient, name: str, count: int, behind: int | None = None) -> Any:
+def wait_for(
+    client: SyncClient, name: str, count: int, behind: int | None = None, every_s: float = 0.2
+) -> Any:
     def look() -> Any:
         seen = client.schedules.get(name).trigger
         assert seen.messages >= count, str(seen)
@@ -141,7 +143,7 @@ def wait_for(client: SyncClient, name: str, count: int, behind: int | None = Non
         assert any(each.node for each in seen.partitions), str(seen)
         return seen
 
-    return eventually(look, timeout_s=120, what=f"{count} messages", every_s=0.02)
+    return eventually(look, timeout_s=120, what=f"{count} messages", every_s=every_s)
 
 
 @contextmanager
