@@ -45,7 +45,7 @@ from node.features.login import api as login
 from node.features.packages import adding, folders
 from node.features.packages import state as packages
 from node.features.reach import state as reach
-from node.features.schedules.triggers import peeking
+from node.features.schedules.triggers import ledger, peeking
 from node.features.schedules.triggers import rows as triggers
 from node.features.secrets import fetching, places, store
 from node.features.step_logs.store import StepLogSettings
@@ -227,6 +227,7 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("triggers_max", triggers.TRIGGERS_MAX, "schedules of a cluster that messages start"),
     ("partitions_max", triggers.PARTITIONS_MAX, "of all triggers"),
     ("partitions_per_trigger_max", triggers.PARTITIONS_PER_TRIGGER_MAX, "with more it fails"),
+    ("astray_max", ledger.ASTRAY_MAX, "unacknowledged ids of a partition; then the oldest is forgotten"),
     ("dry_runs_max", peeking.DRY_RUNS_MAX, "of triggers, at once on one node"),
     ("draft_bytes_max", drafts.draft_bytes_max, "of a draft at the cluster, with its way back and forth"),
     ("step_things_max", reach.step_things_max, "kept of what one step reaches for, by action"),
