@@ -254,3 +254,23 @@ async def test_a_message_that_is_not_confirmed_has_an_unknown_outcome(server, bu
     with server.stopped(), pytest.raises(StepFailed) as raised:
         await run_step(publish, connection=bus, topic=topic, value=1)
     assert raised.value.code == "outcome_unknown"
+
+
+@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="two more brokers: THAIYYAL_SOAK=1")
+@pytest.mark.timeout(400)
+async def test_a_second_broker_has_to_be_allowed_and_its_death_fails_no_reading():
+    with KafkaServer() as first, KafkaServer(first) as second:
+        first.create("both", partitions=2, replicas=2)
+        with pytest.raises(ConnectionFailed, match=f"names brokers at 127.0.0.1:{second.port}:"):
+            async with opened(Kafka(**first.plain()), allowed=[f"127.0.0.1:{first.port}"]):
+                pass
+        async with AsyncExitStack() as stack:
+            sources = []
+            for partition in "01" * 4:  # each connection asks a broker that was drawn for it
+                bus = await stack.enter_async_context(opened(Kafka(**first.plain())))
+                sources.append(await stack.enter_async_context(read(bus, "both", partition=partition)))
+            for number in range(2):
+                for partition in range(2):
+                    await asyncio.to_thread(first.send, "both", [b"%d" % number], partition=partition)
+                assert [await values(each, 1) for each in sources] == [[number]] * 8
+                second.kill()

@@ -6,9 +6,9 @@ import asyncio
 import re
 import time
 import zlib
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from concurrent.futures import Future
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any, Final, Literal, NamedTuple
 
 from confluent_kafka import IsolationLevel, KafkaError, KafkaException, TopicCollection, TopicPartition
@@ -23,6 +23,7 @@ from thaiyyal_kit.tls import SAID, authorities
 
 topic_age_s_max: Final = 1.0  # of what is known about one; nobody deletes, makes and fills a topic so fast
 
+_FIRST_WAIT_S: Final = 2.0
 _TOPIC: Final = re.compile(r"[\w.\-]{1,249}", re.ASCII)
 _UNKNOWN: Final = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError._UNKNOWN_TOPIC, KafkaError._UNKNOWN_PARTITION)
 _FORBIDDEN: Final = (KafkaError.TOPIC_AUTHORIZATION_FAILED, KafkaError.CLUSTER_AUTHORIZATION_FAILED)
@@ -33,6 +34,10 @@ class Topic(NamedTuple):
 
     id: str
     partitions: int
+
+
+class _NoAnswer(ConnectionFailed):
+    """Another broker may give one."""
 
 
 class Kafka(_Broker):
@@ -108,10 +113,11 @@ class Kafka(_Broker):
     async def offset(self, topic: str, partition: int, which: Any, *, committed: bool = False) -> int:
         """`which` is an OffsetSpec. With `committed` the latest is that of the oldest open transaction."""
         level = IsolationLevel.READ_COMMITTED if committed else IsolationLevel.READ_UNCOMMITTED
-        (asked,) = self._admin.list_offsets(
-            {TopicPartition(topic, partition): which}, isolation_level=level, request_timeout=self.timeout_s
-        ).values()
-        return int((await self._answer(asked, topic)).offset)
+        place = TopicPartition(topic, partition)
+        found = await self._ask(
+            lambda **how: self._admin.list_offsets({place: which}, isolation_level=level, **how)[place], topic
+        )
+        return int(found.offset)
 
     def sender(self) -> Sender:
         self._sender = self._sender or Sender(self._settings(), self.timeout_s)
@@ -171,13 +177,13 @@ class Kafka(_Broker):
             writer.transport.abort()
 
     async def _cluster(self) -> Any:
-        found = await self._answer(self._admin.describe_cluster(request_timeout=self.timeout_s))
+        found = await self._ask(self._admin.describe_cluster)
         await self._check((each.host, each.port) for each in found.nodes)
         return found
 
     async def _describe(self, name: str) -> Topic:
-        asked = self._admin.describe_topics(TopicCollection([name]), request_timeout=self.timeout_s)
-        found = await self._answer(asked[name], name)
+        topics = TopicCollection([name])
+        found = await self._ask(lambda **how: self._admin.describe_topics(topics, **how)[name], name)
         await self._check(
             (each.host, each.port) for part in found.partitions for each in part.replicas if each.host
         )
@@ -197,6 +203,19 @@ class Kafka(_Broker):
             text = f"Kafka names brokers at {', '.join(name for name, _ in refused)}: {refused[0][1].message}"
             raise ConnectionFailed(text, code="address_refused", retryable=False)
 
+    async def _ask(self, question: Callable[..., Future[Any]], topic: str = "") -> Any:
+        """The library waits for the one broker that it has chosen, also a dead one. A list of the brokers, which any
+        of them gives, lets it choose again."""
+        left_s, wait_s = self.timeout_s, _FIRST_WAIT_S
+        while left_s > 2 * wait_s:
+            with suppress(TimeoutError, _NoAnswer):
+                async with asyncio.timeout(wait_s):
+                    return await self._answer(question(request_timeout=left_s), topic)
+            left_s, wait_s = left_s - wait_s, wait_s + 1.0
+            with suppress(KafkaException):
+                await asyncio.to_thread(self._admin.list_topics, topic or None, 1.0)
+        return await self._answer(question(request_timeout=left_s), topic)
+
     async def _answer(self, asked: Future[Any], topic: str = "") -> Any:
         answer = asyncio.wrap_future(asked)
         self._admin.poll(0)
@@ -211,7 +230,7 @@ class Kafka(_Broker):
         except KafkaException as error:
             told = [each for each in self._errors if each.code() != KafkaError._ALL_BROKERS_DOWN]
             why = (told or error.args)[-1].str()
-            raise refusal(error.args[0], topic) or ConnectionFailed(f"Kafka gives no answer: {why}") from None
+            raise refusal(error.args[0], topic) or _NoAnswer(f"Kafka gives no answer: {why}") from None
         finally:
             answer.cancel()
 

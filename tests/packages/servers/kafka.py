@@ -23,14 +23,18 @@ _LOG = "-Dorg.slf4j.simpleLogger"
 class KafkaServer(Broker):
     says_when_ready = "Kafka Server started"
 
+    def __init__(self, joins: KafkaServer | None = None) -> None:
+        """`joins`: it is only a broker, the second of that one's cluster."""
+        self._joins = joins
+
     def settings(self, **more: Any) -> dict[str, Any]:
         """For clients of the test's own."""
         named = {name.replace("_", "."): value for name, value in more.items()}
         return {"bootstrap.servers": f"127.0.0.1:{self.port}", "log_level": 0, **named}
 
-    def create(self, topic: str, partitions: int = 1) -> None:
+    def create(self, topic: str, partitions: int = 1, replicas: int = 1) -> None:
         admin = AdminClient(self.settings())
-        admin.create_topics([NewTopic(topic, partitions, 1)], operation_timeout=60)[topic].result()
+        admin.create_topics([NewTopic(topic, partitions, replicas)], operation_timeout=60)[topic].result()
         self.wait_for(topic, partitions)
 
     def wait_for(self, topic: str, partitions: int) -> None:
@@ -55,11 +59,14 @@ class KafkaServer(Broker):
         self.alias_port = alias  # here it sends clients on to `named_port`, where it does not listen
         (self.folder / "both.pem").write_text(self.certificates.key + self.certificates.certificate)
         listeners = {"PLAIN": self.port, "SAFE": self.tls_port, "ALIAS": alias, "CONTROLLER": controller}
+        if self._joins:
+            del listeners["CONTROLLER"]
+            controller = self._joins._other_ports[0]
         named = f"PLAIN://127.0.0.1:{self.port},SAFE://localhost:{self.tls_port},ALIAS://127.0.0.1:{self.named_port}"
         login = "org.apache.kafka.common.security.plain.PlainLoginModule required"
         (self.folder / "server.properties").write_text(f"""
-            process.roles=broker,controller
-            node.id=1
+            process.roles={"broker" if self._joins else "broker,controller"}
+            node.id={2 if self._joins else 1}
             controller.quorum.voters=1@127.0.0.1:{controller}
             controller.listener.names=CONTROLLER
             listeners={",".join(f"{name}://127.0.0.1:{port}" for name, port in listeners.items())}
