@@ -98,9 +98,11 @@ class PackageCalls:
         """By its pin, or the newest version of a name. `not_found` without one."""
         return _package(await self._connection.call("GET", _path(name)))
 
-    async def remove(self, name: str) -> None:
-        """By its pin, or the only version of a name. `conflict` while something needs it."""
-        await self._connection.call("DELETE", _path(name), repeatable=False)
+    async def remove(self, name: str, *, drop_versions: bool = False) -> None:
+        """By its pin, or the only version of a name. `conflict` while something needs it. `drop_versions`: the old
+        versions of workflows that have it go too."""
+        path = _path(name) + ("?drop_versions=1" if drop_versions else "")
+        await self._connection.call("DELETE", path, repeatable=False)
 
     async def machines(self) -> Mapping[str, Any]:
         """The Pythons and processors among the members, as `GET /v1/machines` has them."""
@@ -128,9 +130,9 @@ class SyncPackages:
         """See PackageCalls.get."""
         return cast(Package, self._wait(self._calls.get(name)))
 
-    def remove(self, name: str) -> None:
+    def remove(self, name: str, *, drop_versions: bool = False) -> None:
         """See PackageCalls.remove."""
-        self._wait(self._calls.remove(name))
+        self._wait(self._calls.remove(name, drop_versions=drop_versions))
 
     def machines(self) -> Mapping[str, Any]:
         """See PackageCalls.machines."""

@@ -166,11 +166,16 @@ def show_command(name: str, as_lock: bool, addresses: list[str], as_json: bool) 
 
 @command.command("remove")
 @click.argument("name", metavar="NAME[==VERSION]")
+@click.option(
+    "--drop-versions",
+    is_flag=True,
+    help="With the old versions of workflows that have it, in all tenants; no rollback leads to them any more.",
+)
 @held_options
 @node_option
-def remove_command(name: str, addresses: list[str]) -> None:
+def remove_command(name: str, drop_versions: bool, addresses: list[str]) -> None:
     """Remove a version from every node; refused while something needs it."""
-    ask(addresses, lambda client: client.packages.remove(name))
+    ask(addresses, lambda client: client.packages.remove(name, drop_versions=drop_versions))
     note(f"{name} is removed")
 
 

@@ -17,7 +17,7 @@ from cli.held import held_options
 from cli.hints import again
 from cli.migrations import migrate_command, migrations_command
 from cli.on_nodes import on_option, with_node_labels
-from cli.options import Group, json_option, named, node_option, workflow_files
+from cli.options import Group, confirm, json_option, named, node_option, workflow_files, yes_option
 from cli.output import age_text, note, one_line, out_console, print_json, print_table, shown
 from cli.questions import ask
 from cli.release_lines import compatibility_lines, label_lines, release_lines, use_lines
@@ -252,6 +252,18 @@ def show_command(
     for line in lines + use_lines(use):
         note(line)
     print_json(workflow.payload)
+
+
+@command.command("delete")
+@click.argument("workflow_id", metavar="ID")
+@yes_option
+@held_options
+@node_option
+def delete_command(workflow_id: str, yes: bool, addresses: list[str]) -> None:
+    """Delete a workflow with all its versions and labels; its executions go on."""
+    confirm(f"Delete {one_line(workflow_id)} with all its versions? Whatever starts it will fail.", yes)
+    ask(addresses, lambda client: client.delete_workflow(workflow_id))
+    note(f"{workflow_id} is deleted")
 
 
 def _print_way(way: Way, *, as_json: bool) -> None:

@@ -92,6 +92,32 @@ def test_nothing_of_a_package_is_unpacked_before_the_agreement(
         assert not client.packages.add([wheel]).lacking
 
 
+def test_a_removal_that_waits_is_void_when_its_name_has_come_to_mean_another_version(
+    cluster: Cluster, issuer: Issuer, tmp_path: Path
+) -> None:
+    junior, finance = Person(issuer, "jo", "admins", "juniors"), Person(issuer, "fay", "finance")
+    node, path = cluster.leader(), "/v1/packages/My_Desk?drop_versions=1"
+    with node.client() as client:
+        client.packages.add([make_wheel(tmp_path, "my-desk", source("desk.say"), version="1")], wait_s=0)
+        _, waits = junior.ask(node, "DELETE", path)
+        client.packages.remove("my-desk")
+        client.packages.add([make_wheel(tmp_path, "my-desk", source("desk.say"), version="2")], wait_s=0)
+        assert "has changed since" in str(
+            finance.ask(node, "POST", f"/v1/decisions/{waits['request']}/agree")
+        )
+        assert client.packages.get("my-desk").version == "2"
+        for version in ({"language": 2, "nodes": [{"id": "a", "type": "desk.say"}]}, workflow("1")):
+            client.register_workflow(version, workflow_id="desk")
+        _, waits = junior.ask(node, "DELETE", path)
+        assert client.get_workflow("desk@1").version == 1
+        agree(node, finance, waits)
+        eventually(
+            lambda: "my-desk" not in [each.name for each in client.packages.list()],
+            timeout_s=20,
+            what="it goes",
+        )
+
+
 def test_a_secret_is_put_when_it_is_sent_again_and_is_on_no_disk_before(
     cluster: Cluster, issuer: Issuer
 ) -> None:

@@ -99,7 +99,7 @@ def test_a_tenant_sees_packages_but_not_their_wheels_nor_who_else_needs_them(vot
     token = run_cli("access", "create", "shop", "--role", "admin", "--tenant", "shop", node=voter)
     assert token.returncode == 0, token.stderr
     with SyncClient(voter.address, token=token.stdout.strip()) as client:
-        seen = client.packages.get("Shared")
+        seen = client.packages.get("Shared==1.0")
         assert (seen.steps, seen.needed_total, seen.nodes[0].node) == (["shared.say"], 0, "#1")
         for change in (lambda: client.packages.add([wheel]), lambda: client.packages.remove("shared")):
             with pytest.raises(ApiError, match="cluster:admin"):
@@ -152,9 +152,9 @@ def test_a_version_in_use_stays_and_one_that_is_removed_leaves_every_disk(cluste
         view = voter.request("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 60}, timeout_s=70)
         assert view["node_results"] == {"s0": "one"}
         assert "say which one: used==2, used==1" in packages(voter, "remove", "used", status=4)
-        assert "needed by workflow order@1: delete" in packages(voter, "remove", "used==1", status=4)
+        assert "needed by workflow order@1: register" in packages(voter, "remove", "used==1", status=4)
         assert "needed by\torder@1" in packages(cluster.nodes["w1"], "show", "used==1")
-        client.delete_workflow("order")
+        assert run_cli("workflows", "delete", "order", "--yes", node=voter).returncode == 0
         packages(voter, "remove", "used==1")
         eventually(
             lambda: not list(cluster.directory.glob("*/packages/used-1-*")), timeout_s=30, what="no folder"

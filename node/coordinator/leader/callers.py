@@ -4,6 +4,7 @@ which versions are still needed."""
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.engine import Broken, Compatibility
@@ -11,7 +12,7 @@ from node.coordinator.leader.slowly import slowly
 from node.coordinator.state.state import Definition, Execution, State
 from node.errors import Problem, RequestInvalid
 from node.rights.judge import Thing
-from node.tenants import name_of
+from node.tenants import key_of, name_of
 from thaiyyal.names import LIVE
 from workflow.versions.calls import Call, calls_in, input_changes, surely_fails, why_broken
 from workflow.versions.meaning import parsed
@@ -115,6 +116,36 @@ async def versions_in_use(leader: Coordinator, tenant: str, workflow_id: str) ->
     return used | {call.pin for call in calls if isinstance(call.pin, int)}
 
 
+async def callers_by_number(
+    leader: Coordinator, going: Mapping[str, Collection[int]]
+) -> list[tuple[str, Calling]]:
+    """With their tenants: the rows, live executions and other versions that start one of these versions, which are
+    given by the keys of their workflows."""
+    state, tenants = leader.state, {name_of(key)[0] for key in going}
+    plans: dict[tuple[str, bytes], tuple[str, str]] = {}
+    async for x in slowly(state.executions.values()):
+        plans[x.tenant, x.plan] = f"execution {x.id}", x.workflow_id
+    async for key, workflow in slowly(state.workflows.items()):
+        tenant, id = name_of(key)
+        for each in workflow.versions:
+            if each.version not in going.get(key, ()):
+                plans[tenant, each.plan] = f"workflow {id}@{each.version}", id
+    found = [
+        (tenant, Calling(who, "", call))
+        for tenant in sorted(tenants)
+        for rows in state.more.values()
+        for who, call in rows.calls(tenant)
+    ]
+    async for (tenant, plan), (who, id) in slowly(plans.items()):
+        if tenant in tenants and (definition := state.definitions.get(plan)) is not None:
+            found += [(tenant, Calling(who, id, call)) for call in await _calls(leader, definition, "")]
+    return [
+        (tenant, each)
+        for tenant, each in found
+        if each.call.pin in going.get(key_of(tenant, each.call.workflow_id), ())
+    ]
+
+
 async def live_of(state: State, tenant: str, workflow_id: str) -> list[Execution]:
     """Live executions of its versions, oldest first."""
     return [
@@ -130,9 +161,10 @@ def _of_rows(state: State, tenant: str, workflow_id: str) -> list[Calling]:
 
 
 async def _calls(leader: Coordinator, definition: Definition, workflow_id: str) -> list[Call]:
+    """Of this workflow; "": of any."""
     payload = definition.payload
     if "sub_workflow" not in definition.plan.step_types or workflow_id.encode() not in payload:
         return []
     await asyncio.sleep(0)
     calls = await leader._definitions.aside(len(payload), lambda: calls_in(parsed(payload)))
-    return [call for call in calls if call.workflow_id == workflow_id]
+    return [call for call in calls if workflow_id in ("", call.workflow_id)]

@@ -162,6 +162,14 @@ class Workflow(Struct, array_like=True):
         """In the place of the one with its number."""
         self.versions[bisect_left(self.versions, version.version, key=_NUMBER)] = version
 
+    def forget(self, numbers: set[int]) -> None:
+        """These versions, which no label points to; rollbacks pass over them."""
+        self.labels = {
+            name: Label(label.version, tuple(each for each in label.before if each not in numbers))
+            for name, label in self.pointers.items()
+        }
+        self.versions = [each for each in self.versions if each.version not in numbers]
+
     def point(self, label: str, version: int, action: str, mover: Mover, now: float) -> None:
         """Move a label on, if it is not there."""
         self.labels = self.pointers

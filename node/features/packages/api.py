@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from node.api.openapi.schema import ADDITIONS, CURSOR_QUERY, LIMIT_QUERY
+from node.api.openapi.schema import ADDITIONS, CURSOR_QUERY, LIMIT_QUERY, query
 from node.api.problems import invalid_query, invalid_value
 from node.api.receiving import receive
 from node.api.replies import AnyReply, Reply, as_json
@@ -68,11 +68,11 @@ class PackageBody(Struct, frozen=True, forbid_unknown_fields=True):
 )
 async def list_packages(call: Call) -> AnyReply:
     """A row for each version: in order of names, the newest first."""
-    query, catalog = call.query(), call.node.catalog
-    cursor = query.get("cursor") or "0"
+    given, catalog = call.query(), call.node.catalog
+    cursor = given.get("cursor") or "0"
     if not re.fullmatch("[0-9]{1,6}", cursor):
         raise invalid_query("cursor", "is the `next_cursor` of the page before")
-    end = int(cursor) + query.whole("limit", packages_max)
+    end = int(cursor) + given.whole("limit", packages_max)
     await catalog.refresh()
     rows, shelf = catalog.rows, catalog.known
     pins = list(shelf)[int(cursor) : end]
@@ -119,6 +119,9 @@ async def add_package(call: Call) -> AnyReply:
     "removePackage",
     Permission.CLUSTER_ADMIN,
     {204: None},
+    parameters=(
+        query("drop_versions", {"type": "boolean"}, "With the old versions of workflows that have it."),
+    ),
     problems=(400, 404, 409, 429, 503, 507),
     row="packages name",
 )
@@ -127,7 +130,7 @@ async def remove_package(call: Call) -> AnyReply:
     pins = await _pins(call)
     if len(pins) > 1:
         raise Conflict(f"there are several versions; say which one: {', '.join(pins[:10])}")
-    await call.ask(RemovePackage(pins[0]))
+    await call.ask(RemovePackage(pins[0], call.query().flag("drop_versions")))
     return Reply(b"", status=204, content_type="")
 
 
@@ -194,7 +197,8 @@ async def _pins(call: Call) -> list[str]:
     name, has_version, version = call.parameters["name"].partition("==")
     await call.node.catalog.refresh()
     versions = call.node.catalog.known.versions(re.sub(r"[-_.]+", "-", name).lower())
-    pins = [each.pin for each in versions if not has_version or version == each.version]
+    pins = [each.pin for each in versions if not has_version or _same(version) == _same(each.version)]
+    pins = [pin for pin in pins if pin.endswith(f"=={version}")] or pins
     if not pins:
         raise no_package(call.parameters["name"])
     return pins
@@ -204,6 +208,13 @@ async def _whole(call: Call, pin: str) -> dict[str, Any]:
     row, shelf = await call.node.catalog.row(pin), call.node.catalog.known
     needs, nodes = await call.ask(WhoNeeds(pin)), await call.ask(WhoHas([pin]))
     return render.row_object(row, shelf, nodes[pin], call.caller) | render.details_object(row, shelf, needs)
+
+
+def _same(version: str) -> str:
+    """`1.0` is `1.0.0`, as when it was added."""
+    from packaging.utils import canonicalize_version
+
+    return canonicalize_version(version[:200])
 
 
 def _sha256(path: Path) -> str:

@@ -10,12 +10,13 @@ from msgspec import Struct
 from node.caller import current_caller
 from node.cluster.packages import no_package
 from node.cluster.questions import Change, Question
+from node.coordinator.leader.callers import callers_by_number
 from node.coordinator.leader.workers import UNPACKING, UNTOLD
 from node.coordinator.state.packages import KeptPackage
 from node.coordinator.state.tables import encode
-from node.errors import NotFound
+from node.errors import Conflict, NotFound
 from node.features.packages import state
-from node.features.packages.state import Need, needs_of
+from node.features.packages.state import Need, needs_of, of_tenant, versions_with, why_needed
 from node.rights.permissions import Permission, permits
 
 if TYPE_CHECKING:
@@ -70,7 +71,7 @@ class WhoNeeds(Question[Needs], frozen=True, tag=4):
             return is_own and (sees is None or sees(need.name.rpartition("@")[0]))
 
         needs = filter(is_seen, needs_of(leader.state, self.pin))
-        first: list[tuple[str, str, str]] = list(islice(needs, _NEEDS_MAX))
+        first = [(each.tenant, each.kind, each.name) for each in islice(needs, _NEEDS_MAX)]
         return Needs(first, len(first) + sum(1 for _ in needs))
 
 
@@ -89,13 +90,31 @@ class RemovePackage(Change[None], frozen=True, tag=331):
 
     asked_by = "any node"
     pin: str
+    drops_versions: bool = False
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> None:
+        if self.drops_versions:
+            await _drop_versions(leader, self.pin)
         try:
             await leader.propose(state.RemovePackage(self.pin))
         except NotFound:
             if not in_doubt:
                 raise
+
+
+async def _drop_versions(leader: Coordinator, pin: str) -> None:
+    """Only if nothing else keeps the package. Raises Conflict."""
+    going = versions_with(leader.state, pin)
+    callers = await callers_by_number(leader, going)
+    if pin in leader.state.packages and (why := why_needed(leader.state, pin, drops_versions=True)):
+        raise Conflict(why)
+    for tenant, each in callers:
+        raise Conflict(
+            f"{pin} is needed by workflow {each.call.workflow_id}@{each.call.pin}{of_tenant(tenant)}, which "
+            f"{each.who} starts by its number: delete or end that first"
+        )
+    for key in going:
+        await leader.propose(state.DropVersionsWith(pin, key))
 
 
 def _on_node(leader: Coordinator, id: str, pin: str) -> OnNode:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from node.coordinator.state.moment import Moment
 from node.coordinator.state.packages import KINDS, PACKAGES_LEVEL, KeptPackage, Shelf
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
+from node.coordinator.state.workflows import Workflow
 from node.tenants import name_of
 
 packages_max: Final = 200
@@ -30,6 +32,16 @@ described_bytes_max: Final = 768 * 1024
 """What one version says of its steps and wheels: it is in the memory of every node."""
 _NAMED_MAX: Final = 5
 _WORDS: Final = {"steps": "step type", "connections": "type of connection", "triggers": "trigger"}
+_WAYS_OUT: Final = {
+    "labelled": "register the workflow with another version of the package and move its labels there, or "
+    "`thaiyyal-node workflows delete` it",
+    "newest": "the newest version of a workflow always stays, so register a changed one without this package "
+    "(--hold will do)",
+    "schedule": "put the schedule again with another version of the package, or delete it",
+    "connection": "`thaiyyal-node connections remove` the connection",
+    "execution": "let executions end, or migrate or cancel them",
+    "old": "with --drop-versions (`drop_versions`) the old versions of workflows go with it, for good",
+}
 
 
 class Need(NamedTuple):
@@ -38,6 +50,7 @@ class Need(NamedTuple):
     tenant: str
     kind: str
     name: str
+    standing: str = ""  # of the version of a workflow: labelled, newest, old
 
 
 class AddPackage(Command, frozen=True, tag=330):
@@ -92,18 +105,8 @@ class RemovePackage(Command, frozen=True, tag=331):
         state = at.state
         if self.pin not in state.packages:
             raise Refusal("not_found", f"the cluster has no package {self.pin}")
-        needs = needs_of(state, self.pin)
-        if first := list(islice(needs, _NAMED_MAX)):
-            named = ", ".join(
-                f"{kind} {name}" + (f" of tenant {tenant}" if tenant != DEFAULT_TENANT else "")
-                for tenant, kind, name in first
-            )
-            more = sum(1 for _ in needs)
-            raise Refusal(
-                "conflict",
-                f"{self.pin} is needed by {named}{f' and {more} more' if more else ''}: delete what is registered, "
-                "let executions end or cancel them, then remove it",
-            )
+        if why := why_needed(state, self.pin):
+            raise Refusal("conflict", why)
         for plan in _plans_with(state, self.pin):
             if not state.definitions[plan].references:
                 del state.definitions[plan]
@@ -114,14 +117,70 @@ class RemovePackage(Command, frozen=True, tag=331):
         return Told("removePackage", self.pin, of_cluster=True)
 
 
+class DropVersionsWith(Command, frozen=True, tag=332):
+    """Forget the old versions of one workflow that have a package which is about to be removed."""
+
+    feature_level = PACKAGES_LEVEL
+    pin: str
+    key: str
+
+    def apply(self, at: Moment) -> None:
+        state = at.state
+        if (workflow := state.workflows.get(self.key)) is None:
+            return
+        staying, going = _staying(workflow), set()
+        for each in workflow.versions:
+            definition = state.definitions[each.plan]
+            if self.pin in definition.plan.packages and each.version not in staying:
+                definition.references -= 1
+                going.add(each.version)
+        workflow.forget(going)
+        state.workflows[self.key] = workflow
+
+    def told(self) -> Told:
+        tenant, name = name_of(self.key)
+        return Told("removePackage", self.pin, f"old versions of {name}{of_tenant(tenant)}", of_cluster=True)
+
+
+def why_needed(state: State, pin: str, *, drops_versions: bool = False) -> str:
+    """What needs it, and the ways out; "": nothing does."""
+    needs = (each for each in needs_of(state, pin) if not (drops_versions and each.standing == "old"))
+    first = list(islice(needs, _NAMED_MAX))
+    if not first:
+        return ""
+    kinds = Counter(each.standing or each.kind for each in chain(first, needs))
+    named = ", ".join(f"{each.kind} {each.name}{of_tenant(each.tenant)}" for each in first)
+    more = kinds.total() - len(first)
+    ways = "; ".join(text for kind, text in _WAYS_OUT.items() if kind in kinds)
+    return f"{pin} is needed by {named}{f' and {more} more' if more else ''}: {ways}"
+
+
+def of_tenant(tenant: str) -> str:
+    """For behind the name of something."""
+    return f" of tenant {tenant}" if tenant != DEFAULT_TENANT else ""
+
+
+def versions_with(state: State, pin: str) -> dict[str, list[int]]:
+    """By the keys of workflows, in their order: the numbers of those that have it, the newest first."""
+    plans = set(_plans_with(state, pin))
+    return {
+        key: numbers
+        for key in (sorted(state.workflows) if plans else ())
+        if (
+            numbers := [
+                each.version for each in reversed(state.workflows[key].versions) if each.plan in plans
+            ]
+        )
+    }
+
+
 def needs_of(state: State, pin: str) -> Iterator[Need]:
     """In an order that replicas share; executions come last."""
     plans = {plan for plan in _plans_with(state, pin) if state.definitions[plan].references}
-    for key in sorted(state.workflows) if plans else ():
-        tenant, name = name_of(key)
-        for version in reversed(state.workflows[key].versions):
-            if version.plan in plans:
-                yield Need(tenant, "workflow", f"{name}@{version.version}")
+    for key, numbers in versions_with(state, pin).items():
+        (tenant, name), staying = name_of(key), _staying(state.workflows[key])
+        for number in numbers:
+            yield Need(tenant, "workflow", f"{name}@{number}", staying.get(number, "old"))
     package = state.packages[pin].described
     others = Shelf(row.described for key, row in state.packages.items() if key != pin)
     yield from sorted(Need(*each) for rows in state.more.values() for each in rows.needing(package, others))
@@ -134,6 +193,11 @@ def needs_of(state: State, pin: str) -> Iterator[Need]:
     for execution in state.executions.values() if plans else ():
         if execution.plan in plans:
             yield Need(execution.tenant, "execution", execution.id)
+
+
+def _staying(workflow: Workflow) -> dict[int, str]:
+    """Numbers go on from the newest."""
+    return {workflow.versions[-1].version: "newest"} | dict.fromkeys(workflow.pointed_to(), "labelled")
 
 
 def _plans_with(state: State, pin: str) -> list[bytes]:

@@ -5,14 +5,15 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
+from node.coordinator.run.commands.workflows import Registering
 from node.coordinator.state.audit_records import CLUSTER
 from node.coordinator.state.connections import Connection
 from node.coordinator.state.effects import Refused
-from node.coordinator.state.packages import KeptPackage, Wheel
+from node.coordinator.state.packages import PACKAGES_LEVEL, KeptPackage, Wheel
 from node.coordinator.state.tables import encode
 from node.coordinator.state.vault import VaultRow
 from node.features.packages import state
-from node.features.packages.state import AddPackage, RemovePackage
+from node.features.packages.state import AddPackage, DropVersionsWith, RemovePackage
 from node.values.references import manifest_of
 from tests.unit.coordinator.plans import Machine, chain, put
 from workflow.packages.described import ConnectionDescribed, Package, StepDescribed
@@ -93,3 +94,30 @@ def test_a_connection_holds_the_last_version_that_has_its_type():
     machine.state.vault.keep(("shop", "connection", "desk"), VaultRow(kept, 0.0, 0.0))
     assert not refusal(machine, RemovePackage("acme==2"))
     assert "by connection desk of tenant shop" in refusal(machine, RemovePackage("acme==1"))
+
+
+def test_only_old_versions_go_with_a_package_and_rollbacks_pass_over_them():
+    machine, removal, dropping = Machine(), RemovePackage("acme==1"), DropVersionsWith("acme==1", "order")
+    machine.state.level = PACKAGES_LEVEL
+
+    def register(steps: int, *pins: str, hold: bool = False) -> None:
+        plan, how = replace(chain(steps), packages=pins), Registering(b"%d" % steps, hold=hold)
+        machine.do(put(plan), c.RegisterWorkflow("order", plan.hash, "", "", how=how))
+
+    machine.do(AddPackage(uploaded(machine), ""))
+    register(1)
+    register(2, "acme==1")
+    register(3, hold=True)
+    machine.do(dropping)
+    assert "by workflow order@2: register the workflow with another" in refusal(machine, removal)
+    register(3)
+    assert "by workflow order@2: with --drop-versions" in refusal(machine, removal)
+    register(4, "acme==1", hold=True)
+    machine.do(dropping)
+    assert "by workflow order@4: the newest" in refusal(machine, removal)
+    register(5, hold=True)
+    machine.do(dropping)
+    assert not refusal(machine, removal)
+    workflow = machine.state.workflows["order"]
+    assert [each.version for each in workflow.versions] == [1, 3, 5]
+    assert (workflow.pointers["live"].before, len(machine.state.definitions)) == ((1,), 3)
