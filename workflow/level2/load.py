@@ -97,6 +97,9 @@ class _Loader:
                     f"nodes[{step.index}].id", f"id {step.id!r} is used twice (nodes[{seen[step.id]}] has it)"
                 )
             seen.setdefault(step.id, step.index)
+        for index, node in enumerate(nodes) if len(steps) < len(nodes) else ():
+            if isinstance(node, dict) and type(node.get("id")) is str:
+                seen.setdefault(node["id"], index)  # a step that is refused is still there for its edges
         flows = tuple(
             edge for index, item in enumerate(edges) if (edge := self.edge(index, item, seen)) is not None
         )
