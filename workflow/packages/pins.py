@@ -29,6 +29,7 @@ KEY: Final = "packages"
 HEAD: Final = '{ "packages":'
 OF_A_PACKAGE: Final = "; a step of a package needs a cluster that has it (`thaiyyal-node packages list`)"
 _PINNED: Final = re.compile(rb'\{ "packages":\{((?:"[a-z0-9-]+":"[\w.!+-]+",?)+)\},')
+_VERSION: Final = re.compile(r"\d[\w.!+-]{0,99}")
 _PAIR: Final = re.compile(r'"([^"]+)":"([^"]+)"')
 _BUILT_IN: Final = frozenset({"", *LEVEL1, *SHAPES, *TRIAL_TYPES})
 
@@ -79,6 +80,16 @@ def chosen_for(tree: Mapping[str, Any], packages: Packages, loaded: Collection[s
     return chosen
 
 
+def named_in(definition: bytes) -> list[str]:
+    """The pins that its key `packages` has the look of, whether or not they count."""
+    written = parsed(definition).get(KEY)
+    return [
+        f"{_normal(name[:200])}=={version}"
+        for name, version in (written.items() if isinstance(written, dict) else ())
+        if type(version) is str and _VERSION.fullmatch(version)
+    ]
+
+
 def own_names(tree: Mapping[str, Any]) -> set[str]:
     """The step types of a parsed payload that are not built in. It need not be valid."""
     names = set()
@@ -108,7 +119,7 @@ def _version(versions: list[Package], steps: set[str], written: tuple[str, Any] 
     if written is None:
         return next((each for each in versions if steps <= each.steps.keys()), versions[0])
     path, version = f"{KEY}.{written[0]}", written[1]
-    if type(version) is not str or not re.fullmatch(r"\d[\w.!+-]{0,99}", version):
+    if type(version) is not str or not _VERSION.fullmatch(version):
         text = f'must be one version as a text, such as "{versions[0].version}"; leave it out for the newest'
         raise _refusal(path, text)
     found = next((each for each in versions if each.version == version), None)

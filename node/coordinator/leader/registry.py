@@ -27,7 +27,7 @@ from node.values.marking import classes_in
 from thaiyyal.names import LIVE, Pin
 from workflow.classes.written import workflow_classes_max
 from workflow.messages import Marks
-from workflow.packages.pins import missing_text
+from workflow.packages.pins import missing_text, named_in, where_from
 from workflow.versions.meaning import meaning_of
 
 if TYPE_CHECKING:
@@ -59,6 +59,10 @@ async def register_workflow(
         coordinator.check_level(7)
     compiled = await coordinator._definitions.compiled(payload)
     check_needs(coordinator, compiled)
+    if compiled.control.level == 1 and b'"packages"' in compiled.payload:
+        for pin in await coordinator._definitions.aside(len(payload), lambda: _awaited(compiled)):
+            if pin not in coordinator.state.packages:
+                raise Conflict(missing_text(pin))
     check_written(coordinator, own_tenant(), workflow_id if coordinator.state.level < 8 else "", compiled)
     if (marks := marks_of(coordinator.state, own_tenant(), "", compiled.control)) is not None:
         await check_marks(coordinator, own_tenant(), marks)
@@ -93,6 +97,14 @@ async def register_workflow(
     if len(workflow.versions) > versions_max and how is not None:
         await _drop_oldest(coordinator, row, workflow, version)
     return replace(view, compatibility=found)
+
+
+def _awaited(compiled: Compiled) -> list[str]:
+    """The packages that it names, if it has unknown steps of one. Level 1 would take it, and never run."""
+    assert compiled.whole is not None, "the language's compiler gives it"
+    definition = compiled.whole().definition
+    lacks = any(where_from(step.type) and definition.type_of(step) is None for step in definition.steps)
+    return named_in(compiled.payload) if lacks else []
 
 
 async def _how(
