@@ -24,6 +24,7 @@ from node.values.binding import Bind
 from workflow.definition import UNMARKED, Written
 from workflow.messages import ControlPlan
 from workflow.packages.pins import NO_PACKAGES, Packages, missing_text, pins_in
+from workflow.packages.removed import stand_ins_for
 from workflow.plan import Plan
 from workflow.state_uses import StateUse
 
@@ -118,6 +119,10 @@ class Definitions:
             return await self.compiled(raw, name)
         self._remember(key, compiled)
         return compiled
+
+    async def with_stand_ins(self, raw: bytes, control: ControlPlan) -> Compiled:
+        """Of a stored definition whose packages are gone: to be read, and never run. Raises RequestInvalid."""
+        return await self.aside(len(raw), lambda: self._compile(raw, stand_ins_for(raw, control)))
 
     def _key(self, raw: bytes, name: bytes | None) -> bytes:
         packages = self._packages_now()

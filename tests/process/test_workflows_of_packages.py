@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ from tests.described_packages import one_step
 from tests.features.trials.conftest import Bench
 from tests.node_process import node, run_cli
 from tests.wheels import make_wheel
+from thaiyyal import ApiError
 
 SOURCE = """
 import os
@@ -120,3 +122,65 @@ def test_a_folder_is_unchanged_until_a_newer_package_comes(bench: Bench, tmp_pat
     assert '"version": "1"' in said(bench, "run", "--id", "open")
     assert "packages: shop==2" in said(bench, "workflows", "register", folder / "open.json")
     assert '"version": "2"' in said(bench, "run", "--id", "open")
+
+
+def test_children_and_forks_keep_their_version_and_history_outlives_its_removal(
+    bench: Bench, tmp_path: Path
+) -> None:
+    flow = one_step("desk.query", sql="'{{1,2},{3,4}}'") | {
+        "inputs": {"mail": {"default": "ann@example.com"}}
+    }
+    flow["nodes"] += [
+        {"id": "b", "type": "task", "data": {"step": "desk.echo", "args": {"text": "to {{ inputs.mail }}"}}},
+        {"id": "c", "type": "acme.echo", "data": {"text": "{{ node.a.version }}"}},
+    ]
+    flow["edges"] = [{"source": "a", "target": "b"}, {"source": "b", "target": "c"}]
+    with bench.node.client() as client:
+        add(bench, tmp_path, "desk", "1")
+        client.register_workflow(flow, workflow_id="desk")
+        first = client.run(workflow_id="desk").id
+        add(bench, tmp_path, "desk", "2")
+        client.register_workflow(flow, workflow_id="desk")
+        client.register_workflow(one_step("sub_workflow", workflow_id="desk@1"), workflow_id="parent")
+        assert client.run(workflow_id="parent").final_output["value"] == "1"
+        [fork] = json.loads(run_cli("fork", first, "a", "--inputs", "{}", "--json", node=bench.node).stdout)
+        assert client.wait(fork["id"], timeout_s=30).final_output == "1"
+        removal = ("packages", "remove", "desk==1", "--drop-versions")
+        assert "which workflow parent@1 starts by its number" in said(bench, *removal, status=4)
+        client.delete_workflow("parent")
+        said(bench, *removal)
+        assert client.run(workflow_id="desk").final_output == "2"
+        assert "packages add desk==1" in said(bench, "fork", first, "a", status=4)
+        marks = {"inputs": {"mail": {"class": "personal"}}, "subject": "inputs.mail"}
+        client.register_workflow(flow | marks, workflow_id="desk")
+    assert "4 executions sealed" in said(bench, "data", "reseal", "desk")
+    asked = Request(f"{bench.node.address}/v1/executions/{first}", headers={"X-Thaiyyal-Masks": "all"})
+    with urlopen(asked) as answer:
+        results = json.load(answer)["node_results"]
+    assert (results["a"]["version"], results["b"]) == ("1", "[personal]")
+
+
+def test_a_workflow_of_level_1_is_not_registered_before_the_package_that_it_names(bench: Bench) -> None:
+    flow = {"packages": {"later": "1"}, "nodes": [{"id": "a", "type": "later.query", "data": {}}]}
+    with bench.node.client() as client:
+        with pytest.raises(ApiError, match="packages add later==1"):
+            client.register_workflow(flow, workflow_id="early")
+        flow["nodes"] = [{"id": "a", "type": "number", "data": {"value": 1}}]
+        client.register_workflow(flow, workflow_id="early")
+
+
+def test_a_draft_and_a_signed_file_keep_the_version_that_they_name(bench: Bench, tmp_path: Path) -> None:
+    flow = one_step("acme.query") | {"workflow_id": "signed", "packages": {"acme": "1"}}
+    key, file = tmp_path / "key", tmp_path / "signed.json"
+    bench.node.request("PUT", "/v1/drafts/mine", {"workflow": flow})
+    file.write_text(json.dumps(bench.node.request("GET", "/v1/drafts/mine")["workflow"]))
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+    subprocess.run(["ssh-keygen", "-q", "-Y", "sign", "-n", "thaiyyal-workflow", "-f", key, file], check=True)
+    with bench.node.client() as client:
+        client.access.add_key("ann", key.with_suffix(".pub").read_bytes())
+        signature = file.with_suffix(".json.sig").read_bytes()
+        assert "ann" in client.register_workflow(file.read_bytes(), signatures=[signature]).signers
+        assert client.run(workflow_id="signed").final_output["version"] == "1"
+        assert (
+            client.register_workflow(client.get_workflow("signed").payload, workflow_id="signed").version == 1
+        )

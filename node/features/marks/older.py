@@ -220,4 +220,8 @@ async def replace_record(leader: Coordinator, tenant: str, before: bytes, comman
         is_same = (x.number, x.plan, x.status, x.tenant) == (new.number, new.plan, new.status, new.tenant)
         if not is_same or x.tenant != tenant or not is_last:
             raise Conflict(f"execution {x.id} has changed meanwhile")
-        await leader._operating._propose(command, x, plan, len(encode(command)))
+        if all(pin in leader.state.packages for pin in plan.packages):
+            await leader._operating._propose(command, x, plan, len(encode(command)))
+        else:  # the state takes no definition that cannot run
+            command = replace(command, definition=(await leader.fetch_plan(x.plan), encode(plan)))
+            await leader.propose(command, size=len(encode(command)))

@@ -13,8 +13,9 @@ from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Finished
 from node.coordinator.state.key_rows import KeyRow, KeyRows
 from node.coordinator.state.moment import Moment
+from node.coordinator.state.program import Program
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.state import Execution, decode_execution, values_of
+from node.coordinator.state.state import Definition, Execution, decode_control, decode_execution, values_of
 from node.coordinator.state.tables import Rows, Table, encode
 from node.values.marked import lock_of
 from node.values.marking import classes_in
@@ -98,13 +99,20 @@ class Reseal(Own, frozen=True, tag=212):
     items: list[Item]
     payloads: list[bytes]  # that it had before
     cached: list[str]  # names in the cache under which it has put values
+    definition: tuple[bytes, bytes] | None = (
+        None  # level 11: payload and control, where its package is removed
+    )
 
     def apply(self, at: Moment) -> None:
         state, x = at.state, decode_execution(self.record)
         id = x.key_rows[0] if x.key_rows else b""
         if not id or x.id in state.executions or digest_of(state.key_rows.get(id)) != self.instead_of:
             raise Refusal("conflict", f"execution {x.id} has changed meanwhile")
-        if x.plan not in state.definitions:
+        definition = state.definitions.get(x.plan)
+        if definition is None and self.definition is not None:
+            plan = decode_control(self.definition[1])
+            definition = Definition(self.definition[0], plan, Program(plan))
+        if definition is None:
             raise Refusal("definition_unknown", "the definition is not stored; send it along")
         if not all(name in state.payloads.rows for name in set(x.payloads or ()).difference(self.payloads)):
             raise Refusal("conflict", f"a big value of execution {x.id} is not stored any more")
@@ -114,7 +122,7 @@ class Reseal(Own, frozen=True, tag=212):
             found = state.keyed.cache.get((x.tenant, name))
             if found is not None and lock_of(found.value) is None:
                 state.keyed.delete((x.tenant, name), at.now)
-        at.fx.rewritten += (Finished(x, state.definitions[x.plan], at.now),)
+        at.fx.rewritten += (Finished(x, definition, at.now),)
 
     def _put_rows(self, rows: KeyRows, id: bytes) -> None:
         row = self.row

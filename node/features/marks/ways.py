@@ -8,8 +8,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
+from node.coordinator.definitions import Compiled
 from node.coordinator.run.marking import own_marks
+from node.coordinator.state.state import decode_control
 from node.coordinator.state.workflows import Version, Workflow
+from node.errors import Conflict, RequestInvalid
 from node.tenants import key_of
 from node.values.marked import Classes, joined
 from workflow.classes.way import Spread, Way
@@ -17,6 +20,7 @@ from workflow.classes.written import EVERY_INPUT, built_in_of
 from workflow.definition import Problem, Written
 from workflow.level2.children import called_by
 from workflow.messages import Marks
+from workflow.packages.pins import pins_in
 from workflow.plan import Plan, StepPlan
 
 if TYPE_CHECKING:
@@ -90,11 +94,22 @@ class Ways:
     async def plan(self, workflow: str, name: bytes) -> Plan:
         """By its hash, with those of its marks that count for this workflow. Raises NotFound, RequestInvalid."""
         if name not in self._plans:
-            compiled = await self._leader._definitions.compiled(await self._leader.fetch_plan(name), name)
+            compiled = await self._compiled(name)
             assert compiled.whole is not None, "the language's compiler gives it"
             self._plans[name] = await asyncio.to_thread(_with_marks, compiled.whole)
         plan = self._plans[name]
         return _counting(plan, own_marks(self._leader.state, self._tenant, workflow, name, plan.marks))
+
+    async def _compiled(self, name: bytes) -> Compiled:
+        """The packages of an ended execution may be removed, or have come again with other steps."""
+        leader, payload = self._leader, await self._leader.fetch_plan(name)
+        try:
+            return await leader._definitions.compiled(payload, name)
+        except (Conflict, RequestInvalid):
+            control = await leader.stores.read_history(lambda history: history.control(name))
+            if control is None or not pins_in(payload):
+                raise
+        return await leader._definitions.with_stand_ins(payload, decode_control(control))
 
     async def current(self, workflow: str) -> Plan | None:
         """Of the live version; without one, of the newest. None: it is not registered."""

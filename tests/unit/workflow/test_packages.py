@@ -29,6 +29,7 @@ from workflow.execute import Result, run_local
 from workflow.node_labels import stand_in
 from workflow.packages.described import Package
 from workflow.packages.pins import pins_in
+from workflow.packages.removed import stand_ins_for
 from workflow.packages.steps import step_types_of
 from workflow.payload import load
 from workflow.plan import compile_plan
@@ -277,3 +278,19 @@ def test_each_connection_has_a_breaker_of_its_own() -> None:
     assert destinations(found.canonical, compile_plan(found).control()) == (
         ("acme.query", "connection:shop"),
     )
+
+
+def test_the_edges_of_a_step_of_an_unknown_type_are_no_further_problems() -> None:
+    workflow = querying() | {"edges": [{"source": "a", "target": "b"}, {"source": "a", "target": "c"}]}
+    workflow["nodes"].append({"id": "b", "type": "expression", "data": {"expression": "node.a.count"}})
+    paths = [each.path for each in check_payload(json.dumps(workflow)).problems]
+    assert paths == ["nodes[0].type", "edges[1].target"]
+
+
+@pytest.mark.parametrize("form", [dict, as_task, lambda each: each | {"language": 1}])
+def test_what_a_step_has_read_is_known_without_its_package(form: Any) -> None:
+    statement = {"sql": "'{{1,2},{3,4}}' {{a}}", "values": ["{{ inputs.mail }}", 1]}
+    plan = compile_plan(loaded(form(one_step("acme.execute", statements=[statement]))))
+    stored = plan.definition.canonical
+    later = compile_plan(load(stored, packages=stand_ins_for(stored, plan.control())))
+    assert (later.hash, flows_of(later)[0].reads) == (plan.hash, flows_of(plan)[0].reads)

@@ -482,6 +482,11 @@ class HistoryReader:
         row = self._connection.execute("SELECT payload FROM plans WHERE hash = ?", (plan,)).fetchone()
         return row[0] if row else None
 
+    def control(self, plan: bytes) -> bytes | None:
+        """Its encoded control plan."""
+        row = self._connection.execute("SELECT control FROM plans WHERE hash = ?", (plan,)).fetchone()
+        return row[0] if row else None
+
     def search(self, wanted: Wanted, *, below: int, limit: int) -> tuple[list[tuple[Any, ...]], int]:
         """(summaries, how far down it has looked). Summaries (`number, id, workflow_id, status, created_at, started_at,
         finished_at, tags, error, steps_total, steps_done`) are of executions with a number below `below`, highest
