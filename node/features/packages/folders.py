@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import hashlib
 import os
 import secrets
@@ -18,7 +19,7 @@ from typing import Final
 from node.cluster.payloads.service import PayloadService
 from node.coordinator.state.audit_records import CLUSTER
 from node.coordinator.state.packages import Wheel
-from node.errors import ThaiyyalError, Unavailable
+from node.errors import StorageFull, ThaiyyalError, Unavailable
 
 unpack_s_max: Final = 600.0
 """For unpacking and compiling one package on one node."""
@@ -69,10 +70,12 @@ class Folders:
                 await asyncio.to_thread(shutil.rmtree, path, ignore_errors=True)
 
     async def fetch(self, payload: str, path: Path) -> str:
-        """A stored wheel into a file; its SHA-256. Raises NotFound, Unavailable, OSError."""
+        """A stored wheel into a file; its SHA-256. Raises NotFound, Unavailable, StorageFull, OSError."""
         digest = hashlib.sha256()
         with path.open("wb") as file:
             async for chunk in self._payloads.read(bytes.fromhex(payload), CLUSTER):
+                if shutil.disk_usage(path).free - len(chunk) < self._payloads.settings.disk_reserve_bytes:
+                    raise self._full()
                 digest.update(chunk)
                 await asyncio.to_thread(file.write, chunk)
         return digest.hexdigest()
@@ -100,6 +103,13 @@ class Folders:
             async with self.scratch() as scratch:
                 for each in unwanted:
                     each.rename(scratch / each.name)
+
+    def _full(self) -> StorageFull:
+        reserve = self._payloads.settings.disk_reserve_bytes >> 20
+        return StorageFull(
+            f"the disk of the data directory has no room for the package beside the {reserve} MiB that are kept for "
+            "the log: make room"
+        )
 
     async def _fetch_whole(self, wheel: Wheel, path: Path) -> None:
         try:
@@ -133,6 +143,8 @@ class Folders:
                 with contextlib.suppress(ProcessLookupError):
                     process.kill()
                 await process.wait()
+        if process.returncode == errno.ENOSPC:
+            raise self._full()
         if process.returncode:
             last = said.decode(errors="replace").strip().rpartition("\n")[2]
             raise NotUnpacked(last[:500] or f"unpacking it ended with status {process.returncode}")

@@ -1,9 +1,10 @@
 """`python -m … FOLDER RESERVE_BYTES WHEEL…` unpacks and compiles, in a process of its own: that takes seconds of a
-processor. Nothing of the wheels runs. Status 2 and a line on standard error say what is wrong."""
+processor. Nothing of the wheels runs. A line on standard error says what is wrong; the status is ENOSPC, or 2."""
 
 from __future__ import annotations
 
 import compileall
+import errno
 import os
 import shutil
 import sys
@@ -28,13 +29,20 @@ def unpack(folder: Path, reserve_bytes: int, wheels: Sequence[Path]) -> None:
             with zipfile.ZipFile(wheel) as archive:
                 needed = 2 * sum(each.file_size for each in archive.infolist())  # with its bytecode
                 if shutil.disk_usage(folder).free - needed < reserve_bytes:
-                    raise OSError(f"the disk has no room for {needed} bytes more")
+                    raise OSError(errno.ENOSPC, f"the disk has no room for {needed} bytes more")
                 install(WheelFile(archive), destination, {"INSTALLER": b"thaiyyal-node\n"})
         except Exception as error:  # installer has no family of errors
+            if is_full(error):
+                raise
             raise ValueError(f"{wheel.name} cannot be unpacked: {error}") from error
     compileall.compile_dir(folder, quiet=2)  # what does not compile fails where it is imported
     for path in (*folder.rglob("*"), folder):
         sync(path)
+
+
+def is_full(error: Exception) -> bool:
+    """Then the wheels are not to blame."""
+    return isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
 def sync(path: Path) -> None:
@@ -54,4 +62,4 @@ if __name__ == "__main__":
         unpack(Path(sys.argv[1]), int(sys.argv[2]), [Path(each) for each in sys.argv[3:]])
     except (ValueError, OSError) as failure:
         print(" ".join(str(failure).split())[:500], file=sys.stderr)
-        sys.exit(2)
+        sys.exit(errno.ENOSPC if is_full(failure) else 2)
