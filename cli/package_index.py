@@ -31,6 +31,8 @@ from node.features.packages.state import wheel_bytes_max
 
 _INDEX_VARIABLES: Final = ("UV_DEFAULT_INDEX", "UV_INDEX_URL", "PIP_INDEX_URL")
 _FURTHER_VARIABLES: Final = ("UV_INDEX", "UV_EXTRA_INDEX_URL")
+_PATH_VARIABLES: Final = ("SSL_CERT_FILE", "SSL_CERT_DIR", "NETRC", "UV_CONFIG_FILE", "UV_DEFAULT_INDEX")
+_ACCESS: Final = "a login goes into --index-url or ~/.netrc, a CA into SSL_CERT_FILE"
 _GLIBCS: Final = (17, 28, *range(31, 41))  # that uv has a platform for
 _UV_S: Final = 900.0
 _READ_S: Final = 60.0
@@ -40,7 +42,7 @@ class Unresolved(exits.Stop):
     """There are no wheels that do for a kind of machine."""
 
     def __init__(self, message: str) -> None:
-        super().__init__(shown(re.sub(r"(?<=://)[^/\s]*@", "", message)), exits.NOT_OK)
+        super().__init__(shown(message), exits.NOT_OK)
 
 
 class Locked(NamedTuple):
@@ -132,8 +134,7 @@ class Index:
                 path.write_bytes(self._download(wheel))
             except (OSError, ValueError, http.client.HTTPException) as error:
                 text = f"{wheel.file} cannot be fetched from {address.hostname}: {error}"
-                advice = "a login goes into --index-url or ~/.netrc, a CA into SSL_CERT_FILE"
-                raise exits.Stop(shown(f"{text}; {advice}"), exits.NOT_OK) from None
+                raise exits.Stop(shown(f"{text}; {_ACCESS}"), exits.NOT_OK) from None
         if wheel.sha256 and (found := sha256_of(path)) != wheel.sha256:
             text = f"{wheel.file} has the sha256 {found}, and its index says {wheel.sha256}"
             raise exits.Stop(shown(f"{text}: nothing was added; tell whoever runs that index"), exits.NOT_OK)
@@ -160,8 +161,7 @@ class Index:
     def _login(self, url: str) -> str:
         """`user:password`; that of an index goes to its own host alone."""
         wanted = urlsplit(url)
-        further = [each for name in _FURTHER_VARIABLES for each in os.environ.get(name, "").split()]
-        for each in map(urlsplit, [self._address(), *further, url]):
+        for each in map(urlsplit, [*self._addresses(), url]):
             if each.username and (each.scheme, each.hostname, each.port) == (
                 wanted.scheme,
                 wanted.hostname,
@@ -176,11 +176,26 @@ class Index:
     def _address(self) -> str:
         return self.url or next(filter(None, map(os.environ.get, _INDEX_VARIABLES)), "")
 
+    def _addresses(self) -> list[str]:
+        """All that uv is given, without the names that it allows before them."""
+        further = [each for name in _FURTHER_VARIABLES for each in os.environ.get(name, "").split()]
+        given = [self.url] if self.url else [self._address(), *further]
+        return [re.sub(r"^[\w.-]+=", "", each) for each in given if each]
+
     def _uv(self, failure: str, *arguments: str) -> None:
+        if not all(map(_is_address, self._addresses())):  # uv would show it, with its password
+            raise exits.Stop(
+                "the address of the index cannot be read: write https://USER:PASSWORD@HOST/simple, with %2F, %3F, "
+                "%23 and %20 for /, ?, # and a space in the password",
+                exits.USAGE,
+            )
         left_out = (*_INDEX_VARIABLES, *(_FURTHER_VARIABLES if self.url else ()))
         environment = {name: value for name, value in os.environ.items() if name not in left_out}
         if self._address():
             environment["UV_DEFAULT_INDEX"] = self._address()
+        for name in _PATH_VARIABLES:  # uv runs in another folder
+            if os.path.exists(environment.get(name, "")):
+                environment[name] = os.path.abspath(environment[name])
         command = [
             _find_uv(),
             *arguments,
@@ -204,7 +219,24 @@ class Index:
             raise exits.Stop(f"{failure}: uv has not ended within {_UV_S:g} s", exits.NOT_OK) from None
         if done.returncode:
             said = "\n".join(line for line in done.stderr.splitlines() if not line.startswith("warning:"))
-            raise Unresolved(f"{failure}; uv says:\n{said[-3000:]}")
+            said = re.sub(r"(?<=://)\S*@", "", said)[-3000:]
+            if "Failed to fetch" in said:  # no reason to leave a kind of machine out
+                text = f"the index cannot be asked; uv says:\n{said}\nCheck its address; {_ACCESS}."
+                raise exits.Stop(shown(text), exits.NOT_OK)
+            raise Unresolved(f"{failure}; uv says:\n{said}")
+
+
+def _is_address(text: str) -> bool:
+    """Of a folder, or one in which it is clear where the login ends."""
+    try:
+        parts = urlsplit(text)
+        is_remote = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        return False
+    if not is_remote:
+        return parts.scheme == "file" or os.path.isdir(text)
+    is_cut = "@" in parts.query + parts.fragment or re.search("[^/]@", parts.path)
+    return " " not in parts.netloc and not is_cut
 
 
 def _earlier_lock(pins: Sequence[str]) -> str:

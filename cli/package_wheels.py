@@ -14,6 +14,7 @@ from packaging.utils import canonicalize_name
 from packaging.version import Version
 
 from cli import exits
+from cli.files import read_text
 from cli.output import note, shown
 from cli.package_index import Index, Locked, Unresolved, read_lock, sha256_of
 from node.coordinator.state.packages import Wheel
@@ -37,7 +38,7 @@ class Gathering:
         self._wanted = self._requirement(source)
         self.name: str = canonicalize_name(self._wanted.name)
         for folder in folders:
-            self._take(sorted(folder.glob("*.whl")))
+            self._take(_wheels_in(folder))
         if lock:
             versions = {(each.name, each.version) for each in self._locked}
             self._local = {
@@ -97,7 +98,7 @@ class Gathering:
         if (path / "pyproject.toml").exists():
             note(f"building {source}")
             path = self._index.build(path)
-        paths = sorted(path.glob("*.whl")) if path.is_dir() else [path]
+        paths = _wheels_in(path) if path.is_dir() else [path]
         if not paths:
             raise exits.Stop(f"{source} has neither wheels nor a pyproject.toml", exits.USAGE)
         self._folders += [path] if path.is_dir() else []
@@ -178,13 +179,18 @@ class Gathering:
             raise _stop(f"{text}: nothing was added; fetch the wheel that was locked")
 
 
+def _wheels_in(folder: Path) -> list[Path]:
+    """Without the `._NAME` that macOS puts beside each file of an archive or a stick."""
+    return sorted(folder.glob("[!.]*.whl"))
+
+
 def _is_path(source: str) -> bool:
     return "/" in source or source.endswith(".whl") or Path(source).is_dir()
 
 
 def _locked_by(lock: Path) -> list[Locked]:
     try:
-        return read_lock(lock.read_text(), lock.parent)
+        return read_lock(read_text(str(lock)), lock.parent)
     except ValueError as error:
         raise exits.Stop(shown(f"{lock} is no pylock.toml: {error}"), exits.USAGE) from None
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import hashlib
+import ssl
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -15,8 +16,9 @@ _LOGIN = "Basic " + base64.b64encode(f"ann:{PASSWORD}".encode()).decode()
 
 
 @contextlib.contextmanager
-def package_index(folder: Path) -> Iterator[str]:
-    """Its address, with the login. It tells the hashes that the files had when it began."""
+def package_index(folder: Path, certificate: Path | None = None) -> Iterator[str]:
+    """Its address, with the login. It tells the hashes that the files had when it began. `certificate`: a
+    folder as `Certificates.write` fills it, for HTTPS."""
     hashes = {each.name: hashlib.sha256(each.read_bytes()).hexdigest() for each in folder.glob("*.whl")}
 
     class Handler(BaseHTTPRequestHandler):
@@ -45,10 +47,14 @@ def package_index(folder: Path) -> Iterator[str]:
             pass
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        if certificate:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(certificate / "certificate.pem", certificate / "key.pem")
+            server.socket = context.wrap_socket(server.socket, server_side=True)
         thread = threading.Thread(target=server.serve_forever, args=(0.02,))
         thread.start()
         try:
-            yield f"http://ann:{PASSWORD}@127.0.0.1:{server.server_port}/simple"
+            yield f"{'https' if certificate else 'http'}://ann:{PASSWORD}@127.0.0.1:{server.server_port}/simple"
         finally:
             server.shutdown()
             thread.join()

@@ -83,6 +83,8 @@ def invalid(text: str) -> RequestInvalid:
 
 def _read(path: Path, archive: zipfile.ZipFile, sha256: str, payload: str) -> WheelRead:
     name, version, _, _ = parse_wheel_filename(path.name)
+    if " " in path.name:
+        raise ValueError("its name tells which machines it fits, and was changed, as by a second download")
     entries = archive.infolist()
     for each in entries:
         if {"", ".."} & set(each.filename.removesuffix("/").split("/")):

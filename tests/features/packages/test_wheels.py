@@ -5,8 +5,10 @@ from __future__ import annotations
 import ast
 import time
 import tomllib
+import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -16,14 +18,16 @@ from cli.exits import Stop
 from cli.package_index import Index, sha256_of, uv_platform
 from cli.package_wheels import Gathering
 from node.coordinator.state.packages import Wheel
-from node.errors import Conflict, RequestInvalid
+from node.errors import Conflict, RequestInvalid, StorageFull
 from node.features.packages.adding import for_machines
 from node.features.packages.choosing import NoBuild, choose
+from node.features.packages.folders import Folders
 from node.features.packages.machines import Machine, Machines, own_machine
 from node.features.packages.render import lock_text
 from node.features.packages.unpack import unpack
 from node.features.packages.wheel_files import package_among, read_wheel
 from tests.package_index import PASSWORD, package_index
+from tests.packages.servers.certificates import certificates
 from tests.wheels import make_wheel
 
 
@@ -136,7 +140,7 @@ def test_unpacking_compiles_runs_nothing_and_leaves_the_disk_its_reserve(tmp_pat
     path = make_wheel(tmp_path, "acme", "raise SystemExit")
     unpack(tmp_path / "site", 0, [path])
     assert list(tmp_path.glob("site/acme/__pycache__/*.pyc"))
-    with pytest.raises(ValueError, match="no room"):
+    with pytest.raises(OSError, match="no room"):
         unpack(tmp_path / "full", 1 << 62, [path])
 
 
@@ -239,3 +243,58 @@ def test_no_two_threads_that_choose_wheels_are_in_ast_at_once(tmp_path, monkeypa
     with ThreadPoolExecutor(4) as threads:
         assert list(threads.map(lambda _: choose("acme", wheels, OLD), range(4))) == [wheels] * 4
     assert together == {1}
+
+
+def test_an_index_over_https_is_asked_with_its_login_once_its_authority_is_known(
+    tmp_path, gather, monkeypatch
+):
+    own = make_wheel(tmp_path, "acme")
+    certificates().write(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("UV_HTTP_RETRIES", "0")
+    with package_index(tmp_path, tmp_path) as url:
+        with pytest.raises(Stop, match="a CA into SSL_CERT_FILE") as refused:
+            gather("acme", url)
+        assert PASSWORD not in refused.value.message
+        monkeypatch.setenv("SSL_CERT_FILE", "ca.pem")
+        monkeypatch.setenv("UV_DEFAULT_INDEX", f"ours={url}")
+        assert own.name in gather("acme", is_off=False)
+
+
+@pytest.mark.parametrize(
+    "start", ["https://ann:a/", "https://ann:a ", "https://ann:1#", "https://ann:1/", "ann:"]
+)
+def test_a_password_that_spoils_its_address_is_not_shown(gather, start):
+    with pytest.raises(Stop, match="%2F") as refused:
+        gather("acme", f"{start}{PASSWORD}@127.0.0.1/simple", is_off=True)
+    assert PASSWORD not in refused.value.message
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_files_are_taken_as_windows_and_macos_leave_them(tmp_path, gather, encoding):
+    own, lock = make_wheel(tmp_path, "acme"), tmp_path / "pylock.toml"
+    lock.write_text(lock_text([wheel(own)]), encoding, newline="\r\n")
+    own.with_name(f"._{own.name}").write_bytes(b"\0\5\26\7")
+    assert gather(tmp_path, lock=lock).keys() == {own.name}
+    with pytest.raises(RequestInvalid, match="second download"):
+        gather(own.rename(own.with_stem(f"{own.stem} (1)")))
+
+
+async def test_a_full_disk_keeps_its_reserve_and_is_not_blamed_on_the_wheel(tmp_path):
+    path = make_wheel(tmp_path, "acme")
+    with zipfile.ZipFile(path, "a") as archive:
+        archive.writestr("acme/zeros", b"")
+        archive.getinfo("acme/zeros").file_size = 1 << 60
+
+    async def read(*unused):
+        yield path.read_bytes()
+
+    settings = SimpleNamespace(disk_reserve_bytes=0)
+    folders = Folders(tmp_path / "packages", SimpleNamespace(read=read, settings=settings))
+    with pytest.raises(StorageFull, match="make room"):
+        await folders.make([wheel(path)])
+    assert not list(folders.directory.iterdir())
+    settings.disk_reserve_bytes = 1 << 62
+    with pytest.raises(StorageFull):
+        await folders.fetch("", tmp_path / "copy")
+    assert not (tmp_path / "copy").read_bytes()
