@@ -263,7 +263,9 @@ def _client_error(error: Exception) -> int:
             line = f"{problem.get('path') or 'workflow'}: {problem.get('message')}"
             if line != error.detail and str(problem.get("message")) not in error.detail:
                 click.echo(f"  {line}", err=True)
-        if error.what_to_do:
+        if error.code == "no_such_route":
+            click.echo("The node may be of an earlier release than this command: upgrade it first.", err=True)
+        elif error.what_to_do:
             click.echo(with_node(error.what_to_do), err=True)
         return exits.REFUSED
     raise error

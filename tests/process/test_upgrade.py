@@ -25,12 +25,15 @@ from typing import Any
 import pytest
 
 from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.packages import PACKAGES_LEVEL
 from node.coordinator.state.workflows import LABELS_LEVEL
 from node.features.audit.state import LEVEL as SEGMENTS_LEVEL
 from tests.cluster_load import Load, check_engines, check_logs
 from tests.cluster_process import Cluster, eventually
+from tests.described_packages import one_step
 from tests.node_process import ROOT, NodeProcess, run_cli
 from tests.releases_rig import FAILS, calling, giving
+from tests.wheels import make_wheel
 from thaiyyal.answers import Step
 from thaiyyal.client import Start, SyncClient
 from thaiyyal.errors import ApiError
@@ -182,6 +185,8 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
                 hand_over(cluster, leader)
                 new.request("POST", "/v1/workflows", {"id": leader, "workflow": drawn(leader, key)})
                 check_drawn_runs(new, {"workflow_id": "v0"}, {"workflow": drawn("inline", key)})
+                if key == "narrow" and level(new)[0] < PACKAGES_LEVEL:
+                    check_packages_wait(new, cluster.nodes["v0"])
                 load.wait_started(len(load.acknowledged) + 60)
             for name in ("v1", "v0"):
                 node = cluster.nodes[name]
@@ -201,12 +206,60 @@ def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load
         check_drawn_runs(new, {"workflow_id": "v0"}, {"workflow_id": "v2"})
         check_one_chain(cluster, {view.id for view in views.values()})
         check_engines(cluster)
+        if key == "narrow":
+            check_packages_work(cluster.nodes["v0"], tmp_path)
         check_logs(cluster)
         for node in cluster.alive():
             found, highest, behind = level(node)
             assert (found, behind) == (highest, [])
     finally:
         cluster.close()
+
+
+DESK = """
+import asyncio
+from thaiyyal import Connection, Event, step_type, trigger
+
+class Desk(Connection):
+    word: str
+
+@step_type("desk.say", effect="read")
+async def say(*, connection: Desk) -> str:
+    return connection.word
+
+@trigger("desk.calls")
+async def calls(*, position: str | None):
+    if position is None:
+        yield Event({}, position="1")
+    await asyncio.Event().wait()
+"""
+OF_DESK = (
+    ("PUT", "/v1/connections/desk", {"type": "desk", "fields": {"word": "hello"}}),
+    ("PUT", "/v1/schedules/calls", {"workflow": "v0", "when": {"desk.calls": {}}}),
+)
+
+
+def check_packages_wait(new: NodeProcess, old: NodeProcess) -> None:
+    for request in (("PUT", "/v1/wheels/desk-1-py3-none-any.whl", "PK"), *OF_DESK):
+        with pytest.raises(urllib.error.HTTPError) as refused:
+            new.request(*request)
+        assert (refused.value.code, b"upgrade" in refused.value.read()) == (409, True), request
+    assert "upgrade it first" in run_cli("packages", "list", node=old).stderr
+
+
+def check_packages_work(node: NodeProcess, folder: Path) -> None:
+    with node.client() as client:
+        assert not client.packages.add([make_wheel(folder, "desk", DESK)]).lacking
+        client.register_workflow(one_step("desk.say", connection="desk"), workflow_id="desk")
+        connection, (*route, schedule) = OF_DESK
+        node.request(*connection)
+        node.request(*route, {**schedule, "workflow": "desk"})
+        [started] = eventually(
+            lambda: node.request("GET", "/v1/executions?workflow=desk")["executions"],
+            timeout_s=30,
+            what="a start",
+        )
+        assert client.wait(started["id"], timeout_s=30).final_output == "hello"
 
 
 def check_one_chain(cluster: Cluster, started: set[str]) -> None:
