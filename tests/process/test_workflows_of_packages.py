@@ -165,7 +165,7 @@ def test_a_workflow_of_level_1_is_not_registered_before_the_package_that_it_name
     with bench.node.client() as client:
         with pytest.raises(ApiError, match="packages add later==1"):
             client.register_workflow(flow, workflow_id="early")
-        flow["nodes"] = [{"id": "a", "type": "number", "data": {"value": 1}}]
+        flow["nodes"] = [{"id": "a", "type": "loaded.elsewhere", "data": {}}]
         client.register_workflow(flow, workflow_id="early")
 
 

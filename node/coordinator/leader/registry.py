@@ -27,11 +27,13 @@ from node.values.marking import classes_in
 from thaiyyal.names import LIVE, Pin
 from workflow.classes.written import workflow_classes_max
 from workflow.messages import Marks
-from workflow.packages.pins import missing_text, named_in, where_from
+from workflow.packages.pins import missing_text, named_in
 from workflow.versions.meaning import meaning_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
+
+_NAMED_MAX = 200  # a cluster has no more packages
 
 
 async def register_workflow(
@@ -59,7 +61,7 @@ async def register_workflow(
         coordinator.check_level(7)
     compiled = await coordinator._definitions.compiled(payload)
     check_needs(coordinator, compiled)
-    if compiled.control.level == 1 and b'"packages"' in compiled.payload:
+    if coordinator.state.level >= 11 and compiled.control.level == 1 and b'"packages"' in compiled.payload:
         for pin in await coordinator._definitions.aside(len(payload), lambda: _awaited(compiled)):
             if pin not in coordinator.state.packages:
                 raise Conflict(missing_text(pin))
@@ -100,11 +102,13 @@ async def register_workflow(
 
 
 def _awaited(compiled: Compiled) -> list[str]:
-    """The packages that it names, if it has unknown steps of one. Level 1 would take it, and never run."""
+    """Packages that it names, and that unknown steps are called after. Level 1 would take it, and never run."""
     assert compiled.whole is not None, "the language's compiler gives it"
     definition = compiled.whole().definition
-    lacks = any(where_from(step.type) and definition.type_of(step) is None for step in definition.steps)
-    return named_in(compiled.payload) if lacks else []
+    unknown = {step.type for step in definition.steps if "." in step.type and not definition.type_of(step)}
+    names = {each.partition(".")[0].replace("_", "-") for each in unknown}
+    pins = named_in(compiled.payload)[:_NAMED_MAX] if names else []
+    return [pin for pin in pins if any(name in pin for name in names)]
 
 
 async def _how(

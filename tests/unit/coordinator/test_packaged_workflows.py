@@ -84,7 +84,7 @@ async def test_a_registered_workflow_keeps_its_version_until_it_is_registered_ag
 
 
 async def test_a_stored_workflow_gets_no_package_that_came_later(tmp_path: Path) -> None:
-    async with cluster(tmp_path) as rig:
+    async with cluster(tmp_path, level=10) as rig:
         old = {"packages": {"acme": "1"}, "nodes": [{"id": "a", "type": "acme.shout"}]}
         await register(rig, old)
         add(rig.engine.state, acme("1"))
