@@ -22,6 +22,8 @@ def stand_ins_for(definition: bytes, control: ControlPlan) -> Packages:
             name, data = control.step_types[last], data_of.get(control.step_ids[last], {})
             if name == "task":
                 name, data = data["step"], data.get("args")
+            else:
+                data = {field: value for field, value in data.items() if field != "label"}
             empty = StepDescribed(effect="read", schema={"additionalProperties": True})
             _note_code(steps[segment.package].setdefault(name, empty).schema, data or {})
     return {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from itertools import pairwise
 from typing import Any
 
@@ -28,6 +29,7 @@ from workflow.definition import Definition, LoadError
 from workflow.execute import Result, run_local
 from workflow.node_labels import stand_in
 from workflow.packages.described import Package
+from workflow.packages.fields import problems_of
 from workflow.packages.pins import pins_in
 from workflow.packages.removed import stand_ins_for
 from workflow.packages.steps import step_types_of
@@ -288,9 +290,33 @@ def test_the_edges_of_a_step_of_an_unknown_type_are_no_further_problems() -> Non
 
 
 @pytest.mark.parametrize("form", [dict, as_task, lambda each: each | {"language": 1}])
-def test_what_a_step_has_read_is_known_without_its_package(form: Any) -> None:
-    statement = {"sql": "'{{1,2},{3,4}}' {{a}}", "values": ["{{ inputs.mail }}", 1]}
+@pytest.mark.parametrize("sql", ["'{{1,2},{3,4}}'", "{{a}}", "{{1}}"])
+def test_what_a_step_has_read_is_known_without_its_package(form: Any, sql: str) -> None:
+    statement = {"sql": sql, "values": ["{{ inputs.mail }}", 1]}
     plan = compile_plan(loaded(form(one_step("acme.execute", statements=[statement]))))
     stored = plan.definition.canonical
     later = compile_plan(load(stored, packages=stand_ins_for(stored, plan.control())))
     assert (later.hash, flows_of(later)[0].reads) == (plan.hash, flows_of(plan)[0].reads)
+
+
+def test_a_step_that_the_newest_version_has_lost_gets_the_last_that_has_it() -> None:
+    shelf = Shelf([acme("1"), acme("2"), acme("3", without="acme.execute")])
+    [segment] = compile_plan(load(one_step("acme.execute", statements=[]), packages=shelf)).segments
+    assert (segment.package, segment.repeatable) == ("acme==2", True)
+
+
+def test_at_level_1_what_looks_like_a_template_is_a_text() -> None:
+    assert "must be a whole number" in refusal(querying(limit="{{ inputs.n }}") | {"language": 1})
+
+
+@pytest.mark.parametrize(
+    ("schema", "fits", "does_not"),
+    [
+        ({"type": "integer", "maximum": 5}, 5, 6),
+        ({"type": "number", "exclusiveMinimum": 0}, 1, 0),
+        ({"type": "string", "x-file": True}, b"a", 1),
+        ({"type": "string", "format": "date-time"}, datetime(2026, 1, 1, tzinfo=UTC), True),
+    ],
+)
+def test_bounds_files_and_times_are_checked(schema: dict[str, Any], fits: Any, does_not: Any) -> None:
+    assert [len(problems_of(schema, each)) for each in (fits, does_not)] == [0, 1]
