@@ -414,7 +414,7 @@ def from_result(value: Any, origin: str) -> Value:
     if kind is float or value is None or kind is bool:
         return value
     try:
-        return _from_result(value, "")
+        return _from_result(value, None)
     except _NoValue as error:
         raise StepFailed(
             f"{origin}: the value cannot be passed on: {error}", code="result_not_encodable", retryable=False
@@ -427,20 +427,24 @@ def from_result(value: Any, origin: str) -> Value:
         ) from error
 
 
+_Place = tuple["_Place", str | int] | None
+"""That of what holds a value, and its key or index there. A text would copy a long key for each value below it."""
+
+
 class _NoValue(Exception):
     """The text says where in the result, and which type."""
 
 
-def _from_result(value: Any, place: str) -> Value:
+def _from_result(value: Any, place: _Place) -> Value:
     kind = type(value)
     if kind is float or value is None or kind is bool:
         return value
     if kind is str:
         return _text(value, place)
     if kind is dict:
-        return {_key(key, place): _from_result(item, f"{place}.{key}") for key, item in value.items()}
+        return {_key(key, place): _from_result(item, (place, key)) for key, item in value.items()}
     if isinstance(value, list | tuple):
-        return [_from_result(item, f"{place}[{index}]") for index, item in enumerate(value)]
+        return [_from_result(item, (place, index)) for index, item in enumerate(value)]
     if isinstance(value, str):  # a subclass, such as an enum
         return _text(str.__str__(value), place)
     if isinstance(value, float):  # numpy's float64 is one
@@ -448,7 +452,7 @@ def _from_result(value: Any, place: str) -> Value:
     if isinstance(value, int):
         return _number(int(value), place)
     if isinstance(value, Mapping):
-        return {_key(key, place): _from_result(item, f"{place}.{key}") for key, item in value.items()}
+        return {_key(key, place): _from_result(item, (place, key)) for key, item in value.items()}
     if isinstance(value, datetime) and value.tzinfo is not None:
         return value
     if isinstance(value, bytes | bytearray | memoryview):
@@ -456,7 +460,7 @@ def _from_result(value: Any, place: str) -> Value:
     raise _NoValue(_why_no_value(value, place))
 
 
-def _text(value: str, place: str) -> str:
+def _text(value: str, place: _Place) -> str:
     if not value.isascii():
         try:
             value.encode()
@@ -465,26 +469,26 @@ def _text(value: str, place: str) -> str:
     return value
 
 
-def _number(value: int, place: str) -> Value:
+def _number(value: int, place: _Place) -> Value:
     try:
         return whole(value)
     except OverflowError:
         raise _NoValue(f"an integer with more than {WHOLE_DIGITS_MAX} digits{_at(place)}") from None
 
 
-def _label(value: Any, name: str, place: str) -> str | None:
+def _label(value: Any, name: str, place: _Place) -> str | None:
     """What a File knows of itself beside its bytes."""
     label = getattr(value, name, None)
     return _text(label, place) if isinstance(label, str) else None
 
 
-def _key(key: Any, place: str) -> str:
+def _key(key: Any, place: _Place) -> str:
     if isinstance(key, str):
         return _text(str.__str__(key), place)
     raise _NoValue(f"a dict with a key of type {type(key).__name__}{_at(place)}; keys must be text")
 
 
-def _why_no_value(value: Any, place: str) -> str:
+def _why_no_value(value: Any, place: _Place) -> str:
     if inspect.iscoroutine(value):
         value.close()  # nobody will await it
         return f"a coroutine{_at(place)}; declare the function with `async def`"
@@ -494,5 +498,9 @@ def _why_no_value(value: Any, place: str) -> str:
     return f"a value of type {type(value).__name__}{_at(place)}{hint}"
 
 
-def _at(place: str) -> str:
-    return f" at {place.lstrip('.')}" if place else ""
+def _at(place: _Place) -> str:
+    path = ""
+    while place is not None:
+        place, last = place
+        path = (f"[{last}]" if isinstance(last, int) else f".{last}") + path
+    return f" at {path.lstrip('.')}" if path else ""

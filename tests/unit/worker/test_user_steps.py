@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import json
+import time
 from collections import OrderedDict, UserDict
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -306,3 +307,9 @@ def test_a_function_that_sees_all_fields_may_have_fields_of_any_name() -> None:
     def with_context(_: Any, *, ctx: Any) -> None: ...
 
     assert [warnings(function, {"colour": 1}) for function in (open_one, with_context)] == [{}, {}]
+
+
+def test_a_long_key_costs_nothing_for_each_value_below_it():
+    begun = time.thread_time()
+    from_result({"k" * 4_000_000: [None] * 20_000}, "the message")
+    assert time.thread_time() - begun < 0.5
