@@ -26,7 +26,7 @@ pytestmark = pytest.mark.timeout(300)
 MARKUP = "<img src=x alt=markup>"
 KEY = "-----BEGIN-----\nxyzzy-xyzzy\n-----END-----\n"
 ACME = f'''
-from thaiyyal import Connection, Secret, step_type
+from thaiyyal import Connection, Secret, step_type, trigger, Event
 
 class Acme(Connection):
     """{MARKUP}"""
@@ -39,6 +39,10 @@ class Acme(Connection):
 async def greet(*, whom: str = "you") -> str:
     """Greets {MARKUP}"""
     return whom
+
+@trigger("acme.knocks")
+async def knocks():
+    yield Event(1)
 
 for number in range(9):
     step_type(f"acme.other{{number}}")(lambda: None)
@@ -246,6 +250,21 @@ def test_from_a_package_to_the_execution_of_a_message(page, database, tmp_path):
     expect(page.get_by_role("heading", name="Connections")).to_be_visible()
     page.goto("/#/schedules/orders")
     expect(fact(page, "State")).to_have_text("failing")
+
+
+def test_a_trigger_without_positions_is_told_whether_messages_can_be_equal(page, client, acme):
+    nodes = [{"id": "a", "type": "expression", "data": {"expression": "1"}}]
+    client.register_workflow({"language": 2, "nodes": nodes, "edges": []}, workflow_id="door")
+    client.schedules.put("knocks", {"workflow": "door", "when": {"acme.knocks": {}, "prefetch": 1}})
+    for shown, chosen, saved in (("", "true", True), ("true", "false", False), ("false", "", None)):
+        page.goto("/#/schedules/knocks?edit=1")
+        field = page.get_by_label("Messages without ids can be equal")
+        expect(field).to_have_value(shown)
+        field.select_option(chosen)
+        Mouse(page).press("Save")
+        expect(field).to_have_count(0)
+        assert client.schedules.get("knocks").definition["when"].get("equal_messages") is saved
+    client.schedules.delete("knocks")
 
 
 def test_a_workflow_keeps_its_version_until_a_newer_one_is_taken(page, client, acme):

@@ -15,7 +15,7 @@ import { href } from "../../../route"
 import type { When } from "../shapes"
 import { type Trigger, triggerIn } from "./shapes"
 
-const RARE = ["batch", "batch_within", "prefetch", "queue", "node_labels", "version"]
+const RARE = ["batch", "batch_within", "prefetch", "equal_messages", "queue", "node_labels", "version"]
 
 interface TriggerFieldsProps {
   when: When
@@ -122,6 +122,17 @@ export function TriggerFields({ when, saved, onWhen, problemAt }: TriggerFieldsP
             <TextField label="Read ahead" {...number("prefetch")} placeholder="256" />
             <TextField label="Read by nodes of the queue" {...text("queue")} placeholder="default" />
           </div>
+          {(described?.has_positions === false || "equal_messages" in when) && (
+            <SelectField
+              label="Messages without ids can be equal"
+              {...text("equal_messages", (chosen) => chosen === "true")}
+              options={[
+                ["", "no, until two equal ones are seen"],
+                ["true", "yes: after a break some may start twice"],
+                ["false", "no: after a break an equal one may be lost"],
+              ]}
+            />
+          )}
           <JsonField
             label="With the labels"
             value={when.node_labels}
