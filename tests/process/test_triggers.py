@@ -16,6 +16,7 @@ from tests.cluster_process import Cluster, eventually, running_cluster
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.wheels import make_wheel
 from thaiyyal.errors import ApiError
+from thaiyyal.host.wire import message_values_max
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -162,6 +163,19 @@ def test_big_and_marked_messages_are_on_no_disk_and_shown_to_no_viewer_also_when
     client.schedules.delete("marked")
     for file in cluster.directory.rglob("*"):
         assert not file.is_file() or secret.encode() not in file.read_bytes(), file
+
+
+def test_a_message_of_too_many_values_is_refused_and_kept_as_text_and_the_next_goes_on(client, tmp_path):
+    wide = {"n": 1, "more": [0] * message_values_max}
+    client.schedules.put("wide", {"workflow": "order", "when": lines(tmp_path, wide, {"n": 2})})
+    refused, following = ended(client, "wide", 2)
+    assert (refused.what, following.status) == ("refused", "completed")
+    assert "kept as JSON text: it has more than" in client.get(refused.execution_id).error.message
+    inputs = {"n": "{{ length(schedule.event) }}"}
+    client.schedules.put("wide", {"workflow": "order", "when": lines(tmp_path), "inputs": inputs})
+    again = client.wait(client.schedules.run("wide", delivery=refused.execution_id).id)
+    assert again.final_output == len(json.dumps(wide, separators=(",", ":")))
+    client.schedules.delete("wide")
 
 
 def test_messages_are_shared_between_the_versions_of_a_release(client, tmp_path):

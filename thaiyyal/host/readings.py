@@ -5,18 +5,25 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import json
 from collections import deque
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from datetime import datetime
 from typing import Any, Final
 
 from thaiyyal.contract.calling import checked
+from thaiyyal.contract.plain import unpack
 from thaiyyal.contract.triggers import Event, Progress
+from thaiyyal.files import in_json
 from thaiyyal.host.line import Line, packed
-from thaiyyal.host.wire import SAY, unacknowledged_bytes_max
+from thaiyyal.host.wire import SAY, message_values_max, unacknowledged_bytes_max, unacknowledged_values_max
 from thaiyyal.step_types import StepFailed
 
 ENDED: Final = b"null"
+_VALUE_BYTES: Final = unacknowledged_bytes_max // unacknowledged_values_max  # what one counts as, at least
+_SMALL_BYTES: Final = 1024  # a whole prefetch of such events has too few values to count them
+_PIECE_BYTES: Final = 1024 * 1024
 
 
 class Reading:
@@ -34,9 +41,10 @@ class Reading:
         """Until it is cancelled, or the trigger raises."""
         async with aclosing(events):
             async for yielded in events:
-                body = _body_of(checked(yielded, has_positions=has_positions))
-                self._unacknowledged.append((getattr(yielded, "ack", None), len(body)))
-                self._bytes += len(body)
+                body, values = _body_of(checked(yielded, has_positions=has_positions))
+                size = max(len(body), values * _VALUE_BYTES)
+                self._unacknowledged.append((getattr(yielded, "ack", None), size))
+                self._bytes += size
                 self._line.send(SAY, self._number, body)
                 while len(self._unacknowledged) >= self._prefetch or self._bytes >= unacknowledged_bytes_max:
                     self._has_less.clear()
@@ -52,13 +60,42 @@ class Reading:
         await asyncio.gather(*filter(inspect.isawaitable, [ack() for ack, _ in taken if ack is not None]))
 
 
-def _body_of(each: Event | Progress) -> bytes:
-    """The fields of `node.worker.hosts.terms.Read`."""
+def _body_of(each: Event | Progress) -> tuple[bytes, int]:
+    """The fields of `node.worker.hosts.terms.Read`, and about how many values they are."""
     behind = None if each.behind is None else max(int(each.behind), 0)
     if isinstance(each, Progress):
-        return packed([False, None, each.position, None, False, behind, ""])
+        return packed([False, None, each.position, None, False, behind, ""]), 0
     about = [each.position, each.id, bool(each.redelivered), behind]
     try:
-        return packed([True, each.value, *about, ""])
+        body = packed([True, each.value, *about, ""])
+        values = _values_in(body) if len(body) > _SMALL_BYTES else 0
+        if values <= message_values_max:
+            return body, values
+        why = f"it has more than {message_values_max} values (limit: message_values_max); send it in parts"
+        return packed([True, _as_text(each.value), *about, why]), 0
     except StepFailed as error:  # it must not hold up those behind it
-        return packed([True, None, *about, error.message])
+        return packed([True, None, *about, error.message]), 0
+
+
+def _values_in(body: bytes) -> int:
+    """By the commas and opening brackets outside of texts and files. In pieces, for little memory."""
+    text = body.partition(b"\0")[0].replace(b"\\\\", b"").replace(b'\\"', b"")
+    count = quotes = 0
+    for at in range(0, len(text), _PIECE_BYTES):
+        parts = text[at : at + _PIECE_BYTES].split(b'"')
+        count += sum(map(b"".join(parts[quotes % 2 :: 2]).count, b",[{"))
+        quotes += len(parts) - 1
+    return count
+
+
+def _as_text(value: Any) -> str:
+    """JSON, with files and times as the API writes them. Raises StepFailed."""
+    body = packed(value)
+    if b"\0" not in body:
+        return body.decode("utf-8", "surrogatepass")
+    return json.dumps(
+        unpack(body),
+        default=lambda each: each.isoformat() if isinstance(each, datetime) else in_json(each),
+        ensure_ascii=False,
+        separators=(",", ":"),
+    )

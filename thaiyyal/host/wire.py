@@ -34,6 +34,10 @@ body_bytes_max: Final = 63 * 1024 * 1024
 """Of what a package's step is given, of its result, and of a trigger's event."""
 unacknowledged_bytes_max: Final = 32 * 1024 * 1024
 """A trigger is asked for no more while its events that are not acknowledged have so many."""
+message_values_max: Final = 600_000
+"""A trigger's message of more is refused, and kept as JSON text: a node stands still while it takes values in."""
+unacknowledged_values_max: Final = 2_000_000
+"""A trigger is asked for no more while its events that are not acknowledged have so many, whatever their bytes."""
 
 
 class Setup(NamedTuple):

@@ -98,7 +98,7 @@ class Read(NamedTuple):
     id: str | None
     redelivered: bool
     behind: int | None
-    problem: str = ""  # why its value could not be passed on; it is None then
+    problem: str = ""  # why its value could not be passed on; it is None then, or its JSON text
 
 
 class Reading(Protocol):

@@ -19,9 +19,7 @@ Format = Literal["auto", "json", "text", "bytes"]
 KEY_HEADER: Final = "idempotency-key"
 
 depth_max: Final = 64  # deeper JSON comes as text: a node would refuse it, and not keep it
-values_max: Final = (
-    500_000  # the same for JSON of more: a node that takes them in stands still, and is thought lost
-)
+values_max: Final = 500_000  # so does JSON of more: with its headers it stays below what a host refuses
 
 _QUOTED: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"?', re.DOTALL)
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")

@@ -66,6 +66,7 @@ from raft import snapshots
 from raft.journal import JournalSettings
 from raft.settings import Settings as RaftSettings
 from thaiyyal.client import RetrySettings
+from thaiyyal.host.wire import message_values_max
 from workflow.level2 import questions
 from workflow.steps.base import Settings as LanguageSettings
 
@@ -228,6 +229,7 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("partitions_max", triggers.PARTITIONS_MAX, "of all triggers"),
     ("partitions_per_trigger_max", triggers.PARTITIONS_PER_TRIGGER_MAX, "with more it fails"),
     ("astray_max", ledger.ASTRAY_MAX, "unacknowledged ids of a partition; then the oldest is forgotten"),
+    ("message_values_max", message_values_max, "of a trigger; one of more is refused, and kept as text"),
     ("dry_runs_max", peeking.DRY_RUNS_MAX, "of triggers, at once on one node"),
     ("draft_bytes_max", drafts.draft_bytes_max, "of a draft at the cluster, with its way back and forth"),
     ("step_things_max", reach.step_things_max, "kept of what one step reaches for, by action"),

@@ -234,7 +234,8 @@ class Planner:
         return is_known or (not read.redelivered and _place_of(self.ledger.left, key) >= 0)
 
     def _key_of(self, read: Read) -> bytes:
-        known_by = codec.encode((read.problem or read.value) if read.id is None else read.id)
+        content = read.problem if read.problem and read.value is None else read.value
+        known_by = codec.encode(content if read.id is None else read.id)
         digest = blake2b(known_by, digest_size=KEY_BYTES, key=self._salt).digest()
         return bytes([digest[0] & 0xFE | (read.id is not None)]) + digest[1:]
 

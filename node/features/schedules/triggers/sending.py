@@ -151,7 +151,8 @@ class Sending:
         claim = Claim(None, None, step=step)
         if first.problem:
             place = f" at {first.position[:100]}" if first.position else ""
-            why = f"the message{place} is not kept: {first.problem.removeprefix('the message: ')}"
+            kept = "not kept" if first.value is None else "kept as JSON text"
+            why = f"the message{place} is {kept}: {first.problem.removeprefix('the message: ')}"
             self._refused.setdefault(step.number, (why, True))
         elif step.number not in self._refused:
             try:

@@ -83,3 +83,10 @@ def test_the_newest_ids_that_were_never_acknowledged_outlast_all_sweeps(monkeypa
     for _ in range(3):
         row.advance(opened(row).sweep().step)
     assert started(row, "abcd") == "a"
+
+
+def test_refused_messages_that_are_kept_as_text_are_told_apart_by_it():
+    row = Ledger()
+    row.advance(opened(row).plan([message("[1]", problem="too many")])[0].step)
+    steps = opened(row).plan([message(text, problem="too many") for text in ("[2]", "[1]")])
+    assert [read.value for each in steps for read in each.messages] == ["[2]"]
