@@ -2,6 +2,7 @@
 
 import asyncio
 import importlib.util
+import json
 import logging
 import os
 import time
@@ -114,6 +115,11 @@ async def numbers(*, count: int = 5, connection: Echo, partition: str, position:
             position=str(number),
             ack=lambda number=number: say(text=f"ack {number}", connection=connection),
         )
+
+
+@trigger("t.quoting")
+async def quoting(*, connection: Echo):
+    yield Event(json.dumps([connection.password]))
 
 
 async def careless(*, connection):

@@ -302,6 +302,13 @@ async def test_a_package_that_does_not_load_says_where(rig, tmp_path):
         await rig.hosts.describe(unpacked(tmp_path / "library", "", has_steps=False), "t", "1.0.0")
 
 
+async def test_a_password_with_a_quote_is_taken_out_of_a_message_that_is_json_text(rig):
+    rig.change(password='an"other-one')
+    source = Source(PIN, "t.quoting", "shop", "refund", ECHO)
+    async with rig.hosts.read(source, Wanted("", None, TriggerContext())) as reading:
+        assert (await reading.take())[0].value == f'["{HIDDEN}"]'
+
+
 async def test_a_trigger_runs_ahead_by_its_prefetch_and_is_acknowledged_by_the_node(rig):
     source = Source(PIN, "t.numbers", "shop", "refund", ECHO)
     assert await rig.hosts.partitions(source) == ["5a", "5b"]

@@ -162,7 +162,8 @@ class HostReading(Operation):
             value = from_result(value, "the message")
         except StepFailed as error:
             value, problem = None, str(error)
-        if (redactor := self.showing.of_data(body)).may_be_in(body):
+        redactor = self.showing.of_data(body)
+        if redactor.may_be_in(body) or b"\\\\" in body:  # what a text has escaped is escaped twice here
             self.showing.check_kept("a position", position or "", self._fields)
             if id and redactor.text(id) != id:
                 id = sha256(id.encode()).hexdigest()
