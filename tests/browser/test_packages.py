@@ -300,9 +300,10 @@ def test_a_workflow_keeps_its_version_until_a_newer_one_is_taken(page, client, a
     expect(page.get_by_role("link", name="greeting@1")).to_be_visible()
     hand.press("Remove this version")
     expect(page.get_by_role("button", name="Remove it")).to_be_disabled()
-    client.delete_workflow("greeting")
+    page.get_by_label("Delete old versions of workflows").check()
     hand.press("Remove it")
     expect(page.get_by_role("row", name="acme")).to_have_text([re.compile(r"2\.0")])
+    assert client.get_workflow("greeting").payload["packages"] == {"acme": "2.0"}
 
 
 def test_a_key_stays_whole_and_unseen_and_a_viewer_only_looks(page, client, acme):

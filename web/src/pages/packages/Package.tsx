@@ -8,6 +8,7 @@ import { bytes, moment, several } from "../../format"
 import { useQuery } from "../../live"
 import type { OnNode, WholePackage } from "../../packages/described"
 import { coded, CopyButton, Dialog, Empty, Fact, Fold, More, ProblemNote } from "../../parts/basics"
+import { CheckField } from "../../parts/SimpleFields"
 import { Form } from "../../parts/Form"
 import { go, href, useRoute } from "../../route"
 import { If, nameOf, useMay, useSession } from "../../session"
@@ -141,27 +142,37 @@ export function PackagePage({ name }: { name: string }) {
           onClose={(saved) => (saved ? go(["connections", saved.name]) : setConnecting(undefined))}
         />
       )}
-      {isRemoving && (
-        <Dialog title={`Remove ${data.name} ${version}`} onClose={() => setRemoving(false)}>
-          <Form
-            work={() => send("DELETE", at("packages", data.pin)).then(() => "Removed")}
-            onDone={() => go(["packages"])}
-          >
-            <p>
-              {data.needed_total
-                ? "It stays while these need it. Remove them, or give them another version:"
-                : "Its wheels leave the cluster, for all tenants. Other versions stay."}
-            </p>
-            <Needs of={data} />
-            <footer>
-              <button className="danger" disabled={data.needed_total > 0}>
-                Remove it
-              </button>
-            </footer>
-          </Form>
-        </Dialog>
-      )}
+      {isRemoving && <Removing of={data} onClose={() => setRemoving(false)} />}
     </div>
+  )
+}
+
+function Removing({ of, onClose }: { of: WholePackage; onClose: () => void }) {
+  const [dropsVersions, setDropsVersions] = useState(false)
+  const path = at("packages", of.pin) + (dropsVersions ? "?drop_versions=1" : "")
+  return (
+    <Dialog title={`Remove ${of.name} ${of.version}`} onClose={onClose}>
+      <Form work={() => send("DELETE", path).then(() => "Removed")} onDone={() => go(["packages"])}>
+        <p>
+          {of.needed_total
+            ? "It stays while these need it. Remove them, or give them another version:"
+            : "Its wheels leave the cluster, for all tenants. Other versions stay."}
+        </p>
+        <Needs of={of} />
+        {of.needed_by.some(({ kind }) => kind === "workflow") && (
+          <CheckField
+            label="Delete old versions of workflows with it, for good"
+            value={dropsVersions}
+            onChange={setDropsVersions}
+          />
+        )}
+        <footer>
+          <button className="danger" disabled={of.needed_total > 0 && !dropsVersions}>
+            Remove it
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
   )
 }
 
