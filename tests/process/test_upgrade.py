@@ -43,6 +43,7 @@ PACKAGES = ("cli", "node", "raft", "gossip", "workflow", "thaiyyal")
 RELEASES = ROOT / "tests" / "data" / "releases"
 OPTIONS = ("--slots", "1")
 RATE_PAUSE_S = 0.05  # between two batches of one client: load, not a benchmark
+LONG_RUN = pytest.mark.skipif(os.environ.get("THAIYYAL_SOAK") != "1", reason="make soak")
 pytestmark = pytest.mark.timeout(180)
 
 
@@ -164,8 +165,11 @@ def check_drawn_runs(node: NodeProcess, *starts: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize(
     ("release", "key"),
-    [(WHEELS[VERSIONS.index("0.9.0")], "payment"), (WHEELS[-1], "narrow")],
-    ids=["0.9.0", "newest"],
+    [
+        pytest.param(WHEELS[VERSIONS.index("0.9.0")], "payment", id="0.9.0"),
+        pytest.param(WHEELS[VERSIONS.index("0.12.0")], "narrow", id="0.12.0", marks=LONG_RUN),
+        pytest.param(WHEELS[-1], "narrow", id="newest"),
+    ],
     indirect=["release"],
 )
 def test_a_cluster_of_two_versions_works_and_is_upgraded_node_by_node_under_load(
