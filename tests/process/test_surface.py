@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
 from pathlib import Path
-
-import pytest
 
 from tests.node_process import ROOT
 
 RELEASES = ROOT / "tests" / "data" / "releases"
 
 
-@pytest.mark.parametrize("released", sorted(RELEASES.glob("surface-*.json")), ids=lambda path: path.stem)
-def test_nothing_is_gone_that_programs_could_use(released: Path, tmp_path: Path) -> None:
+def united(trees: list[dict]) -> dict:
+    """Every name that one of them has."""
+    names = sorted({name for tree in trees for name in tree})
+    return {name: united([tree[name] for tree in trees if name in tree]) for name in names}
+
+
+def test_nothing_is_gone_that_programs_could_use(tmp_path: Path) -> None:
+    surfaces = [json.loads(path.read_text()) for path in RELEASES.glob("surface-*.json")]
+    assert surfaces
+    released = tmp_path / "released.json"
+    released.write_text(json.dumps(united(surfaces)))
     command = [sys.executable, RELEASES / "surface.py", "--against", released]
     environment = {**os.environ, "TMPDIR": str(tmp_path), "THAIYYAL_CONFIG": os.devnull}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120)
