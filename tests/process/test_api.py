@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import io
 import json
+import os
 import re
 import subprocess
 import sys
@@ -295,10 +296,13 @@ async def test_no_route_tells_a_tenant_a_word_of_another_or_changes_what_it_has(
         assert await owned() == before
 
 
+EXAMPLES = 10 if os.environ.get("THAIYYAL_SOAK") == "1" else 3
+
+
 @pytest.mark.parametrize(
     ("role", "tenant", "phases"),
     [
-        ("admin", "*", ["--phases=coverage,fuzzing", "--max-examples=10"]),
+        ("admin", "*", ["--phases=coverage,fuzzing", f"--max-examples={EXAMPLES}"]),
         ("author", "shop", ["--phases=fuzzing", "--max-examples=1"]),
         ("operator", "shop", ["--phases=fuzzing", "--max-examples=1"]),
         ("viewer", "shop", ["--phases=fuzzing", "--max-examples=1"]),
