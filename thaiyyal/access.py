@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, cast
+from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
 from thaiyyal.answers import known
@@ -12,6 +12,7 @@ from thaiyyal.connection import Connection
 from thaiyyal.signing import SigningKey, key_text
 
 Role = Literal["guest", "viewer", "operator", "author", "admin"]
+_DOCUMENTS: Final = "/v1/access/documents"
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,20 @@ class ApiToken:
     expires_at: str
     used_at: str | None = None
     requests_per_s_max: float = 0.0
+    text: str | None = field(default=None, repr=False)
+    documents_only: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class TrustedDocument:
+    """A GraphQL document that the cluster keeps. `id`: `sha256:` and the hash of its text in UTF-8. `text` only from
+    `get_document`."""
+
+    id: str
+    name: str
+    bytes: int
+    created_at: str
+    created_by: str
     text: str | None = field(default=None, repr=False)
 
 
@@ -48,11 +63,15 @@ class AccessCalls:
         tenant: str | None = None,
         ttl_s: float = 90 * 86400.0,
         requests_per_s_max: float = 0.0,
+        documents_only: bool = False,
     ) -> ApiToken:
-        """A new token; its `text` is never shown again. `tenant` `*`: all of them; without one that of the caller."""
+        """A new token; its `text` is never shown again. `tenant` `*`: all of them; without one that of the caller.
+        `documents_only`: it may run trusted GraphQL documents, and nothing else."""
         body = {"name": name, "role": role, "ttl_s": ttl_s, "requests_per_s_max": requests_per_s_max}
         if tenant is not None:
             body["tenant"] = tenant
+        if documents_only:  # earlier releases refuse the field
+            body["documents_only"] = True
         return known(
             ApiToken, await self._connection.call("POST", "/v1/access/tokens", body=body, repeatable=False)
         )
@@ -73,6 +92,31 @@ class AccessCalls:
         await self._connection.call(
             "DELETE", f"/v1/access/tokens/{quote(token_id, safe='')}", repeatable=False
         )
+
+    async def put_document(self, text: str, *, name: str = "", dry_run: bool = False) -> TrustedDocument:
+        """Keep a GraphQL document under the hash of this very text; `dry_run`: only check it. One that is wrong is
+        `document_invalid`, with `problems`."""
+        body = {"text": text, "name": name, "dry_run": dry_run}
+        return known(TrustedDocument, await self._connection.call("POST", _DOCUMENTS, body=body))
+
+    async def documents(self) -> tuple[TrustedDocument, ...]:
+        """All trusted documents of the caller's tenant, without their texts."""
+        found: list[TrustedDocument] = []
+        query = {"limit": "500"}
+        while True:
+            answer = await self._connection.call("GET", _DOCUMENTS, query=query)
+            found += [known(TrustedDocument, item) for item in answer["items"]]
+            if not answer["cursor"]:
+                return tuple(found)
+            query["cursor"] = answer["cursor"]
+
+    async def get_document(self, document_id: str) -> TrustedDocument:
+        """With its text. `not_found` without one."""
+        return known(TrustedDocument, await self._connection.call("GET", _document_path(document_id)))
+
+    async def delete_document(self, document_id: str) -> None:
+        """It is not run by its id any more, nor by tokens that are `documents_only`."""
+        await self._connection.call("DELETE", _document_path(document_id), repeatable=False)
 
     async def quotas(self) -> tuple[Mapping[str, Any], ...]:
         """Tenants with limits of their own."""
@@ -231,6 +275,10 @@ class AccessCalls:
         return cast(Mapping[str, Any], await self._connection.call("POST", path, body=body, repeatable=False))
 
 
+def _document_path(document_id: str) -> str:
+    return f"{_DOCUMENTS}/{quote(document_id, safe='')}"
+
+
 def _rules_path(everywhere: bool) -> str:
     return "/v1/cluster/rules" if everywhere else "/v1/access/rules"
 
@@ -265,6 +313,22 @@ class SyncAccess:
     def revoke_token(self, token_id: str) -> None:
         """See AccessCalls.revoke_token."""
         self._wait(self._calls.revoke_token(token_id))
+
+    def put_document(self, text: str, *, name: str = "", dry_run: bool = False) -> TrustedDocument:
+        """See AccessCalls.put_document."""
+        return cast(TrustedDocument, self._wait(self._calls.put_document(text, name=name, dry_run=dry_run)))
+
+    def documents(self) -> tuple[TrustedDocument, ...]:
+        """See AccessCalls.documents."""
+        return cast(tuple[TrustedDocument, ...], self._wait(self._calls.documents()))
+
+    def get_document(self, document_id: str) -> TrustedDocument:
+        """See AccessCalls.get_document."""
+        return cast(TrustedDocument, self._wait(self._calls.get_document(document_id)))
+
+    def delete_document(self, document_id: str) -> None:
+        """See AccessCalls.delete_document."""
+        self._wait(self._calls.delete_document(document_id))
 
     def quotas(self) -> tuple[Mapping[str, Any], ...]:
         """See AccessCalls.quotas."""

@@ -16,6 +16,7 @@ What it takes care of:
 - Operating a cluster: `client.cluster` (cluster.py); dead letters: `client.dead_letters` (letters.py); small values
   under names: `client.values` (values.py); workflows that start by themselves: `client.schedules` and
   `client.calendars` (schedules.py); who is let in: `client.access` (access.py), credentials.py for how.
+- GraphQL: `client.graphql` and `client.subscribe` (graphql.py).
 - Errors are `ApiError` (the node said no; `.code` is stable), `Unreachable` (nobody answered), or `WaitsForAgreement`
   (by a rule others have to agree first: `client.decisions`, decisions.py; `when_held` waits for them, held.py).
 
@@ -26,9 +27,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from queue import SimpleQueue
 from types import TracebackType
@@ -65,6 +67,7 @@ from thaiyyal.decisions import DecisionCalls, SyncDecisions
 from thaiyyal.drafts import DraftCalls, SyncDrafts
 from thaiyyal.erasure import ErasureCalls, SyncErasure
 from thaiyyal.errors import ApiError, ClientError, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.graphql import GraphQLAnswer, GraphQLCalls, GraphQLError
 from thaiyyal.held import AnswerLost, HeldCalls, NotDone, WhenHeld
 from thaiyyal.letters import LetterCalls, SyncLetters
 from thaiyyal.logins import LoginCalls, SyncLogins
@@ -102,6 +105,8 @@ __all__ = [
     "ExecutionError",
     "ExecutionFailed",
     "ExecutionSummary",
+    "GraphQLAnswer",
+    "GraphQLError",
     "NotDone",
     "Page",
     "RetrySettings",
@@ -148,6 +153,7 @@ class Client:
         `why`: the reason for which it looks at marked data; it is recorded with each read."""
         self._connection = Connection(addresses, token=token, tenant=tenant, ca=ca, retry=retry, why=why)
         self._connection.after_hold = HeldCalls(self._connection, when_held or WhenHeld()).answer
+        self._graphql = GraphQLCalls(self._connection)
         self.cluster = ClusterCalls(self._connection)
         self.access = AccessCalls(self._connection)
         self.logins = LoginCalls(self._connection)
@@ -594,6 +600,42 @@ class Client:
         """What the node that answers is made of, as CycloneDX has it."""
         return _mapping(await self._connection.call("GET", "/v1/sbom"))
 
+    # --- GraphQL
+
+    async def graphql(
+        self,
+        document: str | None = None,
+        variables: Mapping[str, Any] | None = None,
+        *,
+        document_id: str | None = None,
+        operation: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> GraphQLAnswer:
+        """Run a query or mutations: a text, or the `document_id` of a trusted one; of several the `operation`.
+
+        Raises GraphQLError when the document is refused or all its root fields have failed; the errors of an answer
+        that has something are in its `errors`. `when_held` does not count here: a mutation that others have to agree to
+        is an error that is a WaitsForAgreement, too."""
+        return await self._graphql.ask(
+            document, variables, document_id=document_id, operation=operation, key=idempotency_key
+        )
+
+    def subscribe(
+        self,
+        document: str | None = None,
+        variables: Mapping[str, Any] | None = None,
+        *,
+        document_id: str | None = None,
+        operation: str | None = None,
+        after: str | None = None,
+    ) -> AsyncGenerator[GraphQLAnswer]:
+        """The messages of a subscription, until it completes; `after`: the `cursor` of the last one that was seen.
+
+        Goes on by itself at another node, as `events` does, and leaves nothing out. Raises as `graphql` does."""
+        return self._graphql.subscribe(
+            document, variables, document_id=document_id, operation=operation, after=after
+        )
+
     # --- logs
 
     async def logs(self, execution_id: str, *, step: str | None = None) -> tuple[StepLine, ...]:
@@ -881,13 +923,28 @@ class SyncClient:
         """See Client.events."""
         return self._iterate(self._client.events(execution_id, after=after))
 
-    def _iterate(self, source: AsyncIterator[T]) -> Iterator[T]:
+    def graphql(
+        self, document: str | None = None, variables: Mapping[str, Any] | None = None, **options: str | None
+    ) -> GraphQLAnswer:
+        """See Client.graphql."""
+        return self._wait(self._client.graphql(document, variables, **options))
+
+    def subscribe(
+        self, document: str | None = None, variables: Mapping[str, Any] | None = None, **options: str | None
+    ) -> Iterator[GraphQLAnswer]:
+        """See Client.subscribe."""
+        return self._iterate(self._client.subscribe(document, variables, **options), ahead_max=1)
+
+    def _iterate(self, source: AsyncIterator[T], *, ahead_max: int = sys.maxsize) -> Iterator[T]:
+        """`ahead_max`: when more items than these lie unread, the source waits."""
         queue: SimpleQueue[T | BaseException | None] = SimpleQueue()
+        room = asyncio.Semaphore(ahead_max)
 
         async def feed() -> None:
             try:
                 async for item in source:
                     queue.put(item)
+                    await room.acquire()
             except BaseException as error:
                 queue.put(error)
                 raise
@@ -898,6 +955,8 @@ class SyncClient:
             while (item := queue.get()) is not None:
                 if isinstance(item, BaseException):
                     raise item
+                if not self._loop.is_closed():
+                    self._loop.call_soon_threadsafe(room.release)
                 yield item
         finally:
             if not self._loop.is_closed():

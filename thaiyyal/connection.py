@@ -12,12 +12,13 @@ import re
 import secrets
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from types import TracebackType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import aiohttp
 
@@ -32,8 +33,8 @@ log = logging.getLogger(__name__)
 DEFAULT_ADDRESS: Final = "http://127.0.0.1:7410"
 # Answers beyond this are not read: a result of the engine has at most 64 MiB.
 _answer_bytes_max: Final = 256 * 1024 * 1024
-# A line of an event stream; one event carries ids and texts, no results.
-_event_bytes_max: Final = 4 * 1024 * 1024
+# A line of an event stream; a message of a subscription has up to 32 MiB.
+_event_bytes_max: Final = 33 * 1024 * 1024
 _REASON_NEEDED: Final = b", reason needed]"  # the end of such a mask
 
 
@@ -53,6 +54,13 @@ class RetrySettings:
 
 AfterHold = Callable[[WaitsForAgreement, str, str, Callable[[], Awaitable[Any]]], Awaitable[Any]]
 """Gives the answer of a call that waits for others, from its method, its path, and what sends it again (held.py)."""
+
+
+class Passing(NamedTuple):
+    """An error inside of an answer that may be better soon. `definite`: the call has certainly changed nothing."""
+
+    error: ApiError
+    definite: bool
 
 
 class Connection:
@@ -100,27 +108,31 @@ class Connection:
         query: Mapping[str, str] | None = None,
         body: Any = None,
         answer_s: float = 0.0,
-        repeatable: bool = True,
+        repeatable: bool | Callable[[], Awaitable[bool]] = True,
         fail_over: bool = True,
         key: str | None = None,
         not_repeated: str | None = None,
+        passing: Callable[[Any], Passing | None] | None = None,
     ) -> Any:
         """One call, repeated as the module's docstring says. Most are safe to repeat: reads are, starts carry
         a key, and registering, cancelling and validating the same thing twice changes nothing more. Of the others
         (`repeatable` false) only errors are repeated that say that nothing happened. A refusal for the limit
         `not_repeated` is raised at once. A File is sent as it is, anything else as JSON.
 
+        `repeatable` may be a function, which is asked when it matters. `passing` looks into an answer that is a success
+        to HTTP: what it finds there is treated as a refusal.
+
         Every change goes under a key, so that its repeats are one request where it has to wait for others. A key that
         the body has must be given as `key`, too: a node refuses two that differ.
         """
         if key is None and method != "GET":
             key = secrets.token_hex(12)
-        elif key is not None and not _HEADER_KEY.fullmatch(key):
+        elif key is not None and not HEADER_KEY.fullmatch(key):
             key = None
 
         def send() -> Awaitable[Any]:
             return self._repeated(
-                method, path, query, body, answer_s, repeatable, fail_over, key, not_repeated
+                method, path, query, body, answer_s, repeatable, fail_over, key, not_repeated, passing
             )
 
         try:
@@ -138,10 +150,11 @@ class Connection:
         query: Mapping[str, str] | None,
         body: Any,
         answer_s: float,
-        repeatable: bool,
+        repeatable: bool | Callable[[], Awaitable[bool]],
         fail_over: bool,
         key: str | None,
         not_repeated: str | None,
+        passing: Callable[[Any], Passing | None] | None,
     ) -> Any:
         kind = "application/json"
         if isinstance(body, File):
@@ -166,11 +179,20 @@ class Connection:
                             address, method, path, query or {}, data, kind, answer_s, key
                         )
                         window.widen()
+                if passing is not None and (found := passing(answer)) is not None:
+                    raise _Repeatable(
+                        found.error,
+                        found.error.retry_after_s or 0.0,
+                        change_address=found.error.code != "overloaded",
+                        definite=found.definite,
+                    )
             except _Repeatable as repeat:
                 if not_repeated is not None and getattr(repeat.error, "limit", None) == not_repeated:
                     raise repeat.error from None
                 if window is not None and repeat.is_overload:
                     window.narrow(wave)
+                if callable(repeatable) and not repeat.definite:
+                    repeatable = await repeatable()
                 if not repeatable and not repeat.definite:
                     raise repeat.error from repeat.__cause__
                 failures += 1
@@ -330,10 +352,23 @@ class Connection:
                 await asyncio.sleep(self._delay_s(failures, retry_after_s))
 
     async def events(
-        self, address: str, path: str, query: Mapping[str, str]
-    ) -> AsyncIterator[tuple[str, dict[str, Any]]]:
+        self,
+        address: str,
+        path: str,
+        query: Mapping[str, str],
+        *,
+        body: Any = None,
+        last_id: str | None = None,
+    ) -> AsyncGenerator[tuple[str, dict[str, Any]]]:
         """(kind, data) of server-sent events, ("", {}) when the node says that it is still there, ("end", {}) when
-        nothing will come any more. Raises ApiError; aiohttp's errors when the node is to be left."""
+        nothing will come any more. Raises ApiError; aiohttp's errors when the node is to be left.
+
+        With `body` it is a POST. `last_id`: of the event behind which the stream goes on."""
+        headers = {"Accept": "text/event-stream"}
+        if body is not None:
+            headers["Content-Type"] = "application/json"
+        if last_id is not None:
+            headers["Last-Event-ID"] = last_id
         timeout = aiohttp.ClientTimeout(
             total=None, sock_connect=self._retry.connect_timeout_s, sock_read=60.0
         )
@@ -341,10 +376,12 @@ class Connection:
             way = await self._way(address, path)
         except _Repeatable as repeat:
             raise aiohttp.ClientConnectionError(str(repeat.error)) from None
-        async with self._open().get(
+        async with self._open().request(
+            "GET" if body is None else "POST",
             way.url + path,
             params=query,
-            headers={"Accept": "text/event-stream"} | way.headers,
+            data=None if body is None else io.BytesIO(_encoded(body)),
+            headers=headers | way.headers,
             timeout=timeout,
             ssl=way.ssl,
             allow_redirects=False,
@@ -355,8 +392,9 @@ class Connection:
                     self.owes_reason |= _REASON_NEEDED.decode() in repr(event)
                     yield event
         if is_renewed:  # the node was started anew
-            async for event in self.events(address, path, query):
-                yield event
+            async with aclosing(self.events(address, path, query, body=body, last_id=last_id)) as events:
+                async for event in events:
+                    yield event
 
     def patience(self) -> Patience:
         """For what is sent again although the call itself was answered."""
@@ -579,13 +617,13 @@ class _Repeatable(Exception):
 # What may be better soon. Nodes say 429 and 503; 502 and 504 are those of a proxy that has no answer of a node.
 _REPEATED: Final = (429, 502, 503, 504)
 # Of their codes, those that say that nothing was accepted.
-_DEFINITE: Final = frozenset({"not_leader", "unavailable", "key_missing", "overloaded"})
+DEFINITE: Final = frozenset({"not_leader", "unavailable", "key_missing", "overloaded"})
 
 
 # Where a call waits that others have to agree to. A proxy may have put more before it.
 _HELD: Final = re.compile(r"/v1/decisions/rq-[0-9]+$")
 # Keys that mean the same in a header as in a body; others stay in the body alone.
-_HEADER_KEY: Final = re.compile(r"[!#-~]{1,200}")
+HEADER_KEY: Final = re.compile(r"[!#-~]{1,200}")
 
 
 def _encoded(body: Any) -> bytes:
@@ -630,7 +668,7 @@ def _refusal(response: aiohttp.ClientResponse, content: bytes) -> Exception:
         return error
     wait = error.retry_after_s or seconds_of(response.headers.get("Retry-After"))
     elsewhere = response.status != 429
-    return _Repeatable(error, wait, change_address=elsewhere, definite=error.code in _DEFINITE)
+    return _Repeatable(error, wait, change_address=elsewhere, definite=error.code in DEFINITE)
 
 
 _MARKUP: Final = re.compile(r"<(script|style|title)\b.*?</\1>|<[^>]*>", re.DOTALL | re.IGNORECASE)
@@ -638,11 +676,13 @@ _MARKUP: Final = re.compile(r"<(script|style|title)\b.*?</\1>|<[^>]*>", re.DOTAL
 
 async def _lines(content: aiohttp.StreamReader) -> AsyncIterator[str]:
     """Lines without their end, each at most `_event_bytes_max`."""
-    rest = b""
+    rest = bytearray()
     async for chunk in content.iter_any():
-        *whole, rest = (rest + chunk).split(b"\n")
-        for line in whole:
-            yield line.decode().rstrip("\r")
+        rest += chunk
+        if b"\n" in chunk:  # a long line is not searched and copied again for each of its parts
+            *whole, rest = rest.split(b"\n")
+            for line in whole:
+                yield line.decode().rstrip("\r")
         if len(rest) > _event_bytes_max:
             raise aiohttp.ClientPayloadError(f"an event has more than {_event_bytes_max} bytes")
 
@@ -663,6 +703,8 @@ async def _events_in(response: aiohttp.ClientResponse) -> AsyncIterator[tuple[st
             yield "", {}
         elif line.startswith("data: "):
             data += line[6:]
+        elif not line and kind == "complete":  # as graphql-sse says it
+            yield "end", {}
         elif not line and data:
             if kind == "problem":
                 raise aiohttp.ClientConnectionError(data)

@@ -53,4 +53,4 @@ class ApiError(ClientError):
         self.request_id: str = str(problem.get("request_id", ""))
         self.retry_after_s: float | None = problem.get("retry_after_s")
         self.limit: str | None = problem.get("limit")  # that was met, of a 429
-        super().__init__(f"{self.code}: {self.detail or self.title}")
+        ClientError.__init__(self, f"{self.code}: {self.detail or self.title}")  # MutationWaits has two bases
