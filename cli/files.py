@@ -140,7 +140,11 @@ def read_bytes(path: str, most: int) -> bytes:
 
 def read_text(path: str) -> str:
     """A text in whatever encoding it was saved; `-`: standard input. Ends the command for what is none."""
-    content = read_bytes(path, file_bytes_max)
+    return text_of(path, read_bytes(path, file_bytes_max))
+
+
+def text_of(path: str, content: bytes) -> str:
+    """As `read_text`, of what was read from there."""
     try:
         return decode_text(content)
     except SourceInvalid as error:

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from cli import exits
+from cli.access_documents import documents
 from cli.access_identity import identity
 from cli.access_review import review
 from cli.access_rules import ROLES, ask_role, grants, rules, why
@@ -35,6 +36,7 @@ command.add_command(ask_role, "ask")
 command.add_command(grants, "grants")
 command.add_command(identity, "identity")
 command.add_command(keys, "keys")
+command.add_command(documents, "documents")
 command.add_command(review, "review")
 
 
@@ -55,6 +57,11 @@ command.add_command(review, "review")
 @click.option(
     "--rate", type=click.FloatRange(0), default=0.0, help="Requests a second that each node takes; 0: any."
 )
+@click.option(
+    "--documents-only",
+    is_flag=True,
+    help="It may run the GraphQL documents of `access documents`, and ask nothing else.",
+)
 @click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
 @held_options
 @node_option
@@ -66,6 +73,7 @@ def create_command(
     everywhere: bool,
     ttl: float,
     rate: float,
+    documents_only: bool,
     quiet: bool,
     addresses: list[str],
     as_json: bool,
@@ -83,7 +91,7 @@ def create_command(
     token = ask(
         addresses,
         lambda client: client.access.create_token(
-            name, role=role, tenant=chosen, ttl_s=ttl, requests_per_s_max=rate
+            name, role=role, tenant=chosen, ttl_s=ttl, requests_per_s_max=rate, documents_only=documents_only
         ),
     )
     _print_new(token, quiet=quiet, as_json=as_json)
@@ -96,8 +104,9 @@ def _print_new(token: ApiToken, *, quiet: bool, as_json: bool) -> None:
     click.echo(token.text)
     if not quiet:
         where = "all tenants" if token.tenant == "*" else f"tenant {token.tenant}"
+        only = ", for trusted documents only," if token.documents_only else ""
         note(
-            f"{token.role} in {where} until {token.expires_at[:10]}; this is the only time that it is shown. "
+            f"{token.role} in {where}{only} until {token.expires_at[:10]}; this is the only time that it is shown. "
             f"Take it back with: thaiyyal-node access revoke {token.id}"
         )
 
@@ -116,8 +125,9 @@ def list_command(addresses: list[str], as_json: bool) -> None:
     if not tokens:
         note("there are no API tokens; make one with: thaiyyal-node access create NAME --role viewer")
         return
+    is_any_bound = any(token.documents_only for token in tokens)
     print_table(
-        ("ID", "NAME", "TENANT", "ROLE", "EXPIRES", "LAST USED", "MADE", "BY"),
+        ("ID", "NAME", "TENANT", "ROLE", "EXPIRES", "LAST USED", "MADE", "BY", *["ONLY"] * is_any_bound),
         [
             (
                 token.id,
@@ -128,6 +138,7 @@ def list_command(addresses: list[str], as_json: bool) -> None:
                 age_text(token.used_at) if token.used_at else "never",
                 age_text(token.created_at),
                 token.created_by,
+                *["documents" if token.documents_only else ""] * is_any_bound,
             )
             for token in tokens
         ],

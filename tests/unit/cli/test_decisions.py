@@ -188,10 +188,11 @@ dead-letters groups, dead-letters show, dead-letters export, decisions, decision
 decisions urgent, decisions wait, doctor, drafts list, drafts show, drafts discard,
 encryption status, get, history, kv get, kv list, list, logs, members,
 queues list, schedules backfills list, schedules list, schedules show, schedules next, schedules log, secret list,
-access identity export, access identity show,
+access identity export, access identity show, access documents list, access documents show, graphql,
 access keys list, sbom, status, token list, top, usage, validate, watch, why, workflows list, workflows show
 """
-"""Commands that read, that are about a draft or a request itself, or that run until they are ended."""
+"""Commands that read, that are about a draft or a request itself, or that run until they are ended; and
+`graphql`, whose answer cannot be made of what a call answers that the cluster has carried out later."""
 
 
 def every_command(words: str, command: click.Command | None) -> Iterator[tuple[str, set[str]]]:

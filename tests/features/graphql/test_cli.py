@@ -1,0 +1,242 @@
+"""`graphql`, `access documents` and `access create --documents-only`, against a node."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import os
+import re
+import signal
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from cli.graphql_files import read_document
+from cli.main import main
+from tests import forks
+from tests.node_process import ROOT, NodeProcess, node
+
+ECHO = {
+    "language": 2,
+    "nodes": [{"id": "a", "type": "set", "data": {"values": {"inputs": "{{ inputs }}"}}}],
+    "edges": [],
+}
+TEXT = "# Größe\nquery One($id: ID!) {\n  workflow(id: $id) { id }\n}\n"
+ID = f"sha256:{hashlib.sha256(TEXT.encode()).hexdigest()}"
+
+
+class Result(NamedTuple):
+    status: Any
+    out: str
+    err: str
+
+    @property
+    def data(self) -> Any:
+        return json.loads(self.out)["data"]
+
+
+Command = Callable[..., Result]
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    with node(tmp_path_factory.mktemp("graphql") / "data") as process:
+        with process.client() as client:
+            client.register_workflow(ECHO, workflow_id="4711")
+        yield process
+
+
+@pytest.fixture
+def command(
+    running: NodeProcess, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> Command:
+    """Run `thaiyyal-node ARGUMENTS` in this process, in a folder that has one.graphql."""
+    monkeypatch.setenv("THAIYYAL_NODE", running.address)
+    monkeypatch.chdir(tmp_path)
+    Path("one.graphql").write_bytes(TEXT.encode())
+
+    def run(*arguments: str, stdin: bytes = b"") -> Result:
+        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(stdin)))
+        with pytest.raises(SystemExit) as ended:
+            main(arguments)
+        return Result(ended.value.code, *capsys.readouterr())
+
+    return run
+
+
+def test_a_document_is_a_text_a_file_or_standard_input(command: Command) -> None:
+    for document in (TEXT, "one.graphql", "-"):
+        ran = command("graphql", document, "-i", "id=4711", stdin=TEXT.encode("utf-16"))
+        assert (ran.status, ran.data, ran.err) == (0, {"workflow": {"id": "4711"}}, "")
+
+
+def test_variables_operation_and_key_reach_the_mutation(command: Command) -> None:
+    document = """query Other { __typename }
+        mutation Start($inputs: Value, $key: String) {
+            a: startExecution(workflowId: "4711", inputs: $inputs, waitS: 30) { id finalOutput }
+            b: startExecution(workflowId: "4711", idempotencyKey: $key) { id } }"""
+    arguments = ("graphql", document, "--operation", "Start", "-i", 'inputs={"n": 3}', "-i", "key=1.50")
+    first, again = command(*arguments, "--key", "k"), command(*arguments, "--key", "k")
+    assert first.data["a"]["finalOutput"] == {"inputs": {"n": 3}}
+    assert first.data == again.data
+    assert "by --operation: Other, Start" in command("graphql", document).err
+
+
+def test_errors_have_their_place_what_to_do_and_a_status_by_how_much_has_failed(command: Command) -> None:
+    part = command("graphql", '{ __typename\n  a: workflow(id: "x") { id } b: workflow(id: "y") { id } }')
+    first, second, advice = part.err.splitlines()
+    assert (part.status, part.data) == (1, {"__typename": "Query", "a": None, "b": None})
+    assert (first[:17], first[-11:], second[:18]) == (
+        "document:2:3: a: ",
+        "(not_found)",
+        "document:2:31: b: ",
+    )
+    assert advice == json.loads(part.out)["errors"][0]["extensions"]["what_to_do"]
+
+    Path("typo.graphql").write_text("{\n  workflw\n}\n")
+    refused = command("graphql", "typo.graphql")
+    assert (refused.status, refused.err[:18]) == (4, "typo.graphql:2:3: ")
+    assert "errors" in json.loads(refused.out)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "cause"),
+    [
+        ((), "give one of these"),
+        (("{ a }", "--schema"), "give one of these"),
+        (("none.graphql",), "there is no file none.graphql"),
+        (("",), "empty"),
+        (("{ a }", "--key", "order 17"), "without spaces"),
+        (("{ a }", "--after", "1"), "goes with a subscription"),
+        (("{ a }", "-i", "a=1", "--file", "a=one.graphql"), "by --input and by --file"),
+    ],
+)
+def test_wrong_arguments_are_named(command: Command, arguments: tuple[str, ...], cause: str) -> None:
+    ran = command("graphql", *arguments)
+    assert (ran.status, ran.out, cause in ran.err) == (2, "", True)
+
+
+def test_the_schema_is_printed_as_a_file_has_it(command: Command) -> None:
+    ran = command("graphql", "--schema")
+    assert (ran.status, "\ntype Subscription {\n" in ran.out) == (0, True)
+
+
+def test_a_subscription_prints_a_line_for_each_message_until_it_completes(
+    command: Command, running: NodeProcess
+) -> None:
+    document = "subscription($id: ID!) { events(execution: $id) { seq } }"
+    with running.client() as client:
+        execution = client.run(workflow_id="4711")
+        history = [{"events": {"seq": event.seq}} for event in client.history(execution.id)]
+        kept = client.access.put_document(document)
+    variable = ("-i", f'id="{execution.id}"')
+    for named in ((document,), ("--document-id", kept.id)):
+        ran = command("graphql", *named, *variable)
+        messages = list(map(json.loads, ran.out.splitlines()))
+        assert (ran.status, [message["data"] for message in messages]) == (0, history)
+    rest = command("graphql", document, *variable, "--after", messages[0]["extensions"]["cursor"])
+    assert rest.out.splitlines() == ran.out.splitlines()[1:]
+
+
+def test_a_subscription_prints_at_once_and_ends_quietly_by_ctrl_c(
+    running: NodeProcess, tmp_path: Path
+) -> None:
+    words = [*forks.AS_SCRIPT, "graphql", "subscription { changes { missed } }", "--node", running.address]
+    read, write = os.pipe()
+    with open(read) as out, (tmp_path / "err").open("w") as err:
+        process = forks.start(words, cwd=ROOT, env=os.environ, streams=(0, write, err.fileno()))
+        os.close(write)
+        try:
+            assert json.loads(out.readline())["data"] == {"changes": {"missed": False}}
+            process.send_signal(signal.SIGINT)
+            assert process.wait(30) == 130
+        finally:
+            process.kill()
+            process.wait()
+    assert (tmp_path / "err").read_text().strip() == ""
+
+
+def test_a_token_for_documents_runs_the_file_that_was_put_however_it_is_saved(
+    command: Command, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("windows.graphql").write_bytes(f"{TEXT}\n".replace("\n", "\r\n").encode("utf-16"))
+    put = command("access", "documents", "put", "one.graphql", "windows.graphql")
+    assert (put.status, put.out) == (0, f"{ID}  one.graphql\n{ID}  windows.graphql\n")
+    assert put.err.startswith("windows.graphql: its id is not what sha256sum says")
+    assert f"{ID}\t" in command("access", "documents", "list").out
+    assert command("access", "documents", "show", ID.removeprefix("sha256:")).out == TEXT
+
+    token = command("access", "create", "wallboard", "--role", "viewer", "--documents-only")
+    assert "for trusted documents only" in token.err
+    assert re.search(r"\twallboard\t.*\tdocuments\n", command("access", "list").out)
+    with monkeypatch.context() as wallboard:
+        wallboard.setenv("THAIYYAL_API_TOKEN", token.out.strip())
+        for named in (("windows.graphql",), ("--document-id", ID)):
+            assert command("graphql", *named, "-i", 'id="4711"').data == {"workflow": {"id": "4711"}}
+        assert command("graphql", "{ __typename }").status == 4
+
+    assert command("access", "documents", "delete", "windows.graphql", ID).status == 0
+    assert command("access", "documents", "show", ID).status == 4
+    assert command("access", "documents", "delete", ID[:20]).status == 2
+
+
+def test_no_file_is_kept_when_one_has_a_problem(command: Command) -> None:
+    Path("good.graphql").write_text("query Good { __typename }\n")
+    Path("typo.graphql").write_text("\n{\n  workflw\n}\n")
+    Path("empty.graphql").write_text(" \n")
+    before = command("access", "documents", "list", "--json").out
+    ran = command("access", "documents", "put", "good.graphql", "typo.graphql", "empty.graphql")
+    typo, empty, last = ran.err.splitlines()
+    assert (ran.status, ran.out, typo[:18], empty[:26]) == (
+        1,
+        "",
+        "typo.graphql:3:3: ",
+        "empty.graphql: it is empty",
+    )
+    assert last == "Error: 2 problems in 2 of 3 files; none was kept"
+    checked = command("access", "documents", "put", "good.graphql", "--dry-run", "--json")
+    assert json.loads(checked.out) == [{"file": "good.graphql", "id": read_document("good.graphql").id}]
+    assert command("access", "documents", "list", "--json").out == before
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        TEXT.encode("utf-8-sig"),
+        f"\ufeff{TEXT}".encode("utf-8-sig"),
+        TEXT.encode("utf-16-be"),
+        TEXT.encode("cp1252"),
+        TEXT.replace("\n", "\r").encode(),
+        f"{TEXT}\n \t\n\x1a".encode(),
+    ],
+    ids=["mark", "two marks", "UTF-16", "Windows-1252", "CR", "blank lines"],
+)
+def test_what_systems_and_editors_add_makes_no_other_id(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "a.graphql").write_bytes(content)
+    file = read_document(str(tmp_path / "a.graphql"))
+    assert (file.id, file.is_as_saved) == (ID, False)
+
+
+@pytest.mark.parametrize("text", [TEXT.rstrip(), f"\n\n{TEXT}", TEXT.replace("\n", " \n")])
+def test_the_id_of_a_plain_file_is_the_hash_of_its_bytes(tmp_path: Path, text: str) -> None:
+    (tmp_path / "a.graphql").write_bytes(text.encode())
+    assert read_document(str(tmp_path / "a.graphql")).id[7:] == hashlib.sha256(text.encode()).hexdigest()
+
+
+def test_a_mutation_that_others_have_to_agree_to_names_its_request(
+    command: Command, running: NodeProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rule = """@id("starts") @agree("1 of role:admin")
+        forbid (principal, action == Action::"executions:start", resource == Workflow::"payout")
+        unless { principal in Role::"admin" };"""
+    with running.client() as client:
+        client.register_workflow(ECHO, workflow_id="payout")
+        client.access.put_rules(rule)
+        monkeypatch.setenv("THAIYYAL_API_TOKEN", client.access.create_token("ci", role="operator").text or "")
+    ran = command("graphql", 'mutation { startExecution(workflowId: "payout") { id } }')
+    assert (ran.status, ran.data) == (7, {"startExecution": None}), ran.err
+    assert ran.err.startswith("document:1:12: startExecution: payout waits for 1 of ")
+    assert "thaiyyal-node decisions wait rq-" in ran.err
