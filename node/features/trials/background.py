@@ -16,15 +16,14 @@ import msgspec
 from node.cluster.background import Around, Part
 from node.errors import Overloaded, TooLarge, Unavailable
 from node.features.trials.messages import (
-    HEAD_BYTES,
     Ending,
     FromProcess,
     Job,
     Want,
-    framed,
     message_bytes_max,
 )
 from node.features.trials.questions import Values
+from node.framing import HEAD_BYTES, framed
 from node.worker.settings import environment_of_ours
 
 log = logging.getLogger(__name__)

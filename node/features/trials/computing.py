@@ -22,7 +22,6 @@ import msgspec
 
 from node.api.render import plain
 from node.features.trials.messages import (
-    HEAD_BYTES,
     Answered,
     Derived,
     Ending,
@@ -30,9 +29,9 @@ from node.features.trials.messages import (
     Ready,
     Refused,
     Want,
-    framed,
 )
 from node.features.trials.questions import Values
+from node.framing import HEAD_BYTES, framed
 from thaiyyal.host.limits import confine
 from workflow import codec
 from workflow.definition import LoadError

@@ -1,19 +1,14 @@
-"""Between a node and a process that computes for it: a job, what that wants on the way, and how it ends.
-
-Each message is four bytes of length and then msgpack.
-"""
+"""Between a node and a process that computes for it: a job, what that wants on the way, and how it ends."""
 
 from __future__ import annotations
 
 from typing import Final, Literal
 
-import msgspec
 from msgspec import Struct
 
 from workflow.messages import Marks
 from workflow.packages.described import Package, Schema
 
-HEAD_BYTES: Final = 4
 message_bytes_max: Final = 96 * 1024 * 1024
 """A drawing twice, and the biggest inputs."""
 
@@ -85,9 +80,3 @@ class Refused(Struct, frozen=True, tag=True):
 
 Ending = Answered | Derived | Refused
 FromProcess = Ready | Want | Ending
-
-
-def framed(message: Struct) -> bytes:
-    """As it is written."""
-    data = msgspec.msgpack.encode(message)
-    return len(data).to_bytes(HEAD_BYTES, "big") + data
