@@ -1,13 +1,18 @@
-"""What replicas give to other nodes: plans for their runners, admission of new members, pages of history."""
+"""What replicas give to other nodes: plans for their runners, admission of new members, pages of history, and
+what has changed of late."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Final
+
+import msgspec
 
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.signing import ADMIT, admission_of
 from node.coordinator.coordinator import Coordinator
+from node.coordinator.feed import Piece
 from node.coordinator.state.store.history_copy import joined
 from node.errors import ThaiyyalError, Unavailable
 from node.links.calls import Calls
@@ -15,7 +20,10 @@ from node.links.calls import Calls
 PLAN: Final = "plan"
 HISTORY_PAGE: Final = "history.page"
 HISTORY_RECORD: Final = "history.record"
+CHANGES: Final = "history.changes"
 _LEADER_WAIT_S: Final = 5.0
+_CHANGES_WAIT_S: Final = 2.0  # for a voter that is down, or whose link is not up yet
+_CHANGES_BYTES: Final = 64 * 1024
 
 
 class ReplicaCalls:
@@ -37,6 +45,8 @@ class ReplicaCalls:
         self._voters = voters
         calls.serve(PLAN, self._on_plan)
         calls.serve(ADMIT, self._on_admit)
+        calls.serve(CHANGES, self._on_changes)
+        coordinator.fetch_changes = self._fetch_changes
         calls.serve_stream(HISTORY_PAGE, coordinator.stream_history_page)
         calls.serve_stream(HISTORY_RECORD, coordinator.stream_history_record)
         coordinator.set_history_sources(self._fetch_page, self._fetch_record)
@@ -48,6 +58,13 @@ class ReplicaCalls:
         token_hash, member = admission_of(payload)
         await self._coordinator.admit(token_hash, member)
         return b""
+
+    async def _on_changes(self, caller: str, payload: bytes) -> bytes:
+        after, up_to = msgspec.msgpack.decode(payload, type=tuple[int, int])
+        replica = self._coordinator.replica
+        return msgspec.msgpack.encode(
+            replica.feed.piece(after, min(up_to, replica.applied_index), _CHANGES_BYTES)
+        )
 
     # ---- what is missing here ---------------------------------------------------------------------------------
 
@@ -84,6 +101,21 @@ class ReplicaCalls:
                 f"this node's history is being copied, and another could not be asked: {failure.message}"
             )
         return None
+
+    async def _fetch_changes(self, after: int, up_to: int) -> Piece | None:
+        """A feed begins when its node does: those that have run for longer may have more. One that is down has not."""
+
+        async def ask(voter: str) -> Piece | None:
+            asked = msgspec.msgpack.encode((after, up_to))
+            try:
+                answer = await self._calls.call(voter, CHANGES, asked, timeout_s=_CHANGES_WAIT_S)
+            except ThaiyyalError:
+                return None
+            piece: Piece | None = msgspec.msgpack.decode(answer, type=Piece | None)
+            return piece
+
+        pieces = await asyncio.gather(*map(ask, self._other_voters()))
+        return max(filter(None, pieces), key=lambda piece: piece.up_to, default=None)
 
     def _other_voters(self) -> list[str]:
         return sorted(self._voters() - {self._node_id})

@@ -26,6 +26,7 @@ from node.coordinator.audit_log.reading import AuditLog
 from node.coordinator.clock import Clock, ClusterClock, SystemClock
 from node.coordinator.definitions import Compile, Definitions
 from node.coordinator.engine import ExecutionView
+from node.coordinator.feed import Piece
 from node.coordinator.leader import history as history_serving
 from node.coordinator.leader import reads as reading
 from node.coordinator.leader import registry, roster, scrubbing, sparing
@@ -110,6 +111,8 @@ class Coordinator:
         self._restores = 0
         self._copier: HistoryCopier | None = None
         self.fetch_record: FetchRecord | None = None
+        self.fetch_changes: Callable[[int, int], Awaitable[Piece | None]] | None = None
+        """As `Feed.piece`, of another voter whose feed reaches back further."""
         self._membership_seen = self.replica.state.membership.revision
         self.on_members: Callable[[], None] = _nobody_asks
         """`members()` or `removed_members()` have changed here; called on the loop, soon after."""
@@ -634,6 +637,7 @@ class Coordinator:
     _ended_view = reading.ended_view
     _ended = reading.ended
     get = reading.get
+    get_many = reading.get_many
     list = reading.list_executions
     history = reading.history
     live_or_ended = reading.live_or_ended

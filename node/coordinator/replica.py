@@ -17,6 +17,7 @@ import msgspec
 
 from node.beat import until_beat
 from node.coordinator.clock import ClusterClock
+from node.coordinator.feed import Feed
 from node.coordinator.run.apply import apply
 from node.coordinator.run.commands import CORE
 from node.coordinator.settings import Settings
@@ -45,6 +46,7 @@ class Replica:
         self._clock = clock
         self._settings = settings
         self.state, self.applied_index, self._term = stores.load()
+        self.feed = Feed(self.applied_index)
         self._parts: list[bytes] = []  # of the one big batch under way
         self._parts_token = 0
         self._read_ahead: deque[tuple[bytes, Batch[Any] | Part]] = deque(maxlen=settings.proposals_max)
@@ -104,6 +106,7 @@ class Replica:
         fx = apply(self.state, batch)
         check_spoken(self.state.level, self._settings.feature_level)
         self.dropped_total += fx.dropped
+        self.feed.note(self._applying, fx)
         if fx.finished:
             self._stores.add_ended(fx.finished)
             if self._stores.waiting >= self._settings.flush_rows_max:
@@ -179,6 +182,7 @@ class Replica:
             state, installed = self._stores.install(index, chunks)
             state.payloads.take_over(self.state.payloads)
             with self._swap:
+                self.feed = Feed(installed)
                 self.state, self.applied_index, self._term, self._parts = state, installed, term, []
         finally:
             self._restoring = False

@@ -43,6 +43,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.join.ca_key": _VOTER,
     "call.history.page": _VOTER,
     "call.history.record": _VOTER,
+    "call.history.changes": _VOTER,
     "call.audit.piece": _VOTER,
     "call.erasure.has_keys": _VOTER,
     "call.node.facts": _VOTER,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -107,6 +107,12 @@ async def ended(coordinator: Coordinator, execution_id: str) -> tuple[Execution,
     if record is None and not coordinator.history_complete and coordinator.fetch_record is not None:
         found = await coordinator.fetch_record(execution_id)
         record = decode_record(found) if found else None
+    return _of_record(coordinator, execution_id, record)
+
+
+def _of_record(
+    coordinator: Coordinator, execution_id: str, record: tuple[bytes, bytes] | None
+) -> tuple[Execution, ControlPlan]:
     x = decode_execution(record[0]) if record is not None else None
     if record is None or x is None:
         raise _unknown(execution_id)
@@ -139,6 +145,34 @@ async def get(
                 return await coordinator._ended_view(execution_id, steps=steps)
             x = live
     return coordinator._view(x, steps=steps)
+
+
+async def get_many(
+    coordinator: Coordinator, wanted: Sequence[tuple[str, bool]]
+) -> list[ExecutionView | ThaiyyalError]:
+    """As `get` of each (id, with its steps?), as they are here; history.db is asked once."""
+
+    def is_in_memory(id: str) -> bool:
+        return (
+            id in coordinator.replica.state.executions or coordinator.stores.ended_in_memory(id) is not None
+        )
+
+    ids = [id for id, _ in wanted if not is_in_memory(id)]
+    records = {}
+    if ids:
+        records = await coordinator.stores.read_history(
+            lambda history: {id: history.record(id) for id in ids}
+        )
+    views: list[ExecutionView | ThaiyyalError] = []
+    for id, steps in wanted:
+        try:
+            if records.get(id) is None or is_in_memory(id):
+                views.append(await get(coordinator, id, steps=steps, stale=True))
+            else:
+                views.append(view_of(*_of_record(coordinator, id, records[id]), nobody_runs, steps=steps))
+        except ThaiyyalError as error:
+            views.append(error)
+    return views
 
 
 async def list_executions(

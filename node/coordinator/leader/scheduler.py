@@ -255,6 +255,10 @@ class Scheduler:
         """Is this attempt with a worker?"""
         return key in self._where
 
+    def running_keys(self) -> list[AttemptKey]:
+        """All that are."""
+        return list(self._where)
+
     def has(self, worker_id: str, key: AttemptKey) -> bool:
         """Is it with this one?"""
         worker = self.workers.get(worker_id)

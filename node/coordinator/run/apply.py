@@ -44,6 +44,10 @@ def apply(state: State, batch: Batch[Any]) -> Effects:
     if transition.carried:
         take_back(transition)
     transition.settle_slots()
+    if state.deadletters.touched:
+        fx.letters, state.deadletters.touched = tuple(state.deadletters.touched), []
+    if state.workflows.touched:
+        fx.workflows, state.workflows.touched = tuple(state.workflows.touched), {}
     if batch.callers:
         fx.audited = record_calls(state.audit, batch, answers, state.now)
     return fx

@@ -96,6 +96,7 @@ def accept(
             t.fx.timers.append(TimerSet(TimerKey(x.id, LATE_TIMER, (), 0), x.late_at, True))
     t.look_at_slots(x)
     state.changed[x.number] = x
+    t.fx.touched.append(x)
     if context is not None:
         t.hold(x, len(context))
         t.refer(x, context)

@@ -110,13 +110,14 @@ def failure_of(error: StepError, attempt: int, at: float) -> Failure:
 class DeadLetters:
     """Owner of the table."""
 
-    __slots__ = ("_by_execution", "counts", "letters", "totals")
+    __slots__ = ("_by_execution", "counts", "letters", "totals", "touched")
 
     def __init__(self) -> None:
         self.letters: Rows[int, DeadLetter] = Rows()  # numbers ascend
         self.totals = Totals()
         self.counts: dict[tuple[str, str], int] = {}  # (kind, queue) -> how many there are
         self._by_execution: dict[str, dict[int, None]] = {}
+        self.touched: list[DeadLetter] = []  # by the batch under way; no part of the state
 
     def __len__(self) -> int:
         return len(self.letters)
@@ -129,12 +130,14 @@ class DeadLetters:
     def add(self, letter: DeadLetter) -> None:
         """Keep a new letter."""
         self.letters[letter.number] = letter
+        self.touched.append(letter)
         self._count(letter)
 
     def remove(self, number: int) -> DeadLetter:
         """Take a letter out; the caller counts why."""
         letter = self.letters[number]
         del self.letters[number]
+        self.touched.append(letter)
         self._uncount(letter)
         numbers = self._by_execution[letter.execution_id]
         del numbers[number]

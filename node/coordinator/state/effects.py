@@ -1,4 +1,5 @@
-"""What applying a batch asks of the shell. Followers drop everything but `finished` and `audited`."""
+"""What applying a batch asks of the shell. Followers keep what is for their stores and their feed, and drop the
+rest."""
 
 from __future__ import annotations
 
@@ -7,6 +8,7 @@ from typing import Final
 from msgspec import Struct
 
 from node.coordinator.state.audit_chain import AuditRow
+from node.coordinator.state.deadletters import DeadLetter
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, AttemptKey, Definition, Execution, Scope
 
@@ -90,7 +92,7 @@ class Effects(Struct):
     timers_cleared: list[TimerSet]
     cancels: list[AttemptKey]
     finished: list[Finished]
-    touched: list[Execution]  # something a follower of its events can see has changed
+    touched: list[Execution]  # it is new, or something that a reader can see has changed
     dropped: int = 0  # reports that were fenced off
     breakers: list[str] = []  # commands have spoken of these
     parked: list[str] = []  # these breakers hold more than before
@@ -100,6 +102,8 @@ class Effects(Struct):
     ends: list[AttemptKey] = []  # writes beside a failure: not to be handed out; what runs may end
     recorded: list[Recorded] = []  # for history.db, beside executions
     rewritten: tuple[Finished, ...] = ()  # for history.db alone
+    letters: tuple[DeadLetter, ...] = ()  # that have come, changed or gone
+    workflows: tuple[str, ...] = ()  # the same of registered workflows, by their keys
 
 
 def no_effects() -> Effects:

@@ -260,16 +260,19 @@ def _lacks(workflow: Workflow, workflow_id: str, what: str) -> str:
 
 
 class Workflows(Rows[str, Workflow]):
-    """By `tenants.key_of`. `releasing`: those with a release that has not ended."""
+    """By `tenants.key_of`. `releasing`: those with a release that has not ended. `touched`: by the batch under
+    way; no part of the state."""
 
-    __slots__ = ("releasing",)
+    __slots__ = ("releasing", "touched")
 
     def __init__(self) -> None:
         super().__init__()
         self.releasing: set[str] = set()
+        self.touched: dict[str, None] = {}
 
     def __setitem__(self, key: str, row: Workflow) -> None:
         super().__setitem__(key, row)
+        self.touched[key] = None
         if row.running is None:
             self.releasing.discard(key)
         else:
@@ -277,6 +280,7 @@ class Workflows(Rows[str, Workflow]):
 
     def __delitem__(self, key: str) -> None:
         super().__delitem__(key)
+        self.touched[key] = None
         self.releasing.discard(key)
 
     def load(self, rows: Iterable[tuple[str, Workflow]]) -> None:

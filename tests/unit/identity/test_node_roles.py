@@ -30,6 +30,7 @@ VOTERS_ONLY = {
     "call.names.keep",
     "call.names.give",
     "call.history.record",
+    "call.history.changes",
     "call.audit.piece",
     "call.erasure.has_keys",
     "call.packages.follow",
