@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
+from node.caller import acting_as
 from node.cluster import wire
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.once import Once
@@ -36,6 +37,8 @@ from node.values.marking import MARKS_NEEDED
 from node.values.policy_keys import KEYS_NEEDED
 
 _EVENTS_PAGE: Final = 500  # events in one chunk; some 50 kB
+_MANY_SLICE: Final = 16  # reads in one turn of the loop: a millisecond or two
+_MANY_BYTES_MAX: Final = 4 * 1024 * 1024  # of their answers together; the rest is asked for one by one
 _EVENTS_WAITING_MAX: Final = 1000  # gathered and not yet sent; then the gathering waits
 
 
@@ -98,8 +101,9 @@ class EngineServer:
         watch.add_listener(self._leader_changed)
         asked = by_method(questions)
         self._read_command = msgspec.msgpack.Decoder(wire.CommandCall[asked.pop(COMMAND)]).decode  # type: ignore[misc]
-        for method, kinds in asked.items():
-            calls.serve(method, self._answering(reader_of(kinds)))
+        self._readers = {method: reader_of(kinds) for method, kinds in asked.items()}
+        for method, read in self._readers.items():
+            calls.serve(method, self._answering(read))
         for method, handler in self._handlers().items():
             calls.serve(method, handler)
         calls.serve_stream(wire.EVENTS, self._events)
@@ -109,6 +113,7 @@ class EngineServer:
             wire.START: self._start,
             COMMAND: self._command,
             wire.GET: self._get,
+            wire.MANY: self._many,
             wire.STATS: self._stats,
         }
 
@@ -341,6 +346,39 @@ class EngineServer:
         view = await self._coordinator.get(call.execution_id, steps=call.steps, wait_s=call.wait_s)
         return wire.encode(view)
 
+    async def _many(self, caller: str, payload: bytes) -> bytes:
+        call = wire.decode_many(payload)
+        await self._check_office()
+        await self._coordinator.read_barrier()
+        answers: list[bytes | wire.WireError | None] = []
+        room = _MANY_BYTES_MAX
+        for by, reads in call.reads:
+            for at in range(0, len(reads), _MANY_SLICE):
+                some = reads[at : at + _MANY_SLICE]
+                with acting_as(by):
+                    found = await self._answer_some(caller, some) if room > 0 else [None] * len(some)
+                for answer in found:
+                    room -= len(answer) if type(answer) is bytes else 0
+                    answers.append(answer if room > 0 else None)
+                await asyncio.sleep(0)
+        return wire.encode(answers)
+
+    async def _answer_some(self, caller: str, reads: list[tuple[str, bytes]]) -> list[Any]:
+        async def answer(method: str, payload: bytes) -> object:
+            try:
+                if method not in self._readers:
+                    raise RequestInvalid(f"{method[:100]} is no question that this node knows")
+                question = self._readers[method](payload)
+                self._check_asker(caller, question)
+                return await question.answer(self._coordinator)
+            except ThaiyyalError as error:
+                return error
+
+        gets = [wire.decode_get(payload) for method, payload in reads if method == wire.GET]
+        views = iter(await self._coordinator.get_many([(each.execution_id, each.steps) for each in gets]))
+        others = iter(await asyncio.gather(*[answer(*each) for each in reads if each[0] != wire.GET]))
+        return [_on_wire(next(views if method == wire.GET else others)) for method, _ in reads]
+
     async def _events(self, caller: str, payload: bytes) -> AsyncIterator[bytes]:
         """What has been in pages, then what comes, one by one; the empty list at the end of the execution."""
         call = wire.decode_events(payload)
@@ -386,3 +424,10 @@ class EngineServer:
     async def _stats(self, caller: str, payload: bytes) -> bytes:
         await self._check_office()
         return wire.encode(self._coordinator.stats())
+
+
+def _on_wire(answer: object) -> bytes | wire.WireError | None:
+    """What another leader may answer is left to the asker's own patience."""
+    if not isinstance(answer, ThaiyyalError):
+        return wire.encode(answer)
+    return None if isinstance(answer, _NO_EFFECT) else wire.to_wire(answer)

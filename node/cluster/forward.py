@@ -63,15 +63,17 @@ import builtins
 import contextlib
 import random
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
+from node.caller import Caller
 from node.cluster import wire
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.questions import COMMAND, A, Change, Question, answer_reader, answered, once_key_of, written
+from node.cluster.together import Answer, Read, is_among_others, read_with_others, together
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import (
     TERMINAL,
@@ -81,6 +83,7 @@ from node.coordinator.engine import (
     LeaderStats,
     StartRequest,
 )
+from node.coordinator.state.levels import GRAPHQL_LEVEL, LEVEL
 from node.errors import NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
 
 T = TypeVar("T")
@@ -196,8 +199,10 @@ class ClusterEngine:
         settings: ForwardSettings | None = None,
         rng: random.Random | None = None,
         wall: Callable[[], float] = time.time,
+        level: Callable[[], int] = lambda: LEVEL,
     ) -> None:
-        """`local` is None on nodes without a replica. The node's own `EngineServer` must be registered at `calls`."""
+        """`local` is None on nodes without a replica. The node's own `EngineServer` must be registered at `calls`.
+        `level`: the feature level of the cluster, as far as this node has heard."""
         self._node_id = node_id
         self._local = local
         self._calls = calls
@@ -205,6 +210,7 @@ class ClusterEngine:
         self.settings = settings or ForwardSettings()
         self.rng = rng or random.SystemRandom()
         self._wall = wall
+        self._level = level
         self.loop = asyncio.get_running_loop()
         self._under_way: dict[asyncio.Timeout, _Target] = {}
         self._forwarded_total = 0
@@ -279,6 +285,10 @@ class ClusterEngine:
 
     async def _read(self, question: Question[A], decode: Callable[[bytes], A]) -> A:
         self._check_room()
+        if is_among_others() and (
+            answer := await read_with_others(question.method, wire.encode(written(question)))
+        ):
+            return decode(answer)
         tries = _Tries(self)
         if self._local is not None and self._local.is_leading:
             target = _Target(self._node_id, self.watch.term)
@@ -430,6 +440,10 @@ class ClusterEngine:
         if stale and local is not None:
             return await local.get(execution_id, steps=steps, wait_s=wait_s, stale=True)
         self._check_room()
+        if not wait_s and is_among_others():
+            asked = wire.encode(wire.GetCall(execution_id, steps, 0.0))
+            if answer := await read_with_others(wire.GET, asked):
+                return wire.decode_view(answer)
         tries = _Tries(self, wait_s)
         if local is not None and local.is_leading:
             target = _Target(self._node_id, self.watch.term)
@@ -442,6 +456,18 @@ class ClusterEngine:
             return wire.encode(wire.GetCall(execution_id, steps, tries.wait_left()))
 
         return wire.decode_view(await self._unharmed(self._ask(wire.GET, payload, tries)))
+
+    async def together(self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
+        """See Engine. A leader of an earlier release is asked for each by itself."""
+        return await together(works, self._read_many if self._level() >= GRAPHQL_LEVEL else None)
+
+    async def _read_many(self, reads: list[tuple[Caller | None, list[Read]]]) -> list[Answer]:
+        payload = wire.encode(wire.ManyCall(reads))
+        answers = await self._unharmed(self._ask(wire.MANY, lambda term, tries: payload, _Tries(self)))
+        return [
+            wire.from_wire(each) if isinstance(each, wire.WireError) else each
+            for each in wire.decode_many_answers(answers)
+        ]
 
     async def events(self, execution_id: str, *, after: int = 0) -> AsyncIterator[ExecutionEvent]:
         """See Engine. Goes on at the next leader after the last event that was passed on."""

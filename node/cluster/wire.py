@@ -12,6 +12,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 import msgspec
 from msgspec import Struct
 
+from node.caller import Caller
 from node.coordinator.engine import ExecutionEvent, ExecutionView, StartRequest
 from node.errors import (
     AgreementNeeded,
@@ -37,6 +38,7 @@ C = TypeVar("C")
 
 START: Final = "engine.start"
 GET: Final = "engine.get"
+MANY: Final = "engine.many"
 EVENTS: Final = "engine.events"
 STATS: Final = "engine.stats"
 
@@ -96,6 +98,13 @@ class GetCall(Struct, frozen=True, array_like=True):
     wait_s: float
 
 
+class ManyCall(Struct, frozen=True, array_like=True):
+    """`Engine.together`, from feature level 12 on: by whom they are for, (method, what it is asked) of reads that do
+    not wait. Each has an answer, an error, or None where it is to be asked alone."""
+
+    reads: list[tuple[Caller | None, list[tuple[str, bytes]]]]
+
+
 class EventsCall(Struct, frozen=True, array_like=True):
     """`Engine.events`. The answer is a stream of lists of events; the empty list says that no more will come."""
 
@@ -115,9 +124,11 @@ class CommandCall(Struct, Generic[C], frozen=True, array_like=True):
 encode: Final = msgspec.msgpack.Encoder(enc_hook=str).encode
 decode_start: Final = msgspec.msgpack.Decoder(StartCall).decode
 decode_get: Final = msgspec.msgpack.Decoder(GetCall).decode
+decode_many: Final = msgspec.msgpack.Decoder(ManyCall).decode
 decode_events: Final = msgspec.msgpack.Decoder(EventsCall).decode
 
 decode_start_answers: Final = msgspec.msgpack.Decoder(list[StartAnswer]).decode
+decode_many_answers: Final = msgspec.msgpack.Decoder(list[bytes | WireError | None]).decode
 decode_view: Final = msgspec.msgpack.Decoder(ExecutionView).decode
 decode_event_list: Final = msgspec.msgpack.Decoder(list[ExecutionEvent]).decode
 decode_stats: Final = msgspec.msgpack.Decoder(dict[str, Any]).decode

@@ -9,8 +9,8 @@ The structs also travel between nodes, as arrays: new fields go to the end, with
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import Any, Final, Literal, Protocol, runtime_checkable
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from typing import Any, Final, Literal, Protocol, TypeVar, runtime_checkable
 
 from msgspec import Struct
 
@@ -21,6 +21,8 @@ from node.errors import ThaiyyalError
 from node.values.fields import BigValue, Plain
 from thaiyyal.names import Pin
 from workflow.messages import Marks, NewKey, StepError, Usage
+
+T = TypeVar("T")
 
 TERMINAL: frozenset[str] = frozenset({"completed", "failed", "cancelled", "terminated"})
 
@@ -168,6 +170,7 @@ class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):
     error_message: str | None = None
     steps_total: int = 0
     steps_done: int = 0
+    number: int = 0  # the list goes on below it; 0: the leader does not tell that
 
 
 class Page(Struct, frozen=True, kw_only=True, array_like=True):
@@ -292,6 +295,11 @@ class Engine(Protocol):
         self, execution_id: str, *, steps: bool = False, wait_s: float = 0.0, stale: bool = False
     ) -> ExecutionView:
         """`stale`: what this node's own replica knows, at once; `freshness()` says how old that may be."""
+        ...
+
+    async def together(self, works: Sequence[Callable[[], Coroutine[Any, Any, T]]]) -> list[T]:
+        """Many reads at once: what these ask of the leader, by `get` and by questions, goes there in one call. None of
+        them may wait for long. What each gives, in order."""
         ...
 
     def events(self, execution_id: str, *, after: int = 0) -> AsyncIterator[ExecutionEvent]:

@@ -103,6 +103,7 @@ class Assembly:
             local=coordinator,
             calls=calls,
             watch=watch,
+            level=self.cluster_level,
         )
         self.catalog = Catalog(self.engine.ask, self.cluster_level)
         self.door = Door(self.vault)

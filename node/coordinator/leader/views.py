@@ -104,12 +104,13 @@ def summary_of(x: Execution, plan: ControlPlan, is_running: IsRunning) -> Execut
         error_message=told(x.error) if x.error is not None else None,
         steps_total=len(plan.step_ids),
         steps_done=len(x.outputs),
+        number=x.number,
     )
 
 
 def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
     """A line of a list, from the columns of history.db."""
-    _, id, workflow_id, status, created, started, finished, tags, error, total, done = row
+    number, id, workflow_id, status, created, started, finished, tags, error, total, done = row
     return ExecutionSummary(
         id=id,
         workflow_id=name_of(workflow_id)[1],
@@ -121,6 +122,7 @@ def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
         error_message=error,
         steps_total=total,
         steps_done=done,
+        number=number,
     )
 
 

@@ -297,7 +297,11 @@ async def _matching(
     leader: Coordinator, filter: LetterFilter, *, below: int | None = None
 ) -> AsyncIterator[DeadLetter]:
     """Newest first; what goes in the middle is left out. A long look lets others run."""
-    numbers, sees = list(leader.state.deadletters.letters), leader.rights.sees()
+    letters, sees = leader.state.deadletters, leader.rights.sees()
+    if filter.execution is None:
+        numbers = list(letters.letters)
+    else:
+        numbers = sorted(letter.number for letter in letters.of_execution(filter.execution))
     end = len(numbers)
     if below is not None:
         end = bisect_left(numbers, below)
