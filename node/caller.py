@@ -73,6 +73,8 @@ class Caller(Known, frozen=True, array_like=True, gc=False):
     """Why they look at marked data: it is in the record of what they have seen."""
     wants_masks: bool = False
     """They ask for masks, also where they may see the values."""
+    documents_only: bool = False
+    """They may run trusted documents of GraphQL, and ask nothing else."""
 
     def as_logged(self) -> Known:
         """As the log has it."""

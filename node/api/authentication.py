@@ -58,6 +58,7 @@ class Grants(Struct, frozen=True):
     login_at: float = 0.0
     """As `Caller` has it."""
     issued_at: float = 0.0
+    documents_only: bool = False
 
 
 class WithoutRole(Forbidden):
@@ -186,7 +187,14 @@ class Authenticator:
         subject = f"token:{token.id} ({token.name})"
         roles = {token.tenant: token.role}
         method = RECOVERY if token.above_until > self._wall() else "token"
-        grants = Grants(subject, method, roles, token.requests_per_s_max, login_at=token.created_at)
+        grants = Grants(
+            subject,
+            method,
+            roles,
+            token.requests_per_s_max,
+            login_at=token.created_at,
+            documents_only=token.documents_only,
+        )
         if len(self._verified) >= VERIFIED_MAX:
             self._verified.clear()
         self._verified[credential] = token, grants

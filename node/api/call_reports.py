@@ -29,7 +29,7 @@ _READING: Final = frozenset(
 
 def changes_nothing(route: Route) -> bool:
     """Does it only read?"""
-    return route.permission in _READING or route.method == "GET"
+    return route.permission in _READING or route.method == "GET" or route.is_envelope
 
 
 class _Problem(msgspec.Struct):
@@ -53,7 +53,7 @@ def report_of(
         "anonymous", CLUSTER, "", "none", request.remote or "", request.request_id
     )
     is_open = route.permission is Permission.OPEN
-    is_reading = route.permission in _READING or request.method == "GET"
+    is_reading = route.permission in _READING or request.method == "GET" or route.is_envelope
     is_nobodys = is_open and caller.method == "none"
     if status >= 400 and status not in (401, 403) and (is_reading or is_nobodys):
         return None

@@ -15,6 +15,12 @@ from node.errors import Overloaded, ThaiyyalError
 
 def event_stream(call: Call, events: AsyncGenerator[bytes, None]) -> StreamReply:
     """An error in it is told as its last event. Raises Overloaded."""
+    check_room(call)
+    return StreamReply(_counted(call, events), content_type="text/event-stream")
+
+
+def check_room(call: Call) -> None:
+    """For one more stream. Raises Overloaded."""
     streams_max = call.node.settings.streams_max
     if call.server.counters.streams >= streams_max:
         raise Overloaded(
@@ -22,7 +28,6 @@ def event_stream(call: Call, events: AsyncGenerator[bytes, None]) -> StreamReply
             limit="streams_max",
             retry_after_s=5.0,
         )
-    return StreamReply(_counted(call, events), content_type="text/event-stream")
 
 
 async def _counted(call: Call, events: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:

@@ -123,6 +123,9 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         f"{_CHECK_NAME}; `thaiyyal-node list`, `workflows list` and `kv list` show what "
         "there is (`GET /v1/executions`, `/v1/workflows`, `/v1/kv`).",
     ),
+    "document_unknown": Kind(
+        404, "No such trusted document", "An admin trusts it by `thaiyyal-node access documents put FILE`."
+    ),
     "no_such_route": Kind(404, "No such route", "`GET /v1/openapi.json` lists the routes."),
     "method_not_allowed": Kind(405, "Method not allowed", "Use a method that the Allow header names."),
     "request_timeout": Kind(
@@ -181,6 +184,7 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         "This decides nothing",
         "Correct the payload; the step waits on.",
     ),
+    "document_invalid": Kind(422, "This is no valid document of GraphQL", "Correct what the problems name."),
     "request_invalid": Kind(422, "The request cannot be carried out", "Correct what the problems name."),
     "workflow_invalid": Kind(
         422,
@@ -225,6 +229,11 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         "encryption status` names the keys.",
     ),
     "outcome_unknown": Kind(503, "It may or may not have taken effect", _SAME_KEY),
+    "too_slow": Kind(
+        504,
+        "The query's time is over",
+        "Ask for less at once; `thaiyyal-node status` says if nodes are down.",
+    ),
     "storage_full": Kind(
         507,
         "The disk is full",

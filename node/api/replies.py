@@ -142,6 +142,11 @@ class StreamReply:
         self._stall_timeout_s: float | None = None
         self.status = 200
 
+    @property
+    def parts(self) -> AsyncIterator[bytes]:
+        """For who reads it in the place of a client."""
+        return self._parts
+
     def bound(
         self, condition: Callable[[], Awaitable[bool]], *, every_s: float, stall_timeout_s: float
     ) -> None:
@@ -209,6 +214,27 @@ async def _while_true(
             await parts.aclose()
 
 
+class SocketReply:
+    """The connection becomes a websocket, which `converse` has until it returns."""
+
+    __slots__ = ("_converse", "_socket", "keep_alive", "status")
+
+    def __init__(self, socket: web.WebSocketResponse, converse: Callable[[], Awaitable[None]]) -> None:
+        self._socket = socket
+        self._converse = converse
+        self.status = 101
+        self.keep_alive = False
+
+    async def prepare(self, request: web.BaseRequest) -> None:
+        """Returns when the conversation has ended. Raises ConnectionError when the client has gone."""
+        await self._socket.prepare(request)
+        await self._converse()
+
+    async def write_eof(self) -> None:
+        """Close it."""
+        await self._socket.write_eof()
+
+
 class GoneReply:
     """To a client that has left before its request was read: nothing can be written."""
 
@@ -226,4 +252,4 @@ class GoneReply:
         """Nothing is left to write."""
 
 
-AnyReply = Reply | StreamReply | GoneReply
+AnyReply = Reply | StreamReply | SocketReply | GoneReply

@@ -82,6 +82,10 @@ class Route:
     """The audit log has it when it is done: it changes no state that is replicated, or reads all of it."""
     is_counted: bool = False
     """The same for a read that a console repeats: equal ones of one caller share records (presence.py)."""
+    is_envelope: bool = False
+    """It does nothing itself but carry calls of other routes, which are judged and recorded one by one."""
+    socket: Route | None = None
+    """What takes its place for a request that opens a websocket."""
     method: str = field(init=False)
     path: str = field(init=False)
     asks: str = field(init=False)

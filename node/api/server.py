@@ -1,7 +1,8 @@
 """From a socket to a reply: the aiohttp low-level server, with every limit of time and size of the API.
 
-One request: `ApiServer._serve` gives it an id, finds the route, calls the handler, and turns what it raises into a
-problem. There are no middlewares: the same few checks for every route stand in one function, in order.
+One request: `ApiServer.serve` gives it an id, finds the route, asks who it is (entrance.py), calls the handler, and
+turns what it raises into a problem. There are no middlewares: the same few checks for every route stand in one
+function.
 """
 
 from __future__ import annotations
@@ -18,32 +19,40 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, TypeVar, cast
 from urllib.parse import parse_qsl
 
 from aiohttp import HttpVersion11, web
 
-from node.api.authentication import Grants, Shown, Unauthenticated, WithoutRole, caller_of
+from node.api.authentication import Shown
 from node.api.bodies import Body, check_depth, reader_of
 from node.api.call_reports import changes_nothing, report_of
 from node.api.connections import HttpServer, error_reply, reason_of
 from node.api.counters import RequestCounters
+from node.api.entrance import Entrance
 from node.api.holding import Kept
-from node.api.judging import asking, check, thing_of
+from node.api.judging import check
 from node.api.origins import Origins
 from node.api.parts import ApiParts
 from node.api.presence import Presence
 from node.api.problems import ApiError, invalid_query
 from node.api.rates import Rates
-from node.api.reasons import MASKS, REASON, with_reason
 from node.api.repeating import KeptRequest
 from node.api.replies import AnyReply, GoneReply, Reply, StreamReply
-from node.api.router import FOUND, Route, Router
-from node.api.short_ids import whole_id
-from node.caller import DEFAULT_TENANT, RECOVERY, Caller, acting_as, current_caller, set_caller
+from node.api.router import Route, Router
+from node.caller import Caller, acting_as, current_caller, set_caller
 from node.cluster.payloads.masking import on_record
 from node.cluster.questions import A, Change, Question
-from node.errors import AgreementNeeded, Forbidden, NotFound, Overloaded, ThaiyyalError, without_frames
+from node.errors import (
+    AgreementNeeded,
+    Conflict,
+    Forbidden,
+    NotFound,
+    Overloaded,
+    ThaiyyalError,
+    without_frames,
+)
 from node.listening import Listener, listen
 from node.rights.judge import SENT_ALONG, Thing
 from node.rights.permissions import Permission, permits, refusal
@@ -81,10 +90,6 @@ class ApiSettings:
     heartbeat_s: float = 15.0  # comments on event streams; proxies cut silent ones after 30 to 60 s
     shutdown_timeout_s: float = 5.0  # at a stop, for requests under way; streams end at once
     compat_execution_timeout_s: float = 60.0  # the original server's execution limit, on its routes
-
-
-FAILED_LOGINS_PER_S_MAX: Final = 20.0
-"""From one address: nobody guesses 256 bits, but each try costs time and a line of the audit log."""
 
 
 READ_AT_ONCE_BYTES_MAX: Final = 32 * 1024
@@ -129,6 +134,8 @@ class Call:
     parameters: Mapping[str, str]
     server: ApiServer
     caller: Caller
+    shown: Shown | None = None
+    """By what the caller was let in, where it has come with a login of its own."""
 
     @property
     def node(self) -> ApiParts:
@@ -138,6 +145,12 @@ class Call:
     async def ask(self, question: Question[A] | Change[A], *, stale: bool = False) -> A:
         """See `node.cluster.questions.Ask`."""
         return await self.node.ask(question, stale=stale)
+
+    def check_level(self, level: int, what: str) -> None:
+        """For `what`, several things, which an earlier leader would not know. Raises Conflict."""
+        if self.node.level() < level:
+            text = f"{what} need feature level {level} of the cluster"
+            raise Conflict(f"{text}: upgrade the nodes that `status` names first")
 
     async def body(self) -> bytes:
         """The whole body; 408, 413, 415 and 429 come from here. JSON only."""
@@ -257,11 +270,11 @@ class ApiServer:
         self.router = Router(routes)
         self.document = document
         self.counters = RequestCounters()
-        self._authenticator = node.authenticator
         self.rates = Rates(time.monotonic)  # of callers, and of strangers at the doors of features
         self._presence = Presence(node.tell)
         self._settings = settings = node.settings
         self._origins = Origins(settings.public_urls)
+        self.entrance = Entrance(node, self.rates, self._presence, self._origins, self.run)
         self._server: HttpServer | None = None
         self._listener: Listener | None = None
         self._id_prefix = os.urandom(4).hex()
@@ -353,32 +366,50 @@ class ApiServer:
     async def serve(self, base_request: web.BaseRequest) -> web.StreamResponse:
         """The answer to one request; never raises for what a client did."""
         request = cast(ApiRequest, base_request)
-        self._request_number += 1
         wanted_id = request.headers.get("X-Request-Id")
         if wanted_id is not None and _REQUEST_ID.fullmatch(wanted_id):
             request.request_id = wanted_id
         else:
-            request.request_id = f"{self._id_prefix}-{self._request_number:x}"
-        started = time.monotonic()
+            request.request_id = self.new_request_id()
         set_caller(None)  # the connection's last one
         on_record.set(set())
+        reply = await self._answer(request, None)
+        if not request.content.is_eof() and not request.content.at_eof():
+            reply.keep_alive = False  # the rest of the body is not read: it may be what was refused
+        if self.stopping.is_set():
+            reply.keep_alive = False  # so that a proxy sends its next request to another node
+        return cast(web.StreamResponse, reply)
+
+    def new_request_id(self) -> str:
+        """One that no other request has."""
+        self._request_number += 1
+        return f"{self._id_prefix}-{self._request_number:x}"
+
+    async def carry_out(self, call: Call) -> AnyReply:
+        """A call that has come inside another one, whose caller was let in: it is judged, held, traced and recorded as
+        if it had come by itself. Sets the caller of the running task; never raises for what a client did."""
+        return await self._answer(call.request, call)
+
+    async def _answer(self, request: ApiRequest, inner: Call | None) -> AnyReply:
+        started = time.monotonic()
         route: Route | None = None
-        parameters: dict[str, str] = {}
+        parameters: Mapping[str, str] = {}
         trace: RequestTrace | None = None
         is_held = False
         reply: AnyReply
         try:
-            method = request.method
-            route, parameters = self.router.match(method, request.rel_url.raw_path)
-            takes_login = route.permission is not Permission.OPEN
-            if takes_login and method not in ("GET", "HEAD"):
-                self._origins.check_page(request.headers)
-            caller, shown = await self._let_in(request, route, parameters)
+            if inner is None:
+                route, parameters = self._route_of(request)
+                caller, shown = await self.entrance.let_in(request, route, parameters)
+            else:
+                route, parameters, shown = inner.route, inner.parameters, None
+                set_caller(inner.caller)
+                caller = await self.entrance.permitted(inner.caller, route, parameters)
             trace = self._begin_trace(request, route)
-            reply = await route.handler(Call(request, route, parameters, self, caller))
-            if type(reply) is StreamReply:
+            reply = await route.handler(Call(request, route, parameters, self, caller, shown))
+            if type(reply) is StreamReply and inner is None:
                 reply.bound(
-                    lambda: self._is_let_in(shown, route, parameters, request.headers),
+                    partial(self.entrance.is_let_in, shown, route, parameters, request.headers),
                     every_s=STREAM_LOGIN_S,
                     stall_timeout_s=self._settings.stall_timeout_s,
                 )
@@ -388,13 +419,15 @@ class ApiServer:
         except ThaiyyalError as error:
             reply = error_reply(without_frames(error), request.request_id)
         except asyncio.CancelledError:  # the client has gone, or the server stops
-            self.counters.count(route.path if route else "none", 499, time.monotonic() - started)
+            if inner is None:
+                self.counters.count(route.path if route else "none", 499, time.monotonic() - started)
             raise
         except ConnectionError:
             reply = GoneReply()
         except Exception:
             reply = _fault(request.request_id, route)
-        self.counters.count(route.path if route else "none", reply.status, time.monotonic() - started)
+        if inner is None:
+            self.counters.count(route.path if route else "none", reply.status, time.monotonic() - started)
         report = report_of(request, route, parameters, reply) if route is not None and not is_held else None
         if report is not None and route is not None and route.is_counted and reply.status < 400:
             self._presence.read(report)
@@ -402,11 +435,18 @@ class ApiServer:
             self.node.tell(report)
         if trace is not None and route is not None:
             self._end_trace(request, trace, route, reply.status, time.monotonic() - started)
-        if not request.content.is_eof() and not request.content.at_eof():
-            reply.keep_alive = False  # the rest of the body is not read: it may be what was refused
-        if self.stopping.is_set():
-            reply.keep_alive = False  # so that a proxy sends its next request to another node
-        return cast(web.StreamResponse, reply)
+        return reply
+
+    def _route_of(self, request: ApiRequest) -> tuple[Route, Mapping[str, str]]:
+        """Raises ApiError, also for a page of another origin that would change something or open a websocket."""
+        method = request.method
+        route, parameters = self.router.match(method, request.rel_url.raw_path)
+        if route.socket is not None and request.headers.get("Upgrade", "").lower() == "websocket":
+            self._origins.check_page(request.headers)
+            return route.socket, parameters
+        if route.permission is not Permission.OPEN and method not in ("GET", "HEAD"):
+            self._origins.check_page(request.headers)
+        return route, parameters
 
     async def _hold(
         self, request: ApiRequest, route: Route | None, parameters: Mapping[str, str], error: AgreementNeeded
@@ -427,7 +467,7 @@ class ApiServer:
 
         async def carry_out() -> AnyReply:
             set_caller(caller)
-            call.caller = await self._permitted(caller, call.route, call.parameters)
+            call.caller = await self.entrance.permitted(caller, call.route, call.parameters)
             reply = await call.route.handler(call)
             if reply.status < 400 and (report := report_of(call.request, call.route, call.parameters, reply)):
                 self.node.tell(report)
@@ -453,93 +493,6 @@ class ApiServer:
     def _kept_call(self, kept: Kept, caller: Caller) -> Call:
         request = cast(ApiRequest, KeptRequest(kept, caller.request_id))
         return Call(request, *self.router.match(kept.method, request.rel_url.raw_path), self, caller)
-
-    async def _let_in(
-        self, request: ApiRequest, route: Route, parameters: Mapping[str, str]
-    ) -> tuple[Caller, Shown | None]:
-        """Who asks, when the route is for them, and by what. Raises Unauthenticated, Forbidden, Overloaded."""
-        address = request.remote or ""
-        if route.permission is Permission.OPEN:
-            caller = Caller("anonymous", DEFAULT_TENANT, "", "none", address, request.request_id)
-            set_caller(caller)
-            return caller, None
-        if self._authenticator.is_open:
-            self._origins.check_host(request.headers)
-        headers = request.headers
-        shown = Shown(
-            headers.get("Authorization"),
-            headers.get("X-Thaiyyal-Tenant"),
-            address,
-            request.request_id,
-            request.peer_certificate,
-        )
-        try:
-            grants = await self._authenticator.grants(shown)
-        except Unauthenticated:
-            if shown.authorization is not None:
-                self.rates.take(
-                    f"failed logins from {address}", FAILED_LOGINS_PER_S_MAX, limit="failed_logins_per_s_max"
-                )
-            raise
-        except WithoutRole as error:
-            self._note(error.grants)
-            set_caller(Caller(error.grants.subject, "", "", error.grants.method, address, request.request_id))
-            raise
-        if grants.method == "jwt":
-            self._note(grants)
-        if grants.requests_per_s_max:
-            self.rates.take(grants.subject, grants.requests_per_s_max, limit="requests_per_s_max")
-        try:
-            caller = caller_of(grants, shown)
-        except Forbidden:  # the audit log says who was denied
-            set_caller(Caller(grants.subject, "", "", grants.method, address, request.request_id))
-            raise
-        self._presence.visit(caller, time.monotonic())
-        if REASON in headers or MASKS in headers:
-            caller = with_reason(caller, headers)
-        set_caller(caller)
-        return await self._permitted(caller, route, parameters), shown
-
-    def _note(self, login: Grants) -> None:
-        holding = self.node.holding
-        if holding is not None and holding.is_news(login):
-            self.run(holding.pass_on(login), name="api.login_seen")
-
-    async def _permitted(self, caller: Caller, route: Route, parameters: Mapping[str, str]) -> Caller:
-        """The caller as it goes on: by rules and grants where there are any, else by its role. Raises Forbidden."""
-        judging = self.node.judging
-        if judging is not None and caller.method != RECOVERY:
-            are_given = judging.are_given(caller)
-            if are_given or (are_given is None and await judging.learn(caller.tenant)):
-                caller = asking(caller, route)
-                thing = None if route.thing == FOUND else thing_of(route, parameters)
-                if thing is not None and not judging.is_known_to_permit(caller, route.asks, thing):
-                    await check(judging, caller, route.permission, thing)
-                set_caller(caller)
-                return caller
-        if not permits(caller, route.permission):
-            raise Forbidden(refusal(caller, route.permission))
-        return caller
-
-    async def _is_let_in(
-        self, shown: Shown | None, route: Route, parameters: Mapping[str, str], headers: Mapping[str, str]
-    ) -> bool:
-        """Is what was shown still good, and do role, rules and grants still permit it? While nobody can tell, it is
-        so."""
-        if shown is None:
-            return True
-        try:
-            caller = caller_of(await self._authenticator.grants(shown), shown)
-            caller = with_reason(caller, headers)
-            set_caller(caller)
-            caller = await self._permitted(caller, route, parameters)
-            if caller.asks and route.thing == FOUND and route.path.startswith("/v1/executions/{id}"):
-                await self.node.engine.get(await whole_id(self.node.ask, parameters["id"]))
-        except (Unauthenticated, Forbidden, NotFound):
-            return False
-        except ThaiyyalError:
-            pass
-        return True
 
     def _begin_trace(self, request: ApiRequest, route: Route) -> RequestTrace | None:
         """Starts are traced, and whatever else a caller traces."""

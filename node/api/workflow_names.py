@@ -9,7 +9,7 @@ from msgspec import Meta
 from node.api.openapi.schema import query
 from node.api.problems import invalid_query, invalid_value
 from node.coordinator.state.workflows import LABELS_LEVEL
-from node.errors import Conflict, NotFound
+from node.errors import NotFound
 from thaiyyal.names import LABEL_PATTERN, Pin, pin_of, split_name
 
 if TYPE_CHECKING:
@@ -64,8 +64,4 @@ def named_in(call: Call) -> tuple[str, Pin]:
 
 def check_labels(call: Call) -> None:
     """An earlier leader would not know what it is asked. Raises Conflict."""
-    if call.node.level() < LABELS_LEVEL:
-        raise Conflict(
-            f"labels and releases need feature level {LABELS_LEVEL} of the cluster: upgrade the nodes that `status` "
-            "names first"
-        )
+    call.check_level(LABELS_LEVEL, "labels and releases")

@@ -134,7 +134,7 @@ def _operation(route: Route) -> Json:
     for status, schema in route.answers.items():
         responses[str(status)] = _response(status, schema, route.content)
     can_wait = route.method != "GET" and route.permission is not Permission.OPEN and not route.is_secret
-    if can_wait and 202 not in route.answers:
+    if can_wait and not route.is_envelope and 202 not in route.answers:
         responses["202"] = _WAITS
     for status in route.problems:
         responses[str(status)] = _problem_response(status)

@@ -12,6 +12,7 @@ import hmac
 from typing import Final
 
 from node.api.connections import error_reply
+from node.api.entrance import FAILED_LOGINS_PER_S_MAX
 from node.api.openapi.schema import TEXT, Json, object_of, query
 from node.api.problems import ApiError, invalid_value
 from node.api.questions import Signal
@@ -19,7 +20,7 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.senders.deliveries import read_delivery
 from node.api.senders.posted import PostedTooMuch, header_map
-from node.api.server import FAILED_LOGINS_PER_S_MAX, Call
+from node.api.server import Call
 from node.caller import LINK, Caller, acting_as, set_caller
 from node.coordinator.leader.asking import QuestionView
 from node.coordinator.state.audit_records import CLUSTER

@@ -14,10 +14,10 @@ import aiohttp
 import pytest
 
 from node.api.authentication import Authenticator, Grants
+from node.api.entrance import FAILED_LOGINS_PER_S_MAX
 from node.api.local_access import LocalCredential
 from node.api.rates import Rates
 from node.api.router import Route
-from node.api.server import FAILED_LOGINS_PER_S_MAX
 from node.caller import current_caller
 from node.coordinator.engine import Freshness
 from node.coordinator.operations import BreakerView
