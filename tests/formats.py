@@ -30,7 +30,7 @@ from node.cluster import wire as engine
 from node.cluster.payloads import wire as payload_wire
 from node.cluster.questions import COMMAND, by_method
 from node.coordinator import engine as views
-from node.coordinator import operations
+from node.coordinator import feed, operations
 from node.coordinator.audit_log import index as audit_index
 from node.coordinator.leader import asking, marking, unlocking
 from node.coordinator.run import commands
@@ -247,6 +247,8 @@ FAMILIES: Final[dict[str, Family]] = {
     "schedules": Family(
         (), (schedules.Claim, due_times.DueView, due_times.ScheduleView, due_times.CalendarView)
     ),
+    "many": Family((), (engine.ManyCall,)),
+    "feed": Family((), (feed.Piece, feed.Touched)),
     "rules": Family((), (rights.RuleText, past.Past)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
     "gossip": Family((gossip.DatagramMessage, gossip.StreamMessage), (NodeMeta,)),
@@ -277,8 +279,8 @@ ELSEWHERE: Final = {
     "gossip.messages._Tagged",
     "raft.messages._Kind",
 }
-"""Arrays that stay in one process, or are columns of a table. So do all of `node.worker.messages` that nothing above
-refers to: a node and its runners are started from the same files."""
+"""Arrays that stay in one process, or are columns of a table. So do all of `node.worker.messages` and
+`node.graphql.messages` that nothing above refers to: a node and its processes are started from the same files."""
 
 NAMED_FIRST: Final = {
     "ExplainExecution": "WhyCall",

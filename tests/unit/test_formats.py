@@ -79,7 +79,7 @@ def test_no_array_is_sent_or_stored_unseen():
         for kind in structs()
         if kind.__struct_config__.array_like
         and kind.__module__.partition(".")[0] in ("gossip", "node", "raft", "workflow")
-        and kind.__module__ != "node.worker.messages"
+        and kind.__module__ not in ("node.worker.messages", "node.graphql.messages")
         and kind.__module__ in sys.modules  # else it was of another test
     }
     missed = sorted(unseen - seen)

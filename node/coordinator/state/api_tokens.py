@@ -41,6 +41,8 @@ class ApiToken(Struct, frozen=True, array_like=True):
     """So long no rule binds its holder, only the role: whoever reads a voter's disk has made it, to mend the rules."""
     made_through: str = ""
     """`maker` of the token by which it was made."""
+    documents_only: bool = False
+    """Its holder may run the tenant's trusted documents of GraphQL, and ask nothing else. From feature level 12 on."""
 
     @property
     def maker(self) -> str:

@@ -20,6 +20,7 @@ from node.api.server import Call
 from node.caller import person_of
 from node.coordinator.state.access import Quota
 from node.coordinator.state.api_tokens import ALL_TENANTS, ApiToken
+from node.coordinator.state.levels import GRAPHQL_LEVEL
 from node.errors import NotFound, Problem
 from node.features.access.background import ApiAccess
 from node.rights.permissions import ROLES, Permission, permitted
@@ -33,13 +34,15 @@ _Count = Annotated[int, Meta(ge=0, le=1 << 50)]
 
 
 class ApiTokenBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/access/tokens`. `tenant` `*`: all of them; without one the caller's."""
+    """`POST /v1/access/tokens`. `tenant` `*`: all of them; without one the caller's. With `documents_only` it runs
+    trusted documents of GraphQL, and is refused everywhere else."""
 
     name: Annotated[str, Meta(min_length=1, max_length=100)]
     role: Annotated[str, Meta(pattern=f"^({'|'.join(ROLES)})$")] = "viewer"
     tenant: Annotated[str, Meta(max_length=63)] | None = None
     ttl_s: Annotated[float, Meta(ge=1, le=ttl_s_max)] = 90 * 86400.0
     requests_per_s_max: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
+    documents_only: bool = False
 
 
 class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -103,12 +106,15 @@ async def get_ca(call: Call) -> AnyReply:
 async def create_token(call: Call) -> AnyReply:
     """A token for the API; its text is in this answer only."""
     fields = await call.read(ApiTokenBody)
+    if fields.documents_only:  # an earlier leader would make one that may do all that its role may
+        call.check_level(GRAPHQL_LEVEL, "tokens for trusted documents")
     token, text = await call.node.part(ApiAccess).create(
         name=fields.name,
         tenant=fields.tenant or call.caller.tenant,
         role=fields.role,
         ttl_s=fields.ttl_s,
         requests_per_s_max=fields.requests_per_s_max,
+        documents_only=fields.documents_only,
     )
     return Reply(as_json({**_token(token), "text": text}), status=201)
 
@@ -222,6 +228,7 @@ def _token(token: ApiToken) -> dict[str, Any]:
         "expires_at": time_text(token.expires_at),
         "used_at": time_text(token.used_at) if token.used_at else None,
         "requests_per_s_max": token.requests_per_s_max,
+        "documents_only": token.documents_only,
     }
 
 
@@ -240,6 +247,7 @@ _API_TOKEN: Final = object_of(
         "expires_at": TIME,
         "used_at": {**TIME_OR_NULL, "description": "To the minute; null: never."},
         "requests_per_s_max": {"type": "number", "description": "On each node; 0: no limit of its own."},
+        "documents_only": {"type": "boolean", "description": "It runs trusted documents, and nothing else."},
     }
 )
 

@@ -160,6 +160,7 @@ class ApiAccess(Part):
         ttl_s: float,
         requests_per_s_max: float = 0.0,
         above_s: float = 0.0,
+        documents_only: bool = False,
     ) -> tuple[ApiToken, str]:
         """A new token and its text, which is kept nowhere. `above_s`: so long no rule binds it. Raises RequestInvalid,
         Forbidden, Overloaded."""
@@ -180,6 +181,7 @@ class ApiAccess(Part):
             created_by=caller.subject if caller is not None else "this node",
             requests_per_s_max=requests_per_s_max,
             above_until=above_s,  # the leader knows the time
+            documents_only=documents_only,
         )
         return await self._ask("create", _Create(token, ttl_s), ApiToken), secret.text
 

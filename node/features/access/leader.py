@@ -14,6 +14,7 @@ from node.caller import Caller, current_caller
 from node.coordinator.run import commands as c
 from node.coordinator.state.access import Quota
 from node.coordinator.state.api_tokens import ApiToken
+from node.coordinator.state.levels import GRAPHQL_LEVEL
 from node.errors import Forbidden
 from node.rights.permissions import ROLES, height
 
@@ -38,6 +39,8 @@ class Admitting:
 
     async def create(self, token: ApiToken, ttl_s: float) -> ApiToken:
         """Durable when it returns. Raises Forbidden for a role that the caller has not."""
+        if token.documents_only:
+            self._c.check_level(GRAPHQL_LEVEL)
         now = self._c.cluster_clock.now()
         ttl_s = min(ttl_s, self._longest(current_caller(), token.role) - now)
         above_until = now + token.above_until if token.above_until else 0.0

@@ -214,6 +214,7 @@ def _freshness(call: Call, stale: bool) -> bytes:
         query("until", TIME, "Only those accepted before."),
         LIMIT_QUERY,
         CURSOR_QUERY,
+        query("cursors", {"enum": ["0", "1"]}, "1 adds to each the cursor that goes on behind it."),
         CONSISTENCY_QUERY,
     ),
     problems=(400, 503),
@@ -238,6 +239,9 @@ async def list_executions(call: Call) -> AnyReply:
     )
     page = await call.ask(asked, stale=stale)
     lines = [summary_object(item) for item in page.items]
+    if query.flag("cursors"):
+        for line, item in zip(lines, page.items, strict=True):
+            line["cursor"] = str(item.number) if item.number else None
     return Reply(page_json("executions", lines, page.cursor), headers=_freshness(call, stale))
 
 

@@ -121,7 +121,9 @@ SCHEMAS: Final[dict[str, Json]] = {
             "error_message": TEXT_OR_NULL,
             "steps_total": COUNT,
             "steps_done": COUNT,
-        }
+            "cursor": {**TEXT_OR_NULL, "description": "With ?cursors=1."},
+        },
+        optional=("cursor",),
     ),
     "ExecutionPage": object_of(
         {"executions": {"type": "array", "items": ref("ExecutionSummary")}, "cursor": TEXT_OR_NULL}

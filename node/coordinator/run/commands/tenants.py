@@ -53,7 +53,8 @@ class CreateApiToken(Command, frozen=True, tag=100):
         return t.state.access.create(self.token, t.now, t.state.limits.access)
 
     def told(self) -> Told:
-        return Told("createApiToken", self.token.id, f"{self.token.role} in {self.token.tenant}")
+        only = ", documents only" if self.token.documents_only else ""
+        return Told("createApiToken", self.token.id, f"{self.token.role} in {self.token.tenant}{only}")
 
 
 class RevokeApiToken(Command, frozen=True, tag=101):

@@ -1,0 +1,129 @@
+"""/v1/graphql, as the specification of GraphQL over HTTP has it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from node.api.bodies import check_depth
+from node.api.negotiating import wanted
+from node.api.openapi.schema import ANY, TEXT, Json, object_of, query
+from node.api.problems import ApiError, invalid_query
+from node.api.replies import JSON_TYPE, AnyReply, Reply
+from node.api.router import Route
+from node.api.server import Call
+from node.features.graphql.answers import body_of
+from node.features.graphql.asking import GraphqlBody, ask
+from node.features.graphql.documents import (
+    DOCUMENT_SCHEMAS,
+    delete_document,
+    get_document,
+    list_documents,
+    put_document,
+)
+from node.features.graphql.sockets import socket_for
+from node.features.graphql.streams import EVENT_STREAM, stream_of
+from node.graphql.messages import Result
+from node.rights.permissions import Permission
+
+__all__ = [
+    "delete_document",
+    "get_document",
+    "list_documents",
+    "put_document",
+]  # routes, which are looked for here
+
+TAG: Final = "graphql"
+TAG_ABOUT: Final = "All other operations as one typed question, and subscriptions"
+
+GRAPHQL_TYPE: Final = "application/graphql-response+json"
+_CONTENT: Final = f"{JSON_TYPE}, {GRAPHQL_TYPE}, {EVENT_STREAM}"
+_STATUSES: Final = {"forbidden": 403, "not_found": 404, "conflict": 409}
+
+
+@Route(
+    "POST /v1/graphql",
+    "postGraphql",
+    Permission.LOOK,
+    {200: "GraphqlAnswer"},
+    body=GraphqlBody,
+    problems=(400, 408, 413, 415, 429, 503),
+    content=_CONTENT,
+    is_envelope=True,
+)
+async def post(call: Call) -> AnyReply:
+    """Run a query, mutations or a subscription; each field needs the permission of its own operation."""
+    if "Content-Type" not in call.request.headers:
+        raise ApiError(
+            "unsupported_media_type", "the body is not declared as anything; GraphQL takes application/json"
+        )
+    return await _answer(call, await call.read(GraphqlBody))
+
+
+async def _open_socket(call: Call) -> AnyReply:
+    return socket_for(call, get)
+
+
+@Route(
+    "GET /v1/graphql",
+    "getGraphql",
+    Permission.LOOK,
+    {200: "GraphqlAnswer"},
+    parameters=(
+        query("query", TEXT, "The document."),
+        query("documentId", TEXT, "That of a trusted document, in its place."),
+        query("operationName", TEXT, "Which of several is meant."),
+        query("variables", TEXT, "An object, as JSON."),
+        query("extensions", TEXT, "An object, as JSON."),
+    ),
+    problems=(400, 405, 429, 503),
+    content=_CONTENT,
+    is_envelope=True,
+    socket=Route("GET /v1/graphql", "getGraphql", Permission.OPEN, {}, is_envelope=True)(_open_socket),
+)
+async def get(call: Call) -> AnyReply:
+    """The same without mutations; or open a websocket with the protocol graphql-transport-ws."""
+    given = call.query()
+    objects = [await _json_of(call, name, given.get(name) or "null") for name in ("variables", "extensions")]
+    asked = GraphqlBody(given.get("query"), given.get("documentId"), given.get("operationName"), *objects)
+    return await _answer(call, asked)
+
+
+async def _json_of(call: Call, name: str, text: str) -> msgspec.Raw:
+    await check_depth(text.encode(), call.node.settings.json_depth_max)
+    try:
+        return msgspec.json.decode(text, type=msgspec.Raw)
+    except msgspec.DecodeError as error:
+        raise invalid_query(name, f"is not JSON: {error}") from None
+
+
+async def _answer(call: Call, asked: GraphqlBody) -> AnyReply:
+    """Who takes both gets one answer as JSON, and many as a stream."""
+    request = call.request
+    known = [name for name, _ in wanted(request.headers.get("Accept", "")) if name in _CONTENT.split(", ")]
+    kind = known[0] if known else JSON_TYPE
+    mode = "any" if request.method == "POST" else "read"
+    found = await ask(call, asked, request.headers, mode=mode, can_stream=EVENT_STREAM in known)  # type: ignore[arg-type]
+    if isinstance(found, Result) and found.refusal == "method_not_allowed":
+        advice = "Send it by POST."
+        raise ApiError(
+            "method_not_allowed", "a mutation is not run by GET", headers={"Allow": "POST"}, what_to_do=advice
+        )
+    if not isinstance(found, Result) or kind == EVENT_STREAM:
+        return stream_of(call, found)
+    status = _STATUSES.get(found.refusal, 400) if found.refusal and kind == GRAPHQL_TYPE else 200
+    return Reply(body_of(found) + b"\n", status=status, content_type=f"{kind}; charset=utf-8")
+
+
+SCHEMAS: Final[dict[str, Json]] = {
+    **DOCUMENT_SCHEMAS,
+    "GraphqlAnswer": object_of(
+        {
+            "data": {**ANY, "description": "Absent where nothing has run."},
+            "errors": {"type": "array", "items": {"type": "object"}},
+            "extensions": {"type": "object", "description": "`cost`; of a subscription also `cursor`."},
+        },
+        optional=("data", "errors", "extensions"),
+    ),
+}

@@ -1,0 +1,168 @@
+"""/v1/access/documents: documents of GraphQL that a tenant trusts. Clients name them by their ids, and some tokens may
+run nothing else."""
+
+from __future__ import annotations
+
+import time
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from node.api.openapi.schema import (
+    ADDITIONS,
+    COUNT,
+    CURSOR_QUERY,
+    LIMIT_QUERY,
+    TEXT,
+    TEXT_OR_NULL,
+    TIME,
+    Json,
+    object_of,
+    ref,
+)
+from node.api.render import page_json, time_text
+from node.api.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.coordinator.state.levels import GRAPHQL_LEVEL
+from node.errors import Problem, RequestInvalid
+from node.features.graphql.background import Resolvers
+from node.features.graphql.questions import DeleteDocument, GetDocument, ListDocuments, PutDocument
+from node.features.graphql.state import PREFIX, Document, id_of
+from node.features.graphql.way_back import WayBack
+from node.graphql.messages import Done, Job
+from node.rights.permissions import Permission
+
+
+class DocumentBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/access/documents`: `text` has operations, and the fragments that they use. `name` is for people. With
+    `dry_run` it is checked, and not kept."""
+
+    text: str
+    name: Annotated[str, Meta(max_length=200)] = ""
+    dry_run: bool = False
+
+
+def whole_id(id: str) -> str:
+    """The hash alone will do."""
+    return PREFIX + id[:100].lower().removeprefix(PREFIX)
+
+
+def _check_level(call: Call) -> None:
+    call.check_level(GRAPHQL_LEVEL, "trusted documents")
+
+
+@Route(
+    "POST /v1/access/documents",
+    "putDocument",
+    Permission.ACCESS,
+    {200: "Document", 201: "Document"},
+    tag="access",
+    body=DocumentBody,
+    problems=ADDITIONS,
+)
+async def put_document(call: Call) -> AnyReply:
+    """Trust a document of GraphQL; its id is the SHA-256 of its very text."""
+    fields = await call.read(DocumentBody)
+    _check_level(call)
+    with call.node.part(Resolvers).admitted(call.caller.subject):
+        checked = await WayBack(call).resolve(Job(text=fields.text, mode="check"))
+    assert isinstance(checked, Done), "nothing is followed"
+    if errors := checked.results[0].errors:
+        problems = [_problem(each) for each in msgspec.json.decode(errors)]
+        raise RequestInvalid(problems[0].message, code="document_invalid", problems=problems)
+    if fields.dry_run:
+        found, is_new = Document(fields.text, fields.name, time.time(), call.caller.subject), False
+    else:
+        found, is_new = await call.ask(PutDocument(call.caller.tenant, fields.text, fields.name))
+    return Reply(as_json(_object(id_of(fields.text), found.size, found)), status=201 if is_new else 200)
+
+
+def _problem(error: Json) -> Problem:
+    where = "".join(
+        f"line {each['line']}, column {each['column']}: " for each in error.get("locations", ())[:1]
+    )
+    return Problem("text", where + error["message"], error["extensions"]["code"])
+
+
+@Route(
+    "GET /v1/access/documents",
+    "listDocuments",
+    Permission.ACCESS,
+    {200: "DocumentPage"},
+    tag="access",
+    parameters=(LIMIT_QUERY, CURSOR_QUERY),
+    problems=(400, 409, 503),
+    is_dry_run=True,
+)
+async def list_documents(call: Call) -> AnyReply:
+    """The trusted documents of the tenant, by their ids."""
+    query = call.query()
+    limit = query.whole("limit", 100)
+    _check_level(call)
+    found = await call.ask(ListDocuments(call.caller.tenant, query.get("cursor", "")[:100], limit + 1))
+    items = [_object(each.id, each.size, each.document) for each in found[:limit]]
+    return Reply(page_json("items", items, found[limit - 1].id if len(found) > limit else None))
+
+
+@Route(
+    "GET /v1/access/documents/{id}",
+    "getDocument",
+    Permission.ACCESS,
+    {200: "Document"},
+    tag="access",
+    problems=(400, 404, 409, 503),
+    is_dry_run=True,
+)
+async def get_document(call: Call) -> AnyReply:
+    """One trusted document, with its text."""
+    call.query()
+    _check_level(call)
+    id = whole_id(call.parameters["id"])
+    found = await call.ask(GetDocument(call.caller.tenant, id))
+    return Reply(as_json(_object(id, found.size, found) | {"text": found.text}))
+
+
+@Route(
+    "DELETE /v1/access/documents/{id}",
+    "deleteDocument",
+    Permission.ACCESS,
+    {204: None},
+    tag="access",
+    problems=(404, 409, 429, 503, 507),
+)
+async def delete_document(call: Call) -> AnyReply:
+    """Trust a document no more; its subscriptions end for tokens that may run nothing else."""
+    _check_level(call)
+    await call.ask(DeleteDocument(call.caller.tenant, whole_id(call.parameters["id"])))
+    return Reply(b"", status=204, content_type="")
+
+
+def _object(id: str, size: int, document: Document) -> dict[str, Any]:
+    return {
+        "id": id,
+        "name": document.name,
+        "bytes": size,
+        "created_at": time_text(document.created_at),
+        "created_by": document.created_by,
+    }
+
+
+DOCUMENT_SCHEMAS: Final[dict[str, Json]] = {
+    "Document": object_of(
+        {
+            "id": {
+                **TEXT,
+                "description": "`sha256:` and the hash of its text; what clients send as `documentId`.",
+            },
+            "name": TEXT,
+            "bytes": COUNT,
+            "created_at": TIME,
+            "created_by": TEXT,
+            "text": TEXT,
+        },
+        optional=("text",),
+    ),
+    "DocumentPage": object_of({"items": {"type": "array", "items": ref("Document")}, "cursor": TEXT_OR_NULL}),
+}

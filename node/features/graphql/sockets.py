@@ -1,0 +1,276 @@
+"""The transport graphql-transport-ws. A browser cannot set headers on a websocket, so the socket opens for anybody
+whose page may, and the login comes in `connection_init`. It is looked at again for each operation, as that of a request
+is."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from aiohttp import WSMsgType, web
+from msgspec import Meta, Raw, Struct, field
+from multidict import CIMultiDict
+
+from node.api.authentication import Unauthenticated
+from node.api.bodies import check_depth, reader_of
+from node.api.call_reports import report_of
+from node.api.connections import error_reply
+from node.api.problems import ApiError
+from node.api.reasons import MASKS, REASON
+from node.api.replies import AnyReply, SocketReply
+from node.api.router import Route
+from node.api.server import Call
+from node.caller import set_caller
+from node.cluster.payloads.masking import on_record
+from node.errors import Forbidden, Overloaded, ThaiyyalError, Unavailable
+from node.features.graphql.answers import body_of, refusal
+from node.features.graphql.asking import GraphqlBody, Messages, ask
+from node.graphql.messages import Result
+
+log = logging.getLogger(__name__)
+
+PROTOCOL: Final = "graphql-transport-ws"
+socket_message_bytes_max: Final = 1024 * 1024
+"""Of what a client sends: a stranger may send one. Bigger variables go by POST."""
+socket_operations_max: Final = 100
+"""Of one socket at once."""
+strangers_max: Final = 256
+"""Sockets that have not logged in yet."""
+INIT_S: Final = 5.0
+_OF_LOGINS: Final = {name.lower() for name in ("Authorization", "X-Thaiyyal-Tenant", REASON, MASKS)}
+_AGAIN_LATER: Final = 1013  # of RFC 6455; the others are those of the protocol
+
+
+class _Sent(Struct, frozen=True):
+    """A message of the client."""
+
+    type: Literal["connection_init", "ping", "pong", "subscribe", "complete"]
+    id: Annotated[str, Meta(min_length=1, max_length=200)] | None = None
+    payload: Raw = field(default_factory=Raw)
+
+
+class _Closing(Exception):
+    def __init__(self, code: int, reason: str) -> None:
+        super().__init__()
+        self.code = code
+        self.reason = reason
+
+
+class _Strangers:
+    count = 0
+
+
+def socket_for(call: Call, route: Route) -> AnyReply:
+    """`route`: by which its operations are let in. Raises ApiError, Overloaded."""
+    socket = web.WebSocketResponse(
+        protocols=[PROTOCOL],
+        compress=False,
+        max_msg_size=socket_message_bytes_max,
+        heartbeat=call.node.settings.heartbeat_s,
+        timeout=1.0,
+    )
+    offered = [each.strip() for each in call.request.headers.get("Sec-WebSocket-Protocol", "").split(",")]
+    if PROTOCOL not in offered:
+        advice = "The npm package graphql-ws speaks it; subscriptions-transport-ws speaks an older one."
+        raise ApiError(
+            "invalid_value", f"this websocket speaks the protocol {PROTOCOL} only", what_to_do=advice
+        )
+    if not socket.can_prepare(call.request).ok:
+        raise ApiError("malformed_http", "this is no handshake of a websocket (RFC 6455)")
+    if call.server.own(_Strangers).count >= strangers_max:
+        raise Overloaded(f"{strangers_max} websockets have not logged in yet", limit="strangers_max")
+    return SocketReply(socket, _Conversation(call, route, socket).run)
+
+
+class _Conversation:
+    """Owner of one socket, and of the tasks of its operations."""
+
+    def __init__(self, call: Call, route: Route, socket: web.WebSocketResponse) -> None:
+        self._request, self._server = call.request, call.server
+        self._route = route
+        self._socket = socket
+        self._headers: Mapping[str, str] | None = None
+        self._operations: dict[str, asyncio.Task[None]] = {}
+
+    async def run(self) -> None:
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._end_with_node(), name="graphql.socket")
+                await self._log_in()
+                while True:
+                    await self._take(await self._next(), tasks)
+        except* _Closing as closings:
+            first = closings.exceptions[0]
+            assert isinstance(first, _Closing)
+            reason = first.reason.encode(errors="replace")[:120].decode(errors="ignore")
+            await self._socket.close(code=first.code, message=reason.encode(), drain=False)
+
+    async def _end_with_node(self) -> None:
+        await self._server.stopping.wait()
+        raise _Closing(_AGAIN_LATER, "the node is stopping")
+
+    async def _next(self) -> _Sent:
+        """Pings are answered on the way. Raises _Closing."""
+        while True:
+            message = await self._socket.receive()
+            if message.type not in (WSMsgType.TEXT, WSMsgType.BINARY):
+                raise _Closing(1000, "")
+            data = message.data.encode() if message.type is WSMsgType.TEXT else message.data
+            try:
+                await check_depth(data, self._server.node.settings.json_depth_max)
+                sent: _Sent = reader_of(_Sent).decode(data)
+            except ApiError as error:
+                raise _Closing(4400, error.message) from None
+            if sent.type == "ping":
+                await self._send(b'{"type":"pong"}')
+            elif sent.type != "pong":
+                return sent
+            await asyncio.sleep(0)
+
+    async def _log_in(self) -> None:
+        """Raises _Closing."""
+        strangers = self._server.own(_Strangers)
+        strangers.count += 1
+        try:
+            async with asyncio.timeout(INIT_S):
+                sent = await self._next()
+        except TimeoutError:
+            raise _Closing(4408, "Connection initialisation timeout") from None
+        finally:
+            strangers.count -= 1
+        if sent.type != "connection_init":
+            raise _Closing(4401, "Unauthorized")
+        headers = CIMultiDict(
+            (name, value) for name, value in self._request.headers.items() if name.lower() in _OF_LOGINS
+        )
+        headers.update(_headers_in(sent.payload))
+        self._headers = headers
+        try:
+            await self._let_in()
+        except ThaiyyalError as error:
+            raise _Closing(_AGAIN_LATER, error.message) from None
+        await self._send(b'{"type":"connection_ack"}')
+
+    async def _let_in(self) -> Call:
+        """As for a request of its own. Raises _Closing for who is not, Overloaded, Unavailable."""
+        request, server, route = self._request, self._server, self._route
+        request.request_id = server.new_request_id()
+        set_caller(None)
+        try:
+            caller, shown = await server.entrance.let_in(request, route, {}, self._headers)
+        except (Unauthenticated, Forbidden, ApiError) as error:
+            if report := report_of(request, route, {}, error_reply(error, request.request_id)):
+                server.node.tell(report)
+            raise _Closing(4403, error.message) from None
+        return Call(request, route, {}, server, caller, shown)
+
+    async def _take(self, sent: _Sent, tasks: asyncio.TaskGroup) -> None:
+        if sent.type == "connection_init":
+            raise _Closing(4429, "Too many initialisation requests")
+        if sent.id is None:
+            raise _Closing(4400, f"a message `{sent.type}` has an `id`")
+        if sent.type == "complete":
+            if (task := self._operations.pop(sent.id, None)) is not None:
+                task.cancel()
+        elif sent.id in self._operations:
+            raise _Closing(4409, f"Subscriber for {sent.id} already exists")
+        elif len(self._operations) >= socket_operations_max:
+            text = f"this websocket has {socket_operations_max} operations (limit: socket_operations_max)"
+            await self._refuse(
+                sent.id, Overloaded(text, limit="socket_operations_max"), self._request.request_id
+            )
+        else:
+            try:
+                asked: GraphqlBody = reader_of(GraphqlBody).decode(bytes(sent.payload))
+            except ApiError as error:
+                raise _Closing(4400, error.message) from None
+            self._operations[sent.id] = tasks.create_task(
+                self._operate(sent.id, asked), name="graphql.operation"
+            )
+        await asyncio.sleep(0)
+
+    async def _operate(self, id: str, asked: GraphqlBody) -> None:
+        """Raises _Closing where the client is to connect again."""
+        assert self._headers is not None, "it has logged in"
+        on_record.set(set())
+        call = None
+        try:
+            call = await self._let_in()
+            found = await ask(call, asked, self._headers)
+            if not isinstance(found, Result):
+                await self._follow(id, found)
+            elif not found.data:
+                await self._end(id, "error", found.errors)
+            else:
+                await self._send(_message(id, "next", body_of(found)))
+                await self._end(id, "complete")
+        except (
+            Unavailable
+        ) as error:  # nothing has run, and clients repeat only what a closed socket has left open
+            raise _Closing(_AGAIN_LATER, error.message) from None
+        except ThaiyyalError as error:
+            request_id = self._request.request_id if call is None else call.caller.request_id
+            if report := report_of(self._request, self._route, {}, error_reply(error, request_id)):
+                self._server.node.tell(report)
+            await self._refuse(id, error, request_id)
+        except _Closing:
+            raise
+        except Exception:  # the edge of a request
+            log.exception(
+                "a request failed by a fault of ours", extra={"event": "api.fault", "route": self._route.path}
+            )
+            raise _Closing(4500, "the node met an unexpected error and logged it") from None
+
+    async def _follow(self, id: str, messages: Messages) -> None:
+        try:
+            async with contextlib.aclosing(messages):
+                async for message in messages:
+                    if message is not None:
+                        await self._send(_message(id, "next", message.body))
+        except (Unauthenticated, Forbidden) as error:
+            raise _Closing(4403, error.message) from None
+        except ThaiyyalError as error:
+            raise _Closing(_AGAIN_LATER, error.message) from None
+        await self._end(id, "complete")
+
+    async def _refuse(self, id: str, error: ThaiyyalError, request_id: str) -> None:
+        await self._end(id, "error", refusal(error, request_id).result.errors)
+
+    async def _end(self, id: str, kind: str, payload: bytes = b"") -> None:
+        """Its id is free before the client hears of that."""
+        self._operations.pop(id, None)
+        await self._send(_message(id, kind, payload))
+
+    async def _send(self, message: bytes) -> None:
+        """Waits for a slow reader. Raises _Closing."""
+        try:
+            async with asyncio.timeout(self._server.node.settings.stall_timeout_s):
+                await self._socket.send_frame(message, WSMsgType.TEXT)
+        except (TimeoutError, ConnectionError):
+            if self._request.transport is not None:
+                self._request.transport.abort()
+            raise _Closing(1001, "the client takes nothing") from None
+
+
+def _message(id: str, kind: str, payload: bytes = b"") -> bytes:
+    head = b'{"id":%b,"type":"%b"' % (msgspec.json.encode(id), kind.encode())
+    return b'%b,"payload":%b}' % (head, payload) if payload else head + b"}"
+
+
+def _headers_in(payload: Raw) -> dict[str, str]:
+    """Of `connection_init`: at its top, or under `headers`, where several clients put them. Raises _Closing."""
+    try:
+        given: dict[str, Any] = (
+            msgspec.json.decode(bytes(payload) or b"null", type=dict[str, Any] | None) or {}
+        )
+    except (msgspec.MsgspecError, UnicodeDecodeError):
+        raise _Closing(4400, "the payload of `connection_init` is an object") from None
+    if isinstance(given.get("headers"), dict):
+        given |= given["headers"]
+    return {
+        name: value for name, value in given.items() if name.lower() in _OF_LOGINS and isinstance(value, str)
+    }

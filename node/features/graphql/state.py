@@ -1,0 +1,124 @@
+"""Trusted documents: texts of GraphQL that a tenant keeps under their hashes. Act when full: refuse."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec import Struct
+
+from node.coordinator.state.commands import Command, Told
+from node.coordinator.state.levels import GRAPHQL_LEVEL
+from node.coordinator.state.moment import Moment
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
+
+PREFIX: Final = "sha256:"
+documents_max: Final = 1000
+"""Of a tenant. This and the next decide inside `apply`: another number is another rule."""
+documents_bytes_max: Final = 8 * 1024 * 1024
+
+Key = tuple[str, str]  # (tenant, id)
+
+
+class Document(Struct, array_like=True, frozen=True, gc=False):
+    """It belongs to the tenant. `name` is for people: that of its file, say."""
+
+    text: str
+    name: str
+    created_at: float
+    created_by: str
+
+    @property
+    def size(self) -> int:
+        """In bytes."""
+        return len(self.text.encode())
+
+
+class Documents(Rows[Key, Document]):
+    """With the size of each, by tenant and id."""
+
+    __slots__ = ("sizes",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.sizes: dict[str, dict[str, int]] = {}
+
+    def __setitem__(self, key: Key, row: Document) -> None:
+        super().__setitem__(key, row)
+        self.sizes.setdefault(key[0], {})[key[1]] = row.size
+
+    def __delitem__(self, key: Key) -> None:
+        super().__delitem__(key)
+        del self.sizes[key[0]][key[1]]
+        if not self.sizes[key[0]]:
+            del self.sizes[key[0]]
+
+    def load(self, rows: Iterable[tuple[Key, Document]]) -> None:
+        """See Rows."""
+        for key, row in rows:
+            self[key] = row
+        self.changed = {}
+
+    def check_invariants(self) -> None:
+        """See Rows."""
+        kept = {(tenant, id): size for tenant, sizes in self.sizes.items() for id, size in sizes.items()}
+        assert kept == {key: row.size for key, row in self.items()}
+
+
+DOCUMENTS: Final = Table("documents", "tenant TEXT, id TEXT, row BLOB", Documents, home="tenant", is_big=True)
+
+
+def id_of(text: str) -> str:
+    """Of the very text."""
+    return PREFIX + hashlib.sha256(text.encode()).hexdigest()
+
+
+class PutDocument(Command, frozen=True, tag=355):
+    """Trust a document. One that is trusted already only takes the name, if it is given one."""
+
+    feature_level = GRAPHQL_LEVEL
+    tenant: str
+    text: str
+    name: str
+    by: str
+
+    def apply(self, at: Moment) -> Document:
+        rows, key = DOCUMENTS.of(at.state), (self.tenant, id_of(self.text))
+        if (known := rows.get(key)) is not None:
+            rows[key] = Document(known.text, self.name or known.name, known.created_at, known.created_by)
+            return rows[key]
+        made, sizes = Document(self.text, self.name, at.now, self.by), rows.sizes.get(self.tenant, {})
+        advice = "delete some by `thaiyyal-node access documents delete`"
+        if len(sizes) >= documents_max:
+            text = f"there are {len(sizes)} trusted documents (limit: documents_max); {advice}"
+            raise Refusal("overloaded", text, limit="documents_max")
+        if (size := sum(sizes.values()) + made.size) > documents_bytes_max:
+            text = f"the trusted documents would have {size} bytes (limit: documents_bytes_max); {advice}"
+            raise Refusal("overloaded", text, limit="documents_bytes_max")
+        rows[key] = made
+        return made
+
+    def told(self) -> Told:
+        return Told("putDocument", id_of(self.text))
+
+
+class DeleteDocument(Command, frozen=True, tag=356):
+    """Trust it no more."""
+
+    feature_level = GRAPHQL_LEVEL
+    tenant: str
+    id: str
+
+    def apply(self, at: Moment) -> None:
+        if DOCUMENTS.of(at.state).drop((self.tenant, self.id)) is None:
+            raise Refusal("not_found", unknown(self.id))
+
+    def told(self) -> Told:
+        return Told("deleteDocument", self.id)
+
+
+def unknown(id: str) -> str:
+    """What is said of one that is not there."""
+    return f"no trusted document has the id {id[:100]!r}; `thaiyyal-node access documents list` shows them"

@@ -1,0 +1,190 @@
+"""What the process asks for is carried out by the handlers of the HTTP API, for the caller of the request that it works
+on. So permissions, tenants, quotas, the audit log, sealed values and forwarding are those of the routes themselves."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import re
+from collections.abc import Callable, Coroutine, Mapping
+from functools import cache, partial
+from typing import Any, Final, cast
+from urllib.parse import quote
+
+from msgspec.structs import replace
+
+from node.api.connections import error_reply
+from node.api.holding import Kept
+from node.api.idempotency import idempotency_key_of
+from node.api.problems import ApiError
+from node.api.repeating import KeptRequest
+from node.api.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import ApiRequest, ApiServer, Call
+from node.caller import acting_as
+from node.coordinator.state.levels import GRAPHQL_LEVEL
+from node.errors import OutcomeUnknown, ThaiyyalError, TooLarge, Unavailable
+from node.features.graphql.background import Resolvers
+from node.features.graphql.cursors import cursor_of
+from node.features.graphql.questions import LookAround
+from node.graphql import limits, messages
+from node.graphql.messages import CURSOR, Ask, Done, Job, Request, Subscribed
+from node.rights.permissions import Permission
+
+_PART: Final = re.compile(r"\{(\w+)\}")
+_PASSED_ON: Final = ("traceparent", "tracestate", "Host", "User-Agent")  # with a mutation, for its span
+_WAITS: Final = re.compile(r"(^|&)wait_s=")
+_HELD: Final = b"Location: /v1/decisions/"
+
+Work = Callable[[], Coroutine[Any, Any, None]]
+
+
+@Route("GET /v1/changes", "followChanges", Permission.READ, {200: ""}, thing="Some")
+async def where_changes_are(call: Call) -> AnyReply:
+    """For whoever may follow changes; it has no address of its own."""
+    call.check_level(GRAPHQL_LEVEL, "subscriptions to `changes`")
+    cursor = cursor_of(call.node.part(Resolvers).cluster_id, (await call.ask(LookAround())).place)
+    return Reply(as_json({"cursor": cursor}))
+
+
+class _Routes(dict[str, Route]):
+    """Of one server, by their names."""
+
+
+def route_of(server: ApiServer, operation: str) -> Route:
+    """Raises KeyError."""
+    routes = server.own(_Routes)
+    if not routes:
+        routes |= {each.name: each for each in server.router.routes if not each.is_envelope}
+        routes[CURSOR] = where_changes_are
+    return routes[operation]
+
+
+def inner_call(call: Call, request: Request, headers: Mapping[str, str] | None = None) -> Call:
+    """As if the caller had sent it by itself."""
+    route = route_of(call.server, request.operation)
+    form, names = _path_of(route.path)
+    target = form.format(*[quote(part, safe="") for part in request.path])
+    if request.query:
+        target += f"?{request.query}"
+    kind = request.content_type if request.body else ""
+    kept = Kept(
+        route.name, route.method, target, kind, request.body, tuple(headers.items()) if headers else ()
+    )
+    caller = call.caller
+    if caller.asks or request.wants_masks:
+        caller = replace(caller, asks="", wants_masks=caller.wants_masks or request.wants_masks)
+    sent = KeptRequest(kept, caller.request_id)
+    sent.remote = caller.address
+    return Call(
+        cast(ApiRequest, sent), route, dict(zip(names, request.path, strict=True)), call.server, caller
+    )
+
+
+@cache
+def _path_of(path: str) -> tuple[str, list[str]]:
+    return _PART.sub("{}", path), _PART.findall(path)
+
+
+class WayBack:
+    """Of one job. `statuses`: those of all replies that were no success."""
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self.statuses: set[int] = set()
+        self._mutations = 0
+        self._bytes = 0
+
+    async def resolve(self, job: Job) -> Done | Subscribed:
+        """Raises Unavailable when the process is lost, and OutcomeUnknown when that was behind a mutation."""
+        call = self._call
+        job = replace(job, request_id=call.caller.request_id)
+        try:
+            return await call.node.part(Resolvers).carry_out(job, self._answer, call.server.document)
+        except Unavailable as error:
+            if not self._mutations:
+                raise
+            raise OutcomeUnknown(
+                f"{self._mutations} of the mutations have run, and {error.message}"
+            ) from None
+
+    async def _answer(self, ask: Ask) -> list[messages.Reply]:
+        replies: list[messages.Reply | None] = [None] * len(ask.requests)
+
+        async def answer(place: int) -> None:
+            replies[place] = self._as_message(await self._reply(ask.requests[place]))
+
+        if ask.timeout_s is None or ask.timeout_s > 0:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(ask.timeout_s):
+                    if len(replies) == 1:
+                        with acting_as(self._call.caller):
+                            await answer(0)
+                    else:
+                        await self._answer_all(
+                            ask.requests, [partial(answer, at) for at in range(len(replies))]
+                        )
+        if None in replies:
+            text = f"this was not read within the {limits.query_s_max:g} s of a query (limit: query_s_max)"
+            late = self._as_message(self._refused(ApiError("too_slow", text)))
+            return [late if each is None else each for each in replies]
+        return cast(list[messages.Reply], replies)
+
+    async def _answer_all(self, requests: list[Request], works: list[Work]) -> None:
+        """Those that wait for something hold no other back."""
+        waits = [_WAITS.search(each.query) is not None for each in requests]
+        if not any(waits):
+            await self._call.node.engine.together(works)
+            return
+        async with asyncio.TaskGroup() as tasks:
+            for work in itertools.compress(works, waits):
+                tasks.create_task(work(), name="graphql.waits")
+            await self._call.node.engine.together(
+                [work for work, it in zip(works, waits, strict=True) if not it]
+            )
+
+    async def _reply(self, request: Request) -> AnyReply:
+        call = self._call
+        try:
+            if request.mutation < 0:
+                return await self._read(request)
+            if request.mutation:
+                await call.server.entrance.count_another(call.shown)
+            inner = inner_call(call, request, self._headers(request))
+        except ThaiyyalError as error:
+            return self._refused(error)
+        self._mutations += 1
+        return await call.server.carry_out(inner)
+
+    async def _read(self, request: Request) -> AnyReply:
+        """Raises TooLarge, also for what was asked for before the limit was reached."""
+        if self._bytes <= limits.read_bytes_max:
+            reply = await self._call.server.carry_out(inner_call(self._call, request))
+            if self._bytes <= limits.read_bytes_max:
+                return reply
+        raise TooLarge(
+            f"the query has read {self._bytes} bytes (limit: read_bytes_max={limits.read_bytes_max})"
+        )
+
+    def _headers(self, request: Request) -> dict[str, str]:
+        """Of a mutation. Raises ApiError."""
+        given = self._call.request.headers
+        headers = {name: given[name] for name in _PASSED_ON if name in given}
+        key = idempotency_key_of(self._call, None) if self._call.request.method == "POST" else None
+        if key is not None and not request.has_key:
+            key = f"{key}/{request.mutation}"
+            is_bare = re.fullmatch(r"[!#-~]+", key) is not None
+            headers["Idempotency-Key"] = key if is_bare else '"{}"'.format(re.sub(r'(["\\])', r"\\\1", key))
+        return headers
+
+    def _refused(self, error: ThaiyyalError) -> Reply:
+        return error_reply(error, self._call.caller.request_id)
+
+    def _as_message(self, reply: AnyReply) -> messages.Reply:
+        if not isinstance(reply, Reply):  # the node stops
+            reply = self._refused(Unavailable("the node has given no answer"))
+        self._bytes += len(reply.body)
+        if reply.status >= 400:
+            self.statuses.add(reply.status)
+        return messages.Reply(reply.status, reply.body, reply.status == 202 and _HELD in reply.headers)

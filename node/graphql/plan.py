@@ -1,0 +1,286 @@
+"""From the text of a document to what is to be done: read and validated by graphql-core, then written out as a tree
+without fragments, within the limits. Nothing has run when a document is refused."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import lru_cache
+from types import SimpleNamespace
+from typing import Any, Final
+
+from graphql import (
+    DocumentNode,
+    FragmentDefinitionNode,
+    GraphQLError,
+    GraphQLField,
+    GraphQLNonNull,
+    GraphQLObjectType,
+    GraphQLSchema,
+    GraphQLSyntaxError,
+    Lexer,
+    OperationDefinitionNode,
+    OperationType,
+    Source,
+    TokenKind,
+    get_argument_values,
+    get_named_type,
+    get_nullable_type,
+    get_variable_values,
+    is_abstract_type,
+    is_composite_type,
+    is_list_type,
+    parse,
+    validate,
+)
+from graphql.execution.collect_fields import FieldDetails, FragmentDetails, collect_fields, collect_subfields
+from graphql.execution.values import VariableValues
+
+from node.graphql import limits
+from node.graphql.failures import Failure, Json, invalid, refused, too_large
+from node.graphql.fields import Chosen, How, Selected
+
+_DOCUMENTS_KEPT: Final = 256  # read and validated; up to half a megabyte each
+_TREES_KEPT: Final = 4  # of one document
+_ERRORS_MAX: Final = 20
+_PLAIN: Final[dict[str, type]] = {
+    **dict.fromkeys(("String", "ID", "DateTime", "Date"), str),
+    "Long": int,
+    "Float": float,
+    "Boolean": bool,
+}
+_SIZES: Final = {"first", "last"}
+_LESS: Final = "Ask for less at once: in several queries, or with a smaller `first`."
+
+
+@dataclass(slots=True)
+class Plan:
+    """One operation with its variables. `arguments` are by the `id` of each `Selected` that has any."""
+
+    kind: OperationType
+    root: Chosen
+    arguments: dict[int, Json]
+    cost: int = 0
+    wait_s: float = 0.0
+    """The longest that it asks to wait."""
+
+
+class Document:
+    """One that is valid. Any thread may ask it."""
+
+    def __init__(self, schema: GraphQLSchema, tree: DocumentNode) -> None:
+        self._schema = schema
+        self._operations = [each for each in tree.definitions if isinstance(each, OperationDefinitionNode)]
+        self._fragments = {
+            each.name.value: FragmentDetails(each)
+            for each in tree.definitions
+            if isinstance(each, FragmentDefinitionNode)
+        }
+        self._trees: dict[tuple[Any, ...], Chosen] = {}
+
+    def plan(self, operation: OperationDefinitionNode, given: Json) -> Plan:
+        """Raises Refused."""
+        variables = get_variable_values(
+            self._schema, operation.variable_definitions or (), given, _ERRORS_MAX
+        )
+        if isinstance(variables, list):
+            raise invalid(*variables)
+        try:
+            plan = Plan(operation.operation, self._tree(operation, variables), {})
+            _note_arguments(plan, plan.root, variables)
+        except GraphQLError as error:
+            raise invalid(error) from None
+        plan.cost = cost_of(plan, plan.root)
+        if plan.cost > limits.cost_max:
+            found = f"the query costs {plan.cost}: the `first` of lists in lists are multiplied"
+            raise refused(too_large(found, "cost_max", limits.cost_max, _LESS, plan.cost))
+        return plan
+
+    def check(self) -> None:
+        """The limits that do not depend on variables. Raises Refused."""
+        for operation in self._operations:
+            names = [each.variable.name.value for each in operation.variable_definitions or ()]
+            self._written_out(operation, VariableValues({}, dict.fromkeys(names, False)))
+
+    def operation(self, name: str | None) -> OperationDefinitionNode:
+        """That which is meant. Raises Refused."""
+        named = {each.name.value: each for each in self._operations if each.name is not None}
+        if name in named:
+            return named[name]
+        if not name and len(self._operations) == 1:
+            return self._operations[0]
+        problem = f"has no operation {name[:100]!r}" if name else "has several operations"
+        advice = (
+            f"Name one in `operationName`: {', '.join(named)}." if named else "Leave `operationName` out."
+        )
+        raise refused(Failure("document_invalid", f"the document {problem}", advice))
+
+    def _tree(self, operation: OperationDefinitionNode, variables: VariableValues) -> Chosen:
+        """It depends on no variables but those of @skip and @include."""
+        flags = [
+            (name, value) for name, value in variables.coerced.items() if value is None or type(value) is bool
+        ]
+        key = (id(operation), *flags)
+        if (tree := self._trees.get(key)) is None:
+            if len(self._trees) >= _TREES_KEPT:
+                self._trees = {}
+            tree = self._trees[key] = self._written_out(operation, variables)
+        return tree
+
+    def _written_out(self, operation: OperationDefinitionNode, variables: VariableValues) -> Chosen:
+        return _Writing(self._schema, self._fragments, operation, variables).root()
+
+
+class Documents:
+    """Those that were read last. Any thread may ask."""
+
+    def __init__(self, schema: GraphQLSchema) -> None:
+        self.schema = schema
+        self.read = lru_cache(_DOCUMENTS_KEPT)(self._read)
+
+    def _read(self, text: str) -> Document:
+        """Raises Refused."""
+        if (size := len(text.encode())) > limits.document_bytes_max:
+            advice = "Send values as variables, and only the operation that is to run."
+            found = f"the document has {size} bytes"
+            raise refused(too_large(found, "document_bytes_max", limits.document_bytes_max, advice, size))
+        try:
+            if (tokens := _tokens_in(text)) > limits.tokens_max:
+                advice = "Send values as variables, and ask in several queries."
+                found = f"the document has {tokens} tokens"
+                raise refused(too_large(found, "tokens_max", limits.tokens_max, advice, tokens))
+            tree = parse(text, allow_empty_selection_sets=False)
+            errors = validate(self.schema, tree, max_errors=_ERRORS_MAX)
+        except GraphQLSyntaxError as error:
+            raise invalid(error) from None
+        except RecursionError:
+            found = "the document is nested hundreds of levels deep"
+            raise refused(too_large(found, "depth_max", limits.depth_max, _LESS)) from None
+        if errors:
+            raise invalid(*errors)
+        return Document(self.schema, tree)
+
+
+def _tokens_in(text: str) -> int:
+    lexer, count = Lexer(Source(text)), 0
+    while lexer.advance().kind is not TokenKind.EOF:
+        count += 1
+    return count
+
+
+class _Writing:
+    """One operation, while its fragments are written out."""
+
+    def __init__(
+        self,
+        schema: GraphQLSchema,
+        fragments: dict[str, FragmentDetails],
+        operation: OperationDefinitionNode,
+        variables: VariableValues,
+    ) -> None:
+        self._schema = schema
+        self._operation = operation
+        self._context = (schema, fragments, variables)
+        self._fields = self._aliases = self._depth = 0
+
+    def root(self) -> Chosen:
+        """Raises Refused, GraphQLError."""
+        kind = self._schema.get_root_type(self._operation.operation)
+        assert kind is not None, "the schema has all three"
+        root = self._chosen(kind, collect_fields(*self._context, kind, self._operation)[0], 1)
+        changes = [each for each in root.fields if kind is self._schema.mutation_type and each.how.read]
+        for found, limit, bound, words in (
+            (self._depth, "depth_max", limits.depth_max, "is {} levels deep"),
+            (self._aliases, "aliases_max", limits.aliases_max, "has {} aliases"),
+            (len(changes), "mutations_max", limits.mutations_max, "has {} mutations"),
+        ):
+            if found > bound:
+                advice = "Send them in several documents; `startExecutions` starts up to 1,000."
+                text = f"the document {words.format(found)}"
+                raise refused(
+                    too_large(text, limit, bound, advice if limit == "mutations_max" else _LESS, found)
+                )
+        return root
+
+    def _chosen(self, kind: GraphQLObjectType, fields: dict[str, list[FieldDetails]], depth: int) -> Chosen:
+        selected = [self._selected(kind, key, details, depth) for key, details in fields.items()]
+        chosen = Chosen(kind, selected)
+        whole = kind.extensions.get("whole")
+        chosen.whole = whole if whole is not None and not whole.props.isdisjoint(chosen.props) else None
+        return chosen
+
+    def _selected(
+        self, parent: GraphQLObjectType, key: str, details: list[FieldDetails], depth: int
+    ) -> Selected:
+        name = details[0].node.name.value
+        self._fields += 1
+        self._aliases += key != name
+        self._depth = max(self._depth, depth)
+        if self._fields > limits.fields_max:
+            text = f"with its fragments written out, the document has over {limits.fields_max} fields"
+            raise refused(too_large(text, "fields_max", limits.fields_max, _LESS))
+        definition = self._schema.get_field(parent, name)
+        assert definition is not None, "the document is valid"
+        how = definition.extensions.get("how") or self._introspecting(parent, definition)
+        selected = Selected(key, name, definition, [each.node for each in details], how, {})
+        named: Any = get_named_type(definition.type)
+        if is_composite_type(named):
+            # Tools ask for `ofType` nine levels deep, and it never gives more than one.
+            below = depth if name == "ofType" else depth + 1
+            kinds: Any = self._schema.get_possible_types(named) if is_abstract_type(named) else [named]
+            for kind in kinds:
+                fields = collect_subfields(*self._context, self._operation, kind, details)[0]
+                selected.below[kind.name] = self._chosen(kind, fields, below)
+        elif how.get is None and how.read is None and not is_list_type(get_nullable_type(definition.type)):
+            selected.plain = _PLAIN.get(named.name)
+        return selected
+
+    def _introspecting(self, parent: GraphQLObjectType, definition: GraphQLField) -> How:
+        """By graphql-core's own resolvers."""
+        info, resolve = SimpleNamespace(schema=self._schema, parent_type=parent), definition.resolve
+        assert resolve is not None, "all other fields have their `How`"
+        return How(get=lambda found, arguments: resolve(found, info, **arguments), size=lambda _: 0)
+
+
+def _note_arguments(plan: Plan, chosen: Chosen, variables: VariableValues) -> None:
+    """Raises GraphQLError."""
+    for selected in chosen.fields:
+        if selected.definition.args:
+            given = get_argument_values(selected.definition, selected.nodes[0], variables)
+            for name in _SIZES & given.keys():
+                default = selected.definition.args[name].default
+                if given[name] is None and default is not None:
+                    given[name] = default.value
+                elif (given[name] or 0) < 0:
+                    raise GraphQLError(
+                        f"Argument '{name}' is {given[name]}; it cannot be below 0.", selected.nodes
+                    )
+            plan.arguments[id(selected)] = given
+            plan.wait_s = max(plan.wait_s, given.get("wait_s") or 0.0)
+        for below in selected.below.values():
+            _note_arguments(plan, below, variables)
+
+
+def cost_of(plan: Plan, chosen: Chosen) -> int:
+    """Of one object: how many objects its fields may bring."""
+    cost = 0
+    for selected in chosen.fields:
+        if selected.below:
+            size = _size(selected, plan.arguments.get(id(selected), {}))
+            below = max([cost_of(plan, each) for each in selected.below.values()])
+            cost += below if size is None else max(size, 1) * (1 + below)
+        elif selected.how.read is not None:
+            cost += 1
+    return cost
+
+
+def _size(selected: Selected, given: Json) -> int | None:
+    """How many objects it gives; None: they are a part of the object above."""
+    if selected.how.size is not None:
+        return selected.how.size(given) or None
+    size: int | None = given.get("first", given.get("last"))
+    if size is not None:
+        return size
+    kind = selected.definition.type
+    if is_list_type(kind.of_type if isinstance(kind, GraphQLNonNull) else kind):
+        return limits.LIST_SIZE
+    return 1 if selected.how.read is not None else None

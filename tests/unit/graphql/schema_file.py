@@ -1,0 +1,35 @@
+"""The schema of the present code. `python -m tests.unit.graphql.schema_file` writes it to
+node/graphql/schema.graphql."""
+
+from __future__ import annotations
+
+import json
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from graphql import GraphQLSchema
+
+from node.api.openapi.document import document
+from node.features.api import routes, schemas, tags
+from node.graphql.federation import text_of
+from node.graphql.schema import schema_of
+
+ROOT = Path(__file__).resolve().parents[3]
+PATH = ROOT / "node" / "graphql" / "schema.graphql"
+
+
+@cache
+def openapi() -> dict[str, Any]:
+    """As the process is given it."""
+    return json.loads(json.dumps(document(routes(), schemas(), tags(), version="")))
+
+
+@cache
+def schema() -> GraphQLSchema:
+    """Nobody changes it."""
+    return schema_of(openapi())
+
+
+if __name__ == "__main__":
+    PATH.write_text(text_of(schema()))
