@@ -7,7 +7,7 @@ import { useNow, useQuery } from "../../live"
 import { makeToken, useAgain } from "../../parts/again"
 import { CopyButton, Dialog, Empty, ProblemNote } from "../../parts/basics"
 import { Form } from "../../parts/Form"
-import { SelectField, TextField } from "../../parts/SimpleFields"
+import { CheckField, SelectField, TextField } from "../../parts/SimpleFields"
 import { Count, Table } from "../../parts/Table"
 import { refine } from "../../route"
 import { nameOf, useSession } from "../../session"
@@ -22,7 +22,11 @@ interface Token {
   created_by: string
   expires_at: string
   used_at: string | null
+  documents_only?: boolean
 }
+
+const DOCUMENTS_ONLY =
+  "It may run the trusted documents of GraphQL, and nothing else: not this console either."
 
 const NONE: Token[] = []
 const idOf = ({ id }: Token) => id
@@ -71,7 +75,9 @@ export function Tokens() {
             <span role="gridcell" className="mono">
               {token.id}
             </span>
-            <span role="gridcell">{token.role}</span>
+            <span role="gridcell" className="role">
+              {token.role} {token.documents_only && <small title={DOCUMENTS_ONLY}>documents only</small>}
+            </span>
             <span role="gridcell">{token.tenant === "*" ? "all" : token.tenant}</span>
             <span role="gridcell" title={`${token.created_by}, ${fullMoment(token.created_at)}`}>
               {nameOf(token.created_by)} <small>{ago(token.created_at, now)}</small>
@@ -123,14 +129,21 @@ const TTLS: [string, string][] = [
 /** Gives the token its text, which no other answer has. */
 export function TokenDialog({ onClose }: { onClose: () => void }) {
   const { who } = useSession()
-  const asked = useAgain<{ name: string; role: string; tenant: string; ttl_s: number }>()
+  const asked = useAgain<{
+    name: string
+    role: string
+    tenant: string
+    ttl_s: number
+    documents_only?: true
+  }>()
   const [name, setName] = useState(asked?.name ?? "")
   const [role, setRole] = useState(asked?.role ?? "viewer")
   const [tenant, setTenant] = useState(asked?.tenant ?? who.tenant)
   const [ttl, setTtl] = useState(`${asked?.ttl_s ?? TTLS[2][0]}`)
+  const [isBound, setBound] = useState(!!asked?.documents_only)
   const [text, setText] = useState<string>()
   const make = async () => {
-    const body = { name: name.trim(), role, tenant, ttl_s: Number(ttl) }
+    const body = { name: name.trim(), role, tenant, ttl_s: Number(ttl), documents_only: isBound || undefined } // older nodes refuse the field
     setText(await makeToken("/v1/access/tokens", body))
     return "Token made"
   }
@@ -169,6 +182,7 @@ export function TokenDialog({ onClose }: { onClose: () => void }) {
             />
           )}
           <SelectField label="It ends after" value={ttl} onText={setTtl} options={TTLS} />
+          <CheckField label="Documents only" value={isBound} onChange={setBound} hint={DOCUMENTS_ONLY} />
           <footer>
             <button className="primary">Make it</button>
           </footer>
