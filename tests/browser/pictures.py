@@ -49,6 +49,7 @@ PAGES = {
     "people": "people",
     "access": "access?tab=roles",
     "audit": "audit",
+    "api": "api",
     "decisions": "decisions",  # from here on as somebody who is asked to agree
     "request": "decisions/{request}",
     "question": "{question}",
@@ -120,6 +121,9 @@ def main() -> None:
                     if name == "connection":
                         page.get_by_role("button", name="Test").click()
                         page.get_by_text("Works").first.wait_for()
+                    if name == "api":
+                        page.get_by_role("button", name="Run").click()
+                        page.get_by_role("region", name="the answer").wait_for()
                     if name == "people":
                         page.get_by_label("Find a person").fill(CUSTOMER)
                         page.keyboard.press("Enter")

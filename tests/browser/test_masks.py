@@ -246,3 +246,19 @@ def test_a_rollback_says_that_it_takes_marks_away(page, admin):
     page.goto("/#/workflows/repay")
     press(page, "Roll back live")
     expect(page.get_by_label("Changes of classes and subjects")).to_contain_text("payment → not given")
+
+
+def test_show_on_the_page_api_asks_a_query_again_and_hide_takes_its_values_away(page, admin):
+    started = admin.start(flow(PAY, **MARKS), {"email": "xyzzy-api@example.org", "iban": IBAN})
+    page.goto("/#/api")
+    page.get_by_role("textbox", name="Document").focus()
+    page.keyboard.press("Control+a")
+    page.keyboard.insert_text(f'{{ execution(id: "{started["id"]}") {{ inputs }} }}')
+    press(page, "Run")
+    answer = page.get_by_role("region", name="the answer")
+    expect(answer).to_contain_text("[payment]")
+    assert reads_of(admin, started) == []
+    show(page)
+    expect(answer).to_contain_text(IBAN)
+    press(page, "Hide")
+    expect(answer).to_contain_text("[payment]")

@@ -60,7 +60,7 @@ def test_a_page_is_one_folder(page: playwright.Page, tmp_path: Path) -> None:
         [
             *("Executions", "Workflows", "Schedules", "Queues", "Dead letters"),
             re.compile("^Decisions"),  # and how many wait
-            *("Notes", "Connections", "Packages", "Cluster", "People", "Access", "Audit"),
+            *("Notes", "Connections", "Packages", "Cluster", "People", "Access", "Audit", "API"),
         ]
     )
     places.get_by_text("Notes").click()

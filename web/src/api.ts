@@ -501,22 +501,29 @@ interface ServerEvent {
 
 /** Server-sent events by fetch, which can carry the token. Returns when the stream has ended; 204 gives nothing. */
 export async function* events(path: string, signal: AbortSignal): AsyncGenerator<ServerEvent> {
-  const response = await ask(path, { signal })
-  if (!response.body) return
-  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader()
+  yield* eventsOf(await ask(path, { signal }))
+}
+
+/** `silence_ms`: a stream that brings not even a comment for so long counts as ended. */
+export async function* eventsOf({ body }: Response, silence_ms?: number): AsyncGenerator<ServerEvent> {
+  if (!body) return
+  const reader = body.pipeThrough(new TextDecoderStream()).getReader()
   let rest = ""
   for (;;) {
-    const { done, value } = await reader.read()
+    const timer = silence_ms && setTimeout(() => void reader.cancel(), silence_ms)
+    const { done, value } = await reader.read().finally(() => clearTimeout(timer))
     if (done) return
-    const blocks = (rest + value).split("\n\n")
+    rest += value
+    if (!value.includes("\n")) continue // one event may have megabytes
+    const blocks = rest.split("\n\n")
     rest = blocks.pop()!
     for (const block of blocks) {
       const found: ServerEvent = { id: "", event: "message", data: "" }
       for (const line of block.split("\n")) {
-        const [, field, text] = /^(\w+): ?(.*)$/.exec(line) ?? []
+        const [, field, text] = /^(\w+): ?(.*)$/s.exec(line) ?? []
         if (field === "id" || field === "event" || field === "data") found[field] = text
       }
-      if (found.data) yield found
+      if (found.data || found.event !== "message") yield found
     }
   }
 }

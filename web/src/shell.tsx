@@ -52,9 +52,13 @@ function useTheme(): [Theme, () => void] {
   return [theme, turn]
 }
 
-const isTyping = (target: EventTarget | null) =>
-  target instanceof HTMLElement &&
-  (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName))
+function isTyping(event: Event) {
+  const [target] = event.composedPath() // of a field in a shadow root, the event's target is the box around it
+  return (
+    target instanceof HTMLElement &&
+    (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName))
+  )
+}
 
 /** g then a letter goes to a page, / to the filter, Ctrl-K opens the palette. */
 function useKeys(openPalette: () => void) {
@@ -66,7 +70,7 @@ function useKeys(openPalette: () => void) {
         openPalette()
         return
       }
-      if (isTyping(event.target) || event.ctrlKey || event.metaKey || event.altKey) return
+      if (isTyping(event) || event.ctrlKey || event.metaKey || event.altKey) return
       if (document.querySelector("dialog[open]")) return // another page would take away what is in its fields
       if (event.key === "?") openPalette()
       if (["j", "k"].includes(event.key) && document.activeElement === document.body) {

@@ -15,9 +15,11 @@ from node.features.console.files import STATIC, read_files
 from node.features.console.sources import RECORD, WEB, sources_hash
 from tests.api_server import Served, serve
 
-# What the first load may weigh on its way to a browser, and what the editor fetches when it is opened.
+# What the first load may weigh on its way to a browser, what the editor and other pages fetch when they are
+# opened, and what only the page API does.
 COMPRESSED_BYTES_MAX = 400_000
 LATER_BYTES_MAX = 220_000
+API_PAGE_BYTES_MAX = 100_000
 BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
 
 
@@ -40,7 +42,9 @@ def test_everything_that_the_page_names_is_there_and_small_enough() -> None:
     sizes = {name: len(file.compressed or file.content) for name, file in files.items()}
     later = sum(size for name, size in sizes.items() if name.endswith((".js", ".css")) and name not in named)
     assert sum(sizes.values()) - later <= COMPRESSED_BYTES_MAX
-    assert later <= LATER_BYTES_MAX
+    api_page = sum(size for name, size in sizes.items() if name.startswith("Api-") and name not in named)
+    assert later - api_page <= LATER_BYTES_MAX
+    assert 0 < api_page <= API_PAGE_BYTES_MAX
 
 
 def test_nothing_is_asked_of_other_hosts() -> None:

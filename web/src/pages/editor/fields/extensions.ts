@@ -31,7 +31,7 @@ const headless = {
     document.adoptedStyleSheets = sheets
   },
 }
-StyleModule.mount = (_root, modules) => mount(headless as ShadowRoot, modules)
+StyleModule.mount = (root, modules) => mount(root === document ? (headless as ShadowRoot) : root, modules)
 
 export interface Language {
   syntax: Syntax
