@@ -174,12 +174,13 @@ class GraphQLCalls:
     async def _is_query(self, named: Mapping[str, str]) -> bool:
         """Of a trusted document, whose text the caller may not be allowed to see: a node runs nothing else for a GET.
 
-        The variables are left out, since those of a mutation may be secrets and addresses get into logs. So one that
-        cannot do without them is not known to be a query."""
+        The variables are left out, since those of a mutation may be secrets and addresses get into logs. A node
+        refuses a mutation before it looks at them."""
         try:
-            return "data" in _answer_of(await self._connection.call("GET", PATH, query=named)).raw
+            answer = _answer_of(await self._connection.call("GET", PATH, query=named))
         except ClientError:
             return False
+        return all(error.code != "document_unknown" for error in answer.errors)
 
 
 def check_key(key: str) -> None:

@@ -48,6 +48,13 @@ _PLAIN: Final[dict[str, type]] = {
     "Float": float,
     "Boolean": bool,
 }
+_BRACKETS_MAX: Final = 64  # in each other, those of values too: the parser calls itself for each
+_NESTING: Final = {
+    TokenKind.BRACE_L: 1,
+    TokenKind.BRACKET_L: 1,
+    TokenKind.BRACE_R: -1,
+    TokenKind.BRACKET_R: -1,
+}
 _SIZES: Final = {"first", "last"}
 _LESS: Final = "Ask for less at once: in several queries, or with a smaller `first`."
 
@@ -144,27 +151,35 @@ class Documents:
             found = f"the document has {size} bytes"
             raise refused(too_large(found, "document_bytes_max", limits.document_bytes_max, advice, size))
         try:
-            if (tokens := _tokens_in(text)) > limits.tokens_max:
-                advice = "Send values as variables, and ask in several queries."
-                found = f"the document has {tokens} tokens"
-                raise refused(too_large(found, "tokens_max", limits.tokens_max, advice, tokens))
+            _check_tokens(text)
             tree = parse(text, allow_empty_selection_sets=False)
             errors = validate(self.schema, tree, max_errors=_ERRORS_MAX)
         except GraphQLSyntaxError as error:
             raise invalid(error) from None
-        except RecursionError:
-            found = "the document is nested hundreds of levels deep"
-            raise refused(too_large(found, "depth_max", limits.depth_max, _LESS)) from None
+        if [each.message for each in errors] == ["Validation aborted."]:  # all that graphql-core says of it
+            found = "with its fragments written out, the document is over 100 levels deep"
+            raise refused(too_large(found, "depth_max", limits.depth_max, _LESS))
         if errors:
             raise invalid(*errors)
         return Document(self.schema, tree)
 
 
-def _tokens_in(text: str) -> int:
-    lexer, count = Lexer(Source(text)), 0
-    while lexer.advance().kind is not TokenKind.EOF:
+def _check_tokens(text: str) -> None:
+    """Raises Refused, GraphQLSyntaxError."""
+    lexer, count, depth, deepest = Lexer(Source(text)), 0, 0, 0
+    while (kind := lexer.advance().kind) is not TokenKind.EOF:
         count += 1
-    return count
+        depth += _NESTING.get(kind, 0)
+        deepest = max(deepest, depth)
+    if count > limits.tokens_max:
+        advice = "Send values as variables, and ask in several queries."
+        raise refused(
+            too_large(f"the document has {count} tokens", "tokens_max", limits.tokens_max, advice, count)
+        )
+    if deepest > _BRACKETS_MAX:
+        advice = "Ask in several queries, and send values as variables."
+        found = f"the document is {deepest} levels deep"
+        raise refused(too_large(found, "depth_max", limits.depth_max, advice, deepest))
 
 
 class _Writing:

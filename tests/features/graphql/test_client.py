@@ -277,7 +277,9 @@ async def test_a_trusted_document_is_sent_again_when_the_node_says_that_it_only_
         ("GET", "documentId=d"),
         ("POST", ""),
     ]
-    for refusal in (405, {"errors": [{"message": "a variable is missing"}]}):
+    async with scripted(LOST, {"errors": [{"message": "a variable is missing"}]}, DONE) as (client, script):
+        assert (await client.graphql(None, {"pin": 1}, document_id="d")).data == {"a": 1}
+    for refusal in (405, {"errors": [{"message": "none", "extensions": {"code": "document_unknown"}}]}):
         async with scripted(LOST, refusal, DONE) as (client, script):
             with pytest.raises(Unreachable):
                 await client.graphql(document_id="d")
