@@ -17,7 +17,7 @@ from node.api.rates import Rates
 from node.api.reasons import MASKS, REASON, with_reason
 from node.api.router import FOUND, Route
 from node.api.short_ids import whole_id
-from node.caller import DEFAULT_TENANT, RECOVERY, Caller, set_caller
+from node.caller import DEFAULT_TENANT, RECOVERY, Caller, not_looking, set_caller
 from node.errors import Forbidden, NotFound, ThaiyyalError
 from node.rights.permissions import Permission, permits, refusal
 
@@ -150,7 +150,8 @@ class Entrance:
             set_caller(caller)
             caller = await self.permitted(caller, route, parameters)
             if caller.asks and route.thing == FOUND and route.path.startswith("/v1/executions/{id}"):
-                await self._node.engine.get(await whole_id(self._node.ask, parameters["id"]))
+                with not_looking():
+                    await self._node.engine.get(await whole_id(self._node.ask, parameters["id"]))
         except (Unauthenticated, Forbidden, NotFound):
             return False
         except ThaiyyalError:
