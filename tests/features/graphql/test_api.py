@@ -1,0 +1,455 @@
+"""GraphQL at a real node: HTTP, the feed, the streams of one execution, websockets, trusted documents, its process."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import os
+import signal
+import time
+from collections.abc import AsyncIterator, Iterator
+
+import aiohttp
+import pytest
+
+from node.features.graphql.cursors import cursor_of
+from tests.features.graphql.hands import PATIENCE_S, QUICK, SIGNALLED, Hands, process_of
+from tests.node_process import NodeProcess, node
+
+FAILS = {
+    "language": 2,
+    "nodes": [
+        {
+            "id": "bad",
+            "type": "expression",
+            "data": {"expression": "inputs.none.more"},
+            "policy": {"retry": {"max_attempts": 1}, "on_exhausted": "dead_letter"},
+        }
+    ],
+    "edges": [],
+}
+START = 'startExecution(workflowId: "quick") { id deduplicated }'
+CHANGES = (
+    "subscription($after: String, $of: String) { changes(after: $after, workflow: $of) { cursor missed %s } }"
+)
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    options = ("--load", "tests.process.cluster_steps", "--slots", "1")
+    with node(tmp_path_factory.mktemp("graphql") / "data", *options) as process:
+        for id, workflow in (("quick", QUICK), ("signalled", SIGNALLED), ("fails", FAILS)):
+            process.request("POST", "/v1/workflows", {"id": id, "workflow": workflow})
+        yield process
+        assert not [line for line in process.events() if line["level"].lower() == "error"]
+
+
+@pytest.fixture
+async def me(running: NodeProcess) -> AsyncIterator[Hands]:
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as http:
+        yield Hands(http, running)
+
+
+def ids_in(told: list[dict], kind: str = "executions") -> list[str]:
+    return [each["id"] for message in told for each in message[kind]]
+
+
+def has(id: str, status: str = "COMPLETED"):
+    return lambda message: {"id": id, "status": status} in message["executions"]
+
+
+# ---- HTTP -------------------------------------------------------------------------------------------------------
+
+
+async def test_the_process_is_started_by_the_first_request_and_has_no_credentials(me: Hands) -> None:
+    await me.ask("{ __typename }")
+    with open(f"/proc/{process_of(me.node)}/cmdline", "rb") as arguments:
+        assert b"tnl1-" not in arguments.read()
+    assert await me.metric("thaiyyal_graphql_process_starts_total") == 1
+
+
+async def test_a_key_in_the_header_is_one_for_each_mutation_as_in_a_batch(me: Hands) -> None:
+    own = 'startExecution(workflowId: "quick", idempotencyKey: "own") { id deduplicated }'
+    body = {"query": f"mutation {{ a: {START} b: {START} c: {own} }}"}
+    first, again = [(await me.post(body, **{"Idempotency-Key": '"my key"'}))[1]["data"] for _ in range(2)]
+    assert len({each["id"] for each in first.values()}) == 3
+    assert again == {name: {"id": each["id"], "deduplicated": True} for name, each in first.items()}
+    by_http = me.node.request(
+        "POST", "/v1/executions", {"workflow_id": "quick", "idempotency_key": "my key/1"}
+    )
+    assert by_http["id"] == first["b"]["id"]
+
+
+async def test_get_runs_queries_and_no_mutation(me: Hands) -> None:
+    asked = {"query": "query($id: ID!) { workflow(id: $id) { id } }", "variables": '{"id": "quick"}'}
+    async with me.http.get(me.url, params=asked, headers=me.headers) as response:
+        assert (await response.json())["data"] == {"workflow": {"id": "quick"}}
+    asked = {"query": 'mutation { deleteWorkflow(id: "quick") }'}
+    async with me.http.get(me.url, params=asked, headers=me.headers) as response:
+        assert (response.status, response.headers["Allow"]) == (405, "POST")
+    assert me.node.request("GET", "/v1/workflows/quick")
+
+
+@pytest.mark.parametrize(
+    ("body", "status", "words"),
+    [
+        ({}, 400, "give `query`"),
+        ({"query": "{ __typename }", "variables": "{}"}, 400, "not a text with its JSON"),
+        (
+            {"query": "{ __typename }", "variables": {"a": json.loads("[" * 150 + "]" * 150)}},
+            400,
+            "json_depth_max",
+        ),
+        ({"query": "subscription { changes { cursor } }"}, 200, "text/event-stream"),
+        ({"documentId": "sha256:00"}, 200, "documents put"),
+    ],
+)
+async def test_what_is_wrong_with_a_request_is_told_with_what_to_do(
+    me: Hands, body, status: int, words: str
+) -> None:
+    response, answer = await me.post(body)
+    assert response.status == status
+    assert words in str(answer)
+
+
+async def test_an_error_has_the_id_of_its_request(me: Hands) -> None:
+    response, answer = await me.post({"query": '{ execution(id: "none") { id } }'})
+    assert answer["errors"][0]["extensions"]["request_id"] == response.headers["X-Request-Id"]
+
+
+async def test_each_further_mutation_counts_towards_the_rate_of_a_token(me: Hands) -> None:
+    slow = await me.as_role("operator", requests_per_s_max=0.01)
+    _, answer = await slow.post({"query": f"mutation {{ a: {START} b: {START} }}"})
+    assert answer["data"]["a"]["id"]
+    [error] = answer["errors"]
+    assert (error["path"], error["extensions"]["limit"]) == (["b"], "requests_per_s_max")
+    assert error["extensions"]["retry_after_s"] > 0
+
+
+async def test_a_field_that_waits_holds_no_other_back(me: Hands) -> None:
+    id = await me.start("signalled")
+    asking = asyncio.create_task(
+        me.ask(f'{{ execution(id: "{id}", waitS: 20) {{ status }} cluster {{ voters }} }}')
+    )
+    await me.ask(f'mutation {{ signalExecution(id: "{id}", name: "go") {{ id }} }}')
+    assert await asking == {"execution": {"status": "COMPLETED"}, "cluster": {"voters": 1}}
+
+
+async def test_one_caller_has_so_many_queries_at_once_and_others_go_on(me: Hands) -> None:
+    viewer, id = await me.as_role("viewer"), await me.start("signalled")
+    body = {"query": f'{{ execution(id: "{id}", waitS: 20) {{ status }} }}'}
+    asking = [asyncio.create_task(viewer.post(body)) for _ in range(65)]
+    response, problem = await next(asyncio.as_completed(asking))
+    assert (response.status, problem["limit"]) == (429, "jobs_of_caller_max")
+    await me.ask(f'mutation {{ signalExecution(id: "{id}", name: "go") {{ id }} }}')
+    assert sorted(response.status for response, _ in await asyncio.gather(*asking)) == [200] * 64 + [429]
+
+
+# ---- changes ----------------------------------------------------------------------------------------------------
+
+
+async def test_nothing_falls_between_a_query_and_the_subscription_after_its_cursor(me: Hands) -> None:
+    await me.start("quick", 5)
+    cursor, between = await me.cursor(), await me.start("quick", 5)
+    async with me.stream(CHANGES % "executions { id status }", after=cursor, of="quick") as stream:
+        [first] = await stream.until(bool)
+        assert first == {
+            "cursor": stream.id,
+            "missed": False,
+            "executions": [{"id": between, "status": "COMPLETED"}],
+        }
+        await me.start("signalled")
+        later = await me.start("quick")
+        assert set(ids_in(await stream.until(has(later)))) == {later}
+        last = stream.id
+    last_one = await me.start("quick", 5)
+    resumed = {"Last-Event-ID": last}
+    async with me.stream(CHANGES % "executions { id status }", resumed, after=cursor, of="quick") as stream:
+        assert ids_in(await stream.until(bool)) == [last_one]
+
+
+async def test_a_subscriber_is_told_of_what_is_selected_and_of_its_own_tenant_alone(me: Hands) -> None:
+    other = await me.as_role("author", "other")
+    async with me.stream(CHANGES % "workflows { id version } workflowsGone") as stream:
+        await stream.until(bool)
+        await other.register("theirs", QUICK)
+        await me.start("quick", 5)
+        await me.register("mine", QUICK)
+        [message] = await stream.until(bool)
+        assert (message["workflows"], message["workflowsGone"]) == ([{"id": "mine", "version": 1}], [])
+        await other.ask('mutation { deleteWorkflow(id: "theirs") }')
+        await me.ask('mutation { deleteWorkflow(id: "mine") }')
+        [message] = await stream.until(bool)
+        assert (message["workflows"], message["workflowsGone"]) == ([], ["mine"])
+
+
+async def test_dead_letters_come_and_go(me: Hands) -> None:
+    async with me.stream(CHANGES % "deadLetters { id execution { id } } deadLettersGone") as stream:
+        await stream.until(bool)
+        id = await me.start("fails")
+        [[letter]] = [each["deadLetters"] for each in await stream.until(bool)]
+        assert letter["execution"] == {"id": id}
+        await me.ask(f'mutation {{ terminateExecution(id: "{id}") {{ id }} }}')
+        assert [each["deadLettersGone"] for each in await stream.until(bool)] == [[letter["id"]]]
+
+
+async def test_what_the_log_does_not_have_is_looked_at_again(me: Hands) -> None:
+    """A step is handed out without an entry."""
+    lasts = {"id": "long", "type": "lasts", "data": {"seconds": 20}, "policy": {"queue": "later"}}
+    await me.register("lasts", {"language": 2, "nodes": [lasts], "edges": []})
+    await me.ask('mutation { pauseQueue(queue: "later") { name } }')
+    selected = CHANGES % "executions { id status } queues { name waiting } members { id }"
+    async with me.stream(selected, of="lasts") as stream:
+        [first] = await stream.until(bool)
+        assert len(first["members"]) == 1
+        id = await me.start("lasts")
+        await stream.until(lambda message: {"name": "later", "waiting": 1} in (message["queues"] or ()))
+        await me.ask('mutation { resumeQueue(queue: "later") { name } }')
+        assert [each["members"] for each in await stream.until(has(id, "RUNNING"))][-1] is None
+        await me.ask(f'mutation {{ terminateExecution(id: "{id}") {{ id }} }}')
+        await stream.until(has(id, "TERMINATED"))
+
+
+async def test_queues_that_are_not_for_the_subscriber_are_forbidden_once_and_the_rest_goes_on(
+    me: Hands,
+) -> None:
+    viewer, guest = await me.as_role("viewer"), await me.as_role("guest")
+    async with viewer.stream(CHANGES % "executions { id status } queues { name }", of="quick") as stream:
+        first = await stream.next()
+        assert [(each["path"], each["extensions"]["code"]) for each in first["errors"]] == [
+            (["changes", "queues"], "forbidden")
+        ]
+        await stream.until(has(await me.start("quick")))
+    async with guest.stream(CHANGES % "") as stream:
+        [refused] = await stream.rest()
+        assert (refused["errors"][0]["extensions"]["code"], stream.ending) == ("forbidden", "complete")
+
+
+async def test_rules_say_of_which_workflows_a_subscriber_hears(me: Hands) -> None:
+    admin = await me.as_role("admin", "ruled")
+    guest = await me.as_role("guest", "ruled")
+    rule = '@id("open") permit(principal, action == Action::"executions:read", resource == Workflow::"open");'
+    await admin.ask("mutation($text: String!) { putRules(text: $text) { revision } }", text=rule)
+    await admin.register("open", QUICK)
+    selected = CHANGES % "executions { id status } workflowsGone deadLettersGone"
+    async with guest.stream(selected) as stream, admin.stream(selected) as everything:
+        await asyncio.gather(stream.until(bool), everything.until(bool))
+        await admin.register("secret", FAILS)
+        secret = await admin.start("secret")
+        await everything.until(has(secret, "WAITING"))
+        await admin.ask(
+            f'mutation {{ terminateExecution(id: "{secret}") {{ id }} deleteWorkflow(id: "secret") }}'
+        )
+        told = await stream.until(has(seen := await admin.start("open")))
+        assert set(ids_in(told)) == {seen}
+        assert not any(each["workflowsGone"] or each["deadLettersGone"] for each in told)
+
+
+async def test_a_cursor_out_of_reach_is_missed_once_and_a_wrong_one_refused(me: Hands) -> None:
+    cluster_id = (await me.ask("{ cluster { clusterId } }"))["cluster"]["clusterId"]
+    for cursor in (cursor_of("a restored one", 1), cursor_of(cluster_id, 1 << 40)):
+        async with me.stream(CHANGES % "executions { id status }", after=cursor, of="quick") as stream:
+            assert [each["missed"] for each in await stream.until(bool)] == [True]
+            assert not any(each["missed"] for each in await stream.until(has(await me.start("quick"))))
+    async with me.stream(CHANGES % "", after="yesterday") as stream:
+        assert "is no cursor" in (await stream.next())["errors"][0]["message"]
+
+
+async def test_equal_subscriptions_are_resolved_once_whatever_their_cursors_and_tokens(me: Hands) -> None:
+    async with contextlib.AsyncExitStack() as stack:
+        streams = []
+        for _ in range(8):
+            viewer = await me.as_role("viewer")
+            opening = viewer.stream(CHANGES % "executions { id }", after=await me.cursor(), of="signalled")
+            streams.append(await stack.enter_async_context(opening))
+        await asyncio.gather(*[each.until(bool) for each in streams])
+        before = await me.metric("thaiyyal_graphql_jobs_total")
+        id = me.node.request("POST", "/v1/executions", {"workflow_id": "signalled"})["id"]
+        told = await asyncio.gather(*[each.until(lambda message: message["executions"]) for each in streams])
+        assert {each for messages in told for each in ids_in(messages)} == {id}
+        assert await me.metric("thaiyyal_graphql_jobs_total") - before <= 3
+        assert await me.metric("thaiyyal_graphql_subscriptions") == 8
+
+
+async def test_a_long_way_back_comes_in_messages_that_keep_to_the_cost(me: Hands) -> None:
+    cursor, started = await me.cursor(), set()
+    for _ in range(5):
+        batch = {"executions": [{"workflow_id": "quick"}] * 50, "wait_s": 20}
+        started |= {
+            each["id"] for each in me.node.request("POST", "/v1/executions:batch", batch)["executions"]
+        }
+    costly = CHANGES % "executions { id steps(first: 98) { id } }"
+    async with me.stream(costly, after=cursor, of="quick") as stream:
+        told = []
+        while set(ids_in(told)) != started:
+            told += await stream.until(bool)
+    assert max(len(each["executions"]) for each in told) <= 150
+
+
+async def test_a_revoked_token_ends_its_streams_on_both_transports(me: Hands) -> None:
+    viewer, id = await me.as_role("viewer"), await me.start("signalled")
+    events = f'subscription {{ events(execution: "{id}") {{ seq }} }}'
+    async with viewer.stream(CHANGES % "") as one, viewer.stream(events) as other, viewer.socket() as socket:
+        await socket.send_json({"type": "subscribe", "id": "1", "payload": {"query": CHANGES % ""}})
+        await asyncio.gather(one.next(), other.next(), socket.receive_json())
+        await me.ask(f'mutation {{ revokeApiToken(id: "{viewer.token_id}") }}')
+        async with asyncio.timeout(10):
+            await asyncio.gather(one.rest(), other.rest())
+            async for _ in socket:
+                pass
+    assert (one.ending, other.ending, socket.close_code) == ("broken", "broken", 4403)
+
+
+# ---- events and lines -------------------------------------------------------------------------------------------
+
+
+async def test_events_and_lines_come_without_gaps_go_on_behind_a_cursor_and_end_with_the_execution(
+    me: Hands,
+) -> None:
+    id = await me.start("signalled")
+    events = f'subscription {{ events(execution: "{id}", after: 1) {{ seq type }} }}'
+    lines = f'subscription {{ logs(execution: "{id}") {{ text }} }}'
+    async with me.stream(events) as of_events, me.stream(lines) as of_lines:
+        first, line = await of_events.next(), await of_lines.next()
+    assert (first["data"]["events"]["seq"], line["data"]["logs"]) == (2, {"text": "before"})
+    async with (
+        me.stream(events, {"Last-Event-ID": of_events.id}) as of_events,
+        me.stream(lines, {"Last-Event-ID": line["extensions"]["cursor"]}) as of_lines,
+    ):
+        await me.ask(f'mutation {{ signalExecution(id: "{id}", name: "go") {{ id }} }}')
+        told, said = await of_events.rest(), await of_lines.rest()
+    history = me.node.request("GET", f"/v1/executions/{id}/history")["events"]
+    assert [each["data"]["events"] for each in told] == [
+        {"seq": e["seq"], "type": e["type"]} for e in history[2:]
+    ]
+    assert [each["data"]["logs"]["text"] for each in said] == ["after"]
+    assert (of_events.ending, of_lines.ending) == ("complete", "complete")
+    async with me.stream(events, {"Last-Event-ID": of_events.id}) as stream:
+        assert (await stream.rest(), stream.ending) == ([], "complete")
+    async with (await me.as_role("viewer", "other")).stream(events) as stream:
+        assert (await stream.next())["errors"][0]["extensions"]["code"] == "not_found"
+
+
+# ---- websockets -------------------------------------------------------------------------------------------------
+
+INIT = {"type": "connection_init"}
+FOLLOW = {"type": "subscribe", "id": "1", "payload": {"query": "subscription { changes { cursor } }"}}
+
+
+async def test_a_page_of_another_origin_opens_no_websocket(me: Hands) -> None:
+    with pytest.raises(aiohttp.WSServerHandshakeError) as refused:
+        async with me.socket(origin="https://elsewhere.example"):
+            pass
+    assert refused.value.status == 403
+    async with me.socket(origin=me.node.address):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("logs_in", "messages", "code"),
+    [
+        (False, [INIT], 4403),
+        (False, [INIT | {"payload": {"authorization": "Bearer tna1-none"}}], 4403),
+        (False, [INIT | {"payload": [1]}], 4400),
+        (False, [FOLLOW], 4401),
+        (False, ["no object"], 4400),
+        (True, [INIT], 4429),
+        (True, [FOLLOW, FOLLOW], 4409),
+        (True, [{"type": "start"}], 4400),
+        (True, [FOLLOW | {"payload": {"query": 5}}], 4400),
+    ],
+)
+async def test_who_does_not_keep_to_the_protocol_is_told_by_its_code(
+    me: Hands, logs_in, messages, code
+) -> None:
+    async with me.socket(logs_in=logs_in) as socket, asyncio.timeout(PATIENCE_S):
+        for message in messages:
+            await socket.send_json(message)
+        async for _ in socket:
+            pass
+    assert socket.close_code == code
+
+
+async def test_operations_of_a_socket_run_side_by_side_and_end_one_by_one(me: Hands) -> None:
+    async with me.socket() as socket, asyncio.timeout(PATIENCE_S):
+        await socket.send_json(FOLLOW)
+        assert (await socket.receive_json())["type"] == "next"
+        await socket.send_json({"type": "subscribe", "id": "2", "payload": {"query": "{ nothing }"}})
+        refused = await socket.receive_json()
+        assert (refused["id"], refused["type"], len(refused["payload"])) == ("2", "error", 1)
+        await socket.send_json({"type": "subscribe", "id": "2", "payload": {"query": "{ whoAmI { role } }"}})
+        assert (await socket.receive_json())["payload"]["data"] == {"whoAmI": {"role": "ADMIN"}}
+        assert await socket.receive_json() == {"id": "2", "type": "complete"}
+        await socket.send_json({"type": "complete", "id": "1"})
+        await socket.send_json({"type": "ping"})
+        assert await socket.receive_json() == {"type": "pong"}
+        while await me.metric("thaiyyal_graphql_subscriptions"):
+            await asyncio.sleep(0.02)
+
+
+# ---- trusted documents ------------------------------------------------------------------------------------------
+
+
+async def test_a_token_for_documents_runs_those_of_its_tenant_and_asks_nothing_else(me: Hands) -> None:
+    text = "query Who { whoAmI { role } }\nsubscription Wall { changes { cursor } }\n"
+    id = me.node.request("POST", "/v1/access/documents", {"text": text, "name": "wall.graphql"})["id"]
+    assert id == "sha256:" + hashlib.sha256(text.encode()).hexdigest()
+    wall, other = await me.as_role("viewer", documents_only=True), await me.as_role("viewer", "other")
+    persisted = {"extensions": {"persistedQuery": {"version": 1, "sha256Hash": id[7:]}}}
+    for named in ({"documentId": id}, {"query": text}, persisted):
+        assert (await wall.post(named | {"operationName": "Who"}))[1]["data"] == {
+            "whoAmI": {"role": "VIEWER"}
+        }
+    assert (await other.post({"documentId": id}))[1]["errors"][0]["extensions"]["code"] == "document_unknown"
+    untrusted = {"query": "{ whoAmI { role } }"}
+    statuses = [
+        (await wall.post(body))[0].status
+        for body in (untrusted, untrusted | persisted, untrusted | {"documentId": id})
+    ]
+    assert statuses == [403, 403, 400]
+    async with wall.socket() as socket:
+        await socket.send_json({"type": "subscribe", "id": "1", "payload": untrusted})
+        assert (await socket.receive_json())["payload"][0]["extensions"]["code"] == "forbidden"
+    for path, methods in me.node.request("GET", "/v1/openapi.json")["paths"].items():
+        for method, entry in methods.items():
+            if entry["x-permission"] != "open" and path != "/v1/graphql":
+                async with me.http.request(method, me.node.address + path, headers=wall.headers) as response:
+                    assert (response.status, b"trusted documents" in await response.read()) == (403, True), (
+                        path
+                    )
+    async with wall.stream({"documentId": id, "operationName": "Wall"}) as stream:
+        await stream.next()
+        me.node.request("DELETE", f"/v1/access/documents/{id}")
+        await stream.rest()
+        assert stream.ending == "broken"
+
+
+# ---- the process ------------------------------------------------------------------------------------------------
+
+
+async def test_when_the_process_dies_queries_get_a_503_and_subscriptions_go_on(me: Hands) -> None:
+    id = await me.start("signalled")
+    async with me.stream(CHANGES % "executions { id status }", of="quick") as stream:
+        await stream.until(bool)
+        pid, jobs = process_of(me.node), await me.metric("thaiyyal_graphql_jobs_total")
+        waits = 'startExecution(workflowId: "signalled", waitS: 1.5) { id }'
+        changing = asyncio.create_task(me.post({"query": f"mutation {{ a: {START} b: {waits} }}"}))
+        done = await stream.until(lambda message: message["executions"])
+        os.kill(pid, signal.SIGSTOP)
+        asking = asyncio.create_task(me.post({"query": f'{{ execution(id: "{id}") {{ id }} }}'}))
+        meanwhile = me.node.request("POST", "/v1/executions", {"workflow_id": "quick", "wait_s": 5})["id"]
+        deadline = time.monotonic() + PATIENCE_S
+        while await me.metric("thaiyyal_graphql_jobs_total") < jobs + len(done) + 3:
+            assert time.monotonic() < deadline
+        os.kill(pid, signal.SIGKILL)
+        (response, problem), (_, of_mutations) = await asking, await changing
+        assert (response.status, response.headers["Retry-After"], problem["code"]) == (
+            503,
+            "1",
+            "unavailable",
+        )
+        assert of_mutations["code"] == "outcome_unknown"
+        assert not any(each["missed"] for each in await stream.until(has(meanwhile)))
+    assert process_of(me.node) not in (None, pid)

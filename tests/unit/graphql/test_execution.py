@@ -1,0 +1,382 @@
+"""Plans are carried out level by level, and give what graphql-core's own executor gives."""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+from functools import cache, partial
+
+import pytest
+from graphql import (
+    GraphQLObjectType,
+    execute_sync,
+    get_named_type,
+    get_nullable_type,
+    is_abstract_type,
+    is_composite_type,
+    is_required_argument,
+    parse,
+)
+
+from node.graphql import execution
+from node.graphql.failures import Failure
+from node.graphql.fields import TYPE, Asking
+from node.graphql.messages import News, Reply, Request
+from tests.unit.graphql.rig import documents, made_up, problem, query_of, reply_of, run
+from tests.unit.graphql.schema_file import schema
+
+SEEDS = 5000 if os.environ.get("THAIYYAL_SOAK") else 100
+PAGE = """{ changesCursor executions(first: 20, status: FAILED) { edges { node {
+    id workflow { id } error { code message } steps { id attempt logs(last: 5) { text } } } } } }"""
+
+
+def of_executions(count: int):
+    """A node with so many, of two workflows."""
+
+    def node(request: Request):
+        answer = made_up(request)
+        if request.operation == "listExecutions":
+            answer["executions"] = [{**answer["executions"][0], "id": f"x{at}"} for at in range(count)]
+        if request.operation == "getExecution":
+            answer |= {"workflow_id": f"w{int(request.path[0][1:]) % 2}", "workflow_version": 1}
+        return answer
+
+    return node
+
+
+def test_a_level_is_one_ask_however_many_objects_it_has_and_nothing_is_asked_twice() -> None:
+    ran = run(PAGE, of_executions(20))
+    assert ran.levels[:3] == [["getChangesCursor"], ["listExecutions"], ["getExecution"] * 20]
+    assert [sorted(level) for level in ran.levels[3:]] == [["getLogs"] * 20 + ["getWorkflow"] * 2]
+
+
+def test_the_cursor_is_taken_before_anything_else_wherever_it_stands() -> None:
+    ran = run("{ whoAmI { role } cluster { term } changesCursor }")
+    assert ran.levels == [["getChangesCursor"], ["whoAmI", "getCluster"]]
+    assert list(ran.data) == ["whoAmI", "cluster", "changesCursor"]
+
+
+def test_what_a_list_has_is_not_read_again() -> None:
+    assert run("{ executions { nodes { id status errorMessage tags { name } } } }").levels == [
+        ["listExecutions"]
+    ]
+
+
+@pytest.mark.parametrize(
+    ("selection", "query", "wants_masks"),
+    [
+        ("status", {}, True),
+        ("steps { id }", {"steps": "1"}, True),
+        ("steps { error { message } }", {"steps": "1"}, False),
+        ("finalOutput", {}, False),
+        ("inputs usage { calls }", {"steps": "1", "inputs": "1"}, False),
+    ],
+)
+def test_steps_are_read_and_marked_values_opened_only_where_they_are_selected(
+    selection, query, wants_masks
+) -> None:
+    [[request]] = [ask.requests for ask in run(f'{{ execution(id: "x") {{ {selection} }} }}').asks]
+    assert (query_of(request), request.wants_masks) == (query, wants_masks)
+
+
+def test_a_forbidden_field_is_null_and_the_rest_stands() -> None:
+    def node(request: Request):
+        return problem(403, "forbidden") if request.operation == "getWorkflow" else of_executions(1)(request)
+
+    ran = run("{ executions { nodes { id\n  workflow { id } } } }", node)
+    assert ran.data == {"executions": {"nodes": [{"id": "x0", "workflow": None}]}}
+    assert ran.errors == [
+        {
+            "message": "it is forbidden",
+            "locations": [{"line": 2, "column": 3}],
+            "path": ["executions", "nodes", 0, "workflow"],
+            "extensions": {"code": "forbidden", "what_to_do": "Do something.", "request_id": "r1"},
+        }
+    ]
+
+
+def test_of_a_line_that_cannot_be_read_whole_what_the_list_had_stands() -> None:
+    def node(request: Request):
+        return (
+            problem(404, "not_found") if request.operation == "getExecution" else of_executions(150)(request)
+        )
+
+    ran = run("{ executions(first: 150) { nodes { id finalOutput } } }", node)
+    assert ran.data["executions"]["nodes"][149] == {"id": "x149", "finalOutput": None}
+    assert [len(ran.errors), ran.errors[-1]["message"]] == [
+        101,
+        "50 more errors are not told (limit: errors_max=100)",
+    ]
+
+
+def test_mutations_run_one_after_the_other_each_with_all_below_it_and_go_on_after_one_that_fails() -> None:
+    def node(request: Request):
+        return problem(404, "not_found") if request.operation == "deleteWorkflow" else made_up(request)
+
+    ran = run(
+        """mutation { a: cancelExecution(id: "x") { why { text } } __typename b: deleteWorkflow(id: "w")
+        c: cancelExecution(id: "x") { why { text } } }""",
+        node,
+    )
+    asked = [(each.operation, each.mutation) for ask in ran.asks for each in ask.requests]
+    why = ("explainExecution", -1)
+    assert asked == [("cancelExecution", 0), why, ("deleteWorkflow", 1), ("cancelExecution", 2), why]
+    assert [ask.timeout_s for ask in ran.asks] == [None, 10.0, None, None, 10.0]
+    assert (ran.data["b"], [each["path"] for each in ran.errors]) == (None, [["b"]])
+
+
+def test_arguments_become_path_query_and_body() -> None:
+    text = """mutation($v: Value, $unset: Int) {
+        putSchedule(name: "a/b", ifRevision: 9007199254740991, workflow: "w", when: {cron: "@daily", in: [$v, null]},
+          onClosed: NEXT_OPEN, inputs: null, priority: $unset, tags: [{name: "ä", value: "b"}],
+          concurrency: {onFull: CANCEL_OLDEST, max: null}) { name }
+        putValue(key: "k", value: null, idempotencyKey: "once") { key } }"""
+    schedule, value = [ask.requests[0] for ask in run(text, variables={"v": {"$float": "NaN"}}).asks]
+    assert (schedule.path, schedule.query, schedule.has_key) == (
+        ("a/b",),
+        "if_revision=9007199254740991",
+        False,
+    )
+    assert json.loads(schedule.body) == {
+        "workflow": "w",
+        "when": {"cron": "@daily", "in": [{"$float": "NaN"}, None]},
+        "on_closed": "next_open",
+        "tags": {"ä": "b"},
+        "concurrency": {"on_full": "cancel_oldest"},
+    }
+    assert (json.loads(value.body), value.has_key) == ({"value": None, "key": "once"}, True)
+
+
+def test_a_tag_that_is_given_twice_is_refused_and_takes_no_other_mutations_key() -> None:
+    twice = '[{name: "a", value: "1"}, {name: "a", value: "2"}]'
+    ran = run(
+        f'mutation {{ a: startExecution(tags: {twice}) {{ id }} b: startExecution(workflowId: "w") {{ id }} }}'
+    )
+    assert [each.mutation for ask in ran.asks for each in ask.requests] == [1]
+    assert ran.errors[0]["extensions"]["code"] == "invalid_value"
+
+
+def test_a_query_has_as_much_more_time_as_it_asks_to_wait() -> None:
+    [ask] = run('{ execution(id: "x", waitS: 30) { id } }').asks
+    assert (ask.timeout_s, ask.requests[0].query) == (40.0, "wait_s=30")
+
+
+def test_half_a_character_in_a_kept_workflow_spoils_no_answer() -> None:
+    body = json.dumps({**made_up(Request("getWorkflow")), "workflow": {"name": "\ud83d!"}}).encode()
+    ran = run('{ workflow(id: "w") { definition } }', lambda _: Reply(200, body))
+    assert ran.data == {"workflow": {"definition": {"name": "?!"}}}
+
+
+# ---- lists ------------------------------------------------------------------------------------------------------
+
+
+def sparse(request: Request):
+    """Of 1,000 every hundredth matches, and a page looks through 70."""
+    asked = query_of(request)
+    begin, line = int(asked.get("cursor", 0)), made_up(Request("listExecutions"))["executions"][0]
+    found = [at for at in range(begin + 1, min(begin + 70, 1000) + 1) if at % 100 == 0][: int(asked["limit"])]
+    lines = [{**line, "id": f"x{at}", "cursor": str(at)} for at in found]
+    return {"executions": lines, "cursor": str(begin + 70) if begin + 70 < 1000 else None}
+
+
+LIST = "query($n: Int, $after: String) { executions(first: $n, after: $after) { %s } }"
+
+
+def test_a_list_reads_on_over_short_and_empty_pages_until_it_is_full() -> None:
+    found = run(LIST % "nodes { id } pageInfo { hasNextPage }", sparse, {"n": 4}).data["executions"]
+    assert found == {"nodes": [{"id": f"x{at}00"} for at in range(1, 5)], "pageInfo": {"hasNextPage": True}}
+
+
+def test_a_list_whose_time_is_half_over_says_where_to_go_on() -> None:
+    ids, after = [], None
+    for _ in range(100):
+        clock = partial(next, iter(range(0, 1000, 2)))
+        text = LIST % "nodes { id } pageInfo { hasNextPage endCursor }"
+        page = run(text, sparse, {"n": 10, "after": after}, clock).data["executions"]
+        assert len(page["nodes"]) <= 2
+        ids, after = ids + [each["id"] for each in page["nodes"]], page["pageInfo"]["endCursor"]
+        if not page["pageInfo"]["hasNextPage"]:
+            break
+    assert ids == [f"x{at}00" for at in range(1, 11)]
+
+
+def test_a_cursor_that_is_none_is_refused() -> None:
+    ran = run(LIST % "nodes { id }", sparse, {"after": "ö"})
+    assert (ran.asks, ran.errors[0]["extensions"]["code"]) == ([], "invalid_value")
+
+
+# ---- messages of `changes` --------------------------------------------------------------------------------------
+
+
+def test_subscriptions_that_differ_in_their_cursor_or_their_spelling_alone_are_equal() -> None:
+    def key(text: str, **variables: str) -> bytes:
+        return run(text, variables=variables).ending.key
+
+    usual = key('subscription { changes(after: "a") { executions { id } } }')
+    assert usual == key(
+        "subscription S($c: String) { changes(after: $c) { ...F } } fragment F on Changes { executions { id } }",
+        c="b",
+    )
+    others = [
+        key('subscription { changes(workflow: "w") { executions { id } } }'),
+        key("subscription { changes { executions { x: id } } }"),
+        key("subscription { c: changes { executions { id } } }"),
+        key("subscription { changes { executions { steps(first: 1) { id } } } }"),
+        key("subscription { changes { executions { steps(first: 2) { id } } } }"),
+    ]
+    assert len({usual, *others}) == 6
+
+
+def test_a_thing_that_cannot_be_read_makes_the_message_say_missed_and_one_that_is_gone_does_not() -> None:
+    def node(request: Request):
+        return {"a": problem(404, "not_found"), "b": problem(503, "key_missing")}.get(
+            request.path[0]
+        ) or made_up(request)
+
+    text = "subscription { changes { missed executions { id } } }"
+    gone = run(text, node, news=News("c", executions=["a", "x"]))
+    assert (gone.data["changes"], gone.errors) == ({"missed": False, "executions": [{"id": "x"}]}, [])
+    unread = run(text, node, news=News("c", executions=["b", "x"]))
+    assert unread.data["changes"] == {"missed": True, "executions": [{"id": "x"}]}
+    assert [each["extensions"]["code"] for each in unread.errors] == ["key_missing"]
+
+
+def test_who_has_not_selected_missed_is_told_by_an_error() -> None:
+    ran = run("subscription { changes { cursor } }", news=News("c", missed=True))
+    assert [each["extensions"]["code"] for each in ran.errors] == ["missed"]
+
+
+def test_queues_are_news_only_when_what_is_selected_of_them_differs() -> None:
+    def told(waiting: int, slots: int, seen: dict):
+        answer = {"queues": [{"name": "q", "waiting": waiting, "slots": slots}]}
+        text = "subscription { changes { queues { waiting } } }"
+        return run(text, lambda _: answer, news=News("c", looks=["queues"], seen=seen))
+
+    first = told(1, 1, {})
+    same, other = told(1, 2, first.ending.seen), told(2, 1, first.ending.seen)
+    assert (same.ending.has_news, same.data["changes"]) == (False, {"queues": None})
+    assert (other.ending.has_news, other.data["changes"]) == (True, {"queues": [{"waiting": 2}]})
+
+
+# ---- against graphql-core ---------------------------------------------------------------------------------------
+
+
+@cache
+def askable(kind: GraphQLObjectType) -> list[str]:
+    """Fields whose required arguments are texts."""
+    return [
+        name
+        for name, each in kind.fields.items()
+        if all(str(arg.type) in ("ID!", "String!") for arg in each.args.values() if is_required_argument(arg))
+    ]
+
+
+def selection(kind, rng: random.Random, depth: int, fragments: list[str]) -> str:
+    """With aliases, directives, fragments of both kinds, and fields that are selected twice."""
+    if is_abstract_type(kind):
+        members = schema().get_possible_types(kind)
+        return (
+            "{ __typename "
+            + " ".join(f"... on {each.name} {{ {each.name}: __typename }}" for each in members)
+            + " }"
+        )
+    parts = ["__typename"]
+    known = askable(kind)
+    objects = [name for name in known if is_composite_type(get_named_type(kind.fields[name].type))]
+    chosen = rng.choices(known, k=3) + (rng.choices(objects, k=1) if objects else [])
+    if kind is schema().query_type:
+        chosen += rng.choices(["execution", "executions", "workflows", "deadLetters", "node"], k=2)
+    for name in chosen:
+        field = kind.fields[name]
+        named = get_named_type(field.type)
+        if is_composite_type(named) and depth >= 4:
+            continue
+        arguments = [f'{arg}: "a"' for arg, each in field.args.items() if is_required_argument(each)]
+        arguments += [f"{arg}: 3" for arg in ("first", "last") if arg in field.args]
+        text = (
+            (f"{name}2: " if rng.random() < 0.05 else "")
+            + name
+            + (f"({', '.join(arguments)})" if arguments else "")
+        )
+        text += rng.choice(["", "", "", "", " @skip(if: $yes)", " @include(if: $yes)"])
+        text += f" {selection(named, rng, depth + 1, fragments)}" if is_composite_type(named) else ""
+        if rng.random() < 0.15:
+            fragments.append(f"fragment F{len(fragments)} on {kind.name} {{ {text} }}")
+            text = f"...F{len(fragments) - 1}"
+        parts.append(f"... {{ {text} }}" if rng.random() < 0.1 else text)
+    rng.shuffle(parts)
+    return "{ " + " ".join(parts) + " }"
+
+
+def by_graphql_core(text: str, variables: dict, node):
+    """The same `How` of each field, driven one by one."""
+    document = documents().read(text)
+    root = document.plan(document.operation(None), variables).root
+
+    def answer(request: Request):
+        return execution._answer_of(reply_of(node(request)))
+
+    def resolve(parent, info, **arguments):
+        found, chosen = parent
+        [selected] = [each for each in chosen.fields if each.key == info.path.key]
+        how = selected.how
+        has_failed = isinstance(found, dict) and isinstance(found.get("failed"), Failure)
+        if has_failed and how.prop in chosen.whole.props and how.prop not in found:
+            raise found["failed"]
+        if how.read is None:
+            return paired(
+                how.get(found, arguments) if how.get else found.get(how.prop), selected, info.return_type
+            )
+        reading, answers = how.read(found, Asking(selected, arguments, lambda: True, [])), None
+        try:
+            while True:
+                answers = list(map(answer, reading.send(answers)))
+        except StopIteration as end:
+            return paired(end.value, selected, info.return_type)
+
+    def paired(value, selected, kind):
+        kind = get_nullable_type(kind)
+        if value is None or not selected.below:
+            return value
+        if hasattr(kind, "of_type"):
+            return [paired(each, selected, kind.of_type) for each in value]
+        chosen = selected.below[value[TYPE] if is_abstract_type(kind) else kind.name]
+        if chosen.whole is not None and chosen.whole.lacks(value, chosen):
+            whole = answer(chosen.whole.request(value, chosen))
+            value = {**value, **({"failed": whole} if isinstance(whole, Failure) else whole)}
+        return value, chosen
+
+    return execute_sync(
+        schema(),
+        parse(text),
+        (None, root),
+        variable_values=variables,
+        field_resolver=resolve,
+        type_resolver=lambda parent, *_: parent[1].type.name,
+    )
+
+
+def test_answers_and_nulls_are_those_of_graphql_core() -> None:
+    compared = with_errors = 0
+    for seed in range(SEEDS):
+        rng, fragments = random.Random(seed), []
+        body = selection(schema().query_type, rng, 1, fragments)
+        text = f"query($yes: Boolean!) {{ __typename @skip(if: $yes) ... {body} }} {' '.join(fragments)}"
+        variables, node = {"yes": seed % 2 == 0}, partial(made_up, faults=0.04)
+        ours = run(text, node, variables)
+        if not ours.ending.results[0].data:
+            assert ours.errors[0]["extensions"]["code"] == "too_large", seed
+            continue
+        theirs = by_graphql_core(text, variables, node)
+        assert json.dumps(ours.data) == json.dumps(theirs.data), seed  # in the same order, too
+        # Theirs stops within an object at the first error that makes it null; the specification leaves that open.
+        paths, their_paths = (
+            [each["path"] for each in ours.errors],
+            [each.path for each in theirs.errors or ()],
+        )
+        assert len(paths) > 100 or all(path in paths for path in their_paths), seed
+        assert bool(paths) == bool(their_paths), seed
+        compared, with_errors = compared + 1, with_errors + bool(paths)
+    assert compared > SEEDS * 0.9
+    assert with_errors > SEEDS * 0.2

@@ -1,0 +1,89 @@
+"""The ring of changes, and what is read of it."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from node.api.problems import ApiError
+from node.coordinator.feed import Feed
+from node.coordinator.state.effects import no_effects
+from node.features.graphql.cursors import cursor_of, index_of
+from node.features.graphql.questions import Look
+from node.features.graphql.watch import Watch
+
+
+def touching(*ids: str):
+    fx = no_effects()
+    fx.touched += [SimpleNamespace(id=id, tenant="t", workflow_id="w") for id in ids]
+    return fx
+
+
+@settings(max_examples=60, deadline=None)
+@given(
+    st.lists(st.lists(st.lists(st.sampled_from("abcdefgh"), max_size=9), max_size=3), max_size=40),
+    st.integers(50, 2000),
+    st.integers(1, 500),
+)
+def test_behind_a_cursor_comes_every_change_or_the_word_that_the_ring_is_too_short(
+    entries, ring, piece
+) -> None:
+    feed = Feed(since=0, bytes_max=ring)
+    for index, batches in enumerate(entries, start=1):
+        for ids in batches:
+            feed.note(index, touching(*ids))
+        assert feed.bytes <= ring
+    for after in range(len(entries) + 1):
+        if feed.piece(after, len(entries), piece) is None:
+            assert after < feed.since
+            continue
+        told, place = [], after
+        while place < len(entries):
+            found = feed.piece(place, len(entries), piece)
+            assert found.up_to > place
+            told += [(index, id) for index, touched in found.touched() for id, _, _ in touched.executions]
+            assert all(place < index <= found.up_to for index, _ in found.batches)
+            place = found.up_to
+        happened = enumerate(entries[after:], start=after + 1)
+        assert told == [
+            (index, id) for index, batches in happened for ids in batches for id in dict.fromkeys(ids)
+        ]
+
+
+def test_a_ring_that_is_not_full_forgets_nothing_and_keeps_nothing_of_entries_that_change_nothing() -> None:
+    feed = Feed(since=7)
+    feed.note(8, no_effects())
+    assert feed.bytes == 0
+    feed.note(9, touching("a"))
+    assert (feed.since, feed.piece(6, 9, 100), len(feed.piece(7, 9, 100).batches)) == (7, None, 1)
+
+
+def test_a_cursor_is_good_in_its_own_cluster_alone() -> None:
+    cursor = cursor_of("one", 1 << 40)
+    assert (index_of("one", cursor), index_of("restored", cursor)) == (1 << 40, None)
+
+
+@settings(max_examples=100, deadline=None)
+@given(st.text())
+def test_any_other_text_is_refused_or_of_no_log(text: str) -> None:
+    try:
+        assert index_of("one", text) is None
+    except ApiError as error:
+        assert error.api_code == "invalid_value"  # noqa: PT017
+
+
+def test_a_node_knows_whom_a_change_may_concern_and_says_so_of_all_where_it_does_not() -> None:
+    watch, kinds = Watch(), ("executions",)
+    watch.take(Look(10))
+    watch.take(Look(12, [("executions", "t", "w")]))
+    watch.take(Look(15, [("workflows", "t", "v")]))
+    assert watch.may_have_changed(10, kinds, "t", None)
+    assert watch.may_have_changed(11, kinds, "t", "w")
+    assert not watch.may_have_changed(12, kinds, "t", "w")
+    assert not watch.may_have_changed(10, kinds, "t", "v")
+    assert not watch.may_have_changed(10, kinds, "other", None)
+    assert watch.may_have_changed(9, kinds, "other", None)
+    watch.take(Look(900, None))
+    assert watch.may_have_changed(15, kinds, "other", None)

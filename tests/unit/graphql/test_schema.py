@@ -1,0 +1,264 @@
+"""The schema has all that the HTTP API has, is what its file says, and breaks no program of the last release."""
+
+from __future__ import annotations
+
+import copy
+import zipfile
+
+import pytest
+from graphql import (
+    GraphQLList,
+    GraphQLNonNull,
+    GraphQLObjectType,
+    GraphQLSchema,
+    build_schema,
+    find_breaking_changes,
+    get_named_type,
+    get_nullable_type,
+    validate_schema,
+)
+
+from node.features.api import routes
+from node.graphql import names
+from node.graphql.federation import text_of
+from node.graphql.paging import PAGED
+from node.graphql.schema import schema_of
+from tests.unit.graphql.schema_file import PATH, ROOT, openapi, schema
+
+OPERATIONS = {
+    entry["operationId"]: (f"{method.upper()} {path}", entry)
+    for path, methods in openapi()["paths"].items()
+    for method, entry in methods.items()
+}
+SCHEMAS = openapi()["components"]["schemas"]
+
+
+def fields_of(operation: str) -> list:
+    """Those of the three roots that say that they are this operation."""
+    roots = schema().query_type, schema().mutation_type, schema().subscription_type
+    mark = f"As `{OPERATIONS[operation][0]}`,"
+    return [each for root in roots for each in root.fields.values() if mark in (each.description or "")]
+
+
+def resolved(given: dict) -> list[dict]:
+    """What it may be, null aside."""
+    if "$ref" in given:
+        return resolved(SCHEMAS[given["$ref"].rpartition("/")[2]])
+    choices = [] if "properties" in given else given.get("anyOf") or given.get("oneOf") or []
+    return [one for each in choices if each.get("type") != "null" for one in resolved(each)] or [given]
+
+
+def test_every_operation_has_its_field_or_its_reason() -> None:
+    assert OPERATIONS.keys() == {route.name for route in routes()}
+    assert {name for name in OPERATIONS if not fields_of(name)} == names.LEFT_OUT.keys()
+    assert all(len(reason) > 15 for reason in names.LEFT_OUT.values())
+
+
+def test_what_has_a_field_is_no_file_and_no_upload() -> None:
+    """A new route of that kind would get a field by the rules, which could only fail."""
+    for route in routes():
+        if route.name not in names.LEFT_OUT and route.name not in names.STREAMS:
+            assert route.content.split(", ")[0].endswith(("json", "text/plain", "pem-file")), route.name
+            assert "ndjson" not in route.content, route.name
+            assert not route.any_body or route.name == "sendEvents", route.name
+
+
+def test_nothing_that_changes_something_is_a_query() -> None:
+    queries = list(schema().query_type.fields.values())
+    for route in routes():
+        if (
+            any(each is query for each in fields_of(route.name) for query in queries)
+            and route.method != "GET"
+        ):
+            assert route.is_dry_run or route.asks.endswith(":read"), route.name
+
+
+def test_every_list_that_goes_on_by_a_cursor_is_a_connection() -> None:
+    with_cursor = {
+        name
+        for name, (_, entry) in OPERATIONS.items()
+        if any(each["name"] == "cursor" for each in entry.get("parameters", ()))
+    }
+    assert with_cursor <= PAGED.keys()
+
+
+def test_every_parameter_and_every_property_of_a_body_is_an_argument() -> None:
+    by_selection = {("getExecution", "steps"), ("getExecution", "inputs"), ("getDeadLetter", "inputs")}
+    for name, (_, entry) in OPERATIONS.items():
+        if name in names.LEFT_OUT or name in names.STREAMS:
+            continue
+        arguments = {each.out_name for field in fields_of(name) for each in field.args.values()}
+        wanted = {each["name"] for each in entry.get("parameters", ()) if each["in"] != "header"}
+        wanted -= {*names.NOT_ASKED, *(each for owner, each in by_selection if owner == name)}
+        wanted -= {"limit", PAGED[name].after} if name in PAGED else set()
+        if body := entry.get("requestBody"):
+            [given] = resolved(body["content"]["application/json"]["schema"])
+            wanted |= {f"body.{prop}" for prop in given.get("properties", ())}
+        assert wanted <= arguments, name
+
+
+def lacking(given: dict, kind, place: str, seen: set) -> list[str]:
+    """Properties of an answer for which this type has no field."""
+    found = []
+    for each in resolved(given):
+        named = get_named_type(kind)
+        if (id(each), named.name) in seen or named.name == "Value":
+            continue
+        seen.add((id(each), named.name))
+        if each.get("type") == "array":
+            assert isinstance(get_nullable_type(kind), GraphQLList), place
+            found += lacking(each.get("items") or {}, get_nullable_type(kind).of_type, place, seen)
+        elif "properties" in each:
+            kinds = getattr(named, "types", [named])
+            [kind_of_it] = [
+                one for one in kinds if one is named or one.extensions["required"] == {*each["required"]}
+            ]
+            found += lacking_of(each, kind_of_it, place, seen)
+        elif each.get("additionalProperties"):
+            found += lacking(each["additionalProperties"], named.fields["value"].type, place, seen)
+    return found
+
+
+def lacking_of(given: dict, kind: GraphQLObjectType, place: str, seen: set) -> list[str]:
+    fields = {
+        each.extensions["how"].prop: each for each in kind.fields.values() if not each.extensions["how"].read
+    }
+    found = [f"{place}.{prop}" for prop in given["properties"] if prop not in fields]
+    for prop in given["properties"].keys() & fields.keys():
+        found += lacking(given["properties"][prop], fields[prop].type, f"{place}.{prop}", seen)
+    return found
+
+
+def test_each_property_of_each_answer_has_its_counterpart() -> None:
+    found, seen = [], set()
+    for name, (_, entry) in OPERATIONS.items():
+        contents = [each.get("content", {}) for status, each in entry["responses"].items() if status < "300"]
+        answers = [each["application/json"]["schema"] for each in contents if "application/json" in each]
+        for field, answer in [(f, a) for f in fields_of(name) for each in answers for a in resolved(each)]:
+            properties, kind = answer.get("properties", {}), get_nullable_type(field.type)
+            if "send_again" in properties and "id" not in properties:  # the error waits_for_agreement
+                continue
+            if name in PAGED:
+                paged = PAGED[name]
+                found += lacking(properties[paged.items], kind.fields["nodes"].type, name, seen)
+                rest = {
+                    prop: each for prop, each in properties.items() if prop not in (paged.items, paged.next)
+                }
+                found += lacking_of({"properties": rest}, kind, name, seen)
+            elif isinstance(kind, GraphQLList):
+                [items] = [each for prop, each in properties.items() if prop != "cursor"]
+                found += lacking(items, kind, name, seen)
+            else:
+                found += lacking(answer, kind, name, seen)
+    assert found == ["listExecutions.cursor"]  # that of the edge
+    assert len(seen) > 1000
+
+
+def test_the_file_is_what_the_code_makes() -> None:
+    assert PATH.read_text() == text_of(schema()), "run: python -m tests.unit.graphql.schema_file"
+    assert not validate_schema(schema())
+
+
+def test_what_takes_a_read_of_its_own_may_be_null_so_that_the_rest_of_an_answer_stands() -> None:
+    never_null = {
+        f"{kind.name}.{name}"
+        for kind in schema().type_map.values()
+        if isinstance(kind, GraphQLObjectType) and not kind.name.startswith("__")
+        for name, each in kind.fields.items()
+        if each.extensions["how"].read and isinstance(each.type, GraphQLNonNull)
+    }
+    # Those of these that cannot be read are left out, and the message says so.
+    assert never_null == {"Query._entities", "Changes.executions", "Changes.deadLetters", "Changes.workflows"}
+
+
+def test_connections_are_as_relay_specifies_them() -> None:
+    connections = [each for name, each in schema().type_map.items() if name.endswith("Connection")]
+    for kind in connections:
+        assert str(kind.fields["pageInfo"].type) == "PageInfo!"
+        edge = get_named_type(kind.fields["edges"].type)
+        assert str(edge.fields["cursor"].type) == "String!"
+        assert not isinstance(get_nullable_type(edge.fields["node"].type), GraphQLList)
+    assert len(connections) == len(PAGED)
+    assert {name: str(each.type) for name, each in schema().type_map["PageInfo"].fields.items()} == {
+        "hasNextPage": "Boolean!",
+        "hasPreviousPage": "Boolean!",
+        "startCursor": "String",
+        "endCursor": "String",
+    }
+
+
+def test_sizes_revisions_and_places_are_long() -> None:
+    for place in (
+        "Usage.bytesIn",
+        "KeptValue.revision",
+        "Cluster.commitIndex",
+        "Event.seq",
+        "AuditRecord.at",
+    ):
+        kind, name = place.split(".")
+        assert str(schema().type_map[kind].fields[name].type) == "Long!"
+
+
+def breaks(released: GraphQLSchema, present: GraphQLSchema) -> list[str]:
+    """What a program of that release may meet, but for what the release has said would go."""
+    going = set()
+    for kind in released.type_map.values():
+        for name, each in (getattr(kind, "fields", None) or getattr(kind, "values", {})).items():
+            going |= {f"{kind.name}.{name}"} if each.deprecation_reason else set()
+            going |= {
+                f"{kind.name}.{name}({arg}:)"
+                for arg, it in getattr(each, "args", {}).items()
+                if it.deprecation_reason
+            }
+    return [
+        change.description
+        for change in find_breaking_changes(released, present)
+        if not (change.type.name.endswith("REMOVED") or "REMOVED_FROM" in change.type.name)
+        or going.isdisjoint(change.description.split())
+    ]
+
+
+def test_no_program_of_the_last_release_breaks() -> None:
+    wheels = (ROOT / "tests" / "data" / "releases").glob("*.whl")
+    newest = max(wheels, key=lambda path: [int(part) for part in path.name.split("-")[1].split(".")])
+    with zipfile.ZipFile(newest) as wheel:
+        name = str(PATH.relative_to(ROOT))
+        text = wheel.read(name).decode() if name in wheel.namelist() else PATH.read_text()
+    assert breaks(build_schema(text, assume_valid_sdl=True), schema()) == []
+
+
+def changed(**parts: object) -> GraphQLSchema:
+    """With other properties of `Step`, and another parameter `tag`; None: it is gone."""
+    document = copy.deepcopy(openapi())
+    step = document["components"]["schemas"]["Step"]["properties"]
+    parameters = document["paths"]["/v1/executions"]["get"]["parameters"]
+    for name, value in parts.items():
+        if name == "tag":
+            [tag] = [each for each in parameters if each["name"] == "tag"]
+            parameters.remove(tag)
+            parameters += [] if value is None else [{**tag, "schema": value}]
+        elif value is None:
+            del step[name]
+        else:
+            step[name] = value
+    return schema_of(document)
+
+
+def test_a_breaking_change_fails() -> None:
+    found = breaks(schema(), changed(waits_for=None, attempt={"type": "string"}, tag=None))
+    for place in ("Step.waitsFor", "Step.attempt", "Query.executions(tag:)"):
+        assert any(place in each for each in found), found
+
+
+def test_what_was_deprecated_for_a_release_may_go() -> None:
+    going = {"type": "string", "deprecated": True}
+    assert breaks(changed(waits_for=going, tag=going), changed(waits_for=None, tag=None)) == []
+
+
+def test_two_things_of_one_name_are_refused() -> None:
+    document = copy.deepcopy(openapi())
+    document["paths"]["/v1/more"] = {
+        "get": {**document["paths"]["/v1/cluster"]["get"], "operationId": "listCluster"}
+    }
+    with pytest.raises(ValueError, match="two operations would be the field cluster"):
+        schema_of(document)
