@@ -105,9 +105,10 @@ class _Conversation:
                     await self._take(await self._next(), tasks)
         except* _Closing as closings:
             first = closings.exceptions[0]
-            assert isinstance(first, _Closing)
-            reason = first.reason.encode(errors="replace")[:120].decode(errors="ignore")
-            await self._socket.close(code=first.code, message=reason.encode(), drain=False)
+        # Not inside `except*`, where early Python 3.11 makes a group of a cancellation, and so a fault.
+        assert isinstance(first, _Closing)
+        reason = first.reason.encode(errors="replace")[:120].decode(errors="ignore")
+        await self._socket.close(code=first.code, message=reason.encode(), drain=False)
 
     async def _end_with_node(self) -> None:
         await self._server.stopping.wait()
