@@ -1,0 +1,38 @@
+// Prints every execution that changes, also across the restart or the loss of a node.
+//   npm install graphql graphql-ws ws
+//   THAIYYAL_NODE=one:7410,two:7410 THAIYYAL_API_TOKEN=… node follow.mjs
+import { createClient } from "graphql-ws";
+import WebSocket from "ws";
+
+const nodes = process.env.THAIYYAL_NODE.split(",").map((node) => node.replace(/^(?:http(s?):\/\/)?/, "ws$1://"));
+let turn = 0, silence;
+const client = createClient({
+  url: () => `${nodes[turn++ % nodes.length]}/v1/graphql`,
+  webSocketImpl: WebSocket,
+  connectionParams: { Authorization: `Bearer ${process.env.THAIYYAL_API_TOKEN}` },
+  retryAttempts: Infinity,
+  retryWait: () => new Promise((resolve) => setTimeout(resolve, 1000)),
+  shouldRetry: (why) => why.code !== 4403, // 4403: the token is refused
+  keepAlive: 5000, // a machine that dies closes nothing: leave one that answers no ping
+  on: {
+    ping: () => (silence = setTimeout(client.terminate, 5000)),
+    pong: () => clearTimeout(silence),
+    closed: () => clearTimeout(silence),
+  },
+});
+
+const query = `subscription ($after: String) { changes(after: $after) { cursor missed executions { id status } } }`;
+const variables = { after: null }; // sent again, as they are then, with each new connection
+client.subscribe({ query, variables }, {
+  next({ data, errors }) {
+    if (errors) throw new Error(errors[0].message);
+    const { cursor, missed, executions } = data.changes;
+    if (missed || !variables.after) console.log("from here on: ask once for what there is already");
+    for (const { id, status } of executions) console.log(id, status);
+    variables.after = cursor;
+  },
+  error(why) {
+    console.error(why.reason ?? why);
+    process.exit(1);
+  },
+});
