@@ -161,12 +161,14 @@ class StreamReply:
         if transport is None or transport.is_closing():
             raise ConnectionResetError("the client has gone")
         chunked = request.version.minor > 0
+        self.keep_alive = self.keep_alive and chunked and request.keep_alive
         transport.write(
             (
                 f"HTTP/1.1 200 OK\r\nContent-Type: {self.content_type}\r\nCache-Control: no-store\r\n"
-                f"X-Accel-Buffering: no\r\nX-Content-Type-Options: nosniff\r\nConnection: close\r\n"
+                f"X-Accel-Buffering: no\r\nX-Content-Type-Options: nosniff\r\n"
                 f"X-Request-Id: {request.get('request_id', '')}\r\n{date_line().decode()}"
                 f"{self._headers.decode('latin-1')}"
+                + ("" if self.keep_alive else "Connection: close\r\n")
                 + ("Transfer-Encoding: chunked\r\n\r\n" if chunked else "\r\n")
             ).encode("latin-1", "replace")
         )

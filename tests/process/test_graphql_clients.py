@@ -135,11 +135,8 @@ def without_type_names(value: Any) -> Any:
 
 
 def assert_all_have_failed(ends: dict[str, str]) -> None:
-    # Not urql: it relies on `fetch`, and that of Node.js 20 takes any end of a `Connection: close` for a good one.
-    names = [
-        f"{client} {stream}" for client in CLIENTS if client != "urql" for stream in ("changes", "events")
-    ]
-    assert {name: ends[name] for name in names if not ends[name].startswith("failed: ")} == {}
+    assert len(ends) == 2 * len(CLIENTS)
+    assert {name: end for name, end in ends.items() if not end.startswith("failed: ")} == {}
 
 
 def test_every_check_of_the_audit_of_graphql_over_http_passes(programs: Programs) -> None:

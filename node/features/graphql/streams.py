@@ -21,7 +21,11 @@ _COMPLETE: Final = b"event: complete\ndata:\n\n"
 
 def stream_of(call: Call, found: Result | Messages) -> StreamReply:
     """One answer, or many."""
-    return StreamReply(_parts(call, found), content_type=f"{EVENT_STREAM}; charset=utf-8")
+    reply = StreamReply(_parts(call, found), content_type=f"{EVENT_STREAM}; charset=utf-8")
+    reply.keep_alive = (
+        True  # after `Connection: close`, `fetch` of Node.js takes a broken stream for a whole one
+    )
+    return reply
 
 
 async def _parts(call: Call, found: Result | Messages) -> AsyncIterator[bytes]:
