@@ -47,7 +47,7 @@ class How:
     get: Callable[[Any, Json], Any] | None = None
     read: Callable[[Any, Asking], Reading[Any]] | None = None
     size: Callable[[Json], int] | None = None
-    """For the cost, where `first` and `last` do not say it: how many objects it gives; 0: they are counted above."""
+    """For the cost, where `first` and `last` do not say it: how many objects it gives, beside those counted above."""
     is_first: bool = False
     """Nothing else is read before it has its value."""
 

@@ -13,7 +13,6 @@ from graphql import (
     FragmentDefinitionNode,
     GraphQLError,
     GraphQLField,
-    GraphQLNonNull,
     GraphQLObjectType,
     GraphQLSchema,
     GraphQLSyntaxError,
@@ -157,8 +156,8 @@ class Documents:
         except GraphQLSyntaxError as error:
             raise invalid(error) from None
         if [each.message for each in errors] == ["Validation aborted."]:  # all that graphql-core says of it
-            found = "with its fragments written out, the document is over 100 levels deep"
-            raise refused(too_large(found, "depth_max", limits.depth_max, _LESS))
+            found = "its fragments are over 100 levels deep, or it selects one field hundreds of times"
+            raise refused(Failure("document_invalid", f"the document cannot be checked: {found}", _LESS))
         if errors:
             raise invalid(*errors)
         return Document(self.schema, tree)
@@ -276,26 +275,16 @@ def _note_arguments(plan: Plan, chosen: Chosen, variables: VariableValues) -> No
 
 
 def cost_of(plan: Plan, chosen: Chosen) -> int:
-    """Of one object: how many objects its fields may bring."""
+    """Of one object: how many objects its fields may bring. What is a part of it costs nothing by itself."""
     cost = 0
     for selected in chosen.fields:
-        if selected.below:
-            size = _size(selected, plan.arguments.get(id(selected), {}))
-            below = max([cost_of(plan, each) for each in selected.below.values()])
-            cost += below if size is None else max(size, 1) * (1 + below)
-        elif selected.how.read is not None:
-            cost += 1
+        how, given = selected.how, plan.arguments.get(id(selected), {})
+        below = max([cost_of(plan, each) for each in selected.below.values()], default=0)
+        is_read = how.read is not None or "first" in selected.definition.args
+        if how.size is not None:
+            size = how.size(given)
+        else:
+            usual = limits.LIST_SIZE if is_list_type(get_nullable_type(selected.definition.type)) else 1
+            size = next((given[name] for name in _SIZES if given.get(name) is not None), usual)
+        cost += max(size, 1) * (is_read + below)
     return cost
-
-
-def _size(selected: Selected, given: Json) -> int | None:
-    """How many objects it gives; None: they are a part of the object above."""
-    if selected.how.size is not None:
-        return selected.how.size(given) or None
-    size: int | None = given.get("first", given.get("last"))
-    if size is not None:
-        return size
-    kind = selected.definition.type
-    if is_list_type(kind.of_type if isinstance(kind, GraphQLNonNull) else kind):
-        return limits.LIST_SIZE
-    return 1 if selected.how.read is not None else None

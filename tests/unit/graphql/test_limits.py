@@ -69,7 +69,7 @@ def test_a_document_at_a_limit_runs_and_one_over_it_asks_nothing(limit, bound, d
 @pytest.mark.parametrize(
     ("selection", "cost"),
     [
-        ("nodes { id error { code } }", 20),
+        ("nodes { id error { code } tags { name } }", 20),
         ("edges { node { workflow { id } } }", 20 + 20),
         ("nodes { steps { id } }", 20 + 20 * 10),
         ("nodes { steps(first: 3) { logs(last: 5) { text } } }", 20 + 20 * 3 + 20 * 3 * 5),
@@ -113,7 +113,7 @@ def test_fragments_that_multiply_are_given_up_at_once() -> None:
     [
         "{ validateWorkflow(workflow: " + "[" * 990 + "]" * 990 + ") { valid } }",
         deep(600),
-        deep_by_fragments(170),
+        deep_by_fragments(95),
     ],
     ids=["values", "fields", "fragments"],
 )
@@ -142,6 +142,7 @@ def test_an_answer_that_grows_over_a_limit_is_given_up(limit: str, monkeypatch) 
         ("{ whoAmI { role }", None, "Syntax Error"),
         ("{ whoAmI { rol } }", None, "Did you mean 'role'"),
         ("{ whoAmI {} }", None, "Syntax Error"),
+        (deep_by_fragments(170), None, "cannot be checked"),
         ("type A { b: Int }", None, "not executable"),
         ("query A { __typename } query B { __typename }", None, "several operations"),
         ("query($n: Int!) { executions(first: $n) { nodes { id } } }", {}, "$n"),
