@@ -281,6 +281,7 @@ class Links:
                 kind,
                 {"workflow", "packages"},
                 lambda found, chosen: self._ask_workflow(f"{found['id']}@{found['version']}", chosen),
+                lambda found, _: "workflow" not in found,  # a line of a list may have `packages` without it
             )
         self.workflow.description = "A registered workflow, at its live version; one without, at its newest."
         self._types.fields["Workflow"] |= {
