@@ -13,7 +13,7 @@ from prometheus_client.registry import Collector
 
 from node import features
 from node.api.negotiating import wanted
-from node.api.openapi.schema import TEXT, TEXT_OR_NULL, Json, object_of, query
+from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, Json, object_of, query
 from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
@@ -187,6 +187,12 @@ def _format_of(accept: str) -> tuple[Callable[[Collector], bytes], str]:
 
 
 _TOLD: Final[dict[str, Json]] = {
+    "levels": {
+        "type": "array",
+        "items": {"type": "integer", "minimum": 1},
+        "description": "Those of the language that have it.",
+    },
+    "user": {"type": "boolean", "description": "It is a step in Python, and not built in."},
     "group": TEXT,
     "rank": {"type": "integer", "description": "The order to offer them in."},
     "words": {"type": "array", "items": TEXT, "description": "What people look for it by."},
@@ -234,8 +240,28 @@ SCHEMAS: Final[dict[str, Json]] = {
                 optional=("single_file",),
             ),
             "modules": {"type": "array", "items": TEXT, "description": "What --load names."},
+            "reason": {**TEXT, "description": "Why it is not ready."},
+            "node_id": TEXT,
+            "cluster_id": TEXT,
+            "role": TEXT,
+            "pid": COUNT,
+            "api": {**TEXT, "description": "The address of its API."},
+            "cluster": {**TEXT, "description": "Where other nodes reach it."},
+            "data_dir": TEXT,
+            "uptime_s": {"type": "number"},
+            "raft": {"type": "object", "description": "Of a voter's log."},
+            "payloads": {"type": "object"},
+            "runners": {"type": "object"},
+            "links": {"type": "array", "items": {"type": "object"}, "description": "To other nodes."},
+            "leader": object_of(
+                {"id": TEXT_OR_NULL, "term": COUNT, "engine": {"type": ["object", "null"]}, "problem": TEXT},
+                optional=("problem",),
+            ),
         },
-        optional=("commit", "python", "modules"),
+        optional=(
+            *("commit", "python", "modules", "reason", "node_id", "cluster_id", "role", "pid", "api"),
+            *("cluster", "data_dir", "uptime_s", "raft", "payloads", "runners", "links", "leader"),
+        ),
     ),
     "StepTypes": object_of(
         {
