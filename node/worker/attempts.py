@@ -250,7 +250,8 @@ class RunningAttempt:
             self._seen += (seen,)
             self._outbox.send(seen)
 
-    def report_log(self, stream: Stream, text: str, fields: Mapping[str, Any]) -> None:
+    def report_log(self, stream: Stream, text: str, fields: Mapping[str, Any], step: str = "") -> None:
+        """`step`: which has said it, if that is not the present one."""
         if self._log_bytes_left <= 0:
             return
         text = self.access.redacted(text)[: self._settings.log_line_bytes_max]
@@ -258,7 +259,7 @@ class RunningAttempt:
         if self._log_bytes_left <= 0:
             text += " … (this attempt logs too much; the rest is dropped)"
         text, fields = self.access.closed_line(printable(text), _plain_fields(fields))
-        self._outbox.send(FromLog(self.ticket, stream, text, fields, self.step))
+        self._outbox.send(FromLog(self.ticket, stream, text, fields, step or self.step))
 
 
 def _plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -336,7 +337,10 @@ class AttemptHandler(logging.Handler):
                     print(text, file=sys.stderr)
                 return
             fields = {"level": record.levelname.lower(), "logger": record.name, **fields_of(record)}
-            attempt.report_log("log", text, fields)
+            is_of_log_step = record.name == "workflow.step"  # it may stand anywhere in its segment
+            attempt.report_log(
+                "log", text, fields, str(getattr(record, "step_id", "")) if is_of_log_step else ""
+            )
         except (
             Exception
         ):  # a step's own objects may fail to be text: that is the step's to see, not to die of

@@ -33,6 +33,10 @@ def test_lines_of_every_kind_are_kept_with_their_step_and_told(tmp_path: Path) -
             assert execution.status == "failed"
             live = [line.text for line in client.follow_logs(execution.id)]
             found = eventually(lambda: lines(client, execution.id), timeout_s=20, what="the last line")
+            steps = [{"id": id, "type": "log", "data": {"message": id}} for id in ("one", "two", "three")]
+            edges = [{"source": "one", "target": "two"}, {"source": "two", "target": "three"}]
+            chain = client.start({"language": 2, "nodes": steps, "edges": edges}, wait_s=20)
+            assert [line.step for line in client.follow_logs(chain.id)] == ["one", "two", "three"]
         by_text = {line.text: line for line in found}
         assert by_text["in the same task"].step == "first"
         for text, stream in (
