@@ -31,6 +31,7 @@ from node.graphql.messages import (
     Replies,
     Reply,
     Subscribed,
+    ToProcess,
 )
 from node.worker.settings import environment_of_ours
 
@@ -65,7 +66,7 @@ class Resolvers(Part):
         self.counts: Counter[str] = Counter()
         self._coordinator = coordinator
         self._link: _Link | None = None
-        self._links: set[asyncio.Task[None]] = set()
+        self._links: dict[asyncio.Task[None], _Link] = {}
         self._callers: Counter[str] = Counter()
         self._number = 0
 
@@ -92,8 +93,8 @@ class Resolvers(Part):
             self.counts["starts_total"] += 1
             link = self._link = _Link()
             task = asyncio.create_task(link.run(openapi), name="graphql.process")
-            self._links.add(task)
-            task.add_done_callback(self._links.discard)
+            self._links[task] = link
+            task.add_done_callback(self._links.pop)
         self._number += 1
         self.counts["jobs_total"] += 1
         ending = await link.converse(msgspec.structs.replace(job, job=self._number), way_back)
@@ -116,9 +117,9 @@ class Resolvers(Part):
 
     async def close(self) -> None:
         """Ends it."""
-        for task in self._links:
-            task.cancel()
-        await asyncio.gather(*self._links, return_exceptions=True)
+        for link in self._links.values():
+            link.end()
+        await asyncio.gather(*self._links)
 
     def figures(self) -> dict[str, Any]:
         """For the metrics."""
@@ -137,7 +138,6 @@ class _Link:
         self.used_at = self._loop.time()
         self.has_ended = False
         self._why = _LOST
-        self._is_wanted = True
         self._is_up = asyncio.Event()  # or has ended
         self._writer: asyncio.StreamWriter | None = None
         self._jobs: dict[int, asyncio.Future[FromProcess | None] | None] = {}
@@ -147,8 +147,8 @@ class _Link:
         return bool(self._jobs)
 
     def end(self) -> None:
-        """For whatever reason `run` need not tell."""
-        self._is_wanted, self.has_ended = False, True
+        """`run` then kills the process, and logs nothing."""
+        self.has_ended = True
         if self._writer is not None:
             self._writer.transport.abort()
 
@@ -163,8 +163,8 @@ class _Link:
         finally:
             del self._jobs[job.job]
             self.used_at = self._loop.time()
-            if not isinstance(message, Done | Subscribed) and self._writer is not None and not self.has_ended:
-                self._writer.write(framed(Drop(job.job)))
+            if not isinstance(message, Done | Subscribed):
+                self._write(Drop(job.job))
         assert not isinstance(message, Ready), "it has no number"
         return message
 
@@ -173,7 +173,7 @@ class _Link:
         if self._writer is None or self.has_ended or self._writer.is_closing():
             raise Unavailable(self._why)
         answer = self._jobs[message.job] = self._loop.create_future()
-        self._writer.write(framed(message))
+        self._write(message)
         watch = self._loop.call_later(SILENT_S_MAX, self._writer.transport.abort)
         try:
             found: FromProcess | None = await answer
@@ -182,6 +182,10 @@ class _Link:
         if found is None:
             raise Unavailable(self._why)
         return found
+
+    def _write(self, message: ToProcess) -> None:
+        if self._writer is not None and not self._writer.is_closing():  # uvloop would raise RuntimeError
+            self._writer.write(framed(message))
 
     async def run(self, openapi: Callable[[], bytes]) -> None:
         """Until the process has ended, or is not wanted any more."""
@@ -197,17 +201,19 @@ class _Link:
                     start_new_session=True,
                 )
             reader, self._writer = await asyncio.open_unix_connection(sock=ours, limit=1 << 20)
+            if self.has_ended:
+                return
             async with asyncio.timeout(START_S_MAX):
-                self._writer.write(framed(Describe(await asyncio.to_thread(openapi))))
+                self._write(Describe(await asyncio.to_thread(openapi)))
                 await _message(reader)
             self._is_up.set()
             while True:
                 self._take(await _message(reader))
         except (OSError, EOFError, msgspec.MsgspecError) as error:
-            if self._is_wanted:
+            if not self.has_ended:
                 about = {"event": "graphql.process_lost", "error": type(error).__name__}
                 log.warning("the process that answers GraphQL has ended", extra=about)
-            if not self._is_up.is_set():
+            if not self.has_ended and not self._is_up.is_set():
                 self._why = "the process that answers GraphQL does not start; see the node's log"
                 await asyncio.sleep(_PAUSE_S)
         finally:

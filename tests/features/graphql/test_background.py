@@ -1,0 +1,67 @@
+"""The life of the process that resolves GraphQL, with a real one."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+
+import pytest
+
+from node.errors import Unavailable
+from node.features.graphql import background
+from node.features.graphql.background import Resolvers
+from node.graphql.messages import Job
+from tests.features.graphql.hands import process_of
+from tests.unit.graphql.schema_file import openapi
+
+HERE = SimpleNamespace(pid=os.getpid())
+
+
+@pytest.fixture
+async def resolvers() -> AsyncIterator[Resolvers]:
+    part = Resolvers("cluster")
+    yield part
+    await part.close()
+    assert process_of(HERE) is None
+
+
+async def ask(part: Resolvers, document: bytes = b"") -> bytes:
+    done = await part.carry_out(
+        Job(text="{ __typename }"), None, lambda: document or json.dumps(openapi()).encode()
+    )
+    return done.results[0].data
+
+
+async def wait_gone() -> None:
+    async with asyncio.timeout(30):
+        while process_of(HERE) is not None:
+            await asyncio.sleep(0.01)
+
+
+async def test_requests_share_one_process_which_is_ended_when_it_is_idle_or_silent(
+    resolvers, monkeypatch
+) -> None:
+    assert await asyncio.gather(ask(resolvers), ask(resolvers)) == [b'{"__typename":"Query"}'] * 2
+    assert resolvers.figures()["starts_total"] == 1
+    monkeypatch.setattr(background, "IDLE_S", 0.05)
+    watching = asyncio.create_task(resolvers.run())
+    await wait_gone()
+    watching.cancel()
+
+    assert await ask(resolvers)
+    os.kill(process_of(HERE), signal.SIGSTOP)
+    monkeypatch.setattr(background, "SILENT_S_MAX", 0.05)
+    with pytest.raises(Unavailable, match="has ended"):
+        await ask(resolvers)
+    await wait_gone()
+
+
+async def test_a_process_that_does_not_start_is_told_as_that(resolvers, monkeypatch, capfd) -> None:
+    monkeypatch.setattr(background, "_PAUSE_S", 0.0)
+    with pytest.raises(Unavailable, match="does not start"):
+        await ask(resolvers, b"{}")
+    assert "KeyError" in capfd.readouterr().err
