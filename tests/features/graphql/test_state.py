@@ -1,0 +1,44 @@
+"""Trusted documents in the replicated state."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.features.graphql import state
+from node.features.graphql.state import DOCUMENTS, DeleteDocument, PutDocument, id_of
+
+
+@pytest.fixture
+def at() -> SimpleNamespace:
+    return SimpleNamespace(state=State([DOCUMENTS]), now=5.0)
+
+
+def test_a_document_that_is_put_again_stays_whose_it_was_and_takes_a_new_name(at) -> None:
+    PutDocument("t", "{ a }", "a.graphql", "ann").apply(at)
+    at.now = 9.0
+    assert PutDocument("t", "{ a }", "", "bo").apply(at) == state.Document("{ a }", "a.graphql", 5.0, "ann")
+    assert PutDocument("t", "{ a }", "b.graphql", "bo").apply(at).name == "b.graphql"
+    with pytest.raises(Refusal):
+        DeleteDocument("other", id_of("{ a }")).apply(at)
+
+
+@pytest.mark.parametrize(
+    ("limit", "fit", "size"), [("documents_max", 1000, 8), ("documents_bytes_max", 128, 64 * 1024)]
+)
+def test_a_tenant_has_so_many_and_the_others_as_many_as_before(at, limit: str, fit: int, size: int) -> None:
+    def put(tenant: str, number: int) -> None:
+        PutDocument(tenant, str(number).ljust(size), "", "ann").apply(at)
+
+    for number in (*range(fit), 0):
+        put("t", number)
+    with pytest.raises(Refusal) as refused:
+        put("t", fit)
+    assert refused.value.limit == limit
+    put("other", fit)
+    DeleteDocument("t", id_of("0".ljust(size))).apply(at)
+    put("t", fit)
+    DOCUMENTS.of(at.state).check_invariants()
