@@ -124,7 +124,7 @@ class Entrance:
     async def permitted(self, caller: Caller, route: Route, parameters: Mapping[str, str]) -> Caller:
         """The caller as it goes on: by rules and grants where there are any, else by its role. Raises Forbidden."""
         judging = self._node.judging
-        if judging is not None and caller.method != RECOVERY:
+        if judging is not None and caller.method != RECOVERY and route.permission is not Permission.OPEN:
             are_given = judging.are_given(caller)
             if are_given or (are_given is None and await judging.learn(caller.tenant)):
                 caller = asking(caller, route)

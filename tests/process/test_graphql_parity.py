@@ -225,7 +225,6 @@ def test_every_query_gives_what_its_route_gives_or_is_refused_as_that_is(
     assert ("holds" in refused) == (role != "admin")
 
 
-@pytest.mark.xfail(strict=True, reason="`Entrance.permitted` asks the rules about the permission `open`")
 def test_what_needs_no_login_is_given_where_there_are_rules(world: World) -> None:
     story = world.stories[BY_FIELDS]
     asked = [each for each in queries(story) if is_open(world, each[0])]
