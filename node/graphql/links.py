@@ -126,7 +126,13 @@ class Links:
         kinds += ["WorkflowVersion"] if re.fullmatch("[^@]+@[1-9][0-9]{0,14}", id) else []
         kinds += ["Workflow"] if "@" not in id else []
         for kind in kinds:
-            if (found := (yield from if_there(self.asks[kind](id, asking.selected.of(kind))))) is not None:
+            try:
+                found = yield from if_there(self.asks[kind](id, asking.selected.of(kind)))
+            except Failure as failure:
+                if kind == kinds[0] or failure.status != 403:  # else hardly a workflow was meant
+                    raise
+                return None
+            if found is not None:
                 return {**found, TYPE: kind}
         return None
 

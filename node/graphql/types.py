@@ -324,8 +324,11 @@ def _about(schema: Json, others: Collection[str]) -> str | None:
 def described(text: str, others: Collection[str]) -> str:
     """A text of the document, without what it says of addresses, and with these names as they are here."""
     text = " ".join(text.split())
-    text = re.sub(r"^With \?\w+=1\.$|^(`(POST|PUT) [^`]*`|,? `/[^`]*`| and `/[^`]*`)+[.:]? ?", "", text)
+    text = re.sub(
+        r"^With \?\w+=1\.$|^`(POST|PUT) [^`]*`(,? (and )?(`[/:][^`]*`|its test))*[.:;]? ?", "", text
+    )
     text = re.sub(
         r"\b\w+_\w+\b", lambda found: names.camel(found[0]) if found[0] in others else found[0], text
     )
+    text = text.replace("`:look`", "`lookAtStep`")
     return text[:1].upper() + text[1:]

@@ -168,6 +168,14 @@ def test_half_a_character_in_a_kept_workflow_spoils_no_answer() -> None:
     assert ran.data == {"workflow": {"definition": {"name": "?!"}}}
 
 
+def test_what_looks_like_a_hidden_execution_is_not_there_also_for_who_may_read_no_such_workflow() -> None:
+    def node(request: Request):
+        return problem(404, "not_found") if request.operation == "getExecution" else problem(403, "forbidden")
+
+    assert run(f'{{ node(id: "{"0" * 26}") {{ id }} }}', node).errors == []
+    assert run('{ node(id: "order") { id } }', node).errors[0]["extensions"]["code"] == "forbidden"
+
+
 # ---- lists ------------------------------------------------------------------------------------------------------
 
 
