@@ -234,6 +234,6 @@ class _LocalAttempt:
     def report_heartbeat(self, details: bytes) -> None:
         """Nobody waits for it here."""
 
-    def report_log(self, stream: str, text: str, fields: Mapping[str, Any]) -> None:
+    def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
         """Show it."""
         click.echo(text + "".join(f"  {name}={value}" for name, value in fields.items()), err=True)
