@@ -75,6 +75,14 @@ class Origins:
             f"{origin[:200]}`, or let the proxy pass the Host header on. Else call the API from a program.",
         )
 
+    def check_site(self, headers: Mapping[str, str]) -> None:
+        """The same where a GET counts, too: that of a picture or a link has no `Origin`. Raises ApiError
+        cross_origin."""
+        self.check_page(headers)
+        if "Origin" not in headers and headers.get("Sec-Fetch-Site") in ("cross-site", "same-site"):
+            text = "the request comes from a page of another site; only this node's own pages may do that"
+            raise ApiError("cross_origin", text)
+
     def page_of(self, headers: Mapping[str, str]) -> str:
         """The origin of the page that asks, where browsers can be led back to: it is named here, or was called so.
 

@@ -444,7 +444,9 @@ class ApiServer:
         if route.socket is not None and request.headers.get("Upgrade", "").lower() == "websocket":
             self._origins.check_page(request.headers)
             return route.socket, parameters
-        if route.permission is not Permission.OPEN and method not in ("GET", "HEAD"):
+        if route.is_envelope:  # by GET it carries what is posted, too
+            self._origins.check_site(request.headers)
+        elif route.permission is not Permission.OPEN and method not in ("GET", "HEAD"):
             self._origins.check_page(request.headers)
         return route, parameters
 

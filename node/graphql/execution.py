@@ -112,6 +112,10 @@ class Execution:
             if self._reads > limits.reads_max:
                 found = f"the query needs over {limits.reads_max} reads"
                 raise TooMuch(too_large(found, "reads_max", limits.reads_max, _LESS))
+            size = sum([len(each.body) + len(each.query) + sum(map(len, each.path)) for each in wanted])
+            if size > limits.asked_bytes_max:
+                found = f"the fields of one level have {size} bytes of arguments"
+                raise TooMuch(too_large(found, "asked_bytes_max", limits.asked_bytes_max, _LESS, size))
             if wanted:
                 replies = yield wanted, self.deadline - self._clock()
                 answers.update(zip(wanted, map(_answer_of, replies), strict=True))

@@ -15,7 +15,7 @@ from node.graphql.failures import Failure, Json, Refused, refused, too_large
 from node.graphql.fields import Chosen, Selected
 from node.graphql.live import LOOKED_AT, THINGS
 from node.graphql.messages import Ask, Done, Job, News, Reply, Result, Subscribed
-from node.graphql.plan import Documents, Plan, cost_of
+from node.graphql.plan import Document, Documents, Plan, cost_of
 
 Conversation = Generator[Ask, list[Reply], Done | Subscribed]
 
@@ -36,7 +36,7 @@ def conversation(documents: Documents, job: Job, clock: Callable[[], float]) -> 
         operation = document.operation(job.operation)
         if operation.operation is OperationType.MUTATION and job.mode == "read":
             raise refused(Failure("method_not_allowed", "a mutation is not run by GET", "Send it by POST."))
-        plan = document.plan(operation, _variables(job))
+        plan = document.plan(operation, _variables(job, document, operation.operation))
         if plan.kind is OperationType.SUBSCRIPTION and job.news is None and not job.items:
             return _subscribed(job, plan)
     except Refused as error:
@@ -59,12 +59,19 @@ def given_up(job: Job, failure: Failure, cost: int | None = None) -> Done:
     return Done(job.job, [Result(b"null", _encode([failure.told(job.request_id)]), cost)])
 
 
-def _variables(job: Job) -> Json:
+def _variables(job: Job, document: Document, kind: OperationType) -> Json:
     """The node has seen to it that they are an object. Raises Refused."""
+    size = len(job.variables)
+    if kind is OperationType.SUBSCRIPTION and size > limits.subscription_bytes_max:
+        found, advice = f"the variables have {size} bytes", "Send only those that the subscription uses."
+        raise refused(too_large(found, "subscription_bytes_max", limits.subscription_bytes_max, advice, size))
     try:
-        return msgspec.json.decode(job.variables or b"null") or {}
+        given: Json = msgspec.json.decode(job.variables or b"null") or {}
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise refused(Failure("document_invalid", f"variables: {error}", "Correct the value.")) from None
+    if size * limits.tokens_max > limits.variables_bytes_max:
+        document.check_variables(given)
+    return given
 
 
 def _run(
@@ -82,13 +89,13 @@ def _run(
 
 def _result(plan: Plan, execution: Execution) -> Result:
     """Raises TooMuch."""
-    data = _encode(execution.data)
+    limit = "answer_bytes_max", limits.answer_bytes_max, "Ask for less at once, or without big values."
+    try:
+        data = _encode(execution.data)
+    except MemoryError:  # a big value that was read once may stand in thousands of places
+        raise TooMuch(too_large("the answer would have hundreds of megabytes", *limit)) from None
     if len(data) > limits.answer_bytes_max:
-        advice = "Ask for less at once."
-        if plan.kind is OperationType.MUTATION:
-            advice = "The mutations have run; read what they gave by a query."
-        found = f"the answer has {len(data)} bytes"
-        raise TooMuch(too_large(found, "answer_bytes_max", limits.answer_bytes_max, advice, len(data)))
+        raise TooMuch(too_large(f"the answer has {len(data)} bytes", *limit, len(data)))
     return Result(data, _encode(execution.errors) if execution.errors else b"", plan.cost)
 
 
@@ -140,7 +147,13 @@ def _message(job: Job, news: News, plan: Plan, execution: Execution) -> Done:
             )
             execution.errors.append(failure.told(job.request_id))
     has_news = seen != news.seen or any(out[each.key] for each in chosen.fields if each.name in _NEWS)
-    return Done(job.job, [_result(plan, execution)], seen, has_news or is_missed or bool(execution.errors))
+    return Done(
+        job.job,
+        [_result(plan, execution)],
+        seen,
+        has_news or is_missed or bool(execution.errors),
+        bool(execution.left_out),
+    )
 
 
 def _seen(news: News, chosen: Chosen, out: Json, execution: Execution) -> dict[str, bytes]:

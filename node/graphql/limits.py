@@ -13,12 +13,20 @@ mutations_max: Final = 10
 fields_max: Final = 5000
 """With every fragment written out: twelve of them that each use the next one thrice are half a million."""
 cost_max: Final = 10_000
+variables_bytes_max: Final = 16 * 1024 * 1024
+"""Each as often as the document uses it."""
+subscription_bytes_max: Final = 64 * 1024
+"""Of the variables of a subscription, which the node keeps for as long as that lasts."""
 LIST_SIZE: Final = 10
 """What the cost takes a list for that has no `first`."""
 
 # Of a query while it runs.
 query_s_max: Final = 10.0
 """Beside what it asks to wait, by `waitS`."""
+address_bytes_max: Final = 8190
+"""Of the arguments of one field that are in the address of its route: the node reads them on its event loop."""
+asked_bytes_max: Final = 24 * 1024 * 1024
+"""Of the arguments of all fields of one level."""
 reads_max: Final = 2 * cost_max
 """Lists without `first` may be longer than their cost says."""
 read_bytes_max: Final = 64 * 1024 * 1024

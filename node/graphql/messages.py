@@ -107,13 +107,14 @@ class Result(Struct, frozen=True, array_like=True):
 
 class Done(Struct, frozen=True, array_like=True, tag=7):
     """One result, or one for each item. Of `news`: `seen` stands for what was looked at, and is empty for what the
-    caller may not see; `has_news` is false when there is nothing in the message but its cursor. `fault`: where our
-    own code has failed, for the log."""
+    caller may not see; `has_news` is false when there is nothing in the message but its cursor, and `is_partial` true
+    when things could not be read. `fault`: where our own code has failed, for the log."""
 
     job: int
     results: list[Result]
     seen: dict[str, bytes] = {}
     has_news: bool = True
+    is_partial: bool = False
     fault: str = ""
 
 

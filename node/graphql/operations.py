@@ -10,8 +10,8 @@ from urllib.parse import urlencode
 import msgspec
 from graphql import GraphQLArgument, GraphQLBoolean, GraphQLField, GraphQLList, GraphQLNonNull, GraphQLString
 
-from node.graphql import names
-from node.graphql.failures import Json
+from node.graphql import limits, names
+from node.graphql.failures import Json, too_large
 from node.graphql.fields import Asking, How, Reading, field_of, one
 from node.graphql.messages import Request
 from node.graphql.scalars import VALUE
@@ -102,7 +102,12 @@ class Operation:
             for name, value in given.items()
             if value is not None and name in self._parameters and name not in self._path
         ]
-        asked = Request(self.name, path, urlencode(query) if query else "", wants_masks=wants_masks)
+        size = sum(map(len, path)) + sum([len(value) for _, value in query])
+        text = urlencode(query) if query and size <= limits.address_bytes_max else ""
+        if (size := max(size, len(text))) > limits.address_bytes_max:
+            found = f"the arguments of {self.field_name} have {size} bytes"
+            raise too_large(found, "address_bytes_max", limits.address_bytes_max, "Send shorter ones.", size)
+        asked = Request(self.name, path, text, wants_masks=wants_masks)
         if self._body is None:
             return asked
         if self._convert is None:

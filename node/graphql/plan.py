@@ -3,11 +3,13 @@ without fragments, within the limits. Nothing has run when a document is refused
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass
 from functools import lru_cache
 from types import SimpleNamespace
 from typing import Any, Final
 
+import msgspec
 from graphql import (
     DocumentNode,
     FragmentDefinitionNode,
@@ -21,6 +23,8 @@ from graphql import (
     OperationType,
     Source,
     TokenKind,
+    VariableNode,
+    Visitor,
     get_argument_values,
     get_named_type,
     get_nullable_type,
@@ -30,6 +34,7 @@ from graphql import (
     is_list_type,
     parse,
     validate,
+    visit,
 )
 from graphql.execution.collect_fields import FieldDetails, FragmentDetails, collect_fields, collect_subfields
 from graphql.execution.values import VariableValues
@@ -81,6 +86,7 @@ class Document:
             for each in tree.definitions
             if isinstance(each, FragmentDefinitionNode)
         }
+        self._read = tree
         self._trees: dict[tuple[Any, ...], Chosen] = {}
 
     def plan(self, operation: OperationDefinitionNode, given: Json) -> Plan:
@@ -100,6 +106,18 @@ class Document:
             found = f"the query costs {plan.cost}: the `first` of lists in lists are multiplied"
             raise refused(too_large(found, "cost_max", limits.cost_max, _LESS, plan.cost))
         return plan
+
+    def check_variables(self, given: Json) -> None:
+        """A short document could make gigabytes of one big variable. Raises Refused."""
+        uses = _Uses()
+        visit(self._read, uses)
+        size = sum(
+            len(msgspec.json.encode(given[name])) * uses.counts[name] for name in given.keys() & uses.counts
+        )
+        if size > limits.variables_bytes_max:
+            found = f"the variables have {size} bytes, each as often as it is used"
+            advice = "Ask in several queries; upload a big value once, by `PUT /v1/payloads`."
+            raise refused(too_large(found, "variables_bytes_max", limits.variables_bytes_max, advice, size))
 
     def check(self) -> None:
         """The limits that do not depend on variables. Raises Refused."""
@@ -134,6 +152,17 @@ class Document:
 
     def _written_out(self, operation: OperationDefinitionNode, variables: VariableValues) -> Chosen:
         return _Writing(self._schema, self._fragments, operation, variables).root()
+
+
+class _Uses(Visitor):
+    """How often each variable is used."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.counts: Counter[str] = Counter()
+
+    def enter_variable(self, node: VariableNode, key: object, *_: object) -> None:
+        self.counts[node.name.value] += key != "variable"  # there it is declared
 
 
 class Documents:

@@ -58,7 +58,9 @@ async def post(call: Call) -> AnyReply:
         raise ApiError(
             "unsupported_media_type", "the body is not declared as anything; GraphQL takes application/json"
         )
-    return await _answer(call, await call.read(GraphqlBody))
+    asked = await call.read(GraphqlBody)
+    call.request.taken = None  # a subscription keeps its request
+    return await _answer(call, asked)
 
 
 async def _open_socket(call: Call) -> AnyReply:

@@ -72,16 +72,17 @@ async def ask(
     *,
     mode: Literal["read", "any"] = "any",
     can_stream: bool = True,
+    way: WayBack | None = None,
 ) -> Result | Messages:
-    """`headers`: those by which the caller was let in. Raises ThaiyyalError for what is wrong before GraphQL begins,
-    and when the process is lost."""
+    """`headers`: those by which the caller was let in. `way`: for who has to know whether a mutation has begun. Raises
+    ThaiyyalError for what is wrong before GraphQL begins, and when the process is lost."""
     variables = _object(asked.variables, "variables")
     try:
         job = Job(
             text=await _text(call, asked), operation=asked.operation_name, variables=variables, mode=mode
         )
         with call.node.part(Resolvers).admitted(call.caller.subject):
-            found = await WayBack(call).resolve(job)
+            found = await (way or WayBack(call)).resolve(job)
         if isinstance(found, Done):
             return found.results[0]
         if not can_stream:

@@ -55,9 +55,8 @@ TRIES_MAX: Final = 4
 """For one message, a second further apart each time."""
 UNHEARD_S_MAX: Final = 5.0
 """Without the leader; then subscribers are sent away, to a node that may have one."""
-_PASSING: Final = frozenset(
-    {413, 429, 500, 503, 504, 507}
-)  # with less in it, or later, a message may be whole
+_TOO_MUCH: Final = frozenset({413, 504})  # with less in it a message may be whole
+_PASSING: Final = frozenset({429, 500, 503, 507})
 _PERSONAL: Final = frozenset({401, 403})  # these errors name the caller, and are in the audit log for them
 _KINDS: Final = {
     "executions": EXECUTIONS,
@@ -90,6 +89,8 @@ class _Member:
     told: tuple[int | None, int] = (None, 0)
     """Index and beat of its last message."""
     failures: int = 0
+    shrunk: int = 0
+    """How often its messages were cut to a tenth, since it last had all that there was."""
     not_before: int = 0  # beat
 
     def give(self, found: Message | ThaiyyalError) -> None:
@@ -268,10 +269,11 @@ async def _tell(group: _Group, due: _Due, beat: int) -> None:
     first = due.members[0]
     members, due.members = due.members, []
     failures = max(each.failures for each in members)
+    shrunk = max(each.shrunk for each in members)
     way = WayBack(first.call)
     on_record.set(set())
     try:
-        done, after = await _make(group, due, first, way, failures)
+        done, after = await _make(group, due, first, way, shrunk, is_last=failures + 1 >= TRIES_MAX)
     except Forbidden as error:
         first.give(error)
         due.members = members[1:]
@@ -283,13 +285,14 @@ async def _tell(group: _Group, due: _Due, beat: int) -> None:
         log.exception("a message failed by a fault of ours", extra={"event": "graphql.fault"})
         _try_again(members, beat, Unavailable("the node met an unexpected error and logged it"))
         return
-    if (
-        done is not None
-        and failures + 1 < TRIES_MAX
-        and (done.results[0].data == b"null" or way.statuses & _PASSING)
-    ):
-        _try_again(members, beat, None)
-        return
+    if done is not None and failures + 1 < TRIES_MAX:
+        is_too_much = done.results[0].data == b"null" or bool(way.statuses & _TOO_MUCH)
+        # A field that fails is tried once more, as for a change of leader; then the message has its error.
+        if is_too_much or done.is_partial or (way.statuses & _PASSING and not failures):
+            for member in members:
+                member.shrunk = min(shrunk + is_too_much, TRIES_MAX)
+            _try_again(members, beat, None)
+            return
     if way.statuses & _PERSONAL:
         own = first.call.caller.subject
         due.members = [each for each in members if each.call.caller.subject != own]
@@ -300,6 +303,7 @@ async def _tell(group: _Group, due: _Due, beat: int) -> None:
         message = Message(body_of(done.results[0], cursor), cursor)
     for member in members:
         member.place, member.failures = after, 0
+        member.shrunk = 0 if after.entry == due.after.entry else shrunk
         if message is not None:
             member.told = after.entry, beat
             member.give(message)
@@ -314,12 +318,13 @@ def _try_again(members: list[_Member], beat: int, error: ThaiyyalError | None) -
 
 
 async def _make(
-    group: _Group, due: _Due, member: _Member, way: WayBack, failures: int
+    group: _Group, due: _Due, member: _Member, way: WayBack, shrunk: int, *, is_last: bool
 ) -> tuple[Done | None, _Place]:
-    """The message, if there may be one, and where it ends. After a failure it is made of less. Raises ThaiyyalError."""
+    """The message, if there may be one, and where it ends. At the last try one that cannot be made says `missed`.
+    Raises ThaiyyalError."""
     call, before, after = member.call, due.before, due.after
     assert after.entry is not None
-    limit = math.ceil(group.subscribed.things_max / 10**failures)
+    limit = math.ceil(group.subscribed.things_max / 10**shrunk)
     if len(due.moved) > limit and before.running is not None:
         after = after._replace(running=before.running.symmetric_difference(due.moved[:limit]))
     changed = Changed(after.entry or 0, is_missed=before.entry is None)
@@ -348,7 +353,7 @@ async def _make(
     news = News(_cursor(call, after), changed.is_missed, *things, due.looks, dict(before.seen))
     done = await way.resolve(replace(member.job, news=news))
     assert isinstance(done, Done), "it has news"
-    if done.results[0].data == b"null" and failures + 1 >= TRIES_MAX:
+    if done.results[0].data == b"null" and is_last:
         why = done.results[0].errors
         done = await way.resolve(replace(member.job, news=News(news.cursor, True, seen=news.seen)))
         assert isinstance(done, Done), "it has news"

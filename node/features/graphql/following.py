@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.api.problems import ApiError
+from node.api.problems import ApiError, invalid_value
 from node.api.server import Call
 from node.errors import Unavailable
 from node.features.graphql.answers import Message, body_of
@@ -52,6 +52,8 @@ class Position:
         self._is_of_lines = subscribed.stream == "logs"
         self._numbers: dict[str, int] = {}
         if not self._is_of_lines:
+            if after and not re.fullmatch("[0-9]{1,15}", after):
+                raise invalid_value("after", f"{after[:100]!a} is no `seq` of an event")
             asked = {"after": after} if after else {}
         else:
             asked = {"step": subscribed.arguments["step"]} if "step" in subscribed.arguments else {}

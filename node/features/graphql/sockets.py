@@ -26,9 +26,10 @@ from node.api.router import Route
 from node.api.server import Call
 from node.caller import set_caller
 from node.cluster.payloads.masking import on_record
-from node.errors import Forbidden, Overloaded, ThaiyyalError, Unavailable
+from node.errors import Forbidden, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
 from node.features.graphql.answers import body_of, refusal
 from node.features.graphql.asking import GraphqlBody, Messages, ask
+from node.features.graphql.way_back import WayBack
 from node.graphql.messages import Result
 
 log = logging.getLogger(__name__)
@@ -41,6 +42,7 @@ socket_operations_max: Final = 100
 strangers_max: Final = 256
 """Sockets that have not logged in yet."""
 INIT_S: Final = 5.0
+_CLOSE_S: Final = 2.0
 _OF_LOGINS: Final = {name.lower() for name in ("Authorization", "X-Thaiyyal-Tenant", REASON, MASKS)}
 _AGAIN_LATER: Final = 1013  # of RFC 6455; the others are those of the protocol
 
@@ -95,11 +97,16 @@ class _Conversation:
         self._socket = socket
         self._headers: Mapping[str, str] | None = None
         self._operations: dict[str, asyncio.Task[None]] = {}
+        self._ways: dict[WayBack, str] = {}
+        """Of operations whose answers are not written yet, with their ids."""
+        self._outbox: dict[asyncio.Future[None], bytes] = {}
+        self._has_mail = asyncio.Event()
 
     async def run(self) -> None:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._end_with_node(), name="graphql.socket")
+                tasks.create_task(self._write(), name="graphql.socket_writer")
                 await self._log_in()
                 while True:
                     await self._take(await self._next(), tasks)
@@ -108,7 +115,27 @@ class _Conversation:
         # Not inside `except*`, where early Python 3.11 makes a group of a cancellation, and so a fault.
         assert isinstance(first, _Closing)
         reason = first.reason.encode(errors="replace")[:120].decode(errors="ignore")
-        await self._socket.close(code=first.code, message=reason.encode(), drain=False)
+        with contextlib.suppress(TimeoutError, ConnectionError):
+            async with asyncio.timeout(_CLOSE_S):
+                if (
+                    self._request.transport is not None
+                    and not self._request.transport.get_write_buffer_size()
+                ):
+                    await self._tell_doubts(reason)
+                    await self._socket.close(code=first.code, message=reason.encode(), drain=False)
+                    return
+        if self._request.transport is not None:  # the reader is behind, and would keep the socket open
+            self._request.transport.abort()
+
+    async def _tell_doubts(self, reason: str) -> None:
+        """Clients send again what a closed socket has left open; a mutation that has begun is not left so."""
+        for way, id in self._ways.items():
+            if way.mutations:
+                error = OutcomeUnknown(
+                    f"{way.mutations} of the mutations have begun, and the socket closes: {reason}"
+                )
+                errors = refusal(error, self._request.request_id).result.errors
+                await self._socket.send_frame(_message(id, "error", errors), WSMsgType.TEXT)
 
     async def _end_with_node(self) -> None:
         await self._server.stopping.wait()
@@ -177,6 +204,7 @@ class _Conversation:
         if sent.type == "complete":
             if (task := self._operations.pop(sent.id, None)) is not None:
                 task.cancel()
+                self._ways = {way: id for way, id in self._ways.items() if id != sent.id}
         elif sent.id in self._operations:
             raise _Closing(4409, f"Subscriber for {sent.id} already exists")
         elif len(self._operations) >= socket_operations_max:
@@ -198,10 +226,12 @@ class _Conversation:
         """Raises _Closing where the client is to connect again."""
         assert self._headers is not None, "it has logged in"
         on_record.set(set())
-        call = None
+        call = way = None
         try:
             call = await self._let_in()
-            found = await ask(call, asked, self._headers)
+            self._ways[way := WayBack(call)] = id
+            found = await ask(call, asked, self._headers, way=way)
+            del asked  # a subscription would keep all of its message
             if not isinstance(found, Result):
                 await self._follow(id, found)
             elif not found.data:
@@ -209,9 +239,8 @@ class _Conversation:
             else:
                 await self._send(_message(id, "next", body_of(found)))
                 await self._end(id, "complete")
-        except (
-            Unavailable
-        ) as error:  # nothing has run, and clients repeat only what a closed socket has left open
+        except Unavailable as error:
+            # Nothing of it has run, and clients repeat only what a closed socket has left open.
             raise _Closing(_AGAIN_LATER, error.message) from None
         except ThaiyyalError as error:
             request_id = self._request.request_id if call is None else call.caller.request_id
@@ -225,6 +254,8 @@ class _Conversation:
                 "a request failed by a fault of ours", extra={"event": "api.fault", "route": self._route.path}
             )
             raise _Closing(4500, "the node met an unexpected error and logged it") from None
+        if way is not None:
+            self._ways.pop(way, None)
 
     async def _follow(self, id: str, messages: Messages) -> None:
         try:
@@ -247,14 +278,32 @@ class _Conversation:
         await self._send(_message(id, kind, payload))
 
     async def _send(self, message: bytes) -> None:
-        """Waits for a slow reader. Raises _Closing."""
+        """Waits for its turn, and for a slow reader. Who gives that up takes the message back."""
+        written: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._outbox[written] = message
+        self._has_mail.set()
         try:
-            async with asyncio.timeout(self._server.node.settings.stall_timeout_s):
-                await self._socket.send_frame(message, WSMsgType.TEXT)
-        except (TimeoutError, ConnectionError):
-            if self._request.transport is not None:
-                self._request.transport.abort()
-            raise _Closing(1001, "the client takes nothing") from None
+            await written
+        finally:
+            self._outbox.pop(written, None)
+
+    async def _write(self) -> None:
+        """One message at a time. Operations must not: in aiohttp all wait for one future, which each could cancel.
+        Raises _Closing."""
+        while True:
+            await self._has_mail.wait()
+            self._has_mail.clear()
+            while self._outbox:
+                written = next(iter(self._outbox))
+                try:
+                    async with asyncio.timeout(self._server.node.settings.stall_timeout_s):
+                        await self._socket.send_frame(self._outbox.pop(written), WSMsgType.TEXT)
+                except (TimeoutError, ConnectionError):
+                    if self._request.transport is not None:
+                        self._request.transport.abort()
+                    raise _Closing(1001, "the client takes nothing") from None
+                if not written.done():
+                    written.set_result(None)
 
 
 def _message(id: str, kind: str, payload: bytes = b"") -> bytes:

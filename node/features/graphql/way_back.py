@@ -12,12 +12,13 @@ from functools import cache, partial
 from typing import Any, Final, cast
 from urllib.parse import quote
 
+import msgspec
 from msgspec.structs import replace
 
 from node.api.connections import error_reply
 from node.api.holding import Kept
-from node.api.idempotency import idempotency_key_of
-from node.api.problems import ApiError
+from node.api.idempotency import idempotency_key_chars_max, idempotency_key_of
+from node.api.problems import ApiError, invalid_value
 from node.api.repeating import KeptRequest
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
@@ -35,6 +36,7 @@ from node.rights.permissions import Permission
 _PART: Final = re.compile(r"\{(\w+)\}")
 _PASSED_ON: Final = ("traceparent", "tracestate", "Host", "User-Agent")  # with a mutation, for its span
 _WAITS: Final = re.compile(r"(^|&)wait_s=")
+_KEY_CHARS_MAX: Final = idempotency_key_chars_max - 2
 _HELD: Final = b"Location: /v1/decisions/"
 
 Work = Callable[[], Coroutine[Any, Any, None]]
@@ -88,12 +90,12 @@ def _path_of(path: str) -> tuple[str, list[str]]:
 
 
 class WayBack:
-    """Of one job. `statuses`: those of all replies that were no success."""
+    """Of one job. `statuses`: those of all replies that were no success. `mutations`: how many were begun."""
 
     def __init__(self, call: Call) -> None:
         self._call = call
         self.statuses: set[int] = set()
-        self._mutations = 0
+        self.mutations = 0
         self._bytes = 0
 
     async def resolve(self, job: Job) -> Done | Subscribed:
@@ -101,13 +103,17 @@ class WayBack:
         call = self._call
         job = replace(job, request_id=call.caller.request_id)
         try:
-            return await call.node.part(Resolvers).carry_out(job, self._answer, call.server.document)
+            ending = await call.node.part(Resolvers).carry_out(job, self._answer, call.server.document)
         except Unavailable as error:
-            if not self._mutations:
+            if not self.mutations:
                 raise
-            raise OutcomeUnknown(
-                f"{self._mutations} of the mutations have run, and {error.message}"
-            ) from None
+            raise OutcomeUnknown(f"{self.mutations} of the mutations have run, and {error.message}") from None
+        if self.mutations and isinstance(ending, Done) and ending.results[0].data == b"null":
+            errors = msgspec.json.decode(ending.results[0].errors)
+            advice = f"{self.mutations} of the mutations have run, and no later one; look by a query before you repeat."
+            errors[0]["extensions"]["what_to_do"] = advice
+            return replace(ending, results=[replace(ending.results[0], errors=msgspec.json.encode(errors))])
+        return ending
 
     async def _answer(self, ask: Ask) -> list[messages.Reply]:
         replies: list[messages.Reply | None] = [None] * len(ask.requests)
@@ -154,7 +160,7 @@ class WayBack:
             inner = inner_call(call, request, self._headers(request))
         except ThaiyyalError as error:
             return self._refused(error)
-        self._mutations += 1
+        self.mutations += 1
         return await call.server.carry_out(inner)
 
     async def _read(self, request: Request) -> AnyReply:
@@ -173,6 +179,10 @@ class WayBack:
         headers = {name: given[name] for name in _PASSED_ON if name in given}
         key = idempotency_key_of(self._call, None) if self._call.request.method == "POST" else None
         if key is not None and not request.has_key:
+            if len(key) > _KEY_CHARS_MAX:
+                raise invalid_value(
+                    "Idempotency-Key", f"has up to {_KEY_CHARS_MAX} characters here: `/0` is added"
+                )
             key = f"{key}/{request.mutation}"
             is_bare = re.fullmatch(r"[!#-~]+", key) is not None
             headers["Idempotency-Key"] = key if is_bare else '"{}"'.format(re.sub(r'(["\\])', r"\\\1", key))

@@ -147,6 +147,32 @@ async def test_one_caller_has_so_many_queries_at_once_and_others_go_on(me: Hands
     assert sorted(response.status for response, _ in await asyncio.gather(*asking)) == [200] * 64 + [429]
 
 
+async def test_no_page_of_another_site_asks_by_get_and_no_header_is_a_fault(me: Hands) -> None:
+    for page in ({"Origin": "https://elsewhere.example"}, {"Sec-Fetch-Site": "cross-site"}):
+        async with me.http.get(
+            me.url, params={"query": "{ __typename }"}, headers=me.headers | page
+        ) as response:
+            assert (response.status, (await response.json(content_type=None))["code"]) == (
+                403,
+                "cross_origin",
+            )
+    _, answer = await me.post({"query": f"mutation {{ {START} }}"}, **{"Idempotency-Key": "k" * 199})
+    assert "up to 198 characters" in answer["errors"][0]["message"]
+    async with me.stream('subscription { events(execution: "x") { seq } }', {"Last-Event-ID": "ÿ"}) as stream:
+        assert (await stream.next())["errors"][0]["extensions"]["code"] == "invalid_value"
+
+
+async def test_an_answer_that_is_given_up_behind_a_mutation_says_that_it_has_run(me: Hands) -> None:
+    me.node.request(
+        "POST", "/v1/workflows", {"id": "big", "workflow": {**QUICK, "description": "x" * 1_200_000}}
+    )
+    aliases = " ".join(f"a{at}: definition" for at in range(30))
+    text = f'mutation {{ startExecution(workflowId: "big") {{ workflow {{ {aliases} }} }} }}'
+    [error] = (await me.post({"query": text}))[1]["errors"]
+    assert error["extensions"]["limit"] == "answer_bytes_max"
+    assert error["extensions"]["what_to_do"].startswith("1 of the mutations have run")
+
+
 # ---- changes ----------------------------------------------------------------------------------------------------
 
 
@@ -387,6 +413,47 @@ async def test_operations_of_a_socket_run_side_by_side_and_end_one_by_one(me: Ha
         assert await socket.receive_json() == {"type": "pong"}
         while await me.metric("thaiyyal_graphql_subscriptions"):
             await asyncio.sleep(0.02)
+
+
+async def test_operations_that_are_given_up_while_the_reader_pauses_take_no_other_along(me: Hands) -> None:
+    big = {"query": "{ a: openApi b: openApi c: openApi d: openApi e: openApi f: openApi g: openApi }"}
+    await me.register("long", {**QUICK, "description": "x" * 300_000})  # a short message waits for no reader
+    follow = {"query": CHANGES % "executions { id status } a: executions { workflow { definition } }"}
+    follow["variables"] = {"of": "long"}
+    async with me.socket(max_msg_size=0) as socket, asyncio.timeout(PATIENCE_S):
+        await socket.send_json({"type": "subscribe", "id": "follow", "payload": follow})
+        await socket.receive_json()
+        socket._conn.transport.pause_reading()
+        for at in range(4):
+            await socket.send_json({"type": "subscribe", "id": str(at), "payload": big})
+        async with me.stream(
+            follow
+        ) as beside:  # when this one has it, the socket's message waits to be written
+            await beside.until(bool)
+            await me.ask(big["query"])
+            await beside.until(has(id := await me.start("long", 5)))
+        for at in range(4):
+            await socket.send_json({"type": "complete", "id": str(at)})
+        await me.ask("{ __typename }")
+        socket._conn.transport.resume_reading()
+        for wanted in (id, await me.start("long", 5)):
+            while wanted not in await socket.receive_str():
+                pass
+
+
+async def test_a_socket_that_is_closed_leaves_no_mutation_open_that_has_begun(me: Hands) -> None:
+    waits = 'mutation { startExecution(workflowId: "signalled", waitS: 20) { id } }'
+    async with me.stream(CHANGES % "executions { id }", of="signalled") as stream, me.socket() as socket:
+        await stream.until(bool)
+        await socket.send_json({"type": "subscribe", "id": "m", "payload": {"query": waits}})
+        await stream.until(lambda message: message["executions"])
+        await socket.send_json(INIT)
+        [told] = [message.json() async for message in socket]
+    assert (told["id"], told["type"], told["payload"][0]["extensions"]["code"]) == (
+        "m",
+        "error",
+        "outcome_unknown",
+    )
 
 
 # ---- trusted documents ------------------------------------------------------------------------------------------

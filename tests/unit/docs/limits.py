@@ -31,6 +31,7 @@ from node.cluster.engine_server import ServerSettings
 from node.cluster.forward import ForwardSettings
 from node.cluster.name_settings import NameSettings
 from node.cluster.payloads.service import PayloadSettings
+from node.coordinator import feed
 from node.coordinator.leader.remote import RemoteSettings
 from node.coordinator.run import asking as open_questions
 from node.coordinator.settings import FLOW_LIMITS
@@ -41,6 +42,9 @@ from node.features.connections import forms, trying
 from node.features.connections import state as connections
 from node.features.decisions import questions as decisions
 from node.features.drafts import api as drafts
+from node.features.graphql import background as resolvers
+from node.features.graphql import changes, sockets
+from node.features.graphql import state as documents
 from node.features.login import api as login
 from node.features.packages import adding, folders
 from node.features.packages import state as packages
@@ -52,6 +56,7 @@ from node.features.step_logs.store import StepLogSettings
 from node.features.step_names import signing as step_names
 from node.features.trials import background as trials
 from node.features.workflows import questions as signers
+from node.graphql import limits as graphql
 from node.identity import authority, join_client
 from node.links import calls, door
 from node.links.settings import ClassLimits, LinkSettings
@@ -241,6 +246,37 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("jobs_of_caller_max", trials.jobs_of_caller_max, "the same of one caller"),
     ("answer_s_max", trials.answer_s_max, "such a process that says nothing for so long is ended"),
     ("fetched_bytes_max", trials.fetched_bytes_max, "of executions' values, for one such request"),
+    ("document_bytes_max", graphql.document_bytes_max, "of a document of GraphQL"),
+    ("tokens_max", graphql.tokens_max, "of a document of GraphQL"),
+    ("depth_max", graphql.depth_max, "levels of a document of GraphQL"),
+    ("aliases_max", graphql.aliases_max, "of a document of GraphQL"),
+    ("fields_max", graphql.fields_max, "of a document of GraphQL, with its fragments written out"),
+    ("mutations_max", graphql.mutations_max, "of a document of GraphQL"),
+    ("cost_max", graphql.cost_max, "objects that a query of GraphQL may read"),
+    ("variables_bytes_max", graphql.variables_bytes_max, "of its variables, each as often as it is used"),
+    ("subscription_bytes_max", graphql.subscription_bytes_max, "of the variables of a subscription"),
+    (
+        "address_bytes_max",
+        graphql.address_bytes_max,
+        "of a field's arguments that its route has in its address",
+    ),
+    ("asked_bytes_max", graphql.asked_bytes_max, "of the arguments of all fields of one level"),
+    ("query_s_max", graphql.query_s_max, "for a query of GraphQL, beside what it asks to wait"),
+    ("reads_max", graphql.reads_max, "operations of the API that one query asks for"),
+    ("read_bytes_max", graphql.read_bytes_max, "of their answers"),
+    ("values_max", graphql.values_max, "of one answer of GraphQL"),
+    ("answer_bytes_max", graphql.answer_bytes_max, "of one answer of GraphQL"),
+    ("errors_max", graphql.errors_max, "that one answer of GraphQL tells; the rest is counted"),
+    ("memory_bytes_max", graphql.memory_bytes_max, "of the process that resolves GraphQL; then it ends"),
+    ("jobs_max", resolvers.jobs_max, "requests of GraphQL under way at one node; more are refused"),
+    ("jobs_of_caller_max", resolvers.jobs_of_caller_max, "the same of one caller"),
+    ("rounds_max", changes.rounds_max, "messages of subscriptions that a node makes at once; others wait"),
+    ("feed_bytes_max", feed.feed_bytes_max, "of the last changes on each voter; then the oldest go"),
+    ("socket_message_bytes_max", sockets.socket_message_bytes_max, "of what a client sends on a websocket"),
+    ("socket_operations_max", sockets.socket_operations_max, "of one websocket at once"),
+    ("strangers_max", sockets.strangers_max, "websockets of a node's API that have not logged in yet"),
+    ("documents_max", documents.documents_max, "trusted documents of a tenant"),
+    ("documents_bytes_max", documents.documents_bytes_max, "of their texts"),
     ("KEPT_MAX", snapshots.KEPT_MAX, "snapshots kept"),
     ("WINDOW_CHUNKS", calls.WINDOW_CHUNKS, "chunks under way in one stream between nodes"),
     ("SERVED_MAX", calls.SERVED_MAX, "calls of other nodes carried out at once; more are refused"),

@@ -121,13 +121,38 @@ def test_what_is_nested_far_deeper_is_refused_as_too_deep(text: str) -> None:
     assert run(text).errors[0]["extensions"]["limit"] == "depth_max"
 
 
+@pytest.mark.parametrize(
+    ("limit", "text", "size"),
+    [
+        ("address_bytes_max", "query($v: String) { executions(workflow: $v) { nodes { id } } }", 3000),
+        ("address_bytes_max", "query($v: ID!) { execution(id: $v) { id } }", 9_000_000),
+        (
+            "variables_bytes_max",
+            "query($v: Value!) { validateWorkflow(workflow: [" + "$v " * 900 + "]) { valid } }",
+            20_000,
+        ),
+        ("subscription_bytes_max", "subscription { changes { cursor } }", 70_000),
+    ],
+    ids=["when it is encoded", "an id", "used often", "not used"],
+)
+def test_a_big_variable_is_not_handed_on_to_the_node(limit: str, text: str, size: int) -> None:
+    ran = run(text, variables={"v": "/" * size})
+    assert (ran.asks, ran.errors[0]["extensions"]["limit"]) == ([], limit)
+
+
+def test_a_variable_may_have_all_that_a_body_may() -> None:
+    assert run(
+        "query($v: Value!) { validateWorkflow(workflow: $v) { valid } }", variables={"v": "x" * (10 << 20)}
+    ).asks
+
+
 def test_tools_may_ask_for_the_schema() -> None:
     ran = run(get_introspection_query(specified_by_url=True, input_value_deprecation=True))
     assert not ran.errors
     assert {"Execution", "Long", "Subscription"} <= {each["name"] for each in ran.data["__schema"]["types"]}
 
 
-@pytest.mark.parametrize("limit", ["values_max", "reads_max", "answer_bytes_max"])
+@pytest.mark.parametrize("limit", ["values_max", "reads_max", "asked_bytes_max", "answer_bytes_max"])
 def test_an_answer_that_grows_over_a_limit_is_given_up(limit: str, monkeypatch) -> None:
     monkeypatch.setattr(limits, limit, 1)
     ran = run("{ executions { nodes { id steps { id } } } }")
