@@ -37,7 +37,7 @@ from node.values.marking import MARKS_NEEDED
 from node.values.policy_keys import KEYS_NEEDED
 
 _EVENTS_PAGE: Final = 500  # events in one chunk; some 50 kB
-_MANY_SLICE: Final = 16  # reads in one turn of the loop: a millisecond or two
+_MANY_SLICE: Final = 8  # reads in one turn of the loop: about a millisecond
 _MANY_BYTES_MAX: Final = 4 * 1024 * 1024  # of their answers together; the rest is asked for one by one
 _EVENTS_WAITING_MAX: Final = 1000  # gathered and not yet sent; then the gathering waits
 

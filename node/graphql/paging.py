@@ -32,7 +32,7 @@ from node.graphql.operations import Operation
 from node.graphql.types import Types
 
 FIRST: Final = 50
-PIECE: Final = 100
+PIECE: Final = 50
 """Items of one request: the node writes them within one turn of its loop."""
 
 

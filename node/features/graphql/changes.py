@@ -67,6 +67,7 @@ _KINDS: Final = {
 }
 _LOOKED_AT: Final = frozenset({"queues", "members"})
 _GROUPS_SLICE: Final = 100  # looked at in one turn of the loop
+_MEMBERS_SLICE: Final = 4  # woken in one turn: each writes to its socket, and their ways overlap
 
 
 class _Place(NamedTuple):
@@ -301,12 +302,14 @@ async def _tell(group: _Group, due: _Due, beat: int) -> None:
     if done is not None and (done.has_news or due.is_owed):
         cursor = _cursor(first.call, after)
         message = Message(body_of(done.results[0], cursor), cursor)
-    for member in members:
+    for number, member in enumerate(members, start=1):
         member.place, member.failures = after, 0
         member.shrunk = 0 if after.entry == due.after.entry else shrunk
         if message is not None:
             member.told = after.entry, beat
             member.give(message)
+            if number % _MEMBERS_SLICE == 0:
+                await asyncio.sleep(0)
 
 
 def _try_again(members: list[_Member], beat: int, error: ThaiyyalError | None) -> None:
