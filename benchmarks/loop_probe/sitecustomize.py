@@ -1,0 +1,37 @@
+"""With this folder in PYTHONPATH, a node measures how long its event loop is held.
+
+A timer is due in each turn of the loop; the processor time of the loop's thread between two of them is what one turn
+took, whoever else uses the machine. SIGUSR2 writes those above a millisecond to THAIYYAL_BENCH_TURNS, and begins anew.
+"""
+
+import json
+import os
+import signal
+import sys
+import time
+from pathlib import Path
+
+if "start" in sys.orig_argv and "THAIYYAL_BENCH_TURNS" in os.environ:
+    from node.event_loop import EventLoop
+
+    _file = Path(os.environ["THAIYYAL_BENCH_TURNS"])
+    _make = EventLoop.__init__
+    _turns: list[float] = []
+
+    def _tick(loop: EventLoop, before: float) -> None:
+        now = time.thread_time()
+        if now - before > 0.001:
+            _turns.append(now - before)
+        loop.call_later(0.001, _tick, loop, now)
+
+    def _write() -> None:
+        _file.with_suffix(".new").write_text(json.dumps(_turns))
+        _file.with_suffix(".new").replace(_file)
+        _turns.clear()
+
+    def _probed(loop: EventLoop) -> None:
+        _make(loop)
+        loop.call_soon(_tick, loop, time.thread_time())
+        loop.call_soon(loop.add_signal_handler, signal.SIGUSR2, _write)
+
+    EventLoop.__init__ = _probed
