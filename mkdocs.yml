@@ -44,6 +44,7 @@ nav:
       - Limits: limits.md
       - HTTP API: api.md
       - HTTP API, route by route: openapi.md
+      - GraphQL: graphql.md
       - Metrics: metrics.md
       - Differences from the original engine: compatibility.md
       - Changes: changelog.md
