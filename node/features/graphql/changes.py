@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 from collections.abc import AsyncGenerator, Hashable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
@@ -28,6 +27,7 @@ from node.errors import Forbidden, ThaiyyalError, Unavailable
 from node.features.graphql.answers import Message, body_of
 from node.features.graphql.background import Resolvers
 from node.features.graphql.cursors import cursor_of
+from node.features.graphql.portion import Portion
 from node.features.graphql.questions import (
     EXECUTIONS,
     LETTERS,
@@ -90,8 +90,7 @@ class _Member:
     told: tuple[int | None, int] = (None, 0)
     """Index and beat of its last message."""
     failures: int = 0
-    shrunk: int = 0
-    """How often its messages were cut to a tenth, since it last had all that there was."""
+    portion: Portion = field(default_factory=Portion)
     not_before: int = 0  # beat
 
     def give(self, found: Message | ThaiyyalError) -> None:
@@ -270,11 +269,11 @@ async def _tell(group: _Group, due: _Due, beat: int) -> None:
     first = due.members[0]
     members, due.members = due.members, []
     failures = max(each.failures for each in members)
-    shrunk = max(each.shrunk for each in members)
+    portion = min(each.portion for each in members)
     way = WayBack(first.call)
     on_record.set(set())
     try:
-        done, after = await _make(group, due, first, way, shrunk, is_last=failures + 1 >= TRIES_MAX)
+        done, after = await _make(group, due, first, way, portion, is_last=failures + 1 >= TRIES_MAX)
     except Forbidden as error:
         first.give(error)
         due.members = members[1:]
@@ -291,7 +290,7 @@ async def _tell(group: _Group, due: _Due, beat: int) -> None:
         # A field that fails is tried once more, as for a change of leader; then the message has its error.
         if is_too_much or done.is_partial or (way.statuses & _PASSING and not failures):
             for member in members:
-                member.shrunk = min(shrunk + is_too_much, TRIES_MAX)
+                member.portion = portion.cut(failures) if is_too_much else portion
             _try_again(members, beat, None)
             return
     if way.statuses & _PERSONAL:
@@ -304,7 +303,7 @@ async def _tell(group: _Group, due: _Due, beat: int) -> None:
         message = Message(body_of(done.results[0], cursor), cursor)
     for number, member in enumerate(members, start=1):
         member.place, member.failures = after, 0
-        member.shrunk = 0 if after.entry == due.after.entry else shrunk
+        member.portion = Portion() if after.entry == due.after.entry else portion.grown()
         if message is not None:
             member.told = after.entry, beat
             member.give(message)
@@ -321,13 +320,13 @@ def _try_again(members: list[_Member], beat: int, error: ThaiyyalError | None) -
 
 
 async def _make(
-    group: _Group, due: _Due, member: _Member, way: WayBack, shrunk: int, *, is_last: bool
+    group: _Group, due: _Due, member: _Member, way: WayBack, portion: Portion, *, is_last: bool
 ) -> tuple[Done | None, _Place]:
     """The message, if there may be one, and where it ends. At the last try one that cannot be made says `missed`.
     Raises ThaiyyalError."""
     call, before, after = member.call, due.before, due.after
     assert after.entry is not None
-    limit = math.ceil(group.subscribed.things_max / 10**shrunk)
+    limit = portion.of(group.subscribed.things_max)
     if len(due.moved) > limit and before.running is not None:
         after = after._replace(running=before.running.symmetric_difference(due.moved[:limit]))
     changed = Changed(after.entry or 0, is_missed=before.entry is None)

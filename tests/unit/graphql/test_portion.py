@@ -1,0 +1,45 @@
+"""A subscriber whose message was too much gets smaller ones, and catches up."""
+
+import pytest
+
+from node.features.graphql.changes import TRIES_MAX
+from node.features.graphql.portion import Portion
+
+LOOKS_PER_S = 5
+
+
+def behind_after_five_minutes(things_max: int, per_s: int, *, fails_first: int, fits: int) -> int:
+    """A try that fails costs as many seconds as have failed in a row."""
+    portion, behind, failures, pause = Portion(), 0, 0, 0
+    for _ in range(300 * LOOKS_PER_S):
+        behind += per_s // LOOKS_PER_S
+        if pause := max(pause - 1, 0):
+            continue
+        things = min(portion.of(things_max), behind)
+        if fails_first or things > fits:
+            portion, fails_first, failures = portion.cut(failures), max(fails_first - 1, 0), failures + 1
+            pause = failures * LOOKS_PER_S
+        else:
+            behind, failures = behind - things, 0
+            portion = portion.grown() if behind else Portion()
+    return behind
+
+
+@pytest.mark.parametrize("fails_first", range(TRIES_MAX))
+@pytest.mark.parametrize("things_max", [100, 2000])
+def test_who_has_had_a_bad_moment_catches_up_with_a_busy_cluster(things_max: int, fails_first: int) -> None:
+    assert behind_after_five_minutes(things_max, 200, fails_first=fails_first, fits=things_max) == 0
+
+
+def test_so_does_one_whose_big_messages_never_fit() -> None:
+    assert behind_after_five_minutes(2000, 200, fails_first=3, fits=100) < 1000
+
+
+def test_the_last_try_has_next_to_nothing_but_never_nothing() -> None:
+    portion = Portion()
+    for failures in range(TRIES_MAX - 1):
+        portion = portion.cut(failures)
+    assert portion.of(1000) == 1
+    for _ in range(1000):
+        portion = portion.cut(2)
+    assert portion.of(1) == 1
