@@ -7,7 +7,7 @@ from collections.abc import Callable, Generator
 from typing import Any, Final
 
 import msgspec
-from graphql import OperationType
+from graphql import OperationDefinitionNode, OperationType
 
 from node.graphql import limits
 from node.graphql.execution import Execution, TooMuch
@@ -36,7 +36,7 @@ def conversation(documents: Documents, job: Job, clock: Callable[[], float]) -> 
         operation = document.operation(job.operation)
         if operation.operation is OperationType.MUTATION and job.mode == "read":
             raise refused(Failure("method_not_allowed", "a mutation is not run by GET", "Send it by POST."))
-        plan = document.plan(operation, _variables(job, document, operation.operation))
+        plan = document.plan(operation, _variables(job, document, operation))
         if plan.kind is OperationType.SUBSCRIPTION and job.news is None and not job.items:
             return _subscribed(job, plan)
     except Refused as error:
@@ -59,10 +59,10 @@ def given_up(job: Job, failure: Failure, cost: int | None = None) -> Done:
     return Done(job.job, [Result(b"null", _encode([failure.told(job.request_id)]), cost)])
 
 
-def _variables(job: Job, document: Document, kind: OperationType) -> Json:
+def _variables(job: Job, document: Document, operation: OperationDefinitionNode) -> Json:
     """The node has seen to it that they are an object. Raises Refused."""
     size = len(job.variables)
-    if kind is OperationType.SUBSCRIPTION and size > limits.subscription_bytes_max:
+    if operation.operation is OperationType.SUBSCRIPTION and size > limits.subscription_bytes_max:
         found, advice = f"the variables have {size} bytes", "Send only those that the subscription uses."
         raise refused(too_large(found, "subscription_bytes_max", limits.subscription_bytes_max, advice, size))
     try:
@@ -70,7 +70,7 @@ def _variables(job: Job, document: Document, kind: OperationType) -> Json:
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise refused(Failure("document_invalid", f"variables: {error}", "Correct the value.")) from None
     if size * limits.tokens_max > limits.variables_bytes_max:
-        document.check_variables(given)
+        document.check_variables(operation, given)
     return given
 
 

@@ -14,7 +14,7 @@ fields_max: Final = 5000
 """With every fragment written out: twelve of them that each use the next one thrice are half a million."""
 cost_max: Final = 10_000
 variables_bytes_max: Final = 16 * 1024 * 1024
-"""Each as often as the document uses it."""
+"""Each as often as the operation uses it."""
 subscription_bytes_max: Final = 64 * 1024
 """Of the variables of a subscription, which the node keeps for as long as that lasts."""
 LIST_SIZE: Final = 10

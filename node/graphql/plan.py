@@ -33,6 +33,7 @@ from graphql import (
     is_composite_type,
     is_list_type,
     parse,
+    separate_operations,
     validate,
     visit,
 )
@@ -107,10 +108,10 @@ class Document:
             raise refused(too_large(found, "cost_max", limits.cost_max, _LESS, plan.cost))
         return plan
 
-    def check_variables(self, given: Json) -> None:
+    def check_variables(self, operation: OperationDefinitionNode, given: Json) -> None:
         """A short document could make gigabytes of one big variable. Raises Refused."""
         uses = _Uses()
-        visit(self._read, uses)
+        visit(separate_operations(self._read)[operation.name.value if operation.name else ""], uses)
         size = sum(
             len(msgspec.json.encode(given[name])) * uses.counts[name] for name in given.keys() & uses.counts
         )

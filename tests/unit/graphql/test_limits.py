@@ -146,6 +146,13 @@ def test_a_variable_may_have_all_that_a_body_may() -> None:
     ).asks
 
 
+def test_a_variable_counts_only_where_the_chosen_operation_uses_it() -> None:
+    text = " ".join(
+        f"query Q{at}($v: Value!) {{ validateWorkflow(workflow: $v) {{ valid }} }}" for at in range(20)
+    )
+    assert run(text, operation="Q3", variables={"v": "x" * 900_000}).asks
+
+
 def test_tools_may_ask_for_the_schema() -> None:
     ran = run(get_introspection_query(specified_by_url=True, input_value_deprecation=True))
     assert not ran.errors
