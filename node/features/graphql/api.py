@@ -39,7 +39,7 @@ TAG_ABOUT: Final = "All other operations as one typed question, and subscription
 
 GRAPHQL_TYPE: Final = "application/graphql-response+json"
 _CONTENT: Final = f"{JSON_TYPE}, {GRAPHQL_TYPE}, {EVENT_STREAM}"
-_STATUSES: Final = {"forbidden": 403, "not_found": 404, "conflict": 409}
+_STATUSES: Final = {"forbidden": 403, "not_found": 404, "document_unknown": 404, "conflict": 409}
 
 
 @Route(
