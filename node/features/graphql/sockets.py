@@ -117,14 +117,12 @@ class _Conversation:
         reason = first.reason.encode(errors="replace")[:120].decode(errors="ignore")
         with contextlib.suppress(TimeoutError, ConnectionError):
             async with asyncio.timeout(_CLOSE_S):
-                if (
-                    self._request.transport is not None
-                    and not self._request.transport.get_write_buffer_size()
-                ):
-                    await self._tell_doubts(reason)
-                    await self._socket.close(code=first.code, message=reason.encode(), drain=False)
-                    return
-        if self._request.transport is not None:  # the reader is behind, and would keep the socket open
+                while (transport := self._request.transport) and transport.get_write_buffer_size():  # noqa: ASYNC110
+                    await asyncio.sleep(_CLOSE_S / 50)
+                await self._tell_doubts(reason)
+                await self._socket.close(code=first.code, message=reason.encode(), drain=False)
+                return
+        if self._request.transport is not None:  # the reader stays behind, and would keep the socket open
             self._request.transport.abort()
 
     async def _tell_doubts(self, reason: str) -> None:

@@ -314,6 +314,20 @@ async def test_a_long_way_back_comes_in_messages_that_keep_to_the_cost(me: Hands
     assert max(len(each["executions"]) for each in told) <= 150
 
 
+async def test_a_message_that_is_too_big_comes_in_smaller_ones(me: Hands) -> None:
+    await me.register("heavy", {**QUICK, "description": "x" * 1_000_000})
+    cursor = await me.cursor()
+    started = {await me.start("heavy", 5) for _ in range(40)}  # one by one: no message ends inside an entry
+    text, told = CHANGES % "executions { id workflow { definition } }", []
+    async with me.socket(max_msg_size=0) as socket, asyncio.timeout(PATIENCE_S):
+        asked = {"query": text, "variables": {"after": cursor, "of": "heavy"}}
+        await socket.send_json({"type": "subscribe", "id": "1", "payload": asked})
+        while set(ids_in(told)) != started:
+            told.append((await socket.receive_json())["payload"]["data"]["changes"])
+    assert len(told) > 1
+    assert not any(each["missed"] for each in told)
+
+
 async def test_a_revoked_token_ends_its_streams_on_both_transports(me: Hands) -> None:
     viewer, id = await me.as_role("viewer"), await me.start("signalled")
     events = f'subscription {{ events(execution: "{id}") {{ seq }} }}'
@@ -441,14 +455,29 @@ async def test_operations_that_are_given_up_while_the_reader_pauses_take_no_othe
                 pass
 
 
-async def test_a_socket_that_is_closed_leaves_no_mutation_open_that_has_begun(me: Hands) -> None:
+@pytest.mark.parametrize("is_behind", [False, True])
+async def test_a_socket_that_is_closed_leaves_no_mutation_open_that_has_begun(
+    me: Hands, is_behind: bool
+) -> None:
     waits = 'mutation { startExecution(workflowId: "signalled", waitS: 20) { id } }'
-    async with me.stream(CHANGES % "executions { id }", of="signalled") as stream, me.socket() as socket:
+    async with (
+        me.stream(CHANGES % "executions { id }", of="signalled") as stream,
+        me.socket(max_msg_size=0) as socket,
+    ):
         await stream.until(bool)
         await socket.send_json({"type": "subscribe", "id": "m", "payload": {"query": waits}})
         await stream.until(lambda message: message["executions"])
+        if is_behind:
+            big = "{ " + " ".join(f"a{at}: openApi" for at in range(25)) + " }"
+            socket._conn.transport.pause_reading()
+            await socket.send_json({"type": "subscribe", "id": "big", "payload": {"query": big}})
+            for _ in range(2):  # by then the socket's answer is being written
+                await me.ask(big)
         await socket.send_json(INIT)
-        [told] = [message.json() async for message in socket]
+        await me.ask("{ __typename }")
+        socket._conn.transport.resume_reading()
+        *_, told = [message.json() async for message in socket]
+    assert socket.close_code == 4429
     assert (told["id"], told["type"], told["payload"][0]["extensions"]["code"]) == (
         "m",
         "error",
@@ -469,7 +498,8 @@ async def test_a_token_for_documents_runs_those_of_its_tenant_and_asks_nothing_e
         assert (await wall.post(named | {"operationName": "Who"}))[1]["data"] == {
             "whoAmI": {"role": "VIEWER"}
         }
-    assert (await other.post({"documentId": id}))[1]["errors"][0]["extensions"]["code"] == "document_unknown"
+    response, answer = await other.post({"documentId": id}, Accept="application/graphql-response+json")
+    assert (response.status, answer["errors"][0]["extensions"]["code"]) == (404, "document_unknown")
     untrusted = {"query": "{ whoAmI { role } }"}
     statuses = [
         (await wall.post(body))[0].status
