@@ -133,7 +133,12 @@ async def test_so_it_is_with_all_that_people_change_and_with_nothing_else(
 
 
 def test_every_route_that_changes_something_by_its_name_says_what() -> None:
-    never_changed = {"revokeApiToken", "revokeToken", "revokeGrant"}  # they are there, or gone
+    never_changed = {
+        "revokeApiToken",
+        "revokeToken",
+        "revokeGrant",
+        "deleteDocument",
+    }  # they are there, or gone
     for route in routes():
         is_never_held = changes_nothing(route) or route.is_dry_run or route.permission in ("open", "look")
         if "{" in route.path and not is_never_held:

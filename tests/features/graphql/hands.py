@@ -156,7 +156,10 @@ class Stream:
 def process_of(node: NodeProcess) -> int | None:
     """That which resolves its GraphQL."""
     for task in os.listdir(f"/proc/{node.pid}/task"):
-        for child in Path(f"/proc/{node.pid}/task/{task}/children").read_text().split():
+        children = []
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # threads come and go
+            children = Path(f"/proc/{node.pid}/task/{task}/children").read_text().split()
+        for child in children:
             with contextlib.suppress(OSError):
                 if b"node.graphql.process" in Path(f"/proc/{child}/cmdline").read_bytes():
                     return int(child)

@@ -62,7 +62,14 @@ class MemoryAccess(ApiAccess):
         self.known = {token.id: token for token in known}
 
     async def create(
-        self, *, name: str, tenant: str, role: str, ttl_s: float, requests_per_s_max: float = 0.0
+        self,
+        *,
+        name: str,
+        tenant: str,
+        role: str,
+        ttl_s: float,
+        requests_per_s_max: float = 0.0,
+        documents_only: bool = False,
     ) -> tuple[ApiToken, str]:
         secret = new_secret()
         now = time.time()
