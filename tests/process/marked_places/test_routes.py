@@ -148,6 +148,7 @@ ELSEWHERE = {
     "test_agreements.py": "getDecision agree urgentDecision refuseDecision withdrawDecision",
     "tests/features/people": "exportPerson searchPerson checkData",
     "tests/features/backup": "getBackup",
+    "tests/process/test_graphql_parity.py, tests/features/graphql/test_marked.py": "postGraphql getGraphql",
 }
 GIVE_NONE = """
 tryMigration startMigration listMigrations getMigration stopMigration
@@ -173,7 +174,7 @@ newDataKey newLinkKey getStatistics getUsage getOpenIdConfiguration getTokenKeys
 getIdentity rotateIdentityKeys addSigningKey listSigningKeys removeSigningKey registerWorkflow listWorkflows
 getWorkflow listWorkflowVersions deleteWorkflow renameSteps
 getWorkflowLabels putWorkflowLabel deleteWorkflowLabel releaseWorkflow holdRelease goOnWithRelease
-rollBackWorkflow getWorkflowUse checkCompatibility
+rollBackWorkflow getWorkflowUse checkCompatibility listDocuments getDocument putDocument deleteDocument
 """
 ROUTES = {route.name: route for route in routes()}
 
