@@ -70,7 +70,8 @@ async def test_a_level_is_one_call_of_the_leader_however_many_objects_it_has(clu
             before = forwarded(worker)
             assert len((await me.ask(text, n=count))["executions"]["nodes"]) == count
             calls[count].append(forwarded(worker) - before)
-    assert min(calls[2]) == min(calls[100]) == 3  # the list; the executions; all that they lead to
+    assert min(calls[2]) == 3  # the list; the executions; all that they lead to
+    assert min(calls[100]) == 4  # the list comes in pieces of 50
 
 
 async def test_a_query_without_end_is_stopped_while_the_node_and_other_queries_go_on(
