@@ -166,7 +166,7 @@ def check_drawn_runs(node: NodeProcess, *starts: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("release", "key"),
     [
-        pytest.param(WHEELS[VERSIONS.index("0.9.0")], "payment", id="0.9.0"),
+        pytest.param(WHEELS[VERSIONS.index("0.9.0")], "payment", id="0.9.0", marks=LONG_RUN),
         pytest.param(WHEELS[VERSIONS.index("0.12.0")], "narrow", id="0.12.0", marks=LONG_RUN),
         pytest.param(WHEELS[-1], "narrow", id="newest"),
     ],
