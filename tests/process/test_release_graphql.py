@@ -7,8 +7,10 @@ import pytest
 from node.coordinator.state.levels import LEVEL
 from tests.cluster_process import Cluster, eventually
 from tests.features.graphql.hands import QUICK
+from tests.node_process import NodeProcess
 from tests.process.test_upgrade import LONG_RUN, OPTIONS, VERSIONS, WHEELS, hand_over, level, upgrade, version
 from tests.process.test_upgrade import release as release
+from thaiyyal import SyncClient
 from thaiyyal.errors import ApiError
 
 pytestmark = pytest.mark.timeout(180)
@@ -57,3 +59,19 @@ def test_queries_work_under_an_earlier_leader_and_what_it_would_not_know_waits_f
             assert client.access.put_document("{ __typename }").id
     finally:
         cluster.close()
+
+
+@pytest.mark.parametrize("release", WHEELS[VERSIONS.index("0.14.0") :], ids=version, indirect=True)
+def test_a_token_for_documents_runs_its_document_and_still_nothing_else(tmp_path, release):
+    node = release.run(NodeProcess(tmp_path / "data", "--slots", "1")).start()
+    try:
+        with node.client() as client:
+            document = client.access.put_document("{ whoAmI { role } }")
+            token = client.access.create_token("wall", role="viewer", documents_only=True)
+        node.kill()
+        with SyncClient(upgrade(node).start().address, token=token.text) as wall:
+            assert wall.graphql(document_id=document.id).whole() == {"whoAmI": {"role": "VIEWER"}}
+            with pytest.raises(ApiError, match="forbidden"):
+                wall.graphql("{ __typename }")
+    finally:
+        node.kill()
