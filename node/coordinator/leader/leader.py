@@ -40,6 +40,7 @@ from node.coordinator.run.apply import outstanding
 from node.coordinator.settings import Settings
 from node.coordinator.state.breakers import BreakerRules
 from node.coordinator.state.effects import Effects, Ready, TimerSet
+from node.coordinator.state.levels import ANALYTICS_LEVEL
 from node.coordinator.state.members import Membership
 from node.coordinator.state.state import AttemptKey, Execution, Stage, State, is_doomed, scopes_of
 from node.worker.messages import Lost as LostOutcome
@@ -500,12 +501,13 @@ class Leader:
 
     def detach(self, worker_id: str, reason: str, receipt: Receipt | None = None) -> None:
         """A worker is gone for good (its lease has ended): what it had is lost, and may have run."""
+        node = worker_id if self.cluster_level >= ANALYTICS_LEVEL else None
         for ready in self.scheduler.remove_worker(worker_id):
             key = key_of(ready)
             self.guard.ended(key)
             self.hedging.ended(ready, well=False)
             details, _ = self.dispatching.heartbeats.ended(key)
-            self.proposing.submit(c.Lost(*key, "worker_lost", reason, False, details), receipt=receipt)
+            self.proposing.submit(c.Lost(*key, "worker_lost", reason, False, details, node), receipt=receipt)
         self.dispatching.schedule()
 
     def forget(self, worker_id: str) -> None:

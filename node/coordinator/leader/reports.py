@@ -14,6 +14,7 @@ from node.coordinator.run import commands as c
 from node.coordinator.run.results import duration_s
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Ready
+from node.coordinator.state.levels import ANALYTICS_LEVEL
 from node.coordinator.state.state import AttemptKey, Stage, scope_at
 from node.worker.messages import Lost as LostOutcome
 from node.worker.messages import TaskOutcome
@@ -46,6 +47,7 @@ class Reporting:
         worker = self._scheduler.workers.get(worker_id)
         now = self._loop.time()
         time = self._leader.cluster_time
+        node = worker_id if self._leader.cluster_level >= ANALYTICS_LEVEL else None
         for outcome in outcomes:
             key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
             under_way = len(worker.running) if worker is not None else 0
@@ -66,6 +68,7 @@ class Reporting:
                     outcome.result,
                     time,
                     details,
+                    node=node,
                     is_io=outcome.is_io,
                     silent=silent,
                     receipt=receipt,
@@ -80,7 +83,7 @@ class Reporting:
                         window.ended(now - handed_at - ran_s, ran_s, handed_at, under_way, now)
             elif outcome.lost is not None:
                 self._leader.guard.ended(key)
-                self.lost(key, ready, outcome.lost, details, receipt)
+                self.lost(key, ready, outcome.lost, details, receipt, node=node)
         if len(self._scheduler):
             self._leader.dispatching.schedule()
 
@@ -92,6 +95,7 @@ class Reporting:
         time: float,
         details: bytes | None,
         *,
+        node: str | None,
         is_io: bool,
         silent: bool,
         receipt: Receipt | None,
@@ -114,7 +118,9 @@ class Reporting:
                 return None  # somebody else has it
             if not silent and not self._owes_heartbeats(key):
                 reason = "the step was stopped while the coordinator changed"
-                self._submit(c.Lost(*key, "coordinator_changed", reason, False, details), receipt=receipt)
+                self._submit(
+                    c.Lost(*key, "coordinator_changed", reason, False, details, node), receipt=receipt
+                )
                 return None
             result = self.failure(key, "timeout", "no heartbeat came within heartbeat_s")
         first: Receipt | None = None
@@ -138,7 +144,7 @@ class Reporting:
             result = msgspec.structs.replace(result, spawn=msgspec.structs.replace(result.spawn, digest=b""))
         if result.error is not None and result.error.item and self._leader.cluster_level < 2:
             result = msgspec.structs.replace(result, error=msgspec.structs.replace(result.error, item=""))
-        self._submit(c.Completed(*key, result, heartbeat), size=size, receipt=receipt)
+        self._submit(c.Completed(*key, result, heartbeat, node), size=size, receipt=receipt)
         if first is not None:
             first.settle()
         ran_s = duration_s(result) if result.timings else None
@@ -179,6 +185,8 @@ class Reporting:
         lost: LostOutcome,
         details: bytes | None = None,
         receipt: Receipt | None = None,
+        *,
+        node: str | None = None,
     ) -> None:
         """It has no result: in doubt if it was started, else somebody else gets it."""
         if ready is not None:
@@ -188,7 +196,7 @@ class Reporting:
         if lost.started:
             if ready is not None:
                 self._leader.dispatching.figures.lost(ready.program, key[1])
-            self._submit(c.Lost(*key, lost.code, lost.reason, lost.at_fault, details), receipt=receipt)
+            self._submit(c.Lost(*key, lost.code, lost.reason, lost.at_fault, details, node), receipt=receipt)
         elif ready is None:
             return  # a repetition, or its loss is on the way: nothing is known of it that is not being acted upon
         elif not self._leader.wants(ready):

@@ -79,7 +79,17 @@ def stop(t: Transition, x: Execution, program: Program, scope: Scope, *, at_once
         t.keep_outcome(x, scope, attempt)
         t.drop_edit(x, attempt)
         number, used = attempt.failures + 1, attempt.take_used()
-        t.note(x, program, scope, Entry(Kind.STOPPED, t.now, segment, scope.path, number, usage=used))
+        stopped = Entry(
+            Kind.STOPPED,
+            t.now,
+            segment,
+            scope.path,
+            number,
+            usage=used,
+            node=attempt.node,
+            waits=attempt.waits,
+        )
+        t.note(x, program, scope, stopped)
         t.close(x, program, scope, segment, Phase.FAILED)
         if child_id is not None:
             t.leave_child(child_id)

@@ -103,6 +103,8 @@ def _retry(
             error=noted(x, error),
             number=attempt.due,
             usage=attempt.take_used(),
+            node=attempt.take_node(),
+            waits=attempt.take_waits(),
         ),
     )
     attempt.number += 1
@@ -158,6 +160,8 @@ def lose(
             attempt.failures + 1,
             error=noted(x, error),
             usage=attempt.take_used(),
+            node=attempt.take_node(),
+            waits=attempt.take_waits(),
         ),
     )
     t.note_failure(program, attempt, error, attempt.failures + 1)
@@ -197,6 +201,8 @@ def fail_for_good(
             attempt.failures + 1,
             error=noted(x, error),
             usage=attempt.take_used(),
+            node=attempt.take_node(),
+            waits=attempt.take_waits(),
         )
         t.note(x, program, scope, failed)
     t.drop_edit(x, attempt)

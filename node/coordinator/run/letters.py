@@ -91,6 +91,8 @@ def set_aside(
         dl.letter_id(letter.number),
         duration_s(result) if result is not None else 0.0,
         attempt.take_used(),
+        node=attempt.take_node(),
+        waits=attempt.take_waits(),
     )
     t.note(x, program, scope, dead)
     attempt.dead = letter.number

@@ -8,6 +8,7 @@ from node.coordinator.state import deadletters as dl
 from node.coordinator.state.asked import DECIDED, ENDED
 from node.coordinator.state.effects import Ready, TimerKey, TimerSet
 from node.coordinator.state.journal import operation_entry
+from node.coordinator.state.levels import ANALYTICS_LEVEL
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import (
     Attempt,
@@ -122,6 +123,8 @@ def release_held(t: Transition, x: Execution, program: Program) -> None:
         for attempt in list(scope.attempts.values()):
             if attempt.stage == Stage.HELD:
                 x.parked -= 1
+                if t.state.level >= ANALYTICS_LEVEL:
+                    attempt.note_wait(t.now)
                 t.make_ready(x, program, scope, attempt)
 
 

@@ -136,6 +136,8 @@ def record_end(
         duration_s(result),
         attempt.take_used(),
         None if x.migrated is None else steps_left(x, program, attempt.segment),
+        attempt.node,
+        attempt.waits,
     )
     if scope.body:
         t.note(x, program, scope, entry)

@@ -29,6 +29,7 @@ from node.coordinator.run import (
     waits,
 )
 from node.coordinator.state.effects import Effects, TimerKey, TimerSet
+from node.coordinator.state.levels import ANALYTICS_LEVEL
 from node.coordinator.state.moment import Moment
 from node.coordinator.state.program import Program
 from node.coordinator.state.requests import Request, RequestKey
@@ -114,6 +115,8 @@ class Transition(Moment):
     def unpark(self, x: Execution, scope: Scope, attempt: Attempt, *, fired: bool) -> None:
         """Its wait is over; `fired`: by its timer."""
         x.parked -= 1
+        if self.state.level >= ANALYTICS_LEVEL:
+            attempt.note_wait(self.now)
         if self.slots_of:
             self.look_at_slot(x, scope, attempt.segment)
         if attempt.stage == Stage.BREAKER and attempt.name is not None:

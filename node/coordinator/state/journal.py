@@ -47,6 +47,8 @@ class Kind(IntEnum):
 
 Steps = tuple[tuple[int, str], ...]
 """(number in the entry's timings, id) of each."""
+Waits = tuple[tuple[int, float, float], ...]
+"""(stage, since, until) of each time that an attempt has waited for what no entry tells the end of."""
 MIGRATED: Final = "execution_migrated"
 
 
@@ -66,6 +68,8 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     steps: Steps | None = (
         None  # after a migration: whom it is about; `segment` is then the nearest one, or -1
     )
+    node: str | None = None  # that has run the attempt which ended; from feature level 13 on, as the next
+    waits: Waits | None = None
 
 
 encode_timings: Final = msgspec.msgpack.Encoder().encode

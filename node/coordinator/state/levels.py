@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from node.coordinator.state.members import Member
 from node.errors import Conflict, ThaiyyalError, Unavailable
 
-LEVEL: Final = 12
+LEVEL: Final = 13
 """The highest level that fields and rules need. 1: everything that release 0.1.0 knows. 2: new fields of commands and
 rows, which say so where they are; until the cluster has it they keep their defaults. Values of new kinds, too: until
 then they are written as 0.1.0 knows them (codec.for_older). 3: rules for loops that fail and go on, and for loops that
@@ -29,8 +29,10 @@ names, linked secrets and signed workflows; variables behind an error port (run/
 rows of their keys (key_rows.py); the failure of a loop is not that of the step behind it (run/failures.py). 9: segments
 of the audit log and their readers. 10: labels of workflows, releases, executions that move to another version.
 11: step packages, connections and triggers. 12: GraphQL: many reads in one call, the feed of changes, trusted
-documents and tokens that may run nothing else."""
+documents and tokens that may run nothing else. 13: analytics: the journal says which node ran an attempt and how long
+it waited; goals, saved queries, imported logs."""
 GRAPHQL_LEVEL: Final = 12
+ANALYTICS_LEVEL: Final = 13
 
 
 class LevelUnknown(ThaiyyalError):

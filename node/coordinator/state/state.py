@@ -25,7 +25,7 @@ from node.coordinator.state.breakers import Breakers
 from node.coordinator.state.data_classes import DataClasses
 from node.coordinator.state.deadletters import DeadLetters, Failure
 from node.coordinator.state.holds import Holds
-from node.coordinator.state.journal import Entry, Steps
+from node.coordinator.state.journal import Entry, Steps, Waits
 from node.coordinator.state.key_rows import KeyRows
 from node.coordinator.state.keyed import Keyed
 from node.coordinator.state.limits import Limits
@@ -78,6 +78,11 @@ class Stage(IntEnum):
     RATE = 21  # ready, and waits for its moment by its `rate`: `due`
     BREAKER = 22  # ready, and held by the open breaker of its destination: `Attempt.name` is that one's id
     DEAD = 10  # failed for good, and waits as a dead letter; `Attempt.dead` is its number
+
+
+_NOTED: Final = frozenset({Stage.SIGNAL, Stage.CHILD, Stage.HELD, Stage.SLOT, Stage.RATE, Stage.BREAKER})
+WAITS_MAX: Final = 16
+"""Of one attempt. It decides inside `apply`: another number is another rule."""
 
 
 class Gate(IntEnum):
@@ -166,11 +171,39 @@ class Attempt(Struct, array_like=True):
     is_unsure: bool = False  # its earlier tries may have taken effect under the same idempotency key
     decided: list[Decided] | None = None  # while it waits: who has agreed so far, in their order
     asked: Asked | None = None  # while an approval waits that has more to it than yes or no
+    node: str | None = None  # that has reported last; from feature level 13 on, as the next
+    waits: Waits | None = None  # both until an entry of the journal takes them
 
     def take_used(self) -> bytes | None:
         """For an entry of the journal that tells of its end."""
         used, self.used = self.used, None
         return used
+
+    def take_node(self) -> str | None:
+        """The same."""
+        node, self.node = self.node, None
+        return node
+
+    def take_waits(self) -> Waits | None:
+        """The same."""
+        waits, self.waits = self.waits, None
+        return waits
+
+    def note_wait(self, now: float) -> None:
+        """It leaves its stage. Above WAITS_MAX the time is added to the last wait of the same kind."""
+        stage, waits = int(self.stage), self.waits or ()
+        if stage not in _NOTED or now <= self.since:
+            return
+        same = [at for at, wait in enumerate(waits) if wait[0] == stage]
+        if same and len(waits) >= WAITS_MAX:
+            _, since, until = waits[same[-1]]
+            self.waits = (
+                *waits[: same[-1]],
+                (stage, since, until + now - self.since),
+                *waits[same[-1] + 1 :],
+            )
+        else:
+            self.waits = (*waits, (stage, self.since, now))
 
 
 class _Run(Struct, array_like=True):

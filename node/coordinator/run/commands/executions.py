@@ -137,6 +137,7 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
 
     result: SegmentResult
     heartbeat: bytes | None = None  # details of its last one, for the attempt that follows a failure
+    node: str | None = None  # that ran it; from feature level 13 on
 
     def apply(self, t: Transition) -> Answer:
         found = t.find(self.id, self.segment, self.path, self.attempt)
@@ -148,6 +149,7 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
             return None
         if self.heartbeat is not None:
             attempt.heartbeat = self.heartbeat
+        attempt.node = self.node
         t.report(x, program, scope, attempt, self.result)
         return None
 
@@ -159,6 +161,7 @@ class Lost(_OfAttempt, frozen=True, tag=3):
     reason: str
     at_fault: bool
     heartbeat: bytes | None = None
+    node: str | None = None  # that had it, where that is known; from feature level 13 on
 
     def apply(self, t: Transition) -> Answer:
         found = self.active(t)
@@ -166,6 +169,7 @@ class Lost(_OfAttempt, frozen=True, tag=3):
             error = StepError(self.code, self.reason, None)
             if self.heartbeat is not None:
                 found[3].heartbeat = self.heartbeat
+            found[3].node = self.node
             t.lose(*found, error, at_fault=self.at_fault)
         return None
 
