@@ -23,7 +23,7 @@ from msgspec.structs import astuple
 
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.effects import Recorded
-from node.coordinator.state.store import audit, records, rewritten
+from node.coordinator.state.store import audit, records, rewritten, untaken
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.retention import Retention
 from node.coordinator.state.store.spared import NOTHING, Spared
@@ -48,6 +48,7 @@ CREATE TABLE IF NOT EXISTS plans (hash BLOB PRIMARY KEY, control BLOB NOT NULL, 
 DROP TABLE IF EXISTS replaced; CREATE TABLE replaced ({_COLUMNS});
 {records.SCHEMA}
 {rewritten.SCHEMA}
+{untaken.SCHEMA}
 {audit.SCHEMA}"""
 _SUMMARY: Final = (
     "executions.number, id, workflow_id, status, created_at, started_at, finished_at, tags, error, steps_total, "
@@ -171,7 +172,10 @@ class HistoryStore:
         self.copies: WeakSet[object] = WeakSet()  # one whose asker was cancelled is never closed
         """Copies being made. Meanwhile the table `replaced` keeps the rows of executions that were retried and have
         ended anew: a copy of an earlier moment needs them."""
-        self._retention = Retention(self._connection, tags_of, keep_s=keep_s, keep_count_max=keep_count_max)
+        self.untaken = untaken.Untaken(self._connection)
+        self._retention = Retention(
+            self._connection, tags_of, self.untaken, keep_s=keep_s, keep_count_max=keep_count_max
+        )
         self.audit = audit.AuditStore(self._connection, keep_s=audit_keep_s, keep_count_max=audit_keep_max)
 
     def close(self) -> None:
@@ -219,18 +223,37 @@ class HistoryStore:
                 [(plan, control, payload, job.now) for plan, (control, payload) in job.plans.items()],
             )
             records.write(connection, job.recorded)
+            self.untaken.note(
+                [row.number for row in job.finished],
+                [job.now if each.rewritten_at else each.execution.finished_at for each in job.ended],
+            )
             count_max = max(RETENTION_ROWS_PER_FLUSH, 2 * len(job.finished))
             self._retention.forget_old(job.now, count_max, job.spared, is_whole=self.gap is None)
             self.audit.write(job.audited, job.now)
             index = max(job.index, self.applied_index)
             connection.execute("INSERT OR REPLACE INTO meta VALUES (1, ?)", (index,))
+            self.untaken.noted_up_to(index)
             connection.execute("COMMIT")
         except BaseException:
             if connection.in_transaction:
                 connection.execute("ROLLBACK")
             self._retention.begin_again()
+            self.untaken.reload()
             raise
         self.applied_index = index
+        self.untaken.committed()
+
+    def release_taken(self, taken: untaken.Taken) -> None:
+        """The tables of analytics have these; all or nothing (sqlite3.Error)."""
+        connection = self._connection
+        connection.execute("BEGIN IMMEDIATE")
+        try:
+            self.untaken.release(taken)
+            connection.execute("COMMIT")
+        finally:
+            if connection.in_transaction:
+                connection.execute("ROLLBACK")
+            self.untaken.reload()
 
     def mark_gap(self, index: int, *, since: float) -> None:
         """A snapshot of entry `index` is about to replace the state, which was whole up to cluster time `since`: what
@@ -246,6 +269,7 @@ class HistoryStore:
         to there."""
         self.applied_index = max(index, self.applied_index)
         self._connection.execute("INSERT OR REPLACE INTO meta VALUES (1, ?)", (self.applied_index,))
+        self.untaken.noted_up_to(self.applied_index)
         gap = self.gap
         if gap is not None and gap.log_index == index and gap.below > accepted + 1:
             self._set_gap(Gap(index, gap.since, accepted + 1))
@@ -290,6 +314,8 @@ class HistoryStore:
                 [astuple(row) for row in rows],
             )
             added = connection.total_changes - before
+            if added:
+                self.untaken.note([row.number for row in rows], [row.finished_at for row in rows])
             tags = [
                 (tag, row.number)
                 for row in rows
@@ -312,7 +338,9 @@ class HistoryStore:
         except BaseException:
             if connection.in_transaction:
                 connection.execute("ROLLBACK")
+            self.untaken.reload()
             raise
+        self.untaken.committed()
         if self.gap == gap:
             self.gap = None if page.below is None else moved
         return added

@@ -1,4 +1,5 @@
-"""What leaves `history.db`: executions and records that are too old or too many, unless they are spared.
+"""What leaves `history.db`: executions and records that are too old or too many, unless they are spared, or
+still to be taken over (untaken.py).
 
 A bounded piece with each flush, within its transaction.
 """
@@ -13,6 +14,7 @@ from typing import Any, Final
 
 from node.coordinator.state.store import records
 from node.coordinator.state.store.spared import Spared
+from node.coordinator.state.store.untaken import Untaken
 
 PLAN_REFRESH_S: Final = 3600.0
 """How exactly the last use of a plan is known: a plan in use is written again so often."""
@@ -29,12 +31,14 @@ class Retention:
         self,
         connection: sqlite3.Connection,
         tags_of: Callable[[dict[str, str], str], list[str]],
+        untaken: Untaken,
         *,
         keep_s: float,
         keep_count_max: int,
     ) -> None:
         self._connection = connection
         self._tags_of = tags_of
+        self._untaken = untaken
         self._keep_s = keep_s
         self._keep_count_max = keep_count_max
         self.begin_again()
@@ -54,20 +58,25 @@ class Retention:
             return
         last = self._connection.execute("SELECT max(number) FROM executions").fetchone()[0] or 0
         before, up_to = now - self._keep_s, last - self._keep_count_max
+        doubled = (before - self._keep_s, up_to - self._keep_count_max)
+        taken_before, taken_up_to = self._untaken.bounds((before, up_to), doubled)
 
         def is_old(row: Row) -> bool:
             return bool(row[0] <= up_to or row[1] < before)
 
+        def may_go(row: Row) -> bool:
+            return bool(row[0] <= taken_up_to or row[1] < taken_before)
+
         if spared:
             self._has_spared = True
             self._forget_records(spared, is_old, 2 * count_max, is_whole)
-            self._forget_executions(spared, is_old, before, count_max)
+            self._forget_executions(spared, may_go, taken_before, count_max)
             return
         if self._has_spared:
             self.begin_again()
         records.forget(self._connection, before=before, up_to=up_to, count_max=count_max)
-        if gone := list(filter(is_old, self._executions.ahead(is_old, count_max))):
-            self._delete(gone, plans_before=before)
+        if gone := list(filter(may_go, self._executions.ahead(may_go, count_max))):
+            self._delete(gone, plans_before=taken_before)
 
     def _forget_records(
         self, spared: Spared, is_old: Callable[[Row], bool], count_max: int, is_whole: bool
@@ -108,6 +117,7 @@ class Retention:
     def _delete(self, gone: Sequence[Row], *, plans_before: float) -> None:
         connection = self._connection
         connection.executemany("DELETE FROM executions WHERE number = ?", [row[:1] for row in gone])
+        self._untaken.removed([row[:2] for row in gone])
         tags = [(tag, row[0]) for row in gone for tag in self._tags_of(json.loads(row[3] or "{}"), row[2])]
         if self._has_spared:  # below them there may be any number that stay
             connection.executemany("DELETE FROM tags WHERE tag = ? AND number = ?", tags)

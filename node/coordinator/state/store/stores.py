@@ -27,6 +27,7 @@ from node.coordinator.state.store.history import Gap, HistoryPage, HistoryReader
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.retention import PLAN_REFRESH_S
 from node.coordinator.state.store.spared import Spared
+from node.coordinator.state.store.untaken import Backlog, Taken
 from node.coordinator.state.tables import encode
 
 log = logging.getLogger(__name__)
@@ -163,6 +164,26 @@ class Stores:
     async def read_history(self, query: Callable[[HistoryReader], T]) -> T:
         """Run a query on history.db in its thread."""
         return await self._read(lambda: query(self._reader))
+
+    # ---- what analytics takes over ----------------------------------------------------------------------------
+
+    def note_untaken(self, *, is_new: bool) -> Path:
+        """From now on; before the first flush. `is_new`: its tables have nothing. Returns where history.db is."""
+        self._exclusively(lambda: self._history.untaken.begin(self._history.applied_index, is_new=is_new))
+        return self._history.path
+
+    @property
+    def untaken(self) -> Backlog:
+        """Of what is in history.db."""
+        return self._history.untaken.backlog
+
+    async def release_taken(self, taken: Taken) -> None:
+        """Raises sqlite3.OperationalError."""
+        await self._write(lambda: self._exclusively(lambda: self._history.release_taken(taken)))
+
+    async def take_all_again(self) -> None:
+        """The tables have lost something: all of the history is to be looked at. Raises sqlite3.OperationalError."""
+        await self._write(lambda: self.note_untaken(is_new=True))
 
     # ---- the gap in history -----------------------------------------------------------------------------------
 
