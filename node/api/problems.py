@@ -51,6 +51,9 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
     "missing_field": Kind(400, "A field is missing", "Add the field that the problem names."),
     "invalid_value": Kind(400, "A value is not allowed", "Correct the value that the problem names."),
     "invalid_query": Kind(400, "The query string is wrong", "Correct the parameter that the problem names."),
+    "query_invalid": Kind(
+        422, "The SQL cannot be run", "Correct it; `thaiyyal-node analytics tables` shows tables and columns."
+    ),
     "not_an_approver": Kind(
         403,
         "Not yours to decide",

@@ -76,6 +76,10 @@ class Settings:
     """Ended executions are found for so long; a month of looking back."""
     history_keep_max: int = 5_000_000
     """About 5 GB of small executions."""
+    analytics_keep_s: float = 400 * 86_400.0
+    """The tables of analytics have executions for so long: a year, and the same month of the year before."""
+    analytics_bytes_max: int = 10 * 10**9
+    """For their files on this node; above it the oldest days go."""
     audit_keep_s: float = 365 * 86_400.0
     """Records of the audit log are kept for so long: what most rules for audits ask for."""
     audit_keep_max: int = 0
@@ -194,6 +198,8 @@ FLOW_LIMITS: Final = (
     "dead_letters_max",
     "history_keep_s",
     "history_keep_max",
+    "analytics_keep_s",
+    "analytics_bytes_max",
     "audit_keep_s",
     "audit_keep_max",
     "audit_segment_max",

@@ -49,6 +49,9 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.node.facts": _VOTER,
     "call.logs.copy": _VOTER,
     "call.logs.read": _VOTER,
+    "call.analytics.days": _VOTER,
+    "call.analytics.parts": _VOTER,
+    "call.analytics.file": _VOTER,
     "call.names.keep": _VOTER,
     "call.names.give": _VOTER,
     # about step packages
@@ -65,6 +68,9 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     # whether it is for voters only (node/cluster/questions.py)
     "call.engine.*": _ANY,
     "call.admin.*": _ANY,
+    "call.analytics.place": _ANY,
+    "call.analytics.ask": _ANY,
+    "call.analytics.standing": _ANY,
     # of those what would let somebody else in, or everything out: a worker's word is not enough
     "call.admin.create_token": _VOTER,
     "call.admin.replace_trust": _VOTER,

@@ -109,6 +109,10 @@ class Calls:
         """What a caller may be, by its certificate; None: it is this node, or nobody knows."""
         return self._mesh.role_of(peer, LinkClass.API)
 
+    def reaches(self, peer: str) -> bool:
+        """Is there any link to it now? Then it lives, and one for a call is made in a moment."""
+        return any(self._mesh.is_up(peer, cls) for cls in LinkClass)
+
     async def call(self, peer: str, method: str, payload: bytes, *, timeout_s: float | None) -> bytes:
         """The answer. Raises what the handler raised; Unavailable, TooLarge, Overloaded (definite) when nothing was
         sent; OutcomeUnknown when the link broke or `timeout_s` ended after it was sent."""

@@ -1,0 +1,197 @@
+"""/v1/analytics: SQL, the tables and their columns, and how they are on each voter. The folders below have the rest."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from node.api.openapi.schema import ANY, COUNT, TEXT, TEXT_OR_NULL, TIME, TIME_OR_NULL, Json, object_of
+from node.api.render import time_text
+from node.api.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.errors import ThaiyyalError
+from node.features.analytics import asking, limits
+from node.features.analytics.asking import FRESH, GAP, PROBLEMS, asked, freshness_object, tables_of, whose
+from node.features.analytics.exchange import api as exchange
+from node.features.analytics.exchange.api import *  # noqa: F403
+from node.features.analytics.goals import api as goals
+from node.features.analytics.goals.api import *  # noqa: F403
+from node.features.analytics.inquiries import ListWorkflows, Select
+from node.features.analytics.insights import api as insights
+from node.features.analytics.insights.api import *  # noqa: F403
+from node.features.analytics.saved import api as saved
+from node.features.analytics.saved.api import *  # noqa: F403
+from node.features.analytics.schema import TABLES
+from node.features.analytics.tables_of_cluster import TablesOfCluster
+from node.rights.permissions import Permission
+
+TAG: Final = asking.TAG
+TAG_ABOUT: Final = "Executions that have ended, as tables: SQL, where time goes, paths, goals, export."
+
+
+class SqlBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/analytics/sql`: one SELECT in the dialect of DuckDB. `all_tenants` needs a role that holds for all."""
+
+    sql: Annotated[str, Meta(max_length=limits.query_chars_max)]
+    all_tenants: bool = False
+
+
+@Route(
+    "POST /v1/analytics/sql",
+    "runSql",
+    Permission.READ,
+    {200: "SqlAnswer"},
+    body=SqlBody,
+    problems=(*PROBLEMS, 408, 415, 422),
+    thing="Some",
+)
+async def run_sql(call: Call) -> AnyReply:
+    """One SELECT of the tables `executions`, `steps` and `waits`, which have the rows that the caller may read."""
+    call.query()
+    body = await call.read(SqlBody)
+    select = Select(body.sql.removeprefix("\ufeff"))
+    found = await tables_of(call).ask(select, whose(call, all_tenants=body.all_tenants))
+    columns = [{"name": name, "type": kind} for name, kind in found.value.columns]
+    return Reply(
+        as_json(
+            {"columns": columns, "rows": msgspec.Raw(found.value.rows), **freshness_object(found.freshness)}
+        )
+    )
+
+
+@Route(
+    "GET /v1/analytics/tables",
+    "getAnalyticsTables",
+    Permission.LOOK,
+    {200: "AnalyticsTables"},
+    problems=(400,),
+)
+async def get_tables(call: Call) -> AnyReply:
+    """The tables, with the type and the meaning of each column."""
+    call.query()
+    tables = [
+        {"name": table.name, "about": table.about, "columns": [column._asdict() for column in table.columns]}
+        for table in TABLES
+    ]
+    return Reply(as_json({"tables": tables}))
+
+
+@Route(
+    "GET /v1/analytics/workflows",
+    "getAnalyticsWorkflows",
+    Permission.READ,
+    {200: "AnalyticsWorkflows"},
+    problems=PROBLEMS,
+    thing="Some",
+)
+async def get_workflows(call: Call) -> AnyReply:
+    """The workflows and imported logs that the tables have executions of: the thousand with the most."""
+    call.query()
+    found = await asked(call, ListWorkflows())
+    workflows = [
+        {
+            "workflow": w.workflow,
+            "executions": w.executions,
+            "since": time_text(w.since),
+            "until": time_text(w.until),
+        }
+        for w in found.value
+    ]
+    return Reply(as_json({"workflows": workflows, **freshness_object(found.freshness)}))
+
+
+@Route(
+    "GET /v1/analytics/status",
+    "getAnalyticsStatus",
+    Permission.CLUSTER,
+    {200: "AnalyticsStatus"},
+    problems=(400, 503),
+)
+async def get_status(call: Call) -> AnyReply:
+    """How the tables are on each voter: how far they go, their size, gaps, and files that were set aside."""
+    call.query()
+    tables = tables_of(call)
+    voters = await asyncio.gather(*[_status_object(tables, voter) for voter in await tables.voters()])
+    return Reply(as_json({"voters": voters}))
+
+
+async def _status_object(tables: TablesOfCluster, voter: str) -> dict[str, Any]:
+    try:
+        found = await tables.standing_of(voter)
+    except ThaiyyalError as error:
+        nothing: dict[str, Any] = {"complete_until": None, "gaps": [], "damaged": [], "since": None}
+        counts = dict.fromkeys(("executions", "untaken", "bytes", "bytes_max"), 0)
+        return {"node": voter, "is_heard": False, "problem": error.message, **nothing, **counts}
+    return {
+        **freshness_object(found.freshness),
+        "is_heard": True,
+        "problem": found.problem or None,
+        "since": None if found.since is None else time_text(found.since),
+        "executions": found.executions,
+        "untaken": found.untaken,
+        "bytes": found.bytes,
+        "bytes_max": found.bytes_max,
+        "damaged": [
+            {"file": each.file, "at": time_text(each.at), "is_mended": each.is_mended}
+            for each in found.damages
+        ],
+    }
+
+
+def _list_of(properties: dict[str, Json]) -> Json:
+    return {"type": "array", "items": object_of(properties)}
+
+
+SCHEMAS: Final[dict[str, Json]] = {  # type: ignore
+    **exchange.SCHEMAS,
+    **goals.SCHEMAS,
+    **insights.SCHEMAS,
+    **saved.SCHEMAS,
+    "AnalyticsGap": GAP,
+    "SqlAnswer": object_of(
+        {
+            "columns": _list_of({"name": TEXT, "type": TEXT}),
+            "rows": {"type": "array", "items": {"type": "array", "items": ANY}},
+            **FRESH,
+        }
+    ),
+    "AnalyticsTables": object_of(
+        {
+            "tables": _list_of(
+                {
+                    "name": TEXT,
+                    "about": TEXT,
+                    "columns": _list_of({"name": TEXT, "type": TEXT, "about": TEXT}),
+                }
+            )
+        }
+    ),
+    "AnalyticsWorkflows": object_of(
+        {
+            "workflows": _list_of({"workflow": TEXT, "executions": COUNT, "since": TIME, "until": TIME}),
+            **FRESH,
+        }
+    ),
+    "AnalyticsStatus": object_of(
+        {
+            "voters": _list_of(
+                {
+                    **FRESH,
+                    "complete_until": TIME_OR_NULL,
+                    "is_heard": {"type": "boolean"},
+                    "problem": TEXT_OR_NULL,
+                    "since": TIME_OR_NULL,
+                    "executions": COUNT,
+                    "untaken": COUNT,
+                    "bytes": COUNT,
+                    "bytes_max": COUNT,
+                    "damaged": _list_of({"file": TEXT, "at": TIME, "is_mended": {"type": "boolean"}}),
+                }
+            )
+        }
+    ),
+}

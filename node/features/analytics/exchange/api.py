@@ -1,0 +1,5 @@
+"""Routes."""
+
+from node.api.openapi.schema import Json
+
+SCHEMAS: dict[str, Json] = {}

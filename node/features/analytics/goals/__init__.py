@@ -1,0 +1,1 @@
+"""Goals: so many executions of a workflow complete within so long. Budget, burn, and who is told."""

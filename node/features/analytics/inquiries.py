@@ -1,0 +1,86 @@
+"""What anybody may ask of the tables in their own words, and all kinds of inquiry that this version knows."""
+
+from __future__ import annotations
+
+import pkgutil
+from functools import cache, reduce
+from importlib import import_module
+from importlib.util import find_spec
+from operator import or_
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec import Struct
+
+from node.errors import Unavailable
+from node.features.analytics import limits
+from node.features.analytics.inquiry import Inquiry
+
+if TYPE_CHECKING:
+    from node.features.analytics.process.tables import Tables
+
+
+class Selected(Struct, frozen=True):
+    """`columns`: (name, type). `rows`: JSON, an array of arrays. Times are texts, as in the API; intervals seconds."""
+
+    columns: list[tuple[str, str]]
+    rows: bytes
+    count: int
+
+
+class Select(Inquiry[Selected], frozen=True):
+    """Raises RequestInvalid, and TooLarge above `rows_max`."""
+
+    sql: str
+    rows_max: int = limits.answer_rows_max
+
+    def answer(self, tables: Tables) -> Selected:
+        from node.features.analytics.process.selecting import select
+
+        return Selected(*select(tables, self.sql, min(self.rows_max, limits.answer_rows_max)))
+
+
+class Size(Struct, frozen=True):
+    """What the tables have of one workflow: `since` and `until` are the first and the last end."""
+
+    tenant: str
+    workflow: str
+    executions: int
+    since: float
+    until: float
+
+
+class ListWorkflows(Inquiry[list[Size]], frozen=True):
+    """Those with the most executions, without trials."""
+
+    limit: int = 1000
+
+    def answer(self, tables: Tables) -> list[Size]:
+        found = tables.rows(
+            "SELECT tenant, workflow, count(*), epoch(min(ended_at)), epoch(max(ended_at)) FROM executions "
+            "WHERE kind <> 'trial' GROUP BY ALL ORDER BY 3 DESC, 1, 2 LIMIT ?",
+            self.limit,
+        )
+        return [Size(*row) for row in found]
+
+
+@cache
+def _decoder() -> msgspec.msgpack.Decoder[Any]:
+    for found in pkgutil.iter_modules([str(Path(__file__).parent)]):
+        if found.ispkg and find_spec(name := f"{__package__}.{found.name}.inquiries"):
+            import_module(name)
+    kinds, stack = [], Inquiry.__subclasses__()
+    while stack:
+        kinds.append(stack.pop())
+        stack += kinds[-1].__subclasses__()
+    return msgspec.msgpack.Decoder(reduce(or_, kinds))
+
+
+def read_inquiry(encoded: bytes | msgspec.Raw) -> Inquiry[Any]:
+    """Raises Unavailable for one of a later version."""
+    try:
+        inquiry: Inquiry[Any] = _decoder().decode(encoded)
+    except msgspec.MsgspecError as error:
+        raise Unavailable(f"this node does not know what it is asked ({error}); upgrade it") from error
+    return inquiry

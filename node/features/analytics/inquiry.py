@@ -1,0 +1,91 @@
+"""What may be asked of the tables. An inquiry is written once, in an `inquiries.py` of this feature:
+
+    class CountFailed(Inquiry[int], frozen=True):
+        workflow: str
+
+        def answer(self, tables: Tables) -> int:
+            return tables.rows("SELECT count(*) FROM executions WHERE workflow = ? AND …", self.workflow)[0][0]
+
+and asked by `await analytics.ask(CountFailed("order"), Whose(tenant))`, on any node. It is answered on a voter, in a
+process that sees nothing but the rows that the caller may read. Inquiries and answers travel between nodes of different
+versions: names are never reused, new fields have defaults. A node imports these modules too, and so they import DuckDB
+within `answer`, or not at all.
+"""
+
+from __future__ import annotations
+
+import math
+from functools import cache
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, get_args
+
+from msgspec import Struct
+
+from node.features.analytics import limits
+
+if TYPE_CHECKING:
+    from node.features.analytics.process.tables import Tables
+
+A = TypeVar("A")
+
+
+class Inquiry(Struct, Generic[A], frozen=True, tag=True, tag_field="inquiry"):
+    """It changes nothing, and may be asked again."""
+
+    s_max: ClassVar[float] = limits.query_s_max
+    needs_tables: ClassVar[bool] = True
+    """False: it only wants a process with DuckDB and a folder, and is answered on the node that is asked."""
+
+    def period(self) -> tuple[float, float]:
+        """Executions that ended outside of it do not matter: files of other days are not opened, other gaps not
+        named."""
+        return -math.inf, math.inf
+
+    def answer(self, tables: Tables) -> A:
+        """What it raises of `node.errors` the asker gets."""
+        raise NotImplementedError
+
+
+class Whose(Struct, frozen=True):
+    """The rows of a tenant; None: of all. Of these a caller gets the workflows that rules let them read."""
+
+    tenant: str | None
+
+
+class Gap(Struct, frozen=True):
+    """Executions that ended in this time may be missing. `why`: one of WHY_MISSING."""
+
+    since: float
+    until: float
+    why: str
+
+
+WHY_MISSING = {
+    "taking_over": "the history from before the tables is still being taken over",
+    "copying": "this node still copies them from another voter",
+    "not_taken": "they left the history before they were taken over",
+    "damaged": "a file was damaged, and its rows are not back yet",
+    "unreadable": "a record of the history gives no rows; the node's log names it",
+    "disk": "they were dropped to keep within analytics_bytes_max",
+}
+
+
+class Freshness(Struct, frozen=True):
+    """Everything that ended up to `complete_until` is in an answer, but for the gaps. `node` has given it."""
+
+    node: str
+    complete_until: float
+    gaps: tuple[Gap, ...] = ()
+
+
+class Answered(Struct, Generic[A], frozen=True):
+    """What an inquiry has given."""
+
+    value: A
+    freshness: Freshness
+
+
+@cache
+def answer_of(kind: type[Inquiry[Any]]) -> Any:
+    """The type of its answer."""
+    [answer] = get_args(kind.__orig_bases__[0])  # type: ignore[attr-defined]
+    return answer

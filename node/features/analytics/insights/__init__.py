@@ -1,0 +1,1 @@
+"""What the tables tell of a workflow: where time goes, which paths are taken, what differs, what is unusual."""

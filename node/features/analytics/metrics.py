@@ -1,0 +1,29 @@
+"""Of the tables of one node; `background.py` counts them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.features.analytics.goals.metrics import *  # noqa: F403
+from node.telemetry.metrics import Group, Metric
+
+METRICS: Final = Group(
+    "Analytics",
+    (
+        Metric("thaiyyal_analytics_bytes", "gauge", "voter", "Files of the tables.", "analytics.bytes"),
+        Metric(
+            "thaiyyal_analytics_taken", "counter", "voter", "Executions taken over.", "analytics.taken_total"
+        ),
+        Metric(
+            "thaiyyal_analytics_behind_seconds",
+            "gauge",
+            "voter",
+            "Since the end of the oldest execution that is not in the tables yet.",
+            "analytics.behind_s",
+        ),
+        Metric("thaiyyal_analytics_queries", "counter", "voter", "Answered here.", "analytics.queries_total"),
+        Metric(
+            "thaiyyal_analytics_queries_running", "gauge", "voter", "Under way here.", "analytics.queries"
+        ),
+    ),
+)

@@ -1,0 +1,69 @@
+"""A user's SELECT is run, and its rows become JSON."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import duckdb
+
+from node.errors import RequestInvalid, TooLarge
+from node.features.analytics import limits
+from node.features.analytics.process.statement import QUERY_INVALID, checked
+from node.features.analytics.process.tables import Tables
+
+_OF_THE_MACHINE: Final = (duckdb.OutOfMemoryException, duckdb.IOException, duckdb.FatalException)
+_AT_ONCE: Final = 200
+_NO_NUMBER: Final = re.compile(rb'("(?:[^"\\]|\\.)*")|-?(?:NaN|Infinity)')
+
+
+def select(tables: Tables, sql: str, rows_max: int) -> tuple[list[tuple[str, str]], bytes, int]:
+    """((name, type) of each column, an array of arrays, how many rows). Raises RequestInvalid and TooLarge."""
+    try:
+        statement = checked(tables.connection, sql)
+        relation = tables.connection.sql(statement)
+        columns = [(name, str(kind)) for name, kind in zip(relation.columns, relation.types, strict=True)]
+        cells = ", ".join(_cell(f"#{at}", kind) for at, (_, kind) in enumerate(columns, 1))
+        lines = f"SELECT json_array({cells})::VARCHAR FROM query(?) LIMIT {rows_max + 1}"  # noqa: S608
+        found = tables.connection.execute(lines, [statement])
+        rows: list[bytes] = []
+        size = 0
+        while some := found.fetchmany(_AT_ONCE):
+            rows += [row[0].encode() for row in some]
+            size += sum(map(len, rows[-len(some) :]))
+            _check_size(len(rows), size, rows_max)
+    except _OF_THE_MACHINE:
+        raise
+    except duckdb.Error as error:
+        raise RequestInvalid(_told(error), code=QUERY_INVALID) from error
+    text = b"[" + b",".join(rows) + b"]"
+    if b"NaN" in text or b"Infinity" in text:
+        text = _NO_NUMBER.sub(lambda found: found[1] or b"null", text)
+    return (
+        [(name, kind.replace("TIMESTAMP WITH TIME ZONE", "TIMESTAMPTZ")) for name, kind in columns],
+        text,
+        len(rows),
+    )
+
+
+def _cell(column: str, kind: str) -> str:
+    if kind.startswith("TIMESTAMP") and not kind.endswith("]"):
+        return f"strftime({column}::TIMESTAMP, '%Y-%m-%dT%H:%M:%S.%fZ')"
+    return f"epoch({column})" if kind == "INTERVAL" else column
+
+
+def _check_size(rows: int, size: int, rows_max: int) -> None:
+    advice = "add them up, or say LIMIT; `thaiyyal-node analytics export` gives all rows as a file"
+    if rows > rows_max:
+        raise TooLarge(f"the answer has more than {rows_max} rows (limit: answer_rows_max): {advice}")
+    if size > limits.answer_bytes_max:
+        raise TooLarge(
+            f"the answer has more than {limits.answer_bytes_max} bytes (limit: answer_bytes_max): {advice}"
+        )
+
+
+def _told(error: duckdb.Error) -> str:
+    text = str(error).strip()
+    if "json_array(" in text:  # where it is in our own statement helps nobody
+        text = text.partition("\n\nLINE ")[0]
+    return text[:2000]

@@ -1,0 +1,1 @@
+"""Queries and dashboards that a tenant keeps."""

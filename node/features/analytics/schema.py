@@ -1,0 +1,182 @@
+"""The tables, column by column: files, views, the manual and the console are made of this.
+
+A row belongs to its execution. Times are UTC; in a row they are whole microseconds since 1970. Columns are only ever
+added: a file that lacks one has NULL there.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, NamedTuple, get_args, get_type_hints
+
+from msgspec import Struct
+
+Text = Annotated[str, "VARCHAR"]
+TextOrNull = Annotated[str | None, "VARCHAR"]
+Whole = Annotated[int, "BIGINT"]
+WholeOrNull = Annotated[int | None, "BIGINT"]
+Time = Annotated[int, "TIMESTAMPTZ"]
+Seconds = Annotated[float, "DOUBLE"]
+Truth = Annotated[bool, "BOOLEAN"]
+Texts = Annotated[list[str], "VARCHAR[]"]
+Wholes = Annotated[list[int] | tuple[int, ...], "BIGINT[]"]
+NamedTexts = Annotated[dict[str, str], "MAP(VARCHAR, VARCHAR)"]
+NamedNumbers = Annotated[dict[str, float], "MAP(VARCHAR, DOUBLE)"]
+
+RUN: Final = "run"
+TRIAL: Final = "trial"
+IMPORTED: Final = "imported"
+LOG_PREFIX: Final = "log/"
+"""Before the name of an imported log, in the column `workflow`: no registered workflow has a slash."""
+
+
+class ExecutionRow(Struct, gc=False):
+    """One row for each execution that has ended. The five kinds of time are those of its critical path, and add up to
+    `duration_s`."""
+
+    id: Annotated[Text, "Its id."]
+    number: Annotated[
+        Whole, "Its place in the order of acceptance in the cluster; a retry gives it a new one."
+    ]
+    tenant: Annotated[Text, "Whose it is."]
+    workflow: Annotated[Text, "The workflow's id; empty for one that was sent along without an id."]
+    version: Annotated[WholeOrNull, "Of a registered workflow: the version with which it ended."]
+    kind: Annotated[Text, "`run`; `trial`, of the editor; or `imported`, a case of a foreign log."]
+    status: Annotated[Text, "`completed`, `failed`, `cancelled` or `terminated`."]
+    accepted_at: Annotated[Time, "When the cluster accepted it."]
+    ended_at: Annotated[Time, "When it ended; after a retry, the last time."]
+    duration_s: Annotated[Seconds, "From the one to the other."]
+    queued_s: Annotated[Seconds, "Waiting for a worker, with the way there and back."] = 0.0
+    limited_s: Annotated[Seconds, "Waiting for a limit: a slot, a rate, a breaker, its turn."] = 0.0
+    waited_s: Annotated[Seconds, "Waiting for something outside: a timer, a signal, a child, a pause."] = 0.0
+    ran_s: Annotated[Seconds, "Running."] = 0.0
+    retried_s: Annotated[Seconds, "Trying again: attempts that failed, and the time until the next."] = 0.0
+    attempts: Annotated[Whole, "Its rows in `steps`."] = 0
+    retries: Annotated[Whole, "How often it had failed, and was brought back."] = 0
+    path: Annotated[Texts, "Its steps in the order in which they began; those of a loop once."] = []
+    path_counts: Annotated[
+        Wholes, "For each of them, how often it began; further attempts do not count."
+    ] = ()
+    error_code: Annotated[TextOrNull, "Why it did not complete. Messages stay in the history."] = None
+    error_step: Annotated[TextOrNull, "The step that is to blame."] = None
+    parent: Annotated[TextOrNull, "The execution that started it."] = None
+    origin: Annotated[TextOrNull, "The execution that it was forked from."] = None
+    started_by: Annotated[TextOrNull, "The schedule, hook or trigger that started it."] = None
+    label: Annotated[TextOrNull, "The label by which it was started."] = None
+    priority: Annotated[Whole, "As it was started."] = 0
+    tags: Annotated[NamedTexts, "By name: `tags['shop']`."] = {}
+    facts: Annotated[NamedTexts, "The workflow's facts, as texts: `facts['country']`."] = {}
+    figures: Annotated[NamedNumbers, "Those of them that are numbers: `figures['amount']`."] = {}
+    wall_us: Annotated[Whole, "Used by all its attempts: time in a runner, in microseconds."] = 0
+    cpu_us: Annotated[Whole, "Processor time."] = 0
+    memory_peak_bytes: Annotated[Whole, "The highest; 0 where none was long enough to be measured."] = 0
+    bytes_in: Annotated[Whole, "Of the values that they were given."] = 0
+    bytes_out: Annotated[Whole, "Of their results."] = 0
+    calls: Annotated[Whole, "Requests of `http` steps."] = 0
+
+
+class StepRow(Struct, gc=False):
+    """One row for each attempt of a step. Of steps that go to a worker together, the last one has the waits for the
+    worker and for limits, and the usage."""
+
+    execution_id: Annotated[Text, "`executions.id`."]
+    tenant: Annotated[Text, "As its execution."]
+    workflow: Annotated[Text, "As its execution."]
+    version: Annotated[WholeOrNull, "As its execution."]
+    kind: Annotated[Text, "As its execution."]
+    execution_ended_at: Annotated[Time, "`executions.ended_at`."]
+    seq: Annotated[Whole, "Its place in the execution, from 1, in the order in which attempts became ready."]
+    step: Annotated[Text, "The step's id."]
+    type: Annotated[TextOrNull, "The step's type; NULL where the execution has migrated away from the step."]
+    loop_path: Annotated[Wholes, "Its item in each loop around it, from 0; empty outside of loops."]
+    attempt: Annotated[Whole, "From 1."]
+    status: Annotated[
+        Text, "`completed`; `retried`, it failed and another followed; `failed`; `dead_letter`; `stopped`."
+    ]
+    ready_at: Annotated[Time, "When it was the turn of its task."]
+    ended_at: Annotated[Time, "When it ended."]
+    ran_s: Annotated[Seconds, "Running. Of a loop: beside its items, as far as these have rows."]
+    queued_s: Annotated[Seconds, "Waiting for a worker, with the way there and back."] = 0.0
+    limited_s: Annotated[Seconds, "Waiting for a slot, a rate or a breaker."] = 0.0
+    waited_s: Annotated[Seconds, "Waiting for a timer, a signal, a child, the end of a pause."] = 0.0
+    retried_s: Annotated[
+        Seconds, "After it had failed: until the next attempt, or the decision on its dead letter."
+    ] = 0.0
+    critical: Annotated[Truth, "It is on the critical path: the execution has waited for it."] = False
+    node: Annotated[TextOrNull, "The node that ran it."] = None
+    queue: Annotated[TextOrNull, "Its queue."] = None
+    items: Annotated[WholeOrNull, "Of a loop: how many it had."] = None
+    error_code: Annotated[TextOrNull, "Why it failed."] = None
+    wall_us: Annotated[Whole, "Used: time in a runner, in microseconds."] = 0
+    cpu_us: Annotated[Whole, "Processor time."] = 0
+    memory_peak_bytes: Annotated[Whole, "Of its runner; 0: too short to be measured."] = 0
+    bytes_in: Annotated[Whole, "Of the values that it was given."] = 0
+    bytes_out: Annotated[Whole, "Of its results."] = 0
+    calls: Annotated[Whole, "Requests of `http` steps."] = 0
+
+
+class WaitRow(Struct, gc=False):
+    """One row for each time that an execution, or a step of it, waited for anything but a worker."""
+
+    execution_id: Annotated[Text, "`executions.id`."]
+    tenant: Annotated[Text, "As its execution."]
+    workflow: Annotated[Text, "As its execution."]
+    version: Annotated[WholeOrNull, "As its execution."]
+    kind: Annotated[Text, "As its execution."]
+    execution_ended_at: Annotated[Time, "`executions.ended_at`."]
+    seq: Annotated[WholeOrNull, "`steps.seq` of the attempt; NULL where the whole execution waited."]
+    step: Annotated[TextOrNull, "That attempt's step."]
+    waited_for: Annotated[
+        Text,
+        "Limits: `slot`, `rate`, `breaker`, and `gate`, before the first step. Outside: `timer`, `signal`, `child`, "
+        "`pause`. Trying again: `backoff`, `dead_letter`, and `retry`, of an execution that had failed.",
+    ]
+    name: Annotated[TextOrNull, "Of the signal; the id of the child."]
+    began_at: Annotated[Time, "When it began."]
+    ended_at: Annotated[Time, "When it was over."]
+    duration_s: Annotated[Seconds, "From the one to the other."]
+    critical: Annotated[Truth, "It is on the critical path."]
+
+
+class Column(NamedTuple):
+    """`type` is that of SQL."""
+
+    name: str
+    type: str
+    about: str
+
+
+class Table(NamedTuple):
+    """`execution`: the column with the execution's id; `ended`: that with its end, by which rows are kept by day."""
+
+    name: str
+    about: str
+    columns: tuple[Column, ...]
+    execution: str = "execution_id"
+    ended: str = "execution_ended_at"
+
+
+def _table(name: str, row: type[Struct], *keys: str) -> Table:
+    hints = get_type_hints(row, include_extras=True)
+    columns = tuple(Column(field, *get_args(hints[field])[1:]) for field in row.__struct_fields__)
+    return Table(name, " ".join((row.__doc__ or "").split()), columns, *keys)
+
+
+EXECUTIONS: Final = _table("executions", ExecutionRow, "id", "ended_at")
+STEPS: Final = _table("steps", StepRow)
+WAITS: Final = _table("waits", WaitRow)
+TABLES: Final = (EXECUTIONS, STEPS, WAITS)
+
+DAY_S: Final = 86_400
+
+
+def day_of(time: float) -> int:
+    """Days since 1970, in UTC."""
+    return int(time // DAY_S)
+
+
+class Rows(Struct, gc=False):
+    """Of some executions, each of them whole."""
+
+    executions: list[ExecutionRow] = []
+    steps: list[StepRow] = []
+    waits: list[WaitRow] = []

@@ -1,0 +1,179 @@
+"""The parts of one node while its keeper changes them: what all chores share."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from node.features.analytics.process.engine import Connection, quoted, rows_in
+from node.features.analytics.schema import DAY_S, EXECUTIONS, day_of
+from node.features.analytics.store.catalog import WANTS_COPIES, WANTS_HISTORY, KeptCatalog
+from node.features.analytics.store.chores import Bounds, Said
+from node.features.analytics.store.numbers import Numbers
+from node.features.analytics.store.parts import DAMAGED, Part, day_text, is_sound
+from node.features.analytics.store.writing import Written, put_in_place, write_again
+
+
+class Shelf:
+    """For one chore. Paths are within the working directory, which is the folder of analytics."""
+
+    def __init__(self, catalog: KeptCatalog, connection: Connection, bounds: Bounds, work: Path) -> None:
+        self.catalog = catalog
+        self.connection = connection
+        self.bounds = bounds
+        self.work = work
+        self.said: list[Said] = []
+        self._numbers: dict[int, Numbers] = {}
+
+    @property
+    def first_day(self) -> int:
+        """Of those that are kept."""
+        return self.catalog.first_day(self.bounds.now, self.bounds.keep_s)
+
+    def numbers_of(self, day: int) -> Numbers:
+        """See Catalog."""
+        if day not in self._numbers:
+            self._numbers[day] = self.catalog.numbers_of(day)
+        return self._numbers[day]
+
+    def exchange(self, old: Sequence[Part], new: Iterable[Written | None]) -> None:
+        """At one moment."""
+        written = [each for each in new if each is not None]
+        for each in written:
+            put_in_place(each)
+        with self.catalog.changing():
+            self.catalog.retire(old, time.time())
+            for each in written:
+                self.catalog.add(each.part, each.numbers, each.workflows, self.bounds.now)
+        self._numbers.clear()
+
+    # ---- executions that were retried ----------------------------------------------------------------------------
+
+    def is_outdated(self, id: str, number: int) -> bool:
+        """It was retried, and has ended anew."""
+        select = "SELECT 1 FROM retried WHERE id = ? AND number > ?"
+        return self.catalog.connection.execute(select, (id, number)).fetchone() is not None
+
+    def without_earlier(
+        self, tenant: str, retried: Sequence[tuple[str, int, float]]
+    ) -> tuple[list[Part], list[Written | None]]:
+        """(parts that have rows of earlier ends, the same without them). `retried`: (id, number, accepted at)."""
+        if not retried:
+            return [], []
+        with self.catalog.changing():
+            self.catalog.connection.executemany(
+                "INSERT INTO retried VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET number = max(number, excluded.number)",
+                [(id, number, day_of(self.bounds.now)) for id, number, _ in retried],
+            )
+        self.connection.execute(
+            "CREATE OR REPLACE TEMP TABLE later AS "
+            "SELECT unnest(?::VARCHAR[]) AS its_id, unnest(?::BIGINT[]) AS its_number",
+            [[each[0] for each in retried], [each[1] for each in retried]],
+        )
+        is_earlier = "EXISTS (SELECT 1 FROM later WHERE its_id = id AND number < its_number)"
+        since = min(each[2] for each in retried) - 1
+        old = self._having(self.catalog.parts(tenant, since=since), is_earlier)
+        return old, [write_again(self.connection, self.work, [part], without=is_earlier) for part in old]
+
+    def _having(self, parts: Iterable[Part], condition: str) -> list[Part]:
+        def has(part: Part) -> bool:
+            select = f"SELECT 1 FROM ({rows_in(EXECUTIONS, [part])}) WHERE {condition} LIMIT 1"  # noqa: S608
+            return bool(self.connection.execute(select).fetchall())
+
+        return [part for part in parts if not part.log and has(part)]
+
+    # ---- facts that have become marked ---------------------------------------------------------------------------
+
+    def sealed_until(self, tenant: str, workflow: str) -> dict[str, float]:
+        """By fact: executions that ended up to then are not to have it."""
+        select = "SELECT fact, max(until) FROM sealed WHERE tenant = ? AND workflow = ? GROUP BY fact"
+        return dict(self.catalog.connection.execute(select, (tenant, workflow)).fetchall())
+
+    def seal(self, tenant: str, workflow: str, fact: str, plan: bytes, rewritten_at: float) -> None:
+        """A fact tells of marked data: it leaves all rows of the workflow, also those that the history has no more."""
+        key = (tenant, workflow, fact, plan)
+        select = "SELECT until FROM sealed WHERE (tenant, workflow, fact, plan) = (?, ?, ?, ?)"
+        known = self.catalog.connection.execute(select, key).fetchone()
+        if known is not None and rewritten_at <= known[0]:
+            return
+        has_it = f"workflow = {quoted(workflow)} AND map_contains(facts, {quoted(fact)})"
+        for part in self._having(self.catalog.parts(tenant), has_it):
+            changed = without_facts([(workflow, fact, math.inf)])
+            self.exchange([part], [write_again(self.connection, self.work, [part], changed=changed)])
+        with self.catalog.changing():
+            until = max(self.bounds.now, rewritten_at)
+            self.catalog.connection.execute(
+                "INSERT OR REPLACE INTO sealed VALUES (?, ?, ?, ?, ?)", (*key, until)
+            )
+
+    # ---- damage --------------------------------------------------------------------------------------------------
+
+    def check(self, parts: Iterable[Part]) -> bool:
+        """Sets aside those that are not as they were written. False: there was one."""
+        is_well = True
+        for part in parts:
+            bad = [file.table for file in part.files if not is_sound(part.path(file.table), file)]
+            if bad:
+                self._set_aside(part, bad[0])
+                is_well = False
+            else:
+                checked = "UPDATE parts SET checked_at = ? WHERE name = ?"
+                self.catalog.connection.execute(checked, (self.bounds.now, part.name))
+        return is_well
+
+    def _set_aside(self, part: Part, table: str) -> None:
+        file, catalog = DAMAGED / part.file_name(table), self.catalog
+        count = self.executions_of(part.tenant, part.day)
+        with catalog.changing():
+            catalog.retire([part], time.time())
+            about = (
+                self.bounds.now,
+                str(file),
+                part.since,
+                part.until,
+                part.day,
+                part.tenant,
+                count,
+                bool(part.log),
+            )
+            catalog.connection.execute("INSERT INTO damages VALUES (?, ?, ?, ?, ?, ?, ?, ?)", about)
+            catalog.put(WANTS_HISTORY, 1)
+            catalog.put(WANTS_COPIES, 1)
+        self._numbers.clear()
+        DAMAGED.mkdir(mode=0o700, exist_ok=True)
+        if part.path(table).exists():
+            part.path(table).rename(file)
+        text = "a file of analytics is damaged; it is set aside, and made again"
+        self.said.append(
+            Said("analytics.damaged", text, {"file": str(file), "day": day_text(part.day)}, True)
+        )
+
+    def executions_of(self, tenant: str, day: int) -> int:
+        """How many are here."""
+        parts = self.catalog.parts_where("day = ? AND tenant = ? AND log = ''", day, tenant)
+        return sum(part.executions for part in parts)
+
+    def note_mended(self) -> None:
+        """Of the damages whose day has as many executions again. Those of today may have more for other reasons."""
+        for damage in self.catalog.damages():
+            if damage.is_mended:
+                continue
+            parts = self.catalog.parts_where("day = ? AND tenant = ? AND log = ''", damage.day, damage.tenant)
+            select = f"SELECT count(*) FROM ({rows_in(EXECUTIONS, parts)}) WHERE epoch(ended_at) <= ?"  # noqa: S608
+            until = min(damage.at, (damage.day + 1) * DAY_S)
+            if self.connection.execute(select, [until]).fetchall()[0][0] >= damage.executions:
+                self.catalog.connection.execute(
+                    "UPDATE damages SET is_mended = 1 WHERE file = ?", (damage.file,)
+                )
+
+
+def without_facts(sealed: Sequence[tuple[str, str, float]]) -> str:
+    """For `write_again`. `sealed`: (workflow, fact, until)."""
+    gone = " OR ".join(
+        f"(workflow = {quoted(workflow)} AND fact.key = {quoted(fact)} AND epoch(ended_at) <= {min(until, 1e18)!r})"
+        for workflow, fact, until in sealed
+    )
+    kept = "map_from_entries(list_filter(map_entries({0}), lambda fact: NOT ({1}))) AS {0}"
+    return ", ".join(kept.format(column, gone) for column in ("facts", "figures")) if gone else ""

@@ -1,0 +1,179 @@
+"""The tables, for whoever asks on any node: this node answers if it has a whole history, or else another voter does."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec import Raw, Struct
+
+from node.cluster.background import Around
+from node.errors import OutcomeUnknown, ThaiyyalError, Unavailable
+from node.features.analytics import limits
+from node.features.analytics.answering import (
+    CATCH_UP_S,
+    STANDING,
+    Answering,
+    Given,
+    Standing,
+    place_of_leader,
+    read_without_tables,
+)
+from node.features.analytics.copying import Copying, chunks_of
+from node.features.analytics.inquiries import read_inquiry
+from node.features.analytics.inquiry import Answered, Freshness, Inquiry, Whose, answer_of
+from node.features.analytics.keeping import Upkeep
+from node.features.analytics.process.children import START_S_MAX, Readers
+from node.features.analytics.store.parts import FOLDER
+
+A = TypeVar("A")
+
+ASK: Final = "analytics.ask"
+OUT: Final = "out"
+"""The file that an inquiry leaves in its folder, to be sent behind its answer."""
+_PIECE_BYTES: Final = 256 * 1024
+_ANSWER_BYTES_MAX: Final = 2 * limits.answer_bytes_max
+_SILENT_S: Final = 30.0
+_STANDING_S: Final = 3.0
+
+
+class _Asked(Struct, frozen=True):
+    inquiry: Raw
+    whose: Whose
+
+
+class _Head(Struct, frozen=True):
+    """The first chunk. Then come so many bytes of the answer, and then the file, if there is one."""
+
+    freshness: Freshness
+    size: int
+
+
+class TablesOfCluster:
+    """Owner of this node's files and processes. `upkeep`, `copying`: None on a node without a history."""
+
+    def __init__(self, node: Around) -> None:
+        self.node = node
+        self.folder = (node.data_dir / FOLDER).absolute()
+        self.readers = Readers(self.folder)
+        self.counts: Counter[str] = Counter()
+        self.upkeep: Upkeep | None = None
+        self.copying: Copying | None = None
+        self._answering: Answering | None = None
+        self._voters: list[str] = []  # as a leader has said last
+        if (coordinator := node.coordinator) is not None:
+            self.upkeep = Upkeep(self.folder, node.cluster_id, coordinator)
+            self.copying = Copying(node, coordinator, self.upkeep)
+            self._answering = Answering(node, coordinator, self.upkeep, self.copying, self.readers)
+            coordinator.scrub_beside.append(self.upkeep.scrub)
+            node.calls.serve_stream(ASK, self._on_ask)
+
+    async def ask(self, inquiry: Inquiry[A], whose: Whose, *, at: str = "") -> Answered[A]:
+        """For the present caller. `at`: the voter that has to answer. Raises what the inquiry does, Forbidden,
+        Overloaded, TooLarge and Unavailable."""
+        answered, rest = await self.ask_for_file(inquiry, whose, at=at)
+        await rest.aclose()
+        return answered
+
+    async def ask_for_file(
+        self, inquiry: Inquiry[A], whose: Whose, *, at: str = ""
+    ) -> tuple[Answered[A], AsyncGenerator[bytes, None]]:
+        """The same, and the file that it has left as OUT. That has to be read to its end, or closed."""
+        failure: ThaiyyalError = Unavailable(
+            "no voter is known here, which has the tables; try again in a moment"
+        )
+        for voter in [at] if at else await self._who_answers():
+            chunks = self._chunks(voter, inquiry, whose)
+            try:
+                return await _answer_in(chunks, inquiry), chunks
+            except BaseException as error:
+                await chunks.aclose()
+                if not isinstance(error, Unavailable | OutcomeUnknown) or getattr(
+                    error, "is_of_query", False
+                ):
+                    raise
+                failure = Unavailable(error.message)
+        raise failure
+
+    async def ask_here(self, inquiry: Inquiry[A], whose: Whose) -> Answered[A]:
+        """Of this voter's tables as they are: for its own work, which comes again."""
+        if self._answering is None:
+            raise Unavailable("this node has no history")
+        async with self._answering.answer(inquiry, whose, catches_up=False) as given:
+            return Answered(
+                msgspec.msgpack.decode(given.value, type=answer_of(type(inquiry))), given.freshness
+            )
+
+    def work_on(self, inquiry: Inquiry[Any], whose: Whose) -> contextlib.AbstractAsyncContextManager[Given]:
+        """For one that needs no tables, on this node. What it has left in its folder is there within the block."""
+        return read_without_tables(self.readers, self.folder, inquiry, whose)
+
+    async def voters(self) -> list[str]:
+        """As far as this node knows."""
+        node = self.node
+        if node.node_id in node.voters():
+            return sorted(node.voters())
+        if (place := await place_of_leader(node)) is not None:
+            self._voters = place.voters
+        return self._voters or sorted(node.voters())
+
+    async def standing_of(self, voter: str) -> Standing:
+        """Raises ThaiyyalError."""
+        answer = await self.node.calls.call(voter, STANDING, b"", timeout_s=_STANDING_S)
+        return msgspec.msgpack.decode(answer, type=Standing)
+
+    async def _who_answers(self) -> list[str]:
+        node, voters = self.node, await self.voters()
+        others = [voter for voter in voters if voter != node.node_id]
+        random.shuffle(others)
+        others.sort(key=lambda voter: (not node.calls.reaches(voter), voter == node.watch.leader_id))
+        if node.node_id not in voters or node.coordinator is None:
+            return others
+        return [node.node_id, *others] if node.coordinator.stores.gap is None else [*others, node.node_id]
+
+    async def _chunks(self, voter: str, inquiry: Inquiry[Any], whose: Whose) -> AsyncGenerator[bytes, None]:
+        asked = msgspec.msgpack.encode(_Asked(Raw(msgspec.msgpack.encode(inquiry)), whose))
+        chunks = self.node.calls.stream(voter, ASK, asked)
+        wait_s = limits.turn_s_max + START_S_MAX + 2 * (CATCH_UP_S + inquiry.s_max)
+        try:
+            while True:
+                async with asyncio.timeout(wait_s):
+                    chunk = await anext(chunks, None)
+                if chunk is None:
+                    return
+                yield chunk
+                wait_s = _SILENT_S
+        except TimeoutError:
+            raise Unavailable(f"node {voter} has not answered within {wait_s:g} s") from None
+        finally:
+            await chunks.aclose()  # type: ignore[attr-defined]
+
+    async def _on_ask(self, caller: str, payload: bytes) -> AsyncIterator[bytes]:
+        assert self._answering is not None, "it is served"
+        asked = msgspec.msgpack.decode(payload, type=_Asked)
+        self.counts["queries_total"] += 1
+        async with self._answering.answer(read_inquiry(asked.inquiry), asked.whose) as given:
+            value = memoryview(given.value)
+            yield msgspec.msgpack.encode(_Head(given.freshness, len(value)))
+            for start in range(0, len(value), _PIECE_BYTES):
+                yield bytes(value[start : start + _PIECE_BYTES])
+            if (given.work / OUT).exists():
+                async with contextlib.aclosing(chunks_of(given.work / OUT)) as chunks:
+                    async for chunk in chunks:
+                        yield chunk
+
+
+async def _answer_in(chunks: AsyncIterator[bytes], inquiry: Inquiry[A]) -> Answered[A]:
+    try:
+        head = msgspec.msgpack.decode(await anext(chunks), type=_Head)
+        value = bytearray()
+        while len(value) < min(head.size, _ANSWER_BYTES_MAX):
+            value += await anext(chunks)
+        return Answered(msgspec.msgpack.decode(value, type=answer_of(type(inquiry))), head.freshness)
+    except (StopAsyncIteration, msgspec.MsgspecError) as error:
+        raise Unavailable("a voter has sent what is no answer; are all nodes of one version?") from error

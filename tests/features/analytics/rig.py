@@ -1,0 +1,38 @@
+"""The tables in this process: real files of made-up rows, and the real views of them."""
+
+import contextlib
+from collections import defaultdict
+from pathlib import Path
+
+from node.features.analytics.process.engine import connect
+from node.features.analytics.process.tables import Tables
+from node.features.analytics.schema import Rows, day_of
+from node.features.analytics.store.writing import put_in_place, write_rows
+
+
+def by_tenant_and_day(rows):
+    found = defaultdict(Rows)
+    for row in rows.executions:
+        found[row.tenant, day_of(row.ended_at / 1e6)].executions.append(row)
+    for name in ("steps", "waits"):
+        for row in getattr(rows, name):
+            getattr(found[row.tenant, day_of(row.execution_ended_at / 1e6)], name).append(row)
+    return list(found.values())
+
+
+def write_parts(rows):
+    """Into the working directory, as a keeper does."""
+    Path("work").mkdir(exist_ok=True)
+    with contextlib.closing(connect()) as connection:
+        written = [write_rows(connection, Path("work"), some) for some in by_tenant_and_day(rows)]
+    for each in written:
+        put_in_place(each)
+    return [each.part for each in written]
+
+
+@contextlib.contextmanager
+def tables_with(folder, rows, *, now=0.0, tenant=None, workflows=None):
+    """What an inquiry gets. The working directory is `folder` meanwhile."""
+    with contextlib.chdir(folder), contextlib.closing(connect()) as connection:
+        parts = [part for part in write_parts(rows) if tenant in (None, part.tenant)]
+        yield Tables(connection, Path("work"), parts, now=now, workflows=workflows)
