@@ -248,9 +248,10 @@ class Timeline:
     def _finish(self, entry: Entry, place: int) -> None:
         if self._free_since:
             self._wait_as_whole(entry.at)
+        is_cut_off = self._last is None or _goes_on_at(self._last) < entry.at
         left = [self._go_on(key, entry.at) for key in list(self._failed)] if self._failed else []
         left += [self._close(key, entry.at, place) for key in list(self._open)]
-        if self._last is None or _goes_on_at(self._last) < entry.at:
+        if is_cut_off:
             for span in [span for span in left if not span.is_stray]:
                 self._become_last(span, entry)
         self._free_since = entry.at

@@ -1,0 +1,328 @@
+"""The files of one node: every execution that has ended is in them once, whatever dies or rots."""
+
+from __future__ import annotations
+
+import sqlite3
+
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.state.store.spared import Spared
+from node.coordinator.state.store.sqlite import StoreDamaged
+from node.features.analytics.inquiry import Gap
+from node.features.analytics.process.engine import rows_in
+from node.features.analytics.schema import EXECUTIONS
+from node.features.analytics.store import catalog, chores, taking, tidying
+from node.features.analytics.store.catalog import Catalog
+from node.features.analytics.store.numbers import Numbers
+from node.features.analytics.store.parts import File, Part, tenant_folder
+from tests.features.analytics.keeper_rig import DAY_S, voter
+from tests.unit.coordinator.test_history_copy import copy_all, known
+
+
+def flip(path):
+    content = bytearray(path.read_bytes())
+    content[len(content) // 2] ^= 0xFF
+    path.write_bytes(content)
+
+
+async def test_rows_lie_by_tenant_and_day_and_the_notes_go_when_they_are_on_disk(tmp_path):
+    async with voter(tmp_path) as node:
+        node.run("a", tags={"it's": '"quoted"\n\0'})
+        node.run("b", tenant="Acme")
+        node.run("c", after=DAY_S, fails=True)
+        await node.flush()
+        assert (node.stores.untaken.executions, node.stores.untaken.since) == (3, 1001.0)
+        await node.take()
+        assert not node.stores.untaken
+        assert node.sql("SELECT id, status, error_code, tags FROM executions ORDER BY id") == [
+            ("a", "completed", None, {"it's": '"quoted"\n\0'}),
+            ("b", "completed", None, {}),
+            ("c", "failed", "declined", {}),
+        ]
+        assert [(part.tenant, part.day) for part in node.parts()] == [
+            ("default", 0),
+            ("Acme", 0),
+            ("default", 1),
+        ]
+
+
+def test_no_name_of_a_tenant_leads_into_the_folder_of_another():
+    names = ["acme", "Acme", "..", "acme/..", "a*", "", "_x", "é" * 300]
+    folders = {str(tenant_folder(name)).lower() for name in names}
+    assert len(folders) == len(names)
+    assert all(folder.count("/") == 1 and not set(folder) & set(".*") for folder in folders)
+
+
+async def test_a_keeper_that_dies_before_or_after_its_commit_leaves_each_execution_once(
+    tmp_path, monkeypatch
+):
+    async with voter(tmp_path) as node:
+        await node.end("a", "b")
+        with monkeypatch.context() as patched:
+            patched.setattr(catalog.KeptCatalog, "add", lambda *_: 1 / 0)
+            with pytest.raises(ZeroDivisionError):
+                node.do(chores.TakeOver(0, None))
+        assert (node.ids(), len(node.files())) == ([], 2)
+        node.restart_keeper()
+        node.do(chores.TakeOver(0, None))  # and its word does not reach the node
+        node.restart_keeper()
+        node.run("c")
+        await node.take()
+        assert (node.ids(), len(node.files())) == (["a", "b", "c"], 4)
+
+
+async def test_a_first_start_takes_over_the_history_that_is_there_newest_first(tmp_path, monkeypatch):
+    monkeypatch.setattr(taking, "EXECUTIONS_AT_ONCE", 2)
+    async with voter(tmp_path, notes=False) as node:
+        await node.end(*"abcde")
+        assert not node.stores.untaken
+        node.stores.note_untaken(is_new=False)
+        backlog = node.stores.untaken
+        assert backlog.older_until >= 1005.0
+        await node.stores.release_taken(node.do(chores.TakeOver(backlog.older_below, None)).value)
+        assert node.ids() == ["d", "e"]
+        await node.take()
+        assert node.ids() == list("abcde")
+        node.stores.note_untaken(is_new=False)
+        assert not node.stores.untaken, "a later start has nothing to go through"
+
+
+@pytest.mark.parametrize("holds", [Spared(), Spared(frozenset({"another"}))], ids=["free", "beside a hold"])
+async def test_the_history_spares_what_is_not_taken_over_up_to_twice_its_time_and_then_names_the_gap(
+    tmp_path, holds
+):
+    async with voter(tmp_path, history_keep_s=100.0) as node:
+        node.stores.spared = lambda: holds
+        await node.end("a")
+        node.run("b", after=190)
+        await node.flush()
+        await node.flush()
+        assert await known(node.stores) == ["b", "a"]
+        await node.take()
+        await node.flush()
+        assert (await known(node.stores), node.ids(), node.look(Catalog.gaps)) == (["b"], ["a", "b"], [])
+        await node.end("c")
+        node.run("d", after=300)
+        await node.flush()
+        await node.flush()
+        assert node.stores.untaken.lost == (1192.0, 1192.0)
+        await node.take()
+        assert (node.ids(), node.look(Catalog.gaps)) == (["a", "b", "d"], [Gap(1192.0, 1192.0, "not_taken")])
+
+
+async def test_so_it_does_up_to_twice_its_number_and_the_notes_are_bounded_with_it(tmp_path):
+    async with voter(tmp_path, history_keep_max=3) as node:
+        for number in range(20):
+            await node.end(f"x{number}")
+        assert len(await known(node.stores)) == 6
+        with sqlite3.connect(node.history) as history:
+            assert history.execute("SELECT count(*) FROM untaken").fetchone() == (6,)
+        history.close()
+        await node.take()
+        assert node.ids() == [f"x{number}" for number in range(14, 20)]
+        assert node.look(Catalog.gaps) == [Gap(1001.0, 1014.0, "not_taken")]
+
+
+async def test_what_is_copied_into_a_gap_of_the_history_is_taken_over(tmp_path):
+    async with voter(tmp_path / "old") as old, voter(tmp_path / "new") as new:
+        await old.end("a", "b")
+        index, snapshot = old.snapshot()
+        new.stores.install(index, [snapshot])
+        await copy_all(new.stores, old)
+        new.machine, new.index = old.machine, old.index
+        await new.take()
+        assert new.ids() == ["a", "b"]
+
+
+async def test_an_execution_that_was_retried_replaces_its_rows_also_those_of_another_day(tmp_path):
+    async with voter(tmp_path) as node:
+        node.run("a", fails=True)
+        node.run("b")
+        await node.take()
+        node.retry("a", after=3 * DAY_S)
+        await node.take()
+        assert node.sql("SELECT id, status, retries FROM executions ORDER BY id") == [
+            ("a", "completed", 1),
+            ("b", "completed", 0),
+        ]
+        assert node.sql("SELECT status FROM steps WHERE execution_id = 'a' ORDER BY seq") == [
+            ("failed",),
+            ("completed",),
+        ]
+
+
+async def test_parts_are_merged_and_the_old_files_stay_while_somebody_may_read_them(tmp_path):
+    async with voter(tmp_path) as node:
+        for number in range(tidying.MERGED_AT):
+            node.run(f"x{number}", workflow_id="ab"[number % 2])
+            await node.take()
+        before = node.sql("FROM steps SELECT * EXCLUDE (ready_at, ended_at, execution_ended_at) ORDER BY ALL")
+        node.unread_before = 0.0
+        assert node.do(chores.Tidy()).has_retired
+        assert (len(node.parts()), len(node.files())) == (1, 2 * tidying.MERGED_AT + 2)
+        node.unread_before = 1e12
+        assert not node.do(chores.Tidy()).has_retired
+        assert len(node.files()) == 2
+        assert (
+            node.sql("FROM steps SELECT * EXCLUDE (ready_at, ended_at, execution_ended_at) ORDER BY ALL")
+            == before
+        )
+
+
+def part_of(rows, day=9):
+    return Part("0" * 16, "default", day, 0.0, 0.0, 0, (File("executions", rows, 1, "", 1),))
+
+
+@pytest.mark.parametrize(
+    ("sizes", "today", "merged"),
+    [
+        ([10] * 7, 9, []),
+        ([10] * 8 + [30_000], 9, [[10] * 8]),
+        ([10, 30_000], 10, [[10, 30_000]]),
+        ([400_000] * 3 + [900_000], 10, [[400_000] * 2]),
+    ],
+)
+def test_today_only_parts_of_one_size_are_merged_and_a_day_that_is_over_gets_few(sizes, today, merged):
+    groups = tidying.to_merge([part_of(rows) for rows in sizes], today=today)
+    assert [[part.rows for part in group] for group in groups] == merged
+
+
+async def test_old_days_go_with_a_line_each_and_are_no_gap(tmp_path):
+    async with voter(tmp_path, analytics_keep_s=2 * DAY_S) as node:
+        for id in "abcde":
+            node.run(id, after=DAY_S)
+            await node.take()
+        node.do(chores.Tidy())
+        assert (node.ids(), node.look(Catalog.gaps)) == (list("cde"), [])
+        assert [(said.fields["day"], said.fields["limit"]) for said in node.said] == [
+            ("1970-01-02", "analytics_keep_s"),
+            ("1970-01-03", "analytics_keep_s"),
+        ]
+
+
+async def test_days_that_make_room_are_named_as_a_gap_and_do_not_come_back(tmp_path):
+    async with voter(tmp_path, analytics_bytes_max=25_000) as node:
+        for id in "abc":
+            node.run(id, after=DAY_S)
+        await node.take()
+        assert node.do(chores.Tidy()).bytes <= 25_000
+        await node.stores.take_all_again()
+        await node.take()
+        assert (node.ids(), node.look(Catalog.gaps)) == (["b", "c"], [Gap(DAY_S, 2 * DAY_S, "disk")])
+
+
+async def test_a_damaged_file_is_set_aside_and_made_again_of_the_history(tmp_path):
+    async with voter(tmp_path) as node:
+        await node.end("a", "b")
+        await node.take()
+        flip(node.files()[1])
+        node.run("c", after=tidying.CHECK_EVERY_S + 1)
+        assert node.do(chores.Tidy()).wants_history
+        assert (node.ids(), node.look(Catalog.gaps)) == ([], [Gap(1001.0, 1002.0, "damaged")])
+        await node.take()
+        [damage] = node.look(Catalog.damages)
+        assert (node.ids(), node.look(Catalog.gaps), damage.is_mended) == (list("abc"), [], True)
+        assert (node.folder / damage.file).exists()
+
+
+async def test_a_damaged_file_is_not_merged_into_a_sound_one(tmp_path):
+    async with voter(tmp_path) as node:
+        for id in "ab":
+            await node.end(id)
+            await node.take()
+        flip(node.folder / node.parts()[0].path("steps"))
+        node.machine.now += DAY_S
+        node.do(chores.Tidy())
+        assert (node.ids(), [said.event for said in node.said]) == (["b"], ["analytics.damaged"])
+
+
+@pytest.mark.parametrize("lose", [lambda path: path.write_bytes(b"rot" * 4000), lambda path: path.unlink()])
+async def test_a_catalog_that_is_lost_is_made_again_of_the_files(tmp_path, lose):
+    async with voter(tmp_path, history_keep_max=1) as node:
+        await node.end("a", "b")
+        await node.take()
+        await node.end("c")
+        assert await known(node.stores) == ["c"]
+        node.restart_keeper()
+        lose(node.folder / "catalog.db")
+        await node.take()
+        assert node.ids() == list("abc")
+
+
+async def test_the_files_of_another_cluster_do_not_count(tmp_path):
+    async with voter(tmp_path) as node:
+        await node.end("a")
+        await node.take()
+        node.restart_keeper()
+        node.cluster_id = "another"
+        node.do(chores.Tidy())
+        assert (node.ids(), node.files()) == ([], [])
+
+
+async def test_a_record_that_gives_no_rows_holds_up_no_other_and_is_named(tmp_path):
+    async with voter(tmp_path) as node:
+        await node.end("a", "b")
+        with sqlite3.connect(node.history) as history:
+            history.execute("UPDATE executions SET record = x'c1' WHERE id = 'a'")
+        history.close()
+        await node.take()
+        assert (node.ids(), node.look(Catalog.gaps)) == (["b"], [Gap(1001.0, 1001.0, "unreadable")])
+
+
+async def test_of_another_nodes_part_only_what_is_missing_is_taken_and_no_end_before_a_retry(tmp_path):
+    async with voter(tmp_path / "other") as other, voter(tmp_path / "own", notes=False) as own:
+        for node in (other, own):
+            node.run("a")
+            node.run("b", fails=True)
+        other.run("c")
+        await other.take()
+        own.machine.state.accepted += 1
+        own.retry("b", after=DAY_S)
+        await own.flush()
+        own.stores.note_untaken(is_new=True)
+        await own.take()
+        [part] = other.parts()
+        assert [own.adopt(other, part), own.adopt(other, part)] == [1, 0]
+        assert own.sql("SELECT id, status FROM executions ORDER BY id") == [(id, "completed") for id in "abc"]
+        assert other.adopt(own, own.parts()[-1]) == 1
+        assert other.sql("SELECT id, status FROM executions ORDER BY id") == [
+            (id, "completed") for id in "abc"
+        ]
+
+
+async def test_a_copy_with_another_hash_count_tenant_or_day_is_refused(tmp_path):
+    async with voter(tmp_path / "other") as other, voter(tmp_path / "own") as own:
+        await other.end("a")
+        await other.take()
+        [part] = other.parts()
+        with pytest.raises(StoreDamaged, match="another hash"):
+            own.adopt(other, part, spoil=flip)
+        with pytest.raises(StoreDamaged, match="other rows"):
+            own.adopt(other, replace(part, files=(replace(part.files[0], rows=2), *part.files[1:])))
+        for wrong, words in (
+            (replace(part, tenant="acme"), "other rows"),
+            (replace(part, day=1), "another day"),
+        ):
+            with pytest.raises(StoreDamaged, match=words):
+                own.do(chores.Adopt(wrong, "copy"))
+        assert own.ids() == []
+
+
+async def test_a_file_from_before_a_column_has_null_there(tmp_path):
+    async with voter(tmp_path) as node:
+        await node.end("a")
+        await node.take()
+        [part] = node.parts()
+        older = replace(part, files=(replace(part.files[0], columns=len(EXECUTIONS.columns) - 1),))
+        assert node.sql(f"SELECT id, calls FROM ({rows_in(EXECUTIONS, [part, older])}) ORDER BY 2") == [
+            ("a", 0),
+            ("a", None),
+        ]
+
+
+def test_numbers_are_a_set():
+    some, known = Numbers([1, 511, 512, 2**40]), Numbers([7])
+    assert not known.has_all(some.encoded())
+    known.add_encoded(some.encoded())
+    assert (len(known), known.has_all(some.encoded()), 2**40 in known, 2 in known) == (5, True, True, False)
