@@ -1,0 +1,231 @@
+"""`analytics export`, `import`, `logs` and `sync`."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import sys
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any, BinaryIO, Final
+
+import click
+
+from cli import exits
+from cli.options import Group, json_option, node_option
+from cli.output import age_text, note, one_line, print_json, print_table, size_text
+from cli.questions import ask
+from thaiyyal.analytics_files import AnalyticsFiles
+from thaiyyal.client import Client, RetrySettings
+
+upload_bytes_max: Final = 256 * 1024 * 1024
+"""As a node's."""
+_FORMATS: Final = {".parquet": "parquet", ".csv": "csv", ".xes": "xes", ".json": "ocel", ".jsonocel": "ocel"}
+_WAITS_FOR_EXPORT: Final = RetrySettings(answer_timeout_s=200.0)
+_GZIP: Final = b"\x1f\x8b"
+
+
+def _calls(client: Client) -> AnalyticsFiles:
+    return AnalyticsFiles(client._connection)
+
+
+@click.command("export")
+@click.argument("workflow", required=False)
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(["parquet", "csv", "xes", "ocel"]),
+    help="Else what the name of --output says, or csv.",
+)
+@click.option(
+    "--table",
+    type=click.Choice(["executions", "steps", "waits"]),
+    help="Of parquet and csv; else executions.",
+)
+@click.option("--last", metavar="DURATION", help="What ended within so long: 90m, 30d. Else 7d.")
+@click.option("--since", metavar="TIME", help="Or from then on: 2026-11-01, 2026-11-01T08:00+01:00.")
+@click.option("--until", metavar="TIME", help="And before then.")
+@click.option("--tag", "tags", metavar="NAME", multiple=True, help="Of ocel: this tag's values are objects.")
+@click.option("--starts", is_flag=True, help="Of xes: an event for the start of each attempt, too.")
+@click.option(
+    "--output",
+    "-o",
+    metavar="FILE",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="It appears when it is whole. Else standard output.",
+)
+@node_option
+def export_command(
+    workflow: str | None, form: str | None, output: Path | None, addresses: list[str], **options: Any
+) -> None:
+    """The executions of WORKFLOW, or of all, as a file: Parquet, CSV, XES or OCEL 2.0."""
+    output = None if output == Path("-") else output
+    chosen = form or _FORMATS.get(output.suffix.lower() if output else "", "csv")
+    if chosen == "parquet" and output is None and sys.stdout.isatty():
+        raise exits.Stop("Parquet is not for a terminal; give --output FILE", exits.USAGE)
+    with _written(output) as out:
+
+        def write(piece: bytes) -> None:
+            try:
+                out.write(piece)
+            except OSError as error:  # the client would take it for one of the network
+                raise _Unwritten(error) from error
+
+        exported = ask(
+            addresses,
+            lambda client: _calls(client).export(write, workflow, format=chosen, **options),
+            retry=_WAITS_FOR_EXPORT,
+        )
+    counts = ", ".join(f"{count:,} {what}" for what, count in exported.counts.items())
+    note(f"{counts}, {size_text(exported.bytes)}; complete until {exported.complete_until}")
+    _tell_gaps(exported.gaps)
+    if not any(exported.counts.values()):
+        note("nothing has ended in this period: look at the workflow's name, and at --last")
+
+
+class _Unwritten(Exception):
+    """Its cause is an OSError."""
+
+
+@contextlib.contextmanager
+def _written(output: Path | None) -> Iterator[BinaryIO]:
+    try:
+        if output is None:
+            yield sys.stdout.buffer
+            sys.stdout.buffer.flush()
+        elif output.exists() and not output.is_file():  # a device, a pipe
+            with output.open("wb") as out:
+                yield out
+        else:
+            part = output.with_name(output.name + ".part")
+            try:
+                with part.open("wb") as out:
+                    yield out
+                part.replace(output)
+            finally:
+                part.unlink(missing_ok=True)
+    except (OSError, _Unwritten) as error:
+        cause = error.args[0] if isinstance(error, _Unwritten) else error
+        if isinstance(cause, BrokenPipeError):
+            raise cause from None
+        raise exits.Stop(f"{output or 'standard output'}: {cause.strerror or cause}", exits.NOT_OK) from None
+
+
+def _tell_gaps(gaps: Sequence[Mapping[str, str]]) -> None:
+    for gap in gaps:
+        note(f"executions that ended from {gap['since']} to {gap['until']} may be missing: {gap['text']}")
+
+
+@click.command("import")
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
+@click.option("--name", metavar="NAME", help="The tables call it log/NAME. Else by the file's name.")
+@click.option("--replace", is_flag=True, help="In the place of another log of this name.")
+@node_option
+@json_option
+def import_command(file: str, name: str | None, replace: bool, addresses: list[str], as_json: bool) -> None:
+    """Read a foreign event log, FILE.xes or FILE.xes.gz, under a name of its own."""
+    chosen = name or _name_of(file)
+    content = _packed(file)
+    log = ask(addresses, lambda client: _calls(client).import_log(chosen, content, replace=replace))
+    if as_json:
+        print_json(asdict(log))
+        return
+    note(f"{log.workflow} has {log.cases:,} cases with {log.events:,} events")
+    for each in log.notes:
+        note(f"{each['text']}: {each['count']:,}")
+    note(f"see its paths with: thaiyyal-node analytics paths {log.workflow}")
+
+
+def _name_of(file: str) -> str:
+    stem = re.sub(r"(?i)(\.xes|\.xml)?(\.gz)?$", "", Path(file).name)
+    name = re.sub(r"[^A-Za-z0-9._-]+", "-", stem).strip("._-")[:100]
+    if not name:
+        raise exits.Stop("the file gives the log no name; say --name NAME", exits.USAGE)
+    return name
+
+
+def _packed(file: str) -> bytes:
+    """XES shrinks to a twentieth."""
+    content = bytearray()
+    try:
+        with click.open_file(file, "rb") as source:
+            piece = source.read(1 << 20)
+            packer = None if piece.startswith(_GZIP) else zlib.compressobj(1, wbits=31)
+            while piece:
+                content += piece if packer is None else packer.compress(piece)
+                if len(content) > upload_bytes_max:
+                    text = f"{file} has more than {size_text(upload_bytes_max)} when it is packed"
+                    raise exits.Stop(f"{text} (limit: upload_bytes_max); split the log", exits.USAGE)
+                piece = source.read(1 << 20)
+    except OSError as error:
+        raise exits.Stop(f"{file}: {error.strerror}", exits.USAGE) from None
+    return bytes(content + (b"" if packer is None else packer.flush()))
+
+
+logs_command = Group("logs", help="The event logs that were imported: list, delete.")
+
+
+@logs_command.command("list")
+@node_option
+@json_option
+def list_logs_command(addresses: list[str], as_json: bool) -> None:
+    """The imported logs."""
+    logs = ask(addresses, lambda client: _calls(client).logs())
+    if as_json:
+        print_json({"logs": [asdict(log) for log in logs]})
+    elif not logs:
+        note("no imported logs; read one with: thaiyyal-node analytics import FILE.xes")
+    else:
+        print_table(
+            ("WORKFLOW", "CASES", "EVENTS", "SIZE", "IMPORTED", "BY"),
+            [
+                (log.workflow, log.cases, log.events, size_text(log.bytes), age_text(log.imported_at), log.by)
+                for log in logs
+            ],
+        )
+
+
+@logs_command.command("delete")
+@click.argument("name")
+@node_option
+def delete_log_command(name: str, addresses: list[str]) -> None:
+    """Delete an imported log, with its rows."""
+    ask(addresses, lambda client: _calls(client).delete_log(name))
+    note(f"the log {one_line(name)} is deleted")
+
+
+@click.command("sync")
+@click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
+@click.option("--all-tenants", is_flag=True, help="Needs a role that holds for all.")
+@click.option("--voter", metavar="NODE_ID", help="Its files, or none. Else those of the last time's voter.")
+@click.option("--verify", "verifies", is_flag=True, help="Check the hashes of the files that are there, too.")
+@click.option("--accept-gaps", "accepts_gaps", is_flag=True, help="Also while the voter lacks executions.")
+@node_option
+@json_option
+def sync_command(directory: Path, addresses: list[str], as_json: bool, **wishes: Any) -> None:
+    """Keep a copy of the tables in DIRECTORY, as Parquet files for Trino, ClickHouse or Spark.
+
+    Run it again to bring the copy up to date; it may be interrupted at any time.
+    """
+    from cli.analytics.syncing import Wishes, sync
+
+    try:
+        done = ask(addresses, lambda client: sync(_calls(client), directory, Wishes(**wishes), note))
+    except OSError as error:
+        raise exits.Stop(f"{error.filename or directory}: {error.strerror or error}", exits.NOT_OK) from None
+    valid = done.valid
+    size = sum(entry.bytes for entry in valid.files)
+    if as_json:
+        counts = {"files": len(valid.files), "bytes": size, "fetched": done.fetched, "removed": done.removed}
+        print_json({**counts, "complete_until": valid.complete_until, "gaps": valid.gaps, "node": valid.node})
+        return
+    note(
+        f"{directory} has {len(valid.files):,} files, {size_text(size)}; complete until {valid.complete_until}. "
+        f"Fetched {done.fetched:,} ({size_text(done.fetched_bytes)}), removed {done.removed:,}"
+    )
+    _tell_gaps(valid.gaps)
+
+
+COMMANDS: Final = (export_command, import_command, logs_command, sync_command)
