@@ -1,0 +1,40 @@
+"""SQL is checked before it is kept."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from node.errors import RequestInvalid
+from node.features.analytics.inquiry import Inquiry
+
+if TYPE_CHECKING:
+    from node.features.analytics.process.tables import Tables
+
+_TOLD_CHARS_MAX: Final = 2000
+
+
+class CheckQueries(Inquiry[list[str]], frozen=True):
+    """What is wrong with each; "": nothing. They are bound to tables without rows, and not run."""
+
+    needs_tables = False
+    s_max = 10.0
+    queries: list[str]
+
+    def answer(self, tables: Tables) -> list[str]:
+        return [_fault(tables, sql) for sql in self.queries]
+
+
+def _fault(tables: Tables, sql: str) -> str:
+    import duckdb
+
+    from node.features.analytics.process.statement import checked
+
+    try:
+        tables.connection.sql(checked(tables.connection, sql)).columns  # noqa: B018 - it binds
+    except RequestInvalid as error:
+        return error.message
+    except (duckdb.OutOfMemoryException, duckdb.FatalException):
+        raise
+    except duckdb.Error as error:
+        return str(error).strip()[:_TOLD_CHARS_MAX]
+    return ""
