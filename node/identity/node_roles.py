@@ -52,6 +52,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.analytics.days": _VOTER,
     "call.analytics.parts": _VOTER,
     "call.analytics.file": _VOTER,
+    "call.analytics.offered": _VOTER,
     "call.names.keep": _VOTER,
     "call.names.give": _VOTER,
     # about step packages
@@ -71,6 +72,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.analytics.place": _ANY,
     "call.analytics.ask": _ANY,
     "call.analytics.standing": _ANY,
+    "call.analytics.follow_logs": _ANY,
     # of those what would let somebody else in, or everything out: a worker's word is not enough
     "call.admin.create_token": _VOTER,
     "call.admin.replace_trust": _VOTER,

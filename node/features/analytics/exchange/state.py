@@ -1,1 +1,111 @@
-"""To come."""
+"""Imported logs by tenant and name. A row says what every voter is to have; the files go from node to node."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from node.coordinator.state.commands import Command, Told
+from node.coordinator.state.levels import ANALYTICS_LEVEL
+from node.coordinator.state.moment import Moment
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
+from node.features.analytics.exchange import limits
+from node.features.analytics.store.parts import Part
+
+__all__ = ["IMPORTED_LOGS", "DeleteImportedLog", "PutImportedLog"]
+
+
+class Converted(Struct, array_like=True, frozen=True):
+    """What a file has given. `part.log` is the log's id. `digest`: of its text. `notes`: counts, by cases.NOTES."""
+
+    part: Part
+    events: int
+    digest: str
+    notes: dict[str, int]
+
+
+class ImportedLog(Struct, array_like=True, frozen=True):
+    """It belongs to a tenant. `node` has read the file, and offers the part until the voters have it."""
+
+    converted: Converted
+    node: str
+    by: str
+    at: float
+
+    @property
+    def id(self) -> str:
+        """Each import has another."""
+        return self.converted.part.log
+
+
+IMPORTED_LOGS: Final = Table(
+    "analytics_logs",
+    "tenant TEXT, name TEXT, row BLOB",
+    Rows[tuple[str, str], ImportedLog],
+    home="tenant",
+    is_copied=False,  # as their files are not
+)
+
+
+class PutImportedLog(Command, frozen=True, tag=370):
+    """It takes the place of one of the same text, and with `replaces` of any. `bytes_max`: of all tenants' logs."""
+
+    feature_level = ANALYTICS_LEVEL
+    tenant: str
+    name: str
+    converted: Converted
+    node: str
+    by: str
+    replaces: bool
+    bytes_max: int
+
+    def apply(self, at: Moment) -> ImportedLog:
+        logs, key = IMPORTED_LOGS.of(at.state), (self.tenant, self.name)
+        known = logs.get(key)
+        if known is not None and not self.replaces and known.converted.digest != self.converted.digest:
+            text = f"there is another log with the name {self.name}"
+            raise Refusal("conflict", f"{text}; give this one another, or say --replace (`replace=1`)")
+        self._check_room([log.converted.part for other, log in logs.items() if other != key])
+        log = logs[key] = ImportedLog(self.converted, self.node, self.by, at.now)
+        return log
+
+    def _check_room(self, others: list[Part]) -> None:
+        own, size = [part.bytes for part in others if part.tenant == self.tenant], self.converted.part.bytes
+        if len(own) >= limits.logs_of_tenant_max:
+            raise _full(f"this tenant has {len(own)} imported logs", "logs_of_tenant_max")
+        if sum(own) + size > limits.log_bytes_of_tenant_max:
+            text = f"the logs of this tenant would take more than {limits.log_bytes_of_tenant_max} bytes"
+            raise _full(text, "log_bytes_of_tenant_max")
+        if sum(part.bytes for part in others) + size > self.bytes_max:
+            text = f"the logs of all tenants would take more than {self.bytes_max} bytes"
+            raise _full(text, f"1/{limits.LOGS_SHARE} of analytics_bytes_max")
+
+    def told(self) -> Told:
+        return Told("putAnalyticsLog", self.name)
+
+
+def _full(text: str, limit: str) -> Refusal:
+    """No `overloaded`: a client would send the file again."""
+    return Refusal("conflict", f"{text} (limit: {limit}); delete one: `thaiyyal-node analytics logs list`")
+
+
+class DeleteImportedLog(Command, frozen=True, tag=371):
+    """Voters drop its rows."""
+
+    feature_level = ANALYTICS_LEVEL
+    tenant: str
+    name: str
+
+    def apply(self, at: Moment) -> ImportedLog:
+        logs = IMPORTED_LOGS.of(at.state)
+        known = logs.get((self.tenant, self.name))
+        if known is None:
+            text = f"there is no imported log {self.name}; `thaiyyal-node analytics logs list` has them"
+            raise Refusal("not_found", text)
+        del logs[self.tenant, self.name]
+        return known
+
+    def told(self) -> Told:
+        return Told("deleteAnalyticsLog", self.name)
