@@ -1,19 +1,17 @@
-"""What `Calls` says on links of class `api`: frozen structs in msgpack, one to a frame; and how errors travel.
+"""What `Calls` says on links of class `api`: frozen structs in msgpack, one to a frame.
 
 Unknown kinds and fields belong to newer versions and are ignored (kinds are counted).
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 from msgspec import Struct
 
-from node import errors
 from node.caller import Caller
-from node.errors import Problem, ThaiyyalError
+from node.failure import Failure
 
 
 class Request(Struct, frozen=True, array_like=True, tag=1, gc=False):
@@ -31,16 +29,6 @@ class Request(Struct, frozen=True, array_like=True, tag=1, gc=False):
 class Answer(Struct, frozen=True, array_like=True, tag=2, gc=False):
     id: int
     payload: bytes
-
-
-class Failure(Struct, frozen=True, array_like=True, tag=3):
-    """The call, or the rest of the stream, failed with this error."""
-
-    id: int
-    codes: list[str]
-    """Of the error's class and its bases, most special first."""
-    message: str
-    fields: dict[str, Any]
 
 
 class Cancel(Struct, frozen=True, array_like=True, tag=4, gc=False):
@@ -72,78 +60,3 @@ Message = Request | Answer | Failure | Cancel | Chunk | End | More
 encode: Final = msgspec.msgpack.Encoder().encode
 decode: Final = msgspec.msgpack.Decoder(Message).decode
 """Raises msgspec.MsgspecError or UnicodeDecodeError."""
-
-_MESSAGE_LENGTH_MAX: Final = 64 * 1024
-_PROBLEMS_MAX: Final = 1000
-_PROBLEMS: Final = "problems"
-
-_DEFAULTS: Final[dict[str, dict[str, Any]]] = {
-    errors.RequestInvalid.code: {
-        "status": 422,
-        "detail_code": errors.RequestInvalid.code,
-        _PROBLEMS: (),
-    },
-    errors.Overloaded.code: {"limit": "", "retry_after_s": 1.0},
-    errors.NotLeader.code: {"leader_id": None},
-}
-"""Fields of the errors, for answers of versions that leave some out."""
-
-
-def failure_of(call_id: int, error: ThaiyyalError) -> Failure:
-    """The error with all fields that are text, numbers, lists of text, or problems."""
-    fields: dict[str, Any] = {}
-    for name, value in vars(error).items():
-        if name == "message" or name.startswith("_"):
-            continue
-        if name == _PROBLEMS:
-            fields[name] = [(each.path, each.message, each.code) for each in value[:_PROBLEMS_MAX]]
-        elif _travels(value):
-            fields[name] = value
-    codes = [base.__dict__["code"] for base in type(error).__mro__ if "code" in base.__dict__]
-    if error.code not in codes:  # set on the instance
-        codes.insert(0, error.code)
-    return Failure(call_id, codes, error.message[:_MESSAGE_LENGTH_MAX], fields)
-
-
-def error_of(failure: Failure) -> ThaiyyalError:
-    """The error to raise. One whose class is not known here is the nearest base that is; its code stays."""
-    known = _classes_by_code()
-    found = next((known[code] for code in failure.codes if code in known), ThaiyyalError)
-    error = found.__new__(found, failure.message)
-    ThaiyyalError.__init__(error, failure.message)
-    defaults: dict[str, Any] = {}
-    for base in reversed(found.__mro__):
-        defaults.update(_DEFAULTS.get(base.__dict__.get("code", ""), {}))
-    for name, value in {**defaults, **failure.fields}.items():
-        if not name.isidentifier() or name.startswith("_") or name in ("args", "message", "definite"):
-            continue
-        error.__dict__[name] = _problems(value) if name == _PROBLEMS else value
-    if failure.codes and found.code != failure.codes[0]:
-        error.__dict__["code"] = failure.codes[0]
-    return error
-
-
-def _travels(value: Any) -> bool:
-    if value is None or isinstance(value, str | bool | int | float):
-        return True
-    return isinstance(value, list | tuple) and all(isinstance(each, str | int | float) for each in value)
-
-
-def _problems(value: Any) -> tuple[Problem, ...]:
-    if not isinstance(value, Sequence) or isinstance(value, str | bytes):
-        return ()
-    return tuple(
-        Problem(*each)
-        for each in value[:_PROBLEMS_MAX]
-        if isinstance(each, Sequence) and len(each) == 3 and all(isinstance(part, str) for part in each)
-    )
-
-
-def _classes_by_code() -> dict[str, type[ThaiyyalError]]:
-    classes: dict[str, type[ThaiyyalError]] = {}
-    unseen: list[type[ThaiyyalError]] = [ThaiyyalError]
-    while unseen:
-        each = unseen.pop()
-        classes.setdefault(each.code, each)
-        unseen.extend(each.__subclasses__())
-    return classes

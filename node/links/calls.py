@@ -19,20 +19,18 @@ import msgspec
 
 from node.caller import current_caller, set_caller
 from node.errors import OutcomeUnknown, Overloaded, ThaiyyalError, TooLarge, Unavailable
+from node.failure import Failure, error_of, failure_of
 from node.identity.node_roles import NodeRole, may_send, refusal, rule_of
 from node.links.call_messages import (
     Answer,
     Cancel,
     Chunk,
     End,
-    Failure,
     Message,
     More,
     Request,
     decode,
     encode,
-    error_of,
-    failure_of,
 )
 from node.links.mesh import Mesh
 from node.links.settings import LinkClass

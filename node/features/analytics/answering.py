@@ -18,6 +18,7 @@ from node.caller import current_caller
 from node.cluster.background import Around
 from node.coordinator.coordinator import Coordinator
 from node.errors import Forbidden, ThaiyyalError, Unavailable
+from node.failure import error_of
 from node.features.analytics.copying import Copying
 from node.features.analytics.inquiry import Freshness, Gap, Inquiry, Whose
 from node.features.analytics.keeping import Upkeep
@@ -25,7 +26,6 @@ from node.features.analytics.process.children import Readers, work_folder
 from node.features.analytics.process.messages import Ended, Read, Reading
 from node.features.analytics.store import chores
 from node.features.analytics.store.catalog import Damage
-from node.links.call_messages import error_of
 
 PLACE: Final = "analytics.place"
 STANDING: Final = "analytics.standing"
@@ -135,16 +135,14 @@ class Answering:
         )
 
     @contextlib.asynccontextmanager
-    async def answer(
-        self, inquiry: Inquiry[Any], whose: Whose, *, catches_up: bool = True
-    ) -> AsyncIterator[Given]:
+    async def answer(self, inquiry: Inquiry[Any], whose: Whose) -> AsyncIterator[Given]:
         """For the present caller. Raises what the inquiry does, Forbidden, Overloaded and Unavailable."""
         caller, upkeep = current_caller(), self._upkeep
         if caller is not None and not caller.everywhere and whose.tenant != caller.tenant:
             raise Forbidden(f"{caller.subject} has a role in tenant {caller.tenant} alone")
         async with work_folder(upkeep.folder) as work:
             async with self._readers.one(whose.tenant) as reader:
-                applied_until, _ = await asyncio.gather(self._catch_up(waits=catches_up), reader.prepare())
+                applied_until, _ = await asyncio.gather(self._catch_up(), reader.prepare())
                 for is_last in (False, True):
                     with upkeep.reading():
                         until, gaps = upkeep.complete_until(applied_until), self._own_gaps()
@@ -173,13 +171,13 @@ class Answering:
                 return max(place.now, coordinator.state.now)
         return coordinator.state.now
 
-    async def _catch_up(self, *, waits: bool) -> float:
+    async def _catch_up(self) -> float:
         """See `_applied_until`."""
         coordinator, stores = self._coordinator, self._coordinator.stores
         applied_until = await self._applied_until()
         with contextlib.suppress(TimeoutError, Unavailable):
             async with asyncio.timeout(CATCH_UP_S):
-                if waits and stores.unwritten + stores.untaken.executions <= CATCH_UP_EXECUTIONS_MAX:
+                if stores.unwritten + stores.untaken.executions <= CATCH_UP_EXECUTIONS_MAX:
                     if stores.unwritten:
                         await coordinator.replica.wait_durable(CATCH_UP_S + 1)
                     await self._upkeep.catch_up()

@@ -22,6 +22,7 @@ from node.beat import until_beat
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.errors import ThaiyyalError, Unavailable
+from node.failure import error_of
 from node.features.analytics import limits
 from node.features.analytics.inquiry import Gap
 from node.features.analytics.process.children import IDLE_S, Child, work_folder
@@ -30,7 +31,6 @@ from node.features.analytics.store import chores
 from node.features.analytics.store.catalog import Catalog
 from node.features.analytics.store.chores import Bounds, Chore, Done
 from node.features.analytics.store.parts import CATALOG, WORK
-from node.links.call_messages import error_of
 
 log = logging.getLogger(__name__)
 
@@ -38,6 +38,9 @@ T = TypeVar("T")
 
 TAKE_EVERY_S: Final = 10.0
 """So long what has ended waits for others, unless somebody asks; or a quarter of `history_keep_s`."""
+START_AFTER_S: Final = 60.0
+"""The same while there is no keeper, which takes a second to start; or until START_AT executions wait."""
+START_AT: Final = 5000
 TIDY_EVERY_S: Final = 6 * 3600.0
 """And after each time that something was taken over."""
 CHORE_S_MAX: Final = 300.0
@@ -70,7 +73,7 @@ class Upkeep:
         known = self._look_at_catalog()
         self.is_open = known == cluster_id or not (folder / CATALOG).exists()
         """False: the catalog is not to be read before the keeper has made it again."""
-        self._tidy_at = time.monotonic() + (TIDY_EVERY_S if self.is_open and not known else TAKE_EVERY_S * 3)
+        self._tidy_at = time.monotonic() + (TIDY_EVERY_S if self.is_open and not known else START_AFTER_S)
         self._history = self._stores.note_untaken(is_new=known != cluster_id).absolute()
         shutil.rmtree(folder / WORK, ignore_errors=True)
 
@@ -85,26 +88,32 @@ class Upkeep:
     async def run(self) -> None:
         """Until cancelled."""
         loop = asyncio.get_running_loop()
-        due_at, pause_s = math.inf, _RETRY_S
-        every_s = min(TAKE_EVERY_S, self._coordinator.settings.history_keep_s / 4)
+        waits_since, pause_s = math.inf, _RETRY_S
         while True:
             await until_beat(unless=self._wanted)
             self._wanted.clear()
             is_wanted, self._is_wanted = self._is_wanted, False
             if self._stores.untaken or not self.is_open:
-                due_at = min(due_at, loop.time() + every_s)
-            if not is_wanted and loop.time() < due_at and time.monotonic() < self._tidy_at:
+                waits_since = min(waits_since, loop.time())
+            if not (is_wanted or self._is_due(loop.time() - waits_since)):
                 await self._end_idle(loop.time())
                 continue
             try:
                 await self._round()
-                due_at, pause_s = math.inf, _RETRY_S
+                waits_since, pause_s = math.inf, _RETRY_S
             except (ThaiyyalError, sqlite3.Error) as error:
                 about = {"event": "analytics.failed", "error": str(error)}
                 log.warning("the tables of analytics cannot be kept up; it will be tried again", extra=about)
                 self._tell_waiting()
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, _RETRY_S_MAX)
+
+    def _is_due(self, waited_s: float) -> bool:
+        settings, backlog = self._coordinator.settings, self._stores.untaken
+        is_worth_it = self.keeper.pid is not None or backlog.executions >= START_AT or backlog.older_below
+        wait_s = min(TAKE_EVERY_S if is_worth_it else START_AFTER_S, settings.history_keep_s / 4)
+        is_crowded = backlog.executions > settings.history_keep_max // 4
+        return waited_s >= wait_s or is_crowded or time.monotonic() >= self._tidy_at
 
     async def _end_idle(self, now: float) -> None:
         if self.keeper.pid is not None and self.keeper.used_at < now - IDLE_S and not self._turn.locked():

@@ -101,10 +101,10 @@ class TablesOfCluster:
         raise failure
 
     async def ask_here(self, inquiry: Inquiry[A], whose: Whose) -> Answered[A]:
-        """Of this voter's tables as they are: for its own work, which comes again."""
+        """Of this voter's tables, whatever they lack: for its own work."""
         if self._answering is None:
             raise Unavailable("this node has no history")
-        async with self._answering.answer(inquiry, whose, catches_up=False) as given:
+        async with self._answering.answer(inquiry, whose) as given:
             return Answered(
                 msgspec.msgpack.decode(given.value, type=answer_of(type(inquiry))), given.freshness
             )

@@ -19,8 +19,9 @@ from node.errors import (
     TooLarge,
     Unavailable,
 )
+from node.failure import Failure, error_of, failure_of
 from node.links import Calls, LinkClass, LinkSettings
-from node.links.call_messages import Answer, Chunk, Failure, encode, error_of, failure_of
+from node.links.call_messages import Answer, Chunk, encode
 from tests.unit.links.rig import mesh, quick, until
 
 

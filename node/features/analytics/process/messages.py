@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec import Raw, Struct
 
+from node.failure import Failure
 from node.features.analytics.inquiry import Gap
 from node.features.analytics.store.chores import AnyChore, Bounds
-from node.links.call_messages import Failure
 
 KEEPER = "keeper"
 READER = "reader"

@@ -22,6 +22,7 @@ import duckdb
 import msgspec
 
 from node.errors import StorageFull, ThaiyyalError, TooLarge, Unavailable
+from node.failure import failure_of
 from node.features.analytics import limits
 from node.features.analytics.inquiries import read_inquiry
 from node.features.analytics.process.engine import Connection, connect
@@ -30,7 +31,6 @@ from node.features.analytics.process.tables import Tables
 from node.features.analytics.store.catalog import Catalog
 from node.features.analytics.store.parts import Part, is_sound
 from node.framing import HEAD_BYTES, framed
-from node.links.call_messages import failure_of
 from thaiyyal.host.limits import confine, keep_memory_private
 
 _NICE: Final = 10
