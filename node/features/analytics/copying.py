@@ -11,7 +11,7 @@ import contextlib
 import logging
 import sqlite3
 import zlib
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from pathlib import Path
 from typing import Final, Literal
 
@@ -28,6 +28,7 @@ from node.features.analytics.process.children import work_folder
 from node.features.analytics.schema import DAY_S
 from node.features.analytics.store import chores
 from node.features.analytics.store.catalog import Catalog
+from node.features.analytics.store.coverage import Coverage, together
 from node.features.analytics.store.parts import Name, Part
 from node.links import Calls
 
@@ -49,7 +50,8 @@ class Days(Struct, frozen=True):
     """What a voter has (`Catalog.days`), and knows that it lacks."""
 
     days: dict[int, tuple[int, float]]
-    gaps: list[Gap]
+    coverage: Coverage
+    is_taking_over: bool  # or copying: it is about to have more
 
 
 class WantedFile(Struct, frozen=True):
@@ -117,46 +119,61 @@ class Copying:
 
     async def _compare(self, others: list[str]) -> bool:
         """False: it is to be done again soon."""
-        is_well = True
+        compared: list[Coverage] = []
         for other in others:
-            try:
-                is_well &= await self._compare_with(other)
-            except (ThaiyyalError, sqlite3.Error, msgspec.MsgspecError, zlib.error) as error:
-                level = logging.WARNING if self._missing else logging.DEBUG
-                about = {"event": "analytics.not_copied", "peer": other, "error": str(error)}
-                log.log(level, "parts of analytics were not copied; it will be tried again", extra=about)
-                is_well = False
+            with self._logged(other):
+                if (coverage := await self._compare_with(other)) is not None:
+                    compared.append(coverage)
         self._looked.set()
-        return is_well
+        with self._logged(self._node.node_id):
+            own = await self._upkeep.read(self._coverage)
+            if compared and (self._upkeep.wants_copies or own.gaps or together(own, compared) != own):
+                await self._upkeep.do(chores.Settle(compared=tuple(compared)))
+            return len(compared) == len(others)
+        return False
 
-    async def _compare_with(self, other: str) -> bool:
+    @contextlib.contextmanager
+    def _logged(self, other: str) -> Iterator[None]:
+        """A voter that is down is no news, unless something was on its way."""
+        try:
+            yield
+        except (ThaiyyalError, sqlite3.Error, msgspec.MsgspecError, zlib.error) as error:
+            level = logging.WARNING if self._missing else logging.DEBUG
+            about = {"event": "analytics.not_copied", "peer": other, "error": str(error)}
+            log.log(level, "parts of analytics were not copied; it will be tried again", extra=about)
+
+    def _coverage(self, catalog: Catalog) -> Coverage:
+        coordinator = self._coordinator
+        return catalog.coverage(coordinator.cluster_clock.now(), coordinator.settings.analytics_keep_s)
+
+    async def _compare_with(self, other: str) -> Coverage | None:
+        """None: this node or that one is still to get some from its history."""
         upkeep, coordinator = self._upkeep, self._coordinator
-        theirs = msgspec.msgpack.decode(
-            await self._node.calls.call(other, DAYS, b"", timeout_s=_CALL_S), type=Days
-        )
+        answer = await self._node.calls.call(other, DAYS, b"", timeout_s=_CALL_S)
+        theirs = msgspec.msgpack.decode(answer, type=Days)
         now, keep_s = coordinator.cluster_clock.now(), coordinator.settings.analytics_keep_s
-        # What has ended since comes by this node's own history.
-        before = upkeep.complete_until(coordinator.state.now + 1e-3)
+        before = upkeep.complete_until(
+            coordinator.state.now + 1e-3
+        )  # what has ended since is on its way here
+        is_taking_over = bool(upkeep.gaps())
         ours, first_day = await upkeep.read(lambda catalog: (catalog.days(), catalog.first_day(now, keep_s)))
         days = [day for day, sums in theirs.days.items() if day >= first_day and ours.get(day) != sums]
-        lacking = {
-            day: found for day in sorted(days, reverse=True) if (found := await self._lacking(other, day))
-        }
-        due = {
-            day: some for day, found in lacking.items() if (some := [p for p in found if p.since <= before])
-        }
+        if is_taking_over:  # the newest are in the history, which is cheaper than to copy them as well
+            days = [day for day in days if (day + 1) * DAY_S < now - coordinator.settings.history_keep_s]
+        due: dict[int, list[Part]] = {}
+        for day in sorted(days, reverse=True):
+            if parts := [part for part in await self._lacking(other, day) if part.since <= before]:
+                due[day] = parts
         self._missing.update(due)
         self._looked.set()
         for day, parts in due.items():
             for part in parts:
                 self.copied_total += await self.copy(other, part)
             self._missing.discard(day)
-        if not any(gap.why in ("taking_over", "copying") for gap in theirs.gaps) and due == lacking:
-            self._missing.clear()
-            if upkeep.wants_copies:
-                await upkeep.do(chores.Settle(compared=tuple(theirs.gaps)))
-            return True
-        return False
+        if is_taking_over or theirs.is_taking_over:
+            return None
+        self._missing.clear()
+        return theirs.coverage
 
     async def _lacking(self, other: str, day: int) -> list[Part]:
         known = await self._upkeep.read(lambda catalog: catalog.numbers_of(day))
@@ -183,8 +200,9 @@ class Copying:
             return await self._upkeep.do(chores.Adopt(part, str(work)))
 
     async def _on_days(self, caller: str, payload: bytes) -> bytes:
-        days, gaps = await self._upkeep.read(lambda catalog: (catalog.days(), catalog.gaps()))
-        return _encode(Days(days, gaps + self._upkeep.gaps()))
+        is_taking_over = bool(self._upkeep.gaps())
+        days, coverage = await self._upkeep.read(lambda catalog: (catalog.days(), self._coverage(catalog)))
+        return _encode(Days(days, coverage, is_taking_over))
 
     async def _on_parts(self, caller: str, payload: bytes) -> bytes:
         day, after = msgspec.msgpack.decode(payload, type=tuple[int, str])

@@ -14,6 +14,7 @@ from node.features.analytics.process.engine import rows_in
 from node.features.analytics.schema import EXECUTIONS
 from node.features.analytics.store import catalog, chores, taking, tidying
 from node.features.analytics.store.catalog import Catalog
+from node.features.analytics.store.coverage import Coverage, together
 from node.features.analytics.store.numbers import Numbers
 from node.features.analytics.store.parts import File, Part, tenant_folder
 from tests.features.analytics.keeper_rig import DAY_S, voter
@@ -326,3 +327,29 @@ def test_numbers_are_a_set():
     assert not known.has_all(some.encoded())
     known.add_encoded(some.encoded())
     assert (len(known), known.has_all(some.encoded()), 2**40 in known, 2 in known) == (5, True, True, False)
+
+
+LOST = Gap(10.0, 20.0, "not_taken")
+
+
+@pytest.mark.parametrize(
+    ("own", "others", "gaps"),
+    [
+        (Coverage(0.0, (LOST,)), [Coverage(0.0, (LOST,)), Coverage(5.0)], ()),
+        (Coverage(0.0, (LOST,)), [Coverage(0.0, (Gap(19.0, 30.0, "disk"),))], (LOST,)),
+        (Coverage(0.0, (LOST,)), [Coverage(15.0)], (LOST,)),
+        (Coverage(0.0), [Coverage(0.0, (LOST,))], ()),
+        (Coverage(50.0), [Coverage(0.0, (LOST,)), Coverage(0.0, (LOST,))], (LOST,)),
+        (Coverage(50.0), [Coverage(0.0, (LOST,)), Coverage(0.0)], ()),
+    ],
+    ids=[
+        "filled",
+        "they lack it too",
+        "before their time",
+        "theirs alone",
+        "inherited",
+        "one of them has it",
+    ],
+)
+def test_after_copying_a_gap_is_named_unless_somebody_had_all_of_its_time(own, others, gaps):
+    assert together(own, others) == Coverage(0.0, gaps)

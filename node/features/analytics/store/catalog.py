@@ -17,7 +17,8 @@ import msgspec
 
 from node.coordinator.state.store.sqlite import open_database, open_reader
 from node.features.analytics.inquiry import Gap
-from node.features.analytics.schema import day_of
+from node.features.analytics.schema import DAY_S, day_of
+from node.features.analytics.store.coverage import Coverage
 from node.features.analytics.store.numbers import Numbers
 from node.features.analytics.store.parts import CATALOG, Part
 
@@ -41,6 +42,7 @@ CREATE TABLE IF NOT EXISTS damages (at REAL NOT NULL, file TEXT NOT NULL, since 
 WANTS_HISTORY: Final = "wants_history"
 WANTS_COPIES: Final = "wants_copies"
 HAS_FACTS: Final = "has_facts"
+COVERED_SINCE: Final = "covered_since"
 DROPPED_BEFORE: Final = "dropped_before"
 """Names of values. The last is a day: earlier ones have had to make room, and are not taken again."""
 _part: Final = msgspec.msgpack.Decoder(Part).decode
@@ -159,6 +161,11 @@ class Catalog:
         """Of those that are kept."""
         return int(max(day_of(now - keep_s), self.value(DROPPED_BEFORE, -math.inf)))
 
+    def coverage(self, now: float, keep_s: float) -> Coverage:
+        """See Coverage."""
+        since = max(self.value(COVERED_SINCE, math.inf), day_of(now - keep_s) * DAY_S)
+        return Coverage(since, tuple(self.gaps()))
+
     def cluster_id(self) -> str:
         """Whose executions these are; "": nothing was taken over yet."""
         found = self.connection.execute("SELECT value FROM meta WHERE name = 'cluster'").fetchone()
@@ -186,6 +193,11 @@ class KeptCatalog(Catalog):
     def put(self, name: str, value: float | str) -> None:
         """See `value`."""
         self.connection.execute("INSERT OR REPLACE INTO meta VALUES (?, ?)", (name, value))
+
+    def cover(self, since: float) -> None:
+        """See `coverage`."""
+        if since < self.value(COVERED_SINCE, math.inf):
+            self.put(COVERED_SINCE, since)
 
     def add(self, part: Part, numbers: Numbers, workflows: Iterable[str], now: float) -> None:
         """Its files are on disk."""

@@ -7,7 +7,7 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 
 from node.coordinator.state.store.untaken import Taken
-from node.features.analytics.inquiry import Gap
+from node.features.analytics.store.coverage import Coverage
 from node.features.analytics.store.parts import Part
 
 A = TypeVar("A")
@@ -80,10 +80,10 @@ class KeepLogs(Chore[None], frozen=True):
 
 
 class Settle(Chore[None], frozen=True):
-    """`has_looked`: the history is being gone through again. `compared`: the gaps of a voter whose days were copied."""
+    """`has_looked`: the history is being gone through again. `compared`: of the voters whose parts were copied."""
 
     has_looked: bool = False
-    compared: tuple[Gap, ...] | None = None
+    compared: tuple[Coverage, ...] | None = None
 
 
 class Scrub(Chore[None], frozen=True):

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
+from msgspec.structs import astuple
 
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.features.analytics.inquiry import Gap
@@ -18,6 +19,7 @@ from node.features.analytics.schema import TABLES, day_of
 from node.features.analytics.store import chores
 from node.features.analytics.store.catalog import WANTS_COPIES, WANTS_HISTORY, KeptCatalog
 from node.features.analytics.store.chores import AnyChore, Bounds, Done, Said
+from node.features.analytics.store.coverage import together
 from node.features.analytics.store.parts import CATALOG, DAMAGED, TABLES_FOLDER, File, Part, sha256_of
 from node.features.analytics.store.shelf import Shelf
 from node.features.analytics.store.taking import adopt, take_over
@@ -104,10 +106,13 @@ def _settle(shelf: Shelf, chore: chores.Settle) -> None:
         return
     shelf.note_mended()
     with catalog.changing():
-        for gap in [gap for gap in catalog.gaps() if gap.why == "not_taken"]:
-            if not any(other.since <= gap.until and gap.since <= other.until for other in chore.compared):
-                delete = "DELETE FROM gaps WHERE (since, until, why) = (?, ?, ?)"
-                catalog.connection.execute(delete, (gap.since, gap.until, gap.why))
+        own = catalog.coverage(shelf.bounds.now, shelf.bounds.keep_s)
+        found = together(own, chore.compared)
+        delete = "DELETE FROM gaps WHERE (since, until, why) = (?, ?, ?)"
+        catalog.connection.executemany(delete, [astuple(gap) for gap in own.gaps if gap not in found.gaps])
+        for gap in [gap for gap in found.gaps if gap not in own.gaps]:
+            catalog.add_gap(gap)
+        catalog.cover(found.since)
         catalog.put(WANTS_COPIES, 0)
 
 

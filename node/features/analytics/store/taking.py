@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import sqlite3
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -54,6 +55,7 @@ def take_over(shelf: Shelf, chore: TakeOver) -> Taken:
         for row in _records(history, numbers):
             batch.add(*row)
         batch.write()
+    shelf.catalog.cover(min(batch.first_end, chore.lost[0] if chore.lost else math.inf))
     if chore.lost is not None:
         with shelf.catalog.changing():
             shelf.catalog.add_gap(Gap(*chore.lost, "not_taken"))
@@ -95,10 +97,13 @@ class _Batch:
         self._sealed: dict[tuple[str, str, str, bytes], float] = {}
         self._ids: set[str] = set()
         self._count = 0
+        self.first_end = math.inf
 
     def add(self, number: int, ended_at: float, rewritten_at: float, record: bytes) -> None:
         day = day_of(int(ended_at * 1e6 + 0.5) / 1e6)  # as its row will have it
         is_wanted = day >= self._first_day and number not in self._shelf.numbers_of(day)
+        if ended_at < self.first_end and not rewritten_at:
+            self.first_end = ended_at
         if not is_wanted and not rewritten_at:
             return
         rows = Rows([], [], [])

@@ -1,0 +1,37 @@
+"""What is still missing on a node that has copied all that other voters have. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from node.features.analytics.inquiry import Gap
+
+FILLED = ("not_taken",)
+"""The gaps that another voter's parts close; a damage is mended when its rows are counted again."""
+_INHERITED = {"not_taken": "not_taken", "damaged": "not_taken", "disk": "disk"}
+
+
+class Coverage(Struct, frozen=True):
+    """A node has every execution that ended from `since` on, but for the gaps."""
+
+    since: float
+    gaps: tuple[Gap, ...] = ()
+
+    def has(self, gap: Gap) -> bool:
+        """All of this time."""
+        overlaps = any(own.since <= gap.until and gap.since <= own.until for own in self.gaps)
+        return self.since <= gap.since and not overlaps
+
+
+def together(own: Coverage, others: Sequence[Coverage]) -> Coverage:
+    """A gap stays unless another has all of its time; and what they lack from before this node's time, it lacks too."""
+    kept = [gap for gap in own.gaps if gap.why not in FILLED or not any(each.has(gap) for each in others)]
+    inherited = [
+        Gap(gap.since, gap.until, _INHERITED[gap.why])
+        for other in others
+        for gap in other.gaps
+        if gap.why in _INHERITED and gap.since < own.since and not any(each.has(gap) for each in others)
+    ]
+    return Coverage(min(each.since for each in (own, *others)), tuple(dict.fromkeys(kept + inherited)))
