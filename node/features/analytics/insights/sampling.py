@@ -1,0 +1,45 @@
+"""Parts of a period, and which of them are read when there is no time for all."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Final
+
+from node.features.analytics.schema import DAY_S
+
+parts_max: Final = 125
+"""Of a series: a month in parts of six hours."""
+_WIDTHS_S: Final = (60, 300, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200, DAY_S)
+
+
+def parts_of(since: float, until: float) -> tuple[int, int, int]:
+    """(beginning, width, count) of at most `parts_max` equal parts that cover both times, and begin at round ones."""
+    days = math.floor((until - since) / DAY_S / (parts_max - 2)) + 1
+    for width_s in (*_WIDTHS_S, days * DAY_S):
+        first = math.floor(since / width_s)
+        count = max(math.ceil(until / width_s) - first, 1)
+        if count <= parts_max:
+            break
+    return first * width_s, width_s, count
+
+
+def chosen(sizes: Sequence[float], count: int) -> dict[int, float]:
+    """About `count` places, evenly spread, each with how many it stands for. The chance of one is in proportion to its
+    size, so one that stands out is certain, and stands for itself alone. None of size 0 is among them."""
+    rest = {at: size for at, size in enumerate(sizes) if size > 0}
+    weights: dict[int, float] = {}
+    while rest:
+        stride = sum(rest.values()) / max(count - len(weights), 1)
+        certain = [at for at, size in rest.items() if size >= stride]
+        if not certain:
+            break
+        for at in certain:
+            weights[at] = 1.0
+            del rest[at]
+    passed = 0.0
+    for at, size in rest.items():
+        if math.floor((passed + size) / stride + 0.5) > math.floor(passed / stride + 0.5):
+            weights[at] = stride / size
+        passed += size
+    return dict(sorted(weights.items()))

@@ -1,0 +1,264 @@
+"""Where the time of executions goes: by kind, by step along the critical path, and over the period.
+
+Counts, means, the five kinds and the slowest are always of all executions. Above the bounds below, quantiles are of a
+random sample, and the steps of some parts of the period: files are read in groups of rows that lie close in time, so
+any other sample of steps costs nearly as much as all of them.
+"""
+
+# ruff: noqa: S608 - see scope.py
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from msgspec import Struct
+
+from node.features.analytics.insights.sampling import chosen, parts_of
+from node.features.analytics.insights.scope import HAS_FAILED, KINDS, Scope, ratio, steps_max, within
+from node.features.analytics.schema import EXECUTIONS, STEPS, WAITS
+
+if TYPE_CHECKING:
+    from node.features.analytics.process.tables import Tables
+
+executions_exact_max: Final = 1_000_000
+"""Quantiles of more are of a sample of a quarter as many."""
+attempts_exact_max: Final = 5_000_000
+"""The steps of more are of a sample of two fifths as many; a core adds up some seven million in a second."""
+slowest_max: Final = 10
+_PARTS_READ_MIN: Final = 8
+_NO_TIME: Final = (0.0,) * len(KINDS)
+
+
+class StepTime(Struct, frozen=True):
+    """`kinds`: its seconds on the critical path, as means over all executions, in the order of KINDS."""
+
+    step: str
+    attempts: int
+    critical_attempts: int
+    failures: int
+    kinds: list[float]
+
+
+class PartTime(Struct, frozen=True):
+    """The executions that ended in one part of the period. `kinds`: means."""
+
+    since: float
+    executions: int
+    failed: int
+    p95_s: float | None
+    kinds: list[float]
+
+
+class Slow(Struct, frozen=True):
+    """One of the slowest executions."""
+
+    id: str
+    duration_s: float
+    status: str
+    ended_at: float
+
+
+class TimeSpent(Struct, frozen=True):
+    """`kinds` = `outside_steps` + those of `steps`. `quantiles_of`, `steps_of`: the share of the rows that were
+    read."""
+
+    executions: int = 0
+    failed: int = 0
+    median_s: float | None = None
+    p95_s: float | None = None
+    kinds: Sequence[float] = _NO_TIME
+    outside_steps: Sequence[float] = _NO_TIME
+    steps: list[StepTime] = []
+    part_s: int = 0
+    series: list[PartTime] = []
+    slowest: list[Slow] = []
+    quantiles_of: float = 1.0
+    steps_of: float = 1.0
+
+
+class _Sums(NamedTuple):
+    """Of one part of the period."""
+
+    executions: int = 0
+    failed: int = 0
+    attempts: int = 0
+    longest_s: float = 0.0
+    kinds: Sequence[float] = _NO_TIME
+
+
+class _Parts(NamedTuple):
+    since: int
+    width_s: int
+    number: int
+
+    def place(self, column: str) -> str:
+        """The last one has what a clock that is ahead has put behind it. A small type is grouped without hashing."""
+        place = f"(epoch_us({column}) - ({self.since * 10**6})) // {self.width_s * 10**6}"
+        return f"least({place}, {self.number - 1})::UTINYINT"
+
+    def ends(self, at: int) -> tuple[float, float]:
+        since = self.since + at * self.width_s
+        return since, since + self.width_s if at < self.number - 1 else math.inf
+
+
+def time_spent(tables: Tables, scope: Scope) -> TimeSpent:
+    """See above."""
+    parts = _parts(tables, scope)
+    sums = _sums(tables, scope, parts)
+    executions = sum(each.executions for each in sums)
+    if not executions:
+        return TimeSpent()
+    kinds = [sum(column) / executions for column in zip(*(each.kinds for each in sums), strict=True)]
+    outside = [each / executions for each in _outside_steps(tables, scope)]
+    stride = 1 if executions <= executions_exact_max else executions * 4 // executions_exact_max
+    quantiles = _quantiles(tables, scope, parts, stride)
+    weights = _parts_to_read(sums)
+    steps = _steps(tables, scope, parts, weights, executions)
+    attempts = sum(each.attempts for each in sums)
+    if weights is not None:
+        steps = fitted(
+            steps, attempts, [max(whole - own, 0.0) for whole, own in zip(kinds, outside, strict=True)]
+        )
+    return TimeSpent(
+        executions,
+        sum(each.failed for each in sums),
+        *quantiles.get(None, (None, None)),
+        kinds=kinds,
+        outside_steps=outside,
+        steps=sorted(steps, key=lambda step: (-sum(step.kinds), step.step)),
+        part_s=parts.width_s,
+        series=[
+            PartTime(
+                parts.ends(at)[0],
+                each.executions,
+                each.failed,
+                quantiles.get(at, (None, None))[1],
+                [ratio(kind, each.executions) for kind in each.kinds],
+            )
+            for at, each in enumerate(sums)
+        ],
+        slowest=_slowest(tables, scope, sums),
+        quantiles_of=1 / stride,
+        steps_of=1.0 if weights is None else sum(sums[at].attempts for at in weights) / attempts,
+    )
+
+
+def fitted(steps: Sequence[StepTime], attempts: int, kinds: Sequence[float]) -> list[StepTime]:
+    """Estimates, scaled so that they add up to what is known of all executions."""
+    by_count = ratio(attempts, sum(step.attempts for step in steps))
+    by_kind = [ratio(whole, sum(step.kinds[at] for step in steps)) for at, whole in enumerate(kinds)]
+    return [
+        StepTime(
+            step.step,
+            round(step.attempts * by_count),
+            round(step.critical_attempts * by_count),
+            round(step.failures * by_count),
+            [seconds * factor for seconds, factor in zip(step.kinds, by_kind, strict=True)],
+        )
+        for step in steps
+    ]
+
+
+def _parts(tables: Tables, scope: Scope) -> _Parts:
+    since, until = scope.since, min(scope.until, tables.now)
+    if scope.is_log or not math.isfinite(since):
+        select = f"SELECT epoch(min(ended_at)), epoch(max(ended_at)) FROM {scope.rows_of(EXECUTIONS)}"
+        [(first, last)] = tables.rows(select, scope.workflow)
+        since, until = (0.0, 0.0) if first is None else (first - 1e-6, last + 1e-6)
+    return _Parts(*parts_of(since, max(since, until)))
+
+
+def _sums(tables: Tables, scope: Scope, parts: _Parts) -> list[_Sums]:
+    found = tables.rows(
+        f"SELECT {parts.place('ended_at')}, count(*), count_if(status = 'failed'), sum(attempts), max(duration_s), "
+        f"{', '.join(f'sum({kind})' for kind in KINDS)} FROM {scope.rows_of(EXECUTIONS)} GROUP BY 1",
+        scope.workflow,
+    )
+    by_place = {row[0]: _Sums(row[1], row[2], row[3], row[4], row[5:]) for row in found}
+    return [by_place.get(at, _Sums()) for at in range(parts.number)]
+
+
+def _outside_steps(tables: Tables, scope: Scope) -> list[float]:
+    [(limited_s, retried_s)] = tables.rows(
+        "SELECT sum(duration_s) FILTER (waited_for = 'gate'), sum(duration_s) FILTER (waited_for = 'retry') "
+        f"FROM {scope.rows_of(WAITS)} AND seq IS NULL",
+        scope.workflow,
+    )
+    return [0.0, limited_s or 0.0, 0.0, 0.0, retried_s or 0.0]
+
+
+def _quantiles(
+    tables: Tables, scope: Scope, parts: _Parts, stride: int
+) -> dict[int | None, tuple[float | None, float | None]]:
+    """(median, p95) by part; None: of all."""
+    sample = "" if stride == 1 else f"AND hash(ended_at) % {stride} = 0"
+    found = tables.rows(
+        "SELECT part, quantile_cont(duration_s, [0.5, 0.95]) FROM "
+        f"(SELECT {parts.place('ended_at')} AS part, duration_s FROM {scope.rows_of(EXECUTIONS)} {sample}) "
+        "GROUP BY ROLLUP (part)",
+        scope.workflow,
+    )
+    return {part: (both[0], both[1]) for part, both in found if both}
+
+
+def _slowest(tables: Tables, scope: Scope, sums: Sequence[_Sums]) -> list[Slow]:
+    # So many parts have one that is at least as slow, and most groups of rows have none.
+    longest = sorted((each.longest_s for each in sums if each.executions), reverse=True)
+    found = tables.rows(
+        f"SELECT id, duration_s, status, epoch(ended_at) FROM {scope.rows_of(EXECUTIONS)} AND duration_s >= $2 "
+        f"ORDER BY duration_s DESC, id LIMIT {slowest_max}",
+        scope.workflow,
+        longest[slowest_max - 1] if len(longest) >= slowest_max else -math.inf,
+    )
+    return [Slow(*row) for row in found]
+
+
+def _parts_to_read(sums: Sequence[_Sums]) -> dict[int, float] | None:
+    """With their weights; None: all. A part counts by its attempts, its time and its failures, so that a bad hour is
+    neither missed nor taken for a bad week."""
+    attempts = sum(each.attempts for each in sums)
+    if attempts <= attempts_exact_max:
+        return None
+    seconds, failed = sum(sum(each.kinds) for each in sums), sum(each.failed for each in sums)
+    sizes = [
+        each.attempts / attempts + ratio(sum(each.kinds), seconds) + ratio(each.failed, failed)
+        for each in sums
+    ]
+    in_use = sum(1 for each in sums if each.executions)
+    weights = chosen(sizes, max(round(in_use * 0.4 * attempts_exact_max / attempts), _PARTS_READ_MIN))
+    return None if len(weights) == in_use else weights
+
+
+def _steps(
+    tables: Tables, scope: Scope, parts: _Parts, weights: Mapping[int, float] | None, executions: int
+) -> list[StepTime]:
+    """As making/rows.py adds them up: an attempt that was tried again counts wholly as trying again."""
+    place, among = "0", "true"
+    if weights is not None:
+        place = parts.place(STEPS.ended)
+        among = " OR ".join(within(STEPS.ended, *parts.ends(at)) for at in weights)
+    is_again = "status IN ('retried', 'dead_letter')"
+    kinds = [f"sum({kind} * weight) FILTER (critical AND NOT {is_again})" for kind in KINDS[:-1]]
+    kinds.append(f"sum(({' + '.join(KINDS)}) * weight) FILTER (critical AND {is_again})")
+    found = tables.rows(
+        f"""SELECT step, sum(n * weight), sum(n * weight) FILTER (critical), sum(n * weight) FILTER ({HAS_FAILED}),
+          {", ".join(kinds)}
+        FROM (SELECT *, ($2::DOUBLE[])[part + 1] AS weight FROM (
+          SELECT step, status, critical, {place} AS part, count(*) AS n,
+            {", ".join(f"sum({kind}) AS {kind}" for kind in KINDS)}
+          FROM {scope.rows_of(STEPS)} AND ({among}) GROUP BY ALL))
+        GROUP BY step ORDER BY sum({" + ".join(KINDS)}) FILTER (critical) DESC, step LIMIT {steps_max}""",
+        scope.workflow,
+        [1.0] if weights is None else [weights.get(at, 0.0) for at in range(parts.number)],
+    )
+    return [
+        StepTime(
+            step,
+            round(n),
+            round(critical or 0),
+            round(failed or 0),
+            [(s or 0.0) / executions for s in seconds],
+        )
+        for step, n, critical, failed, *seconds in found
+    ]
