@@ -70,6 +70,7 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "call.engine.*": _ANY,
     "call.admin.*": _ANY,
     "call.analytics.place": _ANY,
+    "call.analytics.admit": _ANY,
     "call.analytics.ask": _ANY,
     "call.analytics.standing": _ANY,
     "call.analytics.follow_logs": _ANY,

@@ -90,7 +90,11 @@ class NodeFacts:
 def step_types(user_types: Mapping[str, StepType]) -> list[dict[str, Any]]:
     """Every type of step that this node knows, by name."""
     own = [described_own(declared) for name, declared in registered().items() if name in user_types]
-    return sorted([*described_types(), *own], key=lambda entry: entry["name"])
+    taken = {entry["name"] for entry in own}
+    return sorted(
+        [*(entry for entry in described_types() if entry["name"] not in taken), *own],
+        key=lambda entry: entry["name"],
+    )
 
 
 def raft_facts(status: Status) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.idempotency import digest_by_name, plain_key
 from node.coordinator.leader.calls import Call, refusal_error
 from node.coordinator.leader.marking import check_marks, check_sealed, marks_of, with_sources
-from node.coordinator.leader.registry import check_needs, check_written, definition_to_put
+from node.coordinator.leader.registry import check_needs, check_reads_all, check_written, definition_to_put
 from node.coordinator.leader.sent_along import taken_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.marking import marks_of_name
@@ -169,6 +169,7 @@ async def _submit_start(
             check_written(coordinator, request.tenant, workflow_id, compiled)
         if request.by is not None and request.by.asks:
             coordinator.rights.check_started_by(request.by, "", compiled)
+            check_reads_all(coordinator, request.by, compiled)
     elif request.workflow_id is not None:
         chosen, draw, drawn_by = _choose(coordinator.replica.state, request, request.workflow_id)
         found, label = chosen.version, chosen.label

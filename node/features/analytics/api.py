@@ -20,7 +20,7 @@ from node.features.analytics.exchange import api as exchange
 from node.features.analytics.exchange.api import *  # noqa: F403
 from node.features.analytics.goals import api as goals
 from node.features.analytics.goals.api import *  # noqa: F403
-from node.features.analytics.inquiries import ListWorkflows, Select
+from node.features.analytics.inquiries import ListWorkflows, Params, Select
 from node.features.analytics.insights import api as insights
 from node.features.analytics.insights.api import *  # noqa: F403
 from node.features.analytics.saved import api as saved
@@ -34,10 +34,12 @@ TAG_ABOUT: Final = "Executions that have ended, as tables: SQL, where time goes,
 
 
 class SqlBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/analytics/sql`: one SELECT in the dialect of DuckDB. `all_tenants` needs a role that holds for all."""
+    """`POST /v1/analytics/sql`: one SELECT in the dialect of DuckDB; `params` has what `$name` stands for.
+    `all_tenants` needs a role that holds for all."""
 
     sql: Annotated[str, Meta(max_length=limits.query_chars_max)]
     all_tenants: bool = False
+    params: Annotated[Params, Meta(max_length=limits.params_max)] = {}
 
 
 @Route(
@@ -53,7 +55,7 @@ async def run_sql(call: Call) -> AnyReply:
     """One SELECT of the tables `executions`, `steps` and `waits`, which have the rows that the caller may read."""
     call.query()
     body = await call.read(SqlBody)
-    select = Select(body.sql.removeprefix("\ufeff"))
+    select = Select(body.sql.removeprefix("\ufeff"), params=body.params)
     found = await tables_of(call).ask(select, whose(call, all_tenants=body.all_tenants))
     columns = [{"name": name, "type": kind} for name, kind in found.value.columns]
     return Reply(

@@ -16,6 +16,7 @@ query_memory_bytes_max: Final = 512 * MIB
 query_disk_bytes_max: Final = 2048 * MIB
 """What it may put aside meanwhile."""
 query_chars_max: Final = 65_536
+params_max: Final = 100
 answer_rows_max: Final = 10_000
 answer_bytes_max: Final = 16 * MIB
 queries_of_tenant_max: Final = 2
