@@ -1,0 +1,215 @@
+"""Goals without a node: the arithmetic, the counts of real files and of a replica, and what the state decides."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.run.commands import RegisterWorkflow
+from node.coordinator.state.effects import Refused
+from node.features.analytics.goals import state
+from node.features.analytics.goals.burning import PAIRS, WINDOWS_S, Count, Standing, Terms
+from node.features.analytics.goals.counting import count_late, wanted_for
+from node.features.analytics.goals.inquiries import CountGoals
+from node.features.analytics.goals.state import GOALS, QUIET_S, NoteBurn, NoteQuiet, NoteStart, PutGoal
+from node.features.analytics.goals.watching import request_for
+from node.features.analytics.schema import DAY_S, ExecutionRow, Rows
+from tests.features.analytics.rig import tables_with
+from tests.unit.coordinator.plans import Machine, chain
+
+TERMS = Terms("order", 60.0, 0.99, 28.0 * DAY_S)
+FAST, SLOW = PAIRS
+NOW = 20_000.0 * DAY_S + 100
+
+
+def standing(*ages, terms=TERMS, met_before=0):
+    """`ages`: (seconds ago, met, missed)."""
+
+    def count(span_s):
+        some = [each for each in ages if each[0] <= span_s]
+        return Count(sum(each[1] for each in some), sum(each[2] for each in some))
+
+    whole = count(terms.over_s)
+    windows = {name: count(span_s) for name, span_s in WINDOWS_S.items()}
+    return Standing(terms, replace(whole, met=whole.met + met_before), windows, bool(ages and min(ages)[2]))
+
+
+def test_the_thresholds_over_thirty_days_are_those_of_the_workbook():
+    found = standing(terms=replace(TERMS, share=0.999, over_s=30.0 * DAY_S))
+    assert [found.threshold(pair) for pair in PAIRS] == [14.4, 6.0]
+
+
+@pytest.mark.parametrize("share", [0.01, 0.5, 0.9, 0.99, 0.999999])
+@pytest.mark.parametrize("days", [1 / 24, 1, 28, 366])
+def test_any_goal_burns_when_all_fail_and_none_while_it_is_just_met(share, days):
+    terms = Terms("order", 0.0, share, days * DAY_S)
+    assert all(standing((10, 0, 100), terms=terms).burns(pair) for pair in PAIRS)
+    met = round(share * 10**7)
+    just = standing((10, met, 10**7 - met), terms=terms)
+    assert (just.burning, just.budget_left) == (None, 0.0)
+
+
+def test_a_burn_needs_the_short_and_the_long_window_together():
+    assert standing((10, 10, 10), (2000, 1000, 0)).burning is None, "too short to cost much"
+    assert standing((10, 100, 0), (2000, 0, 500)).burning is None, "over"
+    assert standing((10, 10, 10), (2000, 50, 50)).burning == FAST
+    assert standing((10, 93, 7), (10_000, 930, 70)).burning == SLOW
+
+
+def test_two_misses_are_no_breach_but_the_third_night_of_a_nightly_workflow_is():
+    assert standing((10, 0, 2)).burning is None
+    assert standing((10, 0, 3)).burning == FAST
+    nights = (10, 0, 1), (DAY_S, 0, 1), (2 * DAY_S, 0, 1)
+    assert standing(*nights, met_before=25).burning == FAST
+    assert standing(*nights, met_before=1000).burning is None, "there is budget left"
+
+
+def test_a_pause_behind_a_miss_is_no_recovery_and_an_execution_that_meets_the_goal_is():
+    assert not standing((2000, 0, 5)).is_quiet
+    assert standing((1900, 1, 0), (2000, 0, 5)).is_quiet
+    assert standing((7 * 3600, 0, 5)).is_quiet
+
+
+def row(ago_s, duration_s, status="completed", **more):
+    ended = int((NOW - ago_s) * 1e6)
+    accepted = ended - int(duration_s * 1e6)
+    made = ExecutionRow(f"x{ago_s}", 1, "shop", "order", 1, "run", status, accepted, ended, duration_s)
+    return replace(made, **more)
+
+
+def test_what_has_ended_is_met_failed_slow_or_does_not_count(tmp_path):
+    rows = [
+        row(1, 50),
+        row(9, 60),
+        row(2, 1, "failed"),
+        *(row(3, 61, status) for status in ("completed", "failed", "cancelled", "terminated")),
+        *(row(4, 1, status) for status in ("cancelled", "terminated")),
+        row(5, 1, "failed", kind="trial"),
+        row(6, 1, "failed", tenant="other"),
+        row(7, 1, "failed", workflow="refund"),
+        row(8, 2500),  # its time was over 41 minutes ago
+        row(27 * DAY_S, 1),
+        row(29 * DAY_S, 1, "failed"),
+    ]
+    terms = TERMS, replace(TERMS, within_s=0.0), replace(TERMS, workflow="it's none")
+    wanted = [wanted_for("shop", each, NOW) for each in terms]
+    with tables_with(tmp_path, Rows(rows)) as tables:
+        timed, untimed, none = CountGoals(wanted, NOW, NOW).answer(tables)
+        behind, *_ = CountGoals(wanted, NOW - 5, NOW).answer(tables)
+    recent, hour = Count(2, 1, 4), Count(2, 1, 5)
+    assert timed.counts == (Count(3, 1, 5), recent, recent, hour, hour)
+    assert (timed.met_at, timed.missed_at) == (NOW - 1, NOW - 2)
+    assert untimed.counts[:2] == (Count(5, 2), Count(4, 2))
+    assert none.counts == (Count(),) * 5
+    assert behind.counts[0] == Count(3, 1, 1), "a replica that is behind has counted four as late"
+
+
+def test_live_executions_are_late_from_when_their_time_was_over_and_trials_never():
+    machine = Machine(chain(1))
+    for id, more in {"a": {}, "b": {"tags": {"trial": "*"}}, "c": {"workflow_id": "refund"}}.items():
+        machine.start(chain(1), id, **{"workflow_id": "order", **more})
+    began, tenant = machine.state.executions["a"].created_at, machine.state.executions["a"].tenant
+
+    def late(after_s, terms=TERMS):
+        wanted = [wanted_for(tenant, terms, began + after_s)]
+        [counted] = asyncio.run(count_late(machine.state, wanted, began + after_s)).counted
+        return [count.late for count in counted.counts]
+
+    assert late(59) == late(400, replace(TERMS, within_s=0.0)) == [0, 0, 0, 0, 0]
+    assert late(61) == [1, 1, 1, 1, 1]
+    assert late(400) == [1, 0, 1, 1, 1]
+
+
+BURNS = standing((10, 0, 5))
+
+
+class Decided:
+    """A state with one goal; times count from when it was put."""
+
+    def __init__(self):
+        self.machine = Machine(chain(1))
+        self.key = "default", "order"
+        for workflow in ("order", "tell"):
+            self.machine.do(RegisterWorkflow(workflow, chain(1).hash, "", ""))
+        self.put()
+        self.began = self.goal.changed_at
+
+    @property
+    def goal(self):
+        return GOALS.of(self.machine.state)[self.key]
+
+    def put(self, terms=TERMS, name="order"):
+        return self.machine.do(PutGoal("default", name, terms, "tell", "ann")).answers[-1]
+
+    def burn(self, at, id, seen=BURNS):
+        self.machine.do(NoteBurn(*self.key, self.began + at, seen, id))
+        return self.goal.open_breach and self.goal.open_breach.id
+
+    def quiet(self, at):
+        self.machine.do(NoteQuiet(*self.key, self.began + at, TERMS))
+        return self.goal.open_breach is None
+
+    def started(self, id, execution_id, problem=""):
+        self.machine.do(NoteStart(*self.key, id, execution_id, problem))
+        return self.goal.breach.execution_id, self.goal.breach.problem
+
+
+def test_a_breach_ends_after_a_quiet_time_and_an_old_sight_does_not_begin_it_again():
+    decided = Decided()
+    assert decided.burn(-3600, "from before the goal") is None
+    assert decided.burn(10, "first") == decided.burn(100, "second") == decided.burn(50, "third") == "first"
+    decided.started("first", "x1")
+    assert not decided.quiet(99 + QUIET_S)
+    assert decided.quiet(100 + QUIET_S)
+    assert decided.burn(120, "lags") is None
+    assert decided.burn(101 + QUIET_S, "") is None, "it was not quiet, but did not burn"
+    assert decided.burn(101 + QUIET_S, "next") == "next"
+    assert decided.started("first", "x1") == ("", "")
+
+
+def test_a_breach_does_not_end_before_its_start_was_tried_and_an_execution_stays():
+    decided = Decided()
+    decided.burn(10, "first")
+    assert not decided.quiet(10 * QUIET_S)
+    assert decided.started("first", "", "it is gone") == ("", "it is gone")
+    assert decided.goal.untold_breach is not None
+    assert decided.started("first", "x1") == decided.started("first", "", "late news") == ("x1", "")
+    assert decided.goal.untold_breach is None
+
+
+def test_a_changed_goal_keeps_its_breach_and_sights_of_its_old_terms_do_not_count():
+    decided, looser = Decided(), replace(TERMS, share=0.9)
+    assert decided.burn(10, "old", replace(BURNS, terms=looser)) is None
+    decided.burn(10, "first")
+    decided.started("first", "x1")
+    before = request_for(decided.key, "tell", decided.goal.breach)
+    assert (decided.put().revision, decided.put(looser).revision) == (1, 2)
+    after = request_for(decided.key, "tell", decided.goal.breach)
+    assert (after.idempotency_key, after.inputs) == (before.idempotency_key, before.inputs)
+    assert not decided.quiet(10 * QUIET_S)
+    assert decided.put(replace(TERMS, workflow="tell")).breach is None
+
+
+def test_voters_that_lag_by_up_to_a_quarter_of_an_hour_make_one_breach_of_each_fault():
+    rng, decided, ids = random.Random(1), Decided(), set()
+    faults = (1000, 1400), (1500, 2000), (5000, 5300)  # the first two are one: it flickers
+    for now in range(0, 7000, 45):
+        for lag_s in (5, 60, 900):
+            as_of = now - rng.uniform(0, lag_s)
+            if any(since <= as_of < until for since, until in faults):
+                ids.add(id := decided.burn(as_of, str(as_of)))
+                decided.started(id or "", "x")
+            else:
+                decided.quiet(as_of)
+    assert len(ids - {None}) == 2
+    assert decided.goal.open_breach is None
+
+
+def test_a_tenant_that_has_all_its_goals_may_change_them_and_gets_no_more():
+    decided = Decided()
+    answers = [decided.put(name=f"g{number}") for number in range(state.goals_max)]
+    assert [each.limit for each in answers if isinstance(each, Refused)] == ["goals_max"]
+    assert decided.put(replace(TERMS, share=0.9)).revision == 2
