@@ -2,9 +2,9 @@
 
     python -m benchmarks.analytics_month [--executions 5000000] [--all] [--keep DIR] [--json FILE]
 
-The rows are made up, with random ids and durations, and are written as a node writes a closed day. Each inquiry gets
-a new reader, whose start is not counted. `--all`: paths, a comparison and anomalies too. `--keep`: the files stay in
-DIR, and are used again.
+The rows are made up, with random ids and durations, and are written as a node writes a closed day. Each inquiry gets a
+new reader. `start_s` is until that has answered one that opens no file: the first query after five idle minutes takes
+so much longer. `--all`: paths, a comparison and anomalies too. `--keep`: the files stay in DIR, and are used again.
 """
 
 from __future__ import annotations
@@ -152,24 +152,29 @@ def _select(table: Table, given: Mapping[str, str], source: str) -> str:
 
 async def measure(folder: Path, inquiry: Inquiry[Any] | None = None) -> dict[str, Any]:
     """Of one inquiry on what `month` has made; without one, of `time` over all of it."""
-    inquiry = inquiry or SplitTime(Scope(WORKFLOW, SINCE, UNTIL))
     reader = Child(READER, folder)
     try:
-        await reader.prepare()
-        async with work_folder(folder) as work:
-            job = Reading(msgspec.Raw(msgspec.msgpack.encode(inquiry)), str(work), TENANT, None, UNTIL)
-            began, cpu_before_s = perf_counter(), _cpu_s(reader.pid)
-            ended = await reader.do(job, inquiry.s_max)
-            took_s, cpu_s = perf_counter() - began, _cpu_s(reader.pid) - cpu_before_s
-        if ended.failure is not None:
-            raise error_of(ended.failure)
+        start_s = await _seconds_for(reader, folder, SplitTime(Scope(WORKFLOW, 0, 1)))
+        cpu_before_s = _cpu_s(reader.pid)
+        took_s = await _seconds_for(reader, folder, inquiry or SplitTime(Scope(WORKFLOW, SINCE, UNTIL)))
         return {
             "s": round(took_s, 2),
-            "cpu_s": round(cpu_s, 2),
+            "cpu_s": round(_cpu_s(reader.pid) - cpu_before_s, 2),
             "memory_peak_mb": _memory_peak_mb(reader.pid),
+            "start_s": round(start_s, 2),
         }
     finally:
         await reader.end()
+
+
+async def _seconds_for(reader: Child, folder: Path, inquiry: Inquiry[Any]) -> float:
+    async with work_folder(folder) as work:
+        job = Reading(msgspec.Raw(msgspec.msgpack.encode(inquiry)), str(work), TENANT, None, UNTIL)
+        began = perf_counter()
+        ended = await reader.do(job, inquiry.s_max)
+        if ended.failure is not None:
+            raise error_of(ended.failure)
+        return perf_counter() - began
 
 
 def _cpu_s(pid: int | None) -> float:

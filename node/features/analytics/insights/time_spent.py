@@ -22,10 +22,11 @@ if TYPE_CHECKING:
     from node.features.analytics.process.tables import Tables
 
 executions_exact_max: Final = 1_000_000
-"""Quantiles of more are of a sample of a quarter as many."""
+"""Quantiles of more are of a sample."""
 attempts_exact_max: Final = 5_000_000
-"""The steps of more are of a sample of two fifths as many; a core adds up some seven million in a second."""
+"""The steps of more are of a sample of a quarter as many; a core adds up some seven million in a second."""
 slowest_max: Final = 10
+_ONE_IN: Final = 32
 _PARTS_READ_MIN: Final = 8
 _NO_TIME: Final = (0.0,) * len(KINDS)
 
@@ -111,8 +112,7 @@ def time_spent(tables: Tables, scope: Scope) -> TimeSpent:
         return TimeSpent()
     kinds = [sum(column) / executions for column in zip(*(each.kinds for each in sums), strict=True)]
     outside = [each / executions for each in _outside_steps(tables, scope)]
-    stride = 1 if executions <= executions_exact_max else executions * 4 // executions_exact_max
-    quantiles = _quantiles(tables, scope, parts, stride)
+    quantiles = _quantiles(tables, scope, parts, executions)
     weights = _parts_to_read(sums)
     steps = _steps(tables, scope, parts, weights, executions)
     attempts = sum(each.attempts for each in sums)
@@ -139,7 +139,7 @@ def time_spent(tables: Tables, scope: Scope) -> TimeSpent:
             for at, each in enumerate(sums)
         ],
         slowest=_slowest(tables, scope, sums),
-        quantiles_of=1 / stride,
+        quantiles_of=1 / _ONE_IN if executions > executions_exact_max else 1.0,
         steps_of=1.0 if weights is None else sum(sums[at].attempts for at in weights) / attempts,
     )
 
@@ -170,11 +170,16 @@ def _parts(tables: Tables, scope: Scope) -> _Parts:
 
 
 def _sums(tables: Tables, scope: Scope, parts: _Parts) -> list[_Sums]:
-    found = tables.rows(
-        f"SELECT {parts.place('ended_at')}, count(*), count_if(status = 'failed'), sum(attempts), max(duration_s), "
-        f"{', '.join(f'sum({kind})' for kind in KINDS)} FROM {scope.rows_of(EXECUTIONS)} GROUP BY 1",
+    """Leaves the table `sums`, with a sample of each part's durations: to read them again would take a third more."""
+    tables.rows(
+        f"""CREATE OR REPLACE TEMP TABLE sums AS
+        SELECT {parts.place("ended_at")} AS part, count(*), sum((status = 'failed')::INTEGER), sum(attempts),
+          max(duration_s), {", ".join(f"sum({kind})" for kind in KINDS)},
+          list(duration_s) FILTER (hash(ended_at) & {_ONE_IN - 1} = 0) AS durations
+        FROM {scope.rows_of(EXECUTIONS)} GROUP BY 1""",
         scope.workflow,
     )
+    found = tables.rows("SELECT * EXCLUDE (durations) FROM sums")
     by_place = {row[0]: _Sums(row[1], row[2], row[3], row[4], row[5:]) for row in found}
     return [by_place.get(at, _Sums()) for at in range(parts.number)]
 
@@ -189,25 +194,26 @@ def _outside_steps(tables: Tables, scope: Scope) -> list[float]:
 
 
 def _quantiles(
-    tables: Tables, scope: Scope, parts: _Parts, stride: int
+    tables: Tables, scope: Scope, parts: _Parts, executions: int
 ) -> dict[int | None, tuple[float | None, float | None]]:
     """(median, p95) by part; None: of all."""
-    sample = "" if stride == 1 else f"AND hash(ended_at) % {stride} = 0"
-    found = tables.rows(
-        "SELECT part, quantile_cont(duration_s, [0.5, 0.95]) FROM "
-        f"(SELECT {parts.place('ended_at')} AS part, duration_s FROM {scope.rows_of(EXECUTIONS)} {sample}) "
-        "GROUP BY ROLLUP (part)",
-        scope.workflow,
-    )
+    select = "SELECT part, quantile_cont(duration_s, [0.5, 0.95]) FROM ({}) GROUP BY ROLLUP (part)"
+    if executions > executions_exact_max:
+        found = tables.rows(select.format("SELECT part, unnest(durations) AS duration_s FROM sums"))
+    else:
+        durations = f"SELECT {parts.place('ended_at')} AS part, duration_s FROM {scope.rows_of(EXECUTIONS)}"
+        found = tables.rows(select.format(durations), scope.workflow)
     return {part: (both[0], both[1]) for part, both in found if both}
 
 
 def _slowest(tables: Tables, scope: Scope, sums: Sequence[_Sums]) -> list[Slow]:
-    # So many parts have one that is at least as slow, and most groups of rows have none.
+    # So many parts have one that is at least as slow, and most groups of rows have none. Without MATERIALIZED the
+    # files are read twice.
     longest = sorted((each.longest_s for each in sums if each.executions), reverse=True)
     found = tables.rows(
-        f"SELECT id, duration_s, status, epoch(ended_at) FROM {scope.rows_of(EXECUTIONS)} AND duration_s >= $2 "
-        f"ORDER BY duration_s DESC, id LIMIT {slowest_max}",
+        f"""WITH slow AS MATERIALIZED (
+          SELECT id, duration_s, status, epoch(ended_at) FROM {scope.rows_of(EXECUTIONS)} AND duration_s >= $2)
+        SELECT * FROM slow ORDER BY duration_s DESC, id LIMIT {slowest_max}""",
         scope.workflow,
         longest[slowest_max - 1] if len(longest) >= slowest_max else -math.inf,
     )
@@ -226,7 +232,7 @@ def _parts_to_read(sums: Sequence[_Sums]) -> dict[int, float] | None:
         for each in sums
     ]
     in_use = sum(1 for each in sums if each.executions)
-    weights = chosen(sizes, max(round(in_use * 0.4 * attempts_exact_max / attempts), _PARTS_READ_MIN))
+    weights = chosen(sizes, max(round(in_use * attempts_exact_max / 4 / attempts), _PARTS_READ_MIN))
     return None if len(weights) == in_use else weights
 
 
