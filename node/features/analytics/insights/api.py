@@ -29,6 +29,7 @@ SCHEMAS: Final[dict[str, Json]] = shown.SCHEMAS
 
 _WORKFLOW: Final = {**query("workflow", TEXT, "Its id, or `log/NAME` of an imported log."), "required": True}
 _VERSION: Final = query("version", {"type": "integer", "minimum": 1, "maximum": 2**31 - 1}, "Only this one.")
+_YEAR_1: Final = -62_135_596_800
 _OF_PERIOD: Final = tuple(each["name"] for each in PERIOD)
 _TWO_VERSIONS: Final = re.compile(r" *([1-9]\d{0,8}) *, *([1-9]\d{0,8}) *", re.ASCII)
 
@@ -145,6 +146,8 @@ def sides_of(values: Query, now: float) -> tuple[Scope, Scope]:
         return Scope(workflow, since, until, int(two[1])), Scope(workflow, since, until, int(two[2]))
     if "periods" not in values:
         since, until = _finite_period(values, workflow, now)
+        if since - (until - since) < _YEAR_1:
+            raise invalid_query("since", "puts the period to compare with before the year 1; give `periods`")
         return Scope(workflow, since - (until - since), since, version), Scope(
             workflow, since, until, version
         )

@@ -75,7 +75,7 @@ def judged(a: float | None, b: float | None, between: Between) -> Difference:
 
 def variance_of_difference(a: Estimate, b: Estimate) -> float:
     """The greater of Welch's and the pooled one. A small side of durations has mostly met none of the rare long ones,
-    and looks both faster and steadier than it is: Welch's alone calls equal sides different in one of five cases."""
+    and looks both faster and steadier than it is: Welch's alone calls equal sides different in up to 4 of 10 cases."""
     pooled = (a.variance * a.n**2 + b.variance * b.n**2) / (a.n * b.n)
     return max(a.variance + b.variance, pooled)
 
