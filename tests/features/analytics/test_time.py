@@ -1,0 +1,144 @@
+"""Where time goes, of real files."""
+
+from __future__ import annotations
+
+import math
+import random
+import statistics
+
+import pytest
+
+from node.features.analytics.insights import time_spent
+from node.features.analytics.insights.inquiries import SplitTime
+from node.features.analytics.insights.sampling import chosen, parts_max, parts_of
+from node.features.analytics.insights.scope import Scope
+from node.features.analytics.schema import Rows, WaitRow
+from tests.features.analytics.insights_rig import MONDAY, add
+from tests.features.analytics.rig import tables_with
+
+DAY = Scope("order", MONDAY, MONDAY + 86_400)
+
+
+def test_steps_of_the_critical_path_and_waits_of_the_whole_add_up_to_the_five_kinds(tmp_path):
+    rows = Rows()
+    tried = ("pay", 1.0, {"status": "retried", "queued_s": 0.5, "retried_s": 2.0})
+    beside = ("mail", 3.0, {"critical": False})
+    x = add(rows, MONDAY + 10, [tried, ("pay", 2.0, {"attempt": 2, "limited_s": 1.0}), beside])
+    x.limited_s, x.duration_s = x.limited_s + 4, x.duration_s + 4
+    rows.waits.append(
+        WaitRow(x.id, "default", "order", 1, "run", x.ended_at, None, None, "gate", None, 0, 0, 4.0, True)
+    )
+    add(rows, MONDAY + 7200, [("pay", 1.5, {"status": "failed", "waited_s": 6.0})], status="failed")
+    with tables_with(tmp_path, rows, now=MONDAY + 10**6) as tables:
+        found = SplitTime(DAY).answer(tables)
+    assert (found.executions, found.failed, found.median_s) == (2, 1, 9.0)
+    assert found.kinds == [0.0, 2.5, 3.0, 1.75, 1.75]
+    assert found.outside_steps == [0.0, 2.0, 0.0, 0.0, 0.0]
+    assert found.steps == [
+        time_spent.StepTime("pay", 3, 3, 2, [0.0, 0.5, 3.0, 1.75, 1.75]),
+        time_spent.StepTime("mail", 1, 0, 0, [0.0] * 5),
+    ]
+    assert [(p.since - MONDAY, p.failed, p.p95_s) for p in found.series if p.executions] == [
+        (0, 0, 10.5),
+        (7200, 1, 7.5),
+    ]
+    assert (found.part_s, len(found.series)) == (900, 96)
+    assert [(each.id, each.duration_s) for each in found.slowest] == [("x000000", 10.5), ("x000001", 7.5)]
+
+
+def test_only_runs_of_the_workflow_the_version_and_the_period_count(tmp_path):
+    rows = Rows()
+    for at, more in [
+        (0, {}),
+        (5, {"version": 2}),
+        (5, {"kind": "trial"}),
+        (5, {"workflow": "it's"}),
+        (-1, {}),
+    ]:
+        add(rows, MONDAY + at, [("a", 1.0)], **more)
+    add(rows, DAY.until, [("a", 1.0)])
+    add(rows, -86_400 * 900, [("a", 1.0)], workflow="log/old", kind="imported", version=None)
+    add(rows, MONDAY * 2, [("a", 1.0)], workflow="log/old", kind="imported", version=None)
+    with tables_with(tmp_path, rows, now=MONDAY + 60) as tables:
+        for scope, count in [
+            (DAY, 2),
+            (Scope("order", DAY.since, DAY.until, 2), 1),
+            (Scope("order", MONDAY), 3),
+            (Scope("order", MONDAY * 2), 0),
+            (Scope("it's"), 1),
+            (Scope("log/old"), 2),
+            (Scope("none"), 0),
+        ]:
+            found = SplitTime(scope).answer(tables)
+            counts = (
+                found.executions,
+                sum(s.attempts for s in found.steps),
+                sum(p.executions for p in found.series),
+            )
+            assert counts == (count, count, count), scope
+
+
+def test_a_sample_says_that_it_is_one_and_blames_the_step_that_had_a_bad_quarter_of_an_hour(
+    tmp_path, monkeypatch
+):
+    rows, chance = Rows(), random.Random(1)
+    for at in range(0, 86_400, 15):
+        is_bad = 36_000 <= at < 36_900
+        add(
+            rows,
+            MONDAY + at,
+            [("a", chance.uniform(1, 3)), ("b", 200.0 if is_bad else chance.uniform(0.5, 1.5))],
+        )
+    with tables_with(tmp_path, rows, now=DAY.until) as tables:
+        exact = SplitTime(DAY).answer(tables)
+        monkeypatch.setattr(time_spent, "executions_exact_max", 5759)
+        monkeypatch.setattr(time_spent, "attempts_exact_max", 4000)
+        found = SplitTime(DAY).answer(tables)
+    assert (exact.quantiles_of, exact.steps_of, found.quantiles_of) == (1, 1, 1 / 32)
+    assert exact.median_s == pytest.approx(statistics.median(x.duration_s for x in rows.executions))
+    assert [x.id for x in exact.slowest] == [
+        x.id for x in sorted(rows.executions, key=lambda x: -x.duration_s)[:10]
+    ]
+    assert 0.05 < found.steps_of < 0.2
+    assert (found.kinds, found.slowest) == (exact.kinds, exact.slowest)
+    assert found.median_s == pytest.approx(exact.median_s, rel=0.1)
+    assert sum(sum(step.kinds) for step in found.steps) == pytest.approx(sum(exact.kinds))
+    for estimated, true in zip(found.steps, exact.steps, strict=True):
+        assert (estimated.step, estimated.attempts) == (true.step, true.attempts)
+        assert estimated.kinds == pytest.approx(true.kinds, rel=0.05)
+
+
+@pytest.mark.parametrize(
+    ("since", "until", "parts"),
+    [
+        (0, 0, (0, 60, 1)),
+        (70, 7500, (60, 60, 124)),
+        (0, 7501, (0, 300, 26)),
+        (0, 30 * 86_400, (0, 21_600, 120)),
+    ],
+)
+def test_parts_begin_at_round_times(since, until, parts):
+    assert parts_of(since, until) == parts
+
+
+def test_parts_cover_any_period_and_are_bounded():
+    chance = random.Random(2)
+    for _ in range(2000):
+        since = chance.uniform(-6e10, 2e9)
+        until = since + math.exp(chance.uniform(0, 26))
+        first, width_s, count = parts_of(since, until)
+        assert first <= since <= until <= first + width_s * count
+        assert count <= parts_max
+
+
+@pytest.mark.parametrize(
+    ("sizes", "count", "weights"),
+    [
+        ([1] * 9, 3, {1: 3, 4: 3, 7: 3}),
+        ([1, 1, 1, 50, 0], 2, {1: 3, 3: 1}),
+        ([1, 0, 2], 5, {0: 1, 2: 1}),
+        ([0, 0], 1, {}),
+    ],
+)
+def test_what_stands_out_is_chosen_for_itself_and_the_rest_stands_for_its_like(sizes, count, weights):
+    assert chosen(sizes, count) == weights
