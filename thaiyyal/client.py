@@ -16,6 +16,7 @@ What it takes care of:
 - Operating a cluster: `client.cluster` (cluster.py); dead letters: `client.dead_letters` (letters.py); small values
   under names: `client.values` (values.py); workflows that start by themselves: `client.schedules` and
   `client.calendars` (schedules.py); who is let in: `client.access` (access.py), credentials.py for how.
+- Executions that have ended, as tables: `client.analytics` (analytics.py).
 - GraphQL: `client.graphql` and `client.subscribe` (graphql.py).
 - Errors are `ApiError` (the node said no; `.code` is stable), `Unreachable` (nobody answered), or `WaitsForAgreement`
   (by a rule others have to agree first: `client.decisions`, decisions.py; `when_held` waits for them, held.py).
@@ -40,6 +41,7 @@ from urllib.parse import quote
 import aiohttp
 
 from thaiyyal.access import AccessCalls, SyncAccess
+from thaiyyal.analytics import Analytics, SyncAnalytics
 from thaiyyal.answers import (
     TERMINAL,
     Event,
@@ -173,6 +175,7 @@ class Client:
         self.calendars = CalendarCalls(self._connection)
         self.audit = AuditCalls(self._connection)
         self.compliance = ComplianceCalls(self._connection)
+        self.analytics = Analytics(self._connection)
 
     async def __aenter__(self) -> Client:
         return self
@@ -727,6 +730,7 @@ class SyncClient:
         self.calendars = SyncCalendars(self._client.calendars, self._wait)
         self.audit = SyncAudit(self._client.audit, self._wait)
         self.compliance = SyncCompliance(self._client.compliance, self._wait)
+        self.analytics = SyncAnalytics(self._client.analytics, self._wait)
 
     def __enter__(self) -> SyncClient:
         return self

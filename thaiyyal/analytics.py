@@ -1,0 +1,313 @@
+"""Executions that have ended, as tables: `client.analytics`. Export and import are in analytics_files.py.
+
+    found = await client.analytics.sql("select count(*) from steps where workflow = $w", {"w": "order"})
+    slower = await client.analytics.compare("order", versions=(3, 4))
+
+Answers are the objects of the HTTP API, but for `Rows`. What is made of the tables has `complete_until` and `gaps`.
+A period is `last` (`90m`, `7d`), or `since` and `until` (`2026-11-01`, `2026-11-01T08:00+01:00`); without one 7 days.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, TypedDict, Unpack, cast
+from urllib.parse import quote
+
+from thaiyyal.analytics_files import AnalyticsFiles, SyncAnalyticsFiles
+
+Answer = Mapping[str, Any]
+
+_ANSWER_S: Final = 60.0  # a query waits for its turn and for a process, and then has 30 s
+_PROCESS_LOST: Final = "query_process"
+"""The `limit` of a 503 for a query that has ended its process: another would end the same way."""
+_PAGE: Final = "100"
+
+
+class Period(TypedDict, total=False):
+    """In which executions have ended. `version`: only those of this one."""
+
+    last: str | None
+    since: str | None
+    until: str | None
+    version: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    """`type` as DuckDB calls it."""
+
+    name: str
+    type: str
+
+
+@dataclass(frozen=True, slots=True)
+class Rows:
+    """The answer to a query. Cells are JSON: a time is RFC 3339 text, an interval seconds, NaN is None."""
+
+    columns: tuple[Column, ...]
+    rows: Sequence[Sequence[Any]]
+    complete_until: str
+    gaps: Sequence[Mapping[str, str]]
+    node: str
+
+    def dicts(self) -> list[dict[str, Any]]:
+        """Each row by the names of the columns; of two with one name the last counts."""
+        names = [column.name for column in self.columns]
+        return [dict(zip(names, row, strict=True)) for row in self.rows]
+
+
+class Analytics(AnalyticsFiles):
+    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client.
+
+    A query is not sent again when it has met one of its limits, has ended its process, or got no answer in time.
+    """
+
+    async def sql(
+        self, sql: str, params: Mapping[str, Any] | None = None, *, all_tenants: bool = False
+    ) -> Rows:
+        """One SELECT in the dialect of DuckDB; `params` has what `$name` stands for. `query_invalid`, `too_large`."""
+        body = {"sql": sql, "params": dict(params or {}), "all_tenants": all_tenants}
+        answer = await self._ask("POST", "sql", body=body)
+        columns = tuple(Column(each["name"], each["type"]) for each in answer["columns"])
+        return Rows(columns, answer["rows"], answer["complete_until"], answer["gaps"], answer["node"])
+
+    async def tables(self) -> tuple[Answer, ...]:
+        """Each with `name`, `about` and `columns`."""
+        return tuple((await self._connection.call("GET", "/v1/analytics/tables"))["tables"])
+
+    async def workflows(self) -> Answer:
+        """`workflows`: those that the tables have executions of, imported logs too."""
+        return await self._ask("GET", "workflows")
+
+    async def status(self) -> tuple[Answer, ...]:
+        """How the tables are on each voter."""
+        return tuple((await self._connection.call("GET", "/v1/analytics/status"))["voters"])
+
+    async def time(self, workflow: str, **period: Unpack[Period]) -> Answer:
+        """Where the time goes along the critical path: `kinds`, `steps`, `series`, `slowest`."""
+        return await self._ask("GET", "time", workflow=workflow, **period)
+
+    async def paths(self, workflow: str, *, limit: int | None = None, **period: Unpack[Period]) -> Answer:
+        """Which ways executions took: the `limit` most frequent `variants`, and the `rare` ones together."""
+        return await self._ask("GET", "paths", workflow=workflow, limit=limit, **period)
+
+    async def compare(
+        self,
+        workflow: str,
+        *,
+        versions: tuple[int, int] | None = None,
+        periods: tuple[str, str] | None = None,
+        **period: Unpack[Period],
+    ) -> Answer:
+        """Two `versions`, or two `periods` (`2026-11`, `2026-W48`, `2026-11-01..2026-11-07`); else the period against
+        one as long before it. Each difference is `b` less `a`, with an interval and a `verdict`."""
+        sides = {"versions": _two(versions), "periods": _two(periods)}
+        return await self._ask("GET", "comparison", None, workflow=workflow, **sides, **period)
+
+    async def anomalies(
+        self, workflow: str | None = None, *, limit: int | None = None, **period: Unpack[Period]
+    ) -> Answer:
+        """Hours in which a step was slower, or failed more often, than in the same hours of the weeks before."""
+        return await self._ask("GET", "anomalies", workflow=workflow, limit=limit, **period)
+
+    # --- goals
+
+    async def goals(self, *, all_tenants: bool = False) -> Answer:
+        """`items`: all goals, each with its `standing` and its last `breach`."""
+        query = {"limit": _PAGE, "all_tenants": "1" if all_tenants else None}
+        first = page = await self._ask("GET", "goals", None, **query)
+        items, gaps = list(first["items"]), list(first["gaps"])
+        while page["cursor"] is not None:
+            page = await self._ask("GET", "goals", None, cursor=page["cursor"], **query)
+            items += page["items"]
+            gaps += [gap for gap in page["gaps"] if gap not in gaps]
+        return {
+            "items": items,
+            "complete_until": first["complete_until"],
+            "gaps": gaps,
+            "node": first["node"],
+        }
+
+    async def goal(self, name: str) -> Answer:
+        """`not_found` without one."""
+        return await self._ask("GET", _named("goals", name))
+
+    async def put_goal(
+        self,
+        name: str,
+        *,
+        share: float,
+        within_s: float | None = None,
+        over_s: float | None = None,
+        notify: str | None = None,
+        workflow: str | None = None,
+    ) -> Answer:
+        """`share` (0.99) of the executions of `workflow`, or else of `name`, in the last `over_s` (28 days) complete
+        within `within_s`, or at all. The workflow `notify` is started once for each breach."""
+        given = {"within_s": within_s, "over_s": over_s, "notify": notify, "workflow": workflow}
+        body = {"share": share} | {field: value for field, value in given.items() if value is not None}
+        return await self._put("goals", name, body)
+
+    async def delete_goal(self, name: str) -> None:
+        """`not_found` without one."""
+        await self._connection.call("DELETE", f"/v1/analytics/{_named('goals', name)}")
+
+    # --- saved queries and dashboards
+
+    async def queries(self) -> tuple[Answer, ...]:
+        """All saved queries, by name."""
+        return await self._all("queries")
+
+    async def query(self, name: str) -> Answer:
+        """Its `sql` is for the method `sql`. `not_found` without one."""
+        return cast(Answer, await self._connection.call("GET", f"/v1/analytics/{_named('queries', name)}"))
+
+    async def put_query(self, name: str, sql: str, *, about: str = "") -> Answer:
+        """It is checked, and not run: `query_invalid`."""
+        return await self._put("queries", name, {"sql": sql, "about": about})
+
+    async def delete_query(self, name: str) -> None:
+        """`conflict` while a dashboard shows it."""
+        await self._connection.call("DELETE", f"/v1/analytics/{_named('queries', name)}")
+
+    async def dashboards(self) -> tuple[Answer, ...]:
+        """All dashboards, by name."""
+        return await self._all("dashboards")
+
+    async def dashboard(self, name: str) -> Answer:
+        """`not_found` without one."""
+        return cast(Answer, await self._connection.call("GET", f"/v1/analytics/{_named('dashboards', name)}"))
+
+    async def put_dashboard(self, name: str, panels: Sequence[Answer], *, title: str = "") -> Answer:
+        """A panel has `title`; `query`, the name of a saved one, or `sql`; and `show`: table, bars, lines, number."""
+        return await self._put("dashboards", name, {"title": title, "panels": list(panels)})
+
+    async def delete_dashboard(self, name: str) -> None:
+        """The saved queries that it shows stay."""
+        await self._connection.call("DELETE", f"/v1/analytics/{_named('dashboards', name)}")
+
+    async def _ask(self, method: str, path: str, body: Any = None, **given: object) -> Answer:
+        answer = await self._connection.call(
+            method,
+            f"/v1/analytics/{path}",
+            query={name: str(value) for name, value in given.items() if value is not None},
+            body=body,
+            answer_s=_ANSWER_S,
+            repeatable=False,
+            not_repeated=_PROCESS_LOST,
+        )
+        return cast(Answer, answer)
+
+    async def _put(self, kind: str, name: str, body: Answer) -> Answer:
+        path = f"/v1/analytics/{_named(kind, name)}"
+        answer = await self._connection.call(
+            "PUT", path, body=body, answer_s=_ANSWER_S, not_repeated=_PROCESS_LOST
+        )
+        return cast(Answer, answer)
+
+    async def _all(self, kind: str) -> tuple[Answer, ...]:
+        items: list[Answer] = []
+        query = {"limit": _PAGE}
+        while True:
+            page = await self._connection.call("GET", f"/v1/analytics/{kind}", query=query)
+            items += page["items"]
+            if page["cursor"] is None:
+                return tuple(items)
+            query["cursor"] = page["cursor"]
+
+
+class SyncAnalytics(SyncAnalyticsFiles):
+    """The methods of `Analytics`, blocking."""
+
+    def __init__(self, calls: Analytics, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        super().__init__(calls, wait)
+        self._calls = calls
+
+    def sql(self, sql: str, params: Mapping[str, Any] | None = None, *, all_tenants: bool = False) -> Rows:
+        """See Analytics.sql."""
+        return cast(Rows, self._wait(self._calls.sql(sql, params, all_tenants=all_tenants)))
+
+    def tables(self) -> tuple[Answer, ...]:
+        """See Analytics.tables."""
+        return cast(tuple[Answer, ...], self._wait(self._calls.tables()))
+
+    def workflows(self) -> Answer:
+        """See Analytics.workflows."""
+        return cast(Answer, self._wait(self._calls.workflows()))
+
+    def status(self) -> tuple[Answer, ...]:
+        """See Analytics.status."""
+        return cast(tuple[Answer, ...], self._wait(self._calls.status()))
+
+    def time(self, workflow: str, **options: Any) -> Answer:
+        """See Analytics.time."""
+        return cast(Answer, self._wait(self._calls.time(workflow, **options)))
+
+    def paths(self, workflow: str, **options: Any) -> Answer:
+        """See Analytics.paths."""
+        return cast(Answer, self._wait(self._calls.paths(workflow, **options)))
+
+    def compare(self, workflow: str, **options: Any) -> Answer:
+        """See Analytics.compare."""
+        return cast(Answer, self._wait(self._calls.compare(workflow, **options)))
+
+    def anomalies(self, workflow: str | None = None, **options: Any) -> Answer:
+        """See Analytics.anomalies."""
+        return cast(Answer, self._wait(self._calls.anomalies(workflow, **options)))
+
+    def goals(self, *, all_tenants: bool = False) -> Answer:
+        """See Analytics.goals."""
+        return cast(Answer, self._wait(self._calls.goals(all_tenants=all_tenants)))
+
+    def goal(self, name: str) -> Answer:
+        """See Analytics.goal."""
+        return cast(Answer, self._wait(self._calls.goal(name)))
+
+    def put_goal(self, name: str, **terms: Any) -> Answer:
+        """See Analytics.put_goal."""
+        return cast(Answer, self._wait(self._calls.put_goal(name, **terms)))
+
+    def delete_goal(self, name: str) -> None:
+        """See Analytics.delete_goal."""
+        self._wait(self._calls.delete_goal(name))
+
+    def queries(self) -> tuple[Answer, ...]:
+        """See Analytics.queries."""
+        return cast(tuple[Answer, ...], self._wait(self._calls.queries()))
+
+    def query(self, name: str) -> Answer:
+        """See Analytics.query."""
+        return cast(Answer, self._wait(self._calls.query(name)))
+
+    def put_query(self, name: str, sql: str, *, about: str = "") -> Answer:
+        """See Analytics.put_query."""
+        return cast(Answer, self._wait(self._calls.put_query(name, sql, about=about)))
+
+    def delete_query(self, name: str) -> None:
+        """See Analytics.delete_query."""
+        self._wait(self._calls.delete_query(name))
+
+    def dashboards(self) -> tuple[Answer, ...]:
+        """See Analytics.dashboards."""
+        return cast(tuple[Answer, ...], self._wait(self._calls.dashboards()))
+
+    def dashboard(self, name: str) -> Answer:
+        """See Analytics.dashboard."""
+        return cast(Answer, self._wait(self._calls.dashboard(name)))
+
+    def put_dashboard(self, name: str, panels: Sequence[Answer], *, title: str = "") -> Answer:
+        """See Analytics.put_dashboard."""
+        return cast(Answer, self._wait(self._calls.put_dashboard(name, panels, title=title)))
+
+    def delete_dashboard(self, name: str) -> None:
+        """See Analytics.delete_dashboard."""
+        self._wait(self._calls.delete_dashboard(name))
+
+
+def _named(kind: str, name: str) -> str:
+    return f"{kind}/{quote(name, safe='')}"
+
+
+def _two(sides: tuple[object, object] | None) -> str | None:
+    return None if sides is None else f"{sides[0]},{sides[1]}"
