@@ -75,6 +75,7 @@ class Upkeep:
         """False: the catalog is not to be read before the keeper has made it again."""
         self._tidy_at = time.monotonic() + (TIDY_EVERY_S if self.is_open and not known else START_AFTER_S)
         self._history = self._stores.note_untaken(is_new=known != cluster_id).absolute()
+        self._history_until = self._stores.untaken.older_until
         shutil.rmtree(folder / WORK, ignore_errors=True)
 
     def _look_at_catalog(self) -> str:
@@ -165,6 +166,7 @@ class Upkeep:
             settings.analytics_keep_s,
             settings.analytics_bytes_max,
             min(self._readers, default=time.time()),
+            self._history_until,
         )
         try:
             async with work_folder(self.folder) as work:

@@ -31,6 +31,7 @@ class Voter(Source):
         self.keeper = Keeper()
         self.cluster_id = "one"
         self.unread_before = math.inf
+        self.history_until = 0.0
         self.said: list[chores.Said] = []
         self.fails_with = failed(code="declined")
         if notes:
@@ -60,6 +61,7 @@ class Voter(Source):
             settings.analytics_keep_s,
             settings.analytics_bytes_max,
             self.unread_before,
+            self.history_until,
         )
         with self._working() as work:
             done = self.keeper.do(chore, bounds, work)

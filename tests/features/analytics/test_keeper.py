@@ -251,14 +251,15 @@ async def test_a_catalog_that_is_lost_is_made_again_of_the_files(tmp_path, lose)
         assert node.ids() == list("abc")
 
 
-async def test_the_files_of_another_cluster_do_not_count(tmp_path):
+async def test_a_cluster_that_was_recovered_keeps_the_files_as_far_as_its_history_goes(tmp_path):
     async with voter(tmp_path) as node:
-        await node.end("a")
-        await node.take()
+        for id in "ab":
+            await node.end(id)
+            await node.take()
         node.restart_keeper()
-        node.cluster_id = "another"
+        node.cluster_id, node.history_until = "another", 1001.0
         node.do(chores.Tidy())
-        assert (node.ids(), node.files()) == ([], [])
+        assert (node.ids(), len(node.files()), node.look(Catalog.cluster_id)) == (["a"], 2, "another")
 
 
 async def test_a_record_that_gives_no_rows_holds_up_no_other_and_is_named(tmp_path):

@@ -69,6 +69,8 @@ class Keeper:
         shelf.said = said
         delete_strays(shelf)
         _take_found(shelf)
+        if shelf.catalog.cluster_id() != bounds.cluster_id:
+            _go_on_in_another_cluster(shelf)
         self._catalog = shelf.catalog
         return shelf
 
@@ -117,7 +119,7 @@ def _settle(shelf: Shelf, chore: chores.Settle) -> None:
 
 
 def _opened(cluster_id: str, said: list[Said]) -> KeptCatalog:
-    """A catalog that is damaged is made again of the files. Those of another cluster are of no use."""
+    """A catalog that is damaged is made again of the files."""
     catalog = None
     try:
         catalog = KeptCatalog(Path())
@@ -134,13 +136,11 @@ def _opened(cluster_id: str, said: list[Said]) -> KeptCatalog:
         said.append(
             Said("analytics.damaged", "the catalog of analytics is damaged, and made again", is_warning=True)
         )
-    if catalog is not None and known == cluster_id:
+    if catalog is not None and known not in ("", "damaged"):
         return catalog
     if catalog is not None:
         catalog.connection.close()
-    if known not in ("", "damaged"):
-        shutil.rmtree(TABLES_FOLDER, ignore_errors=True)
-    elif TABLES_FOLDER.exists():
+    if TABLES_FOLDER.exists():
         _FOUND.mkdir(exist_ok=True)
         for path in TABLES_FOLDER.glob("*/*/*.parquet"):
             path.rename(_FOUND / path.name)
@@ -152,6 +152,12 @@ def _opened(cluster_id: str, said: list[Said]) -> KeptCatalog:
         catalog.put(WANTS_HISTORY, bool(known) or _FOUND.exists())
         catalog.put(WANTS_COPIES, 1)
     return catalog
+
+
+def _go_on_in_another_cluster(shelf: Shelf) -> None:
+    """After `recover` or a restore. What ended behind this history never happened, and its numbers come again."""
+    shelf.exchange(shelf.catalog.parts_where("until > ? AND log = ''", shelf.bounds.history_until + 1e-6), [])
+    shelf.catalog.put("cluster", shelf.bounds.cluster_id)
 
 
 def _take_found(shelf: Shelf) -> None:
