@@ -17,14 +17,23 @@ from node.errors import ThaiyyalError
 from node.features.analytics import asking, limits
 from node.features.analytics.asking import FRESH, GAP, PROBLEMS, asked, freshness_object, tables_of, whose
 from node.features.analytics.exchange import api as exchange
-from node.features.analytics.exchange.api import *  # noqa: F403
+from node.features.analytics.exchange.api import delete_log, export, get_file, get_files, get_logs, put_log  # noqa: F401
 from node.features.analytics.goals import api as goals
-from node.features.analytics.goals.api import *  # noqa: F403
+from node.features.analytics.goals.api import delete_goal, get_goal, list_goals, put_goal  # noqa: F401
 from node.features.analytics.inquiries import ListWorkflows, Params, Select
 from node.features.analytics.insights import api as insights
-from node.features.analytics.insights.api import *  # noqa: F403
+from node.features.analytics.insights.api import get_anomalies, get_comparison, get_paths, get_time  # noqa: F401
 from node.features.analytics.saved import api as saved
-from node.features.analytics.saved.api import *  # noqa: F403
+from node.features.analytics.saved.api import (  # noqa: F401
+    delete_dashboard,
+    delete_saved_query,
+    get_dashboard,
+    get_saved_query,
+    list_dashboards,
+    list_saved_queries,
+    put_dashboard,
+    put_saved_query,
+)
 from node.features.analytics.schema import TABLES
 from node.features.analytics.tables_of_cluster import TablesOfCluster
 from node.rights.permissions import Permission
@@ -148,7 +157,7 @@ def _list_of(properties: dict[str, Json]) -> Json:
     return {"type": "array", "items": object_of(properties)}
 
 
-SCHEMAS: Final[dict[str, Json]] = {  # type: ignore
+SCHEMAS: Final[dict[str, Json]] = {
     **exchange.SCHEMAS,
     **goals.SCHEMAS,
     **insights.SCHEMAS,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.features.analytics.goals.metrics import *  # noqa: F403
+from node.features.analytics.goals.metrics import GOAL_METRICS  # noqa: F401
 from node.telemetry.metrics import Group, Metric
 
 METRICS: Final = Group(

@@ -24,7 +24,7 @@ import msgspec
 from node.errors import StorageFull, ThaiyyalError, TooLarge, Unavailable
 from node.failure import failure_of
 from node.features.analytics import limits
-from node.features.analytics.inquiries import read_inquiry
+from node.features.analytics.inquiries import Select, read_inquiry
 from node.features.analytics.process.engine import Connection, connect
 from node.features.analytics.process.messages import KEEPER, Ended, Keeping, Read, Reading
 from node.features.analytics.process.tables import Tables
@@ -52,6 +52,7 @@ class Reader:
     def prepare(self) -> None:
         """For the next one."""
         self._next = self._next or connect()
+        read_inquiry(_encode(Select("")))  # imports all kinds
 
     def do(self, job: Reading) -> Read:
         """Raises what the inquiry does."""
@@ -67,7 +68,10 @@ class Reader:
         connection, self._next = self._next or connect(), None
         try:
             _raise_for(parts, _has_its_size)
-            value = inquiry.answer(Tables(connection, Path(job.work), parts, now=job.now, workflows=seen))
+            is_ours = not isinstance(inquiry, Select)
+            value = inquiry.answer(
+                Tables(connection, Path(job.work), parts, now=job.now, workflows=seen, is_ours=is_ours)
+            )
         except (duckdb.Error, ThaiyyalError) as error:
             if _may_be_of_a_file(error if isinstance(error, duckdb.Error) else error.__cause__):
                 _raise_for(

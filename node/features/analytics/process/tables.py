@@ -23,8 +23,10 @@ class Tables:
         *,
         now: float,
         workflows: Sequence[tuple[str, str]] | None = None,
+        is_ours: bool = False,
     ) -> None:
-        """`workflows`: (tenant, id) of all that are to be seen, where the parts have others too."""
+        """`workflows`: (tenant, id) of all that are to be seen, where the parts have others too. `is_ours`: no SQL of a
+        user is run."""
         self.connection = connection
         self.work = work
         """An empty folder, which is deleted afterwards. What is to be sent as a stream is written to `work / "out"`."""
@@ -43,7 +45,7 @@ class Tables:
             rows = rows_in(table, parts if workflows is None or workflows else ())
             if workflows:
                 # OFFSET keeps a query's own conditions from seeing a row before this one does: they could tell of it
-                rows = f"SELECT * FROM ({rows}) WHERE {_among(workflows)} OFFSET 0"  # noqa: S608
+                rows = f"SELECT * FROM ({rows}) WHERE {_among(workflows)} {'' if is_ours else 'OFFSET 0'}"  # noqa: S608
             connection.execute(f"CREATE VIEW {table.name} AS {rows}")
 
     def rows(self, sql: str, *values: Any) -> list[tuple[Any, ...]]:

@@ -30,7 +30,9 @@ def _fault(tables: Tables, sql: str) -> str:
     from node.features.analytics.process.statement import checked
 
     try:
-        tables.connection.sql(checked(tables.connection, sql)).columns  # noqa: B018 - it binds
+        statement = checked(tables.connection, sql)
+        names = tables.connection.extract_statements(statement)[0].named_parameters
+        tables.connection.sql(statement, params=dict.fromkeys(names) or None).columns  # noqa: B018 - it binds
     except RequestInvalid as error:
         return error.message
     except (duckdb.OutOfMemoryException, duckdb.FatalException):
