@@ -22,9 +22,11 @@ _CONSOLE: Final = "a file of the web console"
 
 LEFT_OUT: Final[dict[str, str]] = {
     **dict.fromkeys(("getBackup", "getPayload", "getQuestionPayload", "exportPerson"), _FILE),
+    **dict.fromkeys(("exportAnalytics", "getAnalyticsFile"), _FILE),
+    "listAnalyticsFiles": "it names files, which GraphQL does not give",
     **dict.fromkeys(("exportAudit", "exportHistory"), "its answer is a file whose very bytes are signed"),
     "exportDeadLetters": f"{_FILE}; `deadLetters` has the same in pages",
-    **dict.fromkeys(("putPayload", "putWheel"), _UPLOAD),
+    **dict.fromkeys(("putPayload", "putWheel", "putAnalyticsLog"), _UPLOAD),
     **dict.fromkeys(
         (
             "originalExecute",
@@ -84,6 +86,7 @@ FIELDS: Final = {
     "exportReport": "complianceReportFiles",
     "listStandards": "complianceStandards",
     "listClasses": "dataClasses",
+    "runSql": "analyticsSql",
     "listTokens": "joinTokens",
     "createToken": "createJoinToken",
     "revokeToken": "revokeJoinToken",
@@ -119,6 +122,13 @@ TYPES: Final = {
     "StepTypesStepType": "StepType",
     "UsageReportUsage": "UsageLine",
     "WorkflowLabelsLabel": "WorkflowLabel",
+    "AnalyticsAnomaliesAnomaly": "Anomaly",
+    "AnalyticsComparisonKindKind": "TimeKind",
+    "AnalyticsStatu": "AnalyticsVoter",
+    "AnalyticsTimeSery": "AnalyticsTimePart",
+    "AnalyticsWorkflowsWorkflow": "AnalyticsWorkflow",
+    "DashboardPanelShow": "PanelShow",
+    "PanelBody": "Panel",
     "EventsTakenEvent": "EventTaken",
 }
 """By the schema, or by the name that its place gives it."""

@@ -67,6 +67,9 @@ PAGED: Final = {
     "listReview": Paged("entries", _by("id")),
     "listHolds": Paged("items", _by("name")),
     "listErasures": Paged("items", lambda item: item["id"].rpartition("-")[2]),
+    "listGoals": Paged("items", lambda item: f"{item['tenant']}/{item['name']}"),
+    "listSavedQueries": Paged("items", _by("name")),
+    "listDashboards": Paged("items", _by("name")),
     "listDocuments": Paged("items", _by("id")),
 }
 

@@ -83,6 +83,8 @@ READS_ONE = """
 permit (principal == Token::"%s", action in [Action::"executions:read", Action::"workflows:read"],
   resource == Workflow::"loop");
 """
+LOG = b"""<log><trace><string key="concept:name" value="1"/><event><string key="concept:name" value="a"/>
+<date key="time:timestamp" value="2012-01-01T00:00:00Z"/></event></trace></log>"""
 NOBODY = '@id("nobody") forbid (principal == User::"nobody", action, resource);'
 KEY = "ssh-ed25519 " + base64.b64encode(strings(b"ssh-ed25519", b"\x58" + b"\x66" * 31)).decode()
 
@@ -180,6 +182,7 @@ class Story:
             self.letters,
             self.schedules,
             self.data,
+            self.analytics,
             self.access,
             self.cluster,
         ):
@@ -192,6 +195,18 @@ class Story:
         self.do("draft", self.viewer, "forbidden", id="one")
         self.do("auditRecords", self.viewer, "forbidden")
         self.do("cancelExecution", None, "not_found", id="0" * 26)
+
+    def analytics(self) -> None:
+        do = self.do
+        for name in ("a", "b", "c", "gone"):
+            do("putSavedQuery", name=name, sql="select count(*) from steps", about="how many")
+            do("putDashboard", name=name, panels=[{"title": "Steps", "query": name, "show": "number"}])
+            do("putGoal", name=name, workflow="double", share=0.5, within_s=3600)
+        for kind in ("Dashboard", "SavedQuery", "Goal"):
+            do(f"delete{kind}", name="gone")
+        for name in ("a", "gone"):
+            self.admin.send("PUT", f"/v1/analytics/logs/{name}", LOG, "application/xml").sure()
+        do("deleteAnalyticsLog", name="gone")
 
     def settings(self) -> None:
         do, service = self.do, self.world.service

@@ -57,7 +57,10 @@ def of_types(**fields: str) -> set[str]:
     return {f"{kind}.{name}" for kind, name in named}
 
 
+FRESH = ("AnalyticsAnomalies", "AnalyticsComparison", "AnalyticsPaths", "AnalyticsTime", "AnalyticsVoter")
+FRESH += ("AnalyticsWorkflows", "Goal", "GoalConnection", "SqlAnswer")
 MOVING = of_types(
+    **dict.fromkeys(FRESH, "completeUntil"),
     AuditProof="seal",
     AuditStatusDisk="reachesS",
     AuditStream="behindS",
@@ -91,12 +94,14 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
 def queries(story: Story) -> list[tuple[str, Json]]:
     """Each field of Query that has a route, with arguments that find something."""
     ids = story.ids
-    plain = """accessReview apiTokens auditStatus auditStreams breakers ca calendars cluster clusterRules
+    plain = """analyticsLogs analyticsStatus analyticsTables analyticsWorkflows dashboards goals savedQueries
+        accessReview apiTokens auditStatus auditStreams breakers ca calendars cluster clusterRules
         complianceStandards connectionTypes connections dataClasses deadLetterGroups deadLetters decisions documents
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
         spiffeBundle status stepsCa tokenKeys usage values whoAmI workflowSchema workflows"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
+    days = {"since": day(-1), "until": day(2)}
     trial = {"workflow": double(), "step": "times", "inputs": {"n": 3}}
     return [
         *((name, {}) for name in plain.split()),
@@ -104,6 +109,15 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         *(("why", {"id": ids[each]}) for each in ("failed", "asks", "stuck")),
         *(("decision", {"id": ids.get(each, each)}) for each in ("decision", "agree")),
         *(("schedule", {"name": each}) for each in ("yearly", "tickets")),
+        *(
+            (f"analytics{name}", {"workflow": "double", **days})
+            for name in ("Time", "Paths", "Comparison", "Anomalies")
+        ),
+        *((name, {"name": "a"}) for name in ("dashboard", "goal", "savedQuery")),
+        (
+            "analyticsSql",
+            {"sql": "select workflow, count(*) from executions where kind = 'run' group by 1 order by 1"},
+        ),
         ("auditProof", {"number": 3}),
         ("auditRecords", {"action": "putHold"}),
         ("auditStream", {"name": "siem", "of": story.tenant}),
@@ -251,7 +265,7 @@ def of_nothing(kind: Any) -> Any:
     named = get_named_type(kind)
     if is_enum_type(named):
         return next(iter(named.values)).lower()
-    return {"Value": {}, "Int": 1, "Long": 1}.get(named.name, "no such thing")
+    return {"Value": {}, "Int": 1, "Long": 1, "Float": 0.5}.get(named.name, "no such thing")
 
 
 @pytest.mark.parametrize("tenant", ["empty", "*"])

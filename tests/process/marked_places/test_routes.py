@@ -147,6 +147,7 @@ ELSEWHERE = {
     "test_strangers.py": "showLink sendByLink sendToHook",
     "test_agreements.py": "getDecision agree urgentDecision refuseDecision withdrawDecision",
     "tests/features/people": "exportPerson searchPerson checkData",
+    "tests/features/analytics/test_facts.py": "runSql exportAnalytics getAnalyticsFile",
     "tests/features/backup": "getBackup",
     "tests/process/test_graphql_parity.py, tests/features/graphql/test_marked.py": "postGraphql getGraphql",
 }
@@ -175,6 +176,10 @@ getIdentity rotateIdentityKeys addSigningKey listSigningKeys removeSigningKey re
 getWorkflow listWorkflowVersions deleteWorkflow renameSteps
 getWorkflowLabels putWorkflowLabel deleteWorkflowLabel releaseWorkflow holdRelease goOnWithRelease
 rollBackWorkflow getWorkflowUse checkCompatibility listDocuments getDocument putDocument deleteDocument
+getAnalyticsTables getAnalyticsWorkflows getAnalyticsStatus getAnalyticsTime getAnalyticsPaths getAnalyticsComparison
+getAnalyticsAnomalies listAnalyticsFiles listAnalyticsLogs putAnalyticsLog deleteAnalyticsLog listGoals getGoal putGoal
+deleteGoal listSavedQueries getSavedQuery putSavedQuery deleteSavedQuery listDashboards getDashboard putDashboard
+deleteDashboard
 """
 ROUTES = {route.name: route for route in routes()}
 
