@@ -20,6 +20,9 @@ from node.features.analytics.inquiry import Inquiry
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import Tables
 
+Param = str | bool | int | float | None
+Params = dict[str, Param | list[Param]]
+
 
 class Selected(Struct, frozen=True):
     """`columns`: (name, type). `rows`: JSON, an array of arrays. Times are texts, as in the API; intervals seconds."""
@@ -30,15 +33,16 @@ class Selected(Struct, frozen=True):
 
 
 class Select(Inquiry[Selected], frozen=True):
-    """Raises RequestInvalid, and TooLarge above `rows_max`."""
+    """Raises RequestInvalid, and TooLarge above `rows_max`. `params`: what `$name` stands for; others do no harm."""
 
     sql: str
     rows_max: int = limits.answer_rows_max
+    params: Params = msgspec.field(default_factory=dict)
 
     def answer(self, tables: Tables) -> Selected:
         from node.features.analytics.process.selecting import select
 
-        return Selected(*select(tables, self.sql, min(self.rows_max, limits.answer_rows_max)))
+        return Selected(*select(tables, self.sql, min(self.rows_max, limits.answer_rows_max), self.params))
 
 
 class Size(Struct, frozen=True):

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
 import duckdb
 
@@ -17,15 +18,19 @@ _AT_ONCE: Final = 200
 _NO_NUMBER: Final = re.compile(rb'("(?:[^"\\]|\\.)*")|-?(?:NaN|Infinity)')
 
 
-def select(tables: Tables, sql: str, rows_max: int) -> tuple[list[tuple[str, str]], bytes, int]:
+def select(
+    tables: Tables, sql: str, rows_max: int, params: Mapping[str, Any] | None = None
+) -> tuple[list[tuple[str, str]], bytes, int]:
     """((name, type) of each column, an array of arrays, how many rows). Raises RequestInvalid and TooLarge."""
     try:
         statement = checked(tables.connection, sql)
-        relation = tables.connection.sql(statement)
+        values = _values(tables, statement, params or {})
+        relation = tables.connection.sql(statement, params=values or None)
         columns = [(name, str(kind)) for name, kind in zip(relation.columns, relation.types, strict=True)]
         cells = ", ".join(_cell(f"#{at}", kind) for at, (_, kind) in enumerate(columns, 1))
-        lines = f"SELECT json_array({cells})::VARCHAR FROM query(?) LIMIT {rows_max + 1}"  # noqa: S608
-        found = tables.connection.execute(lines, [statement])
+        source = f"({_without_end(statement)}\n)" if values else "query(?)"  # which takes no parameters
+        lines = f"SELECT json_array({cells})::VARCHAR FROM {source} LIMIT {rows_max + 1}"  # noqa: S608
+        found = tables.connection.execute(lines, values or [statement])
         rows: list[bytes] = []
         size = 0
         while some := found.fetchmany(_AT_ONCE):
@@ -44,6 +49,37 @@ def select(tables: Tables, sql: str, rows_max: int) -> tuple[list[tuple[str, str
         text,
         len(rows),
     )
+
+
+def _values(tables: Tables, statement: str, params: Mapping[str, Any]) -> dict[str, Any]:
+    """Of the parameters that it has. Their names are the same in any letter case."""
+    [parsed] = tables.connection.extract_statements(statement)
+    given = {name.lower(): value for name, value in params.items()}
+    if len(given) < len(params):
+        raise RequestInvalid("two of `params` differ in letter case alone; rename one", code=QUERY_INVALID)
+    for name in sorted(parsed.named_parameters):
+        if name.isdigit():
+            raise RequestInvalid(
+                "a parameter has a name: write $name, and give it in `params`", code=QUERY_INVALID
+            )
+        if name.lower() not in given:
+            raise RequestInvalid(
+                f"the query has ${name[:100]}; give its value in `params`", code=QUERY_INVALID
+            )
+    return {name: given[name.lower()] for name in parsed.named_parameters}
+
+
+def _without_end(statement: str) -> str:
+    """Up to its semicolon: it is one statement, so only comments follow."""
+    data = statement.encode()
+    for at, kind in duckdb.tokenize(statement):  # they count in bytes
+        if kind == duckdb.token_type.operator and data[at : at + 1] == b";" and _has_words(data[:at]):
+            return data[:at].decode()
+    return statement
+
+
+def _has_words(data: bytes) -> bool:
+    return any(kind == duckdb.token_type.keyword for _, kind in duckdb.tokenize(data.decode()))
 
 
 def _cell(column: str, kind: str) -> str:
