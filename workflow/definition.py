@@ -70,7 +70,9 @@ class Written:
     places: tuple[str, ...] = ()  # of all these in the payload
     passed_over: tuple[Problem, ...] = ()  # keys of these names that are taken for the editor's
     is_sure: bool = True  # see `Marks.is_sure`
-    wrong: tuple[Problem, ...] = ()  # it is refused when it is sent; a version from before the marks runs
+    wrong: tuple[
+        Problem, ...
+    ] = ()  # of marks and facts: it is refused when it is sent; a stored version runs
     new_place: str = ""  # the first mark that releases below feature level 8 do not load
 
 

@@ -17,6 +17,7 @@ from typing import Any, Final
 from workflow.classes.findings import odd_marks
 from workflow.definition import Definition, FlowEdge, Problem
 from workflow.level2.children import odd_names
+from workflow.level2.fact_findings import odd_facts
 from workflow.level2.findings import (
     addresses,
     failing_keys,
@@ -73,6 +74,7 @@ def findings(plan: Plan) -> list[Problem]:
         *islice(unknown_results(definition), findings_max),
         *_no_time(definition),
         *odd_marks(plan),
+        *odd_facts(plan),
     ]
     if plan.level == 1:
         found += [*_late_references(plan), *_ignored_fields(definition), *_ignored_labels(definition)]

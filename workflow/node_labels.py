@@ -12,7 +12,8 @@ from typing import Any, NoReturn
 from msgspec.structs import replace
 
 from workflow.definition import Definition, Problem
-from workflow.level2.types import LEVEL2, SHAPES
+from workflow.level2.shapes import problems_of
+from workflow.level2.types import GIVE_WAY, LEVEL2, SHAPES
 from workflow.messages import SegmentPlan, StepPolicy
 from workflow.policy import PolicyInvalid, parse_labels, required_labels
 from workflow.steps.base import Step, StepType
@@ -62,6 +63,8 @@ def python_name(step: Step, level: int) -> str:
     """Of the function that a step runs; "" for a built-in step."""
     if level == 2 and step.type == "task":
         return str((step.data or {}).get("step"))
+    if step.is_users:
+        return step.type
     return "" if step.type in (SHAPES if level == 2 else LEVEL1) or step.type in TRIAL_TYPES else step.type
 
 
@@ -79,9 +82,19 @@ def stand_ins(tree: Mapping[str, Any]) -> dict[str, StepType]:
         name = node.get("type") if isinstance(node, dict) else None
         if name == "task" and isinstance(node.get("data"), dict):
             name = node["data"].get("step")
-        if type(name) is str and name and name not in SHAPES and name not in LEVEL2:
+        if type(name) is not str or not name:
+            continue
+        if (name not in SHAPES and name not in LEVEL2) or (name in GIVE_WAY and not _is_built_in(tree, node)):
             names.add(name)
     return {**{name: stand_in(name, "read") for name in names - TRIAL_TYPES.keys()}, **LEVEL1}
+
+
+def _is_built_in(tree: Mapping[str, Any], node: Mapping[str, Any]) -> bool:
+    """Of a type that gives way, where the modules are not known: its data tells."""
+    name, data = node["type"], node.get("data")
+    if str(tree.get("language")) != "2" or name == "task" or not isinstance(data, dict):
+        return False
+    return not problems_of(name, SHAPES[name], data)
 
 
 def stand_in(name: str, effect: str) -> StepType:

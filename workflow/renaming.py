@@ -16,6 +16,7 @@ from workflow.errors import LimitExceeded
 from workflow.expressions.compiler import Compiler
 from workflow.expressions.references import named_steps
 from workflow.infer import infer_type
+from workflow.level2.facts import are_meant
 from workflow.level2.grammar import fields_read_in, references_in
 from workflow.level2.scope import ExpressionError
 from workflow.level2.templates import expressions_in
@@ -44,6 +45,8 @@ def renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> Renamed:
         changed["nodes"] = [renaming.node(f"nodes[{at}]", node) for at, node in enumerate(workflow["nodes"])]
     if isinstance(workflow.get("edges"), list):
         changed["edges"] = [renaming.named(edge, "source", "target") for edge in workflow["edges"]]
+    if "facts" in changed:
+        changed["facts"] = renaming.facts(changed["facts"])
     samples = workflow.get("_samples")
     if isinstance(samples, dict) and isinstance(samples.get("results"), dict):
         results = {names.get(step, step): value for step, value in samples["results"].items()}
@@ -58,6 +61,8 @@ def with_inputs_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -
     changed = renaming.with_keys("policy", renaming.declared(workflow))
     if "subject" in changed:
         changed["subject"] = renaming.subject("subject", changed["subject"])
+    if "facts" in changed:
+        changed["facts"] = renaming.facts(changed["facts"])
     if "_samples" in changed:
         changed["_samples"] = renaming.declared(changed["_samples"])
     if isinstance(nodes, list):
@@ -87,6 +92,15 @@ class _Renaming:
 
     def node(self, path: str, node: Any) -> Any:
         return self.with_data(path, self.named(node, "id"))
+
+    def facts(self, given: Any) -> Any:
+        """The `facts` of a workflow, unless that is an editor's key."""
+        if self.level == 1 or not are_meant(given):
+            return given
+        return {
+            name: self._text(f"facts.{name}", text, self._expression2) if type(text) is str else text
+            for name, text in given.items()
+        }
 
     def with_data(self, path: str, node: Any) -> Any:
         if not isinstance(node, dict) or not isinstance(node.get("data"), dict):

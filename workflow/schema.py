@@ -24,6 +24,7 @@ from workflow.catalogue import structure
 from workflow.catalogue.entry import Note
 from workflow.catalogue.steps import ENTRIES, note_of
 from workflow.classes.written import CLASS_NAME, NONE, subject_expressions_max
+from workflow.level2.facts import FACT_NAME, fact_chars_max, facts_max
 from workflow.level2.load import ID_LENGTH_MAX
 from workflow.level2.shapes import COLUMN_TYPES, VERSION_MAX, VERSION_TEXT, DataField, Shape
 from workflow.level2.types import SHAPES
@@ -302,6 +303,7 @@ def _level2() -> Json:
             "language": {"const": 2},
             "packages": _or_an_editors({"type": "object", "additionalProperties": _TEXT}),
             "subject": _or_an_editors(_subjects("inputs.email")),
+            "facts": _or_an_editors(_facts()),
             "workflow_id": {"type": ["string", "null"]},
             "inputs": {"anyOf": [{"$ref": "#/$defs/inputs"}, {"type": "null"}]},
             "nodes": {"type": ["array", "null"], "items": _told(node, structure.STEP), "maxItems": steps_max},
@@ -319,6 +321,16 @@ def _classes() -> Json:
 def _subjects(example: str) -> Json:
     one = {**_KINDS["expression"], "examples": [example]}
     return {**one, "type": ["string", "array", "null"], "items": one, "maxItems": subject_expressions_max}
+
+
+def _facts() -> Json:
+    one = {**_KINDS["expression"], "maxLength": fact_chars_max, "examples": ["inputs.amount"]}
+    return {
+        "type": "object",
+        "maxProperties": facts_max,
+        "propertyNames": {"pattern": f"^{FACT_NAME.pattern}$"},
+        "additionalProperties": one,
+    }
 
 
 def _or_an_editors(mark: Json) -> Json:

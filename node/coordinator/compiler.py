@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from functools import partial
+from typing import Final
 
 import msgspec
 
 from node.coordinator.definitions import Compile, Compiled, Need
 from node.coordinator.other_code import python_steps
+from node.coordinator.state.levels import ANALYTICS_LEVEL
 from node.coordinator.state.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
 from node.values.binding import Bind
@@ -16,6 +18,7 @@ from workflow import codec, payload
 from workflow.definition import Definition, LoadError
 from workflow.inputs import bind_inputs
 from workflow.level2 import questions
+from workflow.level2.analytics import asks_tables
 from workflow.level2.children import places_of_labels
 from workflow.messages import ControlPlan
 from workflow.packages.pins import NO_PACKAGES, Packages
@@ -23,6 +26,8 @@ from workflow.plan import Plan, compile_plan
 from workflow.steps.base import Settings, StepType
 from workflow.trials.given import GIVEN, TRIAL
 from workflow.values import Value
+
+ASKS_TABLES: Final = "it has a step of the type `analytics`"
 
 
 def language_compiler(
@@ -109,6 +114,11 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
     ]
     if control.packages:
         needs.append(Need(11, "packages", "it has steps of a package"))
+    needs += [
+        Need(ANALYTICS_LEVEL, places[step.id], ASKS_TABLES)
+        for step in definition.steps
+        if asks_tables(step, definition.level)
+    ]
     return tuple(needs)
 
 

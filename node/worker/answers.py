@@ -18,6 +18,8 @@ asks_max: Final = 64
 """Of one attempt that are not answered yet."""
 thing_chars_max: Final = 1024
 """Of what is asked for: the name of a secret, an audience."""
+query_chars_max: Final = 256 * 1024
+"""The same of a query with its parameters."""
 
 _OVER: Final = "the attempt is over: `ctx` is valid until its step returns"
 
@@ -26,7 +28,10 @@ def answer(door: Door | None, process: RunnerProcess, visit: Visit | None, ask: 
     """`visit`: of the task that the runner names; None: it has no such task."""
     if door is None or visit is None:
         refused = ToAnswer(ask.number, _OVER, "attempt_over")
-    elif len(ask.thing) > thing_chars_max:
+    elif ask.what == "rows" and len(ask.thing) > query_chars_max:
+        text = f"the query has {len(ask.thing)} characters with its params (limit: {query_chars_max}); give fewer"
+        refused = ToAnswer(ask.number, text, "request_invalid")
+    elif ask.what != "rows" and len(ask.thing) > thing_chars_max:
         text = f"the name has {len(ask.thing)} characters (limit: thing_chars_max={thing_chars_max})"
         refused = ToAnswer(ask.number, text, "request_invalid")
     elif visit.under_way >= asks_max:

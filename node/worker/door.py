@@ -324,8 +324,10 @@ class Door:
         kind = visit.kind
         if what in _OF_HTTP_STEPS and step and step == kind.http_step:
             return await self.fetch(visit, step, what, thing)  # who serves it asks the rules
+        if what == "rows" and step in kind.analytics_steps:
+            return await self.fetch(visit, step, what, thing)  # the same
         is_of_client = what == "secret" and step == kind.http_step and thing in kind.secrets
-        if what in _OF_HTTP_STEPS or (step not in kind.python_steps and not is_of_client):
+        if what not in _ACTION_FOR or (step not in kind.python_steps and not is_of_client):
             raise StepRefused(f"step {step[:100]!r} is none of this task")
         if what == "token" and (why := why_no_audience(thing)):
             raise StepRefused(why)

@@ -25,7 +25,7 @@ Effect = Literal["pure", "read", "write", "wait"]
 Stream = Literal["log", "stdout", "stderr"]
 """Where a line came from: `ctx.log`, or one of the two standard streams."""
 
-Asked = Literal["connect", "secret", "token", "certificate", "client", "fared"]
+Asked = Literal["connect", "secret", "token", "certificate", "client", "fared", "rows"]
 """What a step may ask the door of its node for (door.py)."""
 
 NOT_IN_TIME: Final = "store_unavailable"
@@ -305,6 +305,7 @@ class SegmentKind(Struct, frozen=True, array_like=True):
     ] = ()  # (step, text): what `async def` steps may give to ctx.secret
     http_client: str = ""  # the named one of `http_step`, as it is written
     hosted: tuple[str, str, str] | None = None  # of its last step: package, connection, the type of that
+    analytics_steps: tuple[str, ...] = ()  # ids of those that ask the tables of ended executions
 
 
 class FromPlan(Struct, frozen=True, array_like=True, tag=8):

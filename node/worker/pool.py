@@ -356,7 +356,7 @@ class WorkerPool:
                 return
             dispatch.profile = plan.segments[task.segment]
             kind = dispatch.profile.kind
-            if kind.python_steps or kind.http_step:
+            if kind.python_steps or kind.http_step or kind.analytics_steps:
                 dispatch.visit = Visit(dispatch.frame, dispatch.key, kind)
                 dispatch.visit.on_wait = None if self._lobby is None else self._lobby.wait_has_changed
                 if kind.hosted is not None and self._hosted is not None and self._hosted.keeps(dispatch):

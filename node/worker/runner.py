@@ -36,6 +36,7 @@ from node.values.class_keys import Erased
 from node.values.in_runner import BigValues, PayloadLost, RunnerPayloads
 from node.values.sealing import SALT_BYTES, SealBroken, Sealer
 from node.worker.access import NO_ACCESS, Access
+from node.worker.asked_tables import ask_tables
 from node.worker.attempts import (
     AttemptStream,
     Outbox,
@@ -494,6 +495,7 @@ def main() -> None:
         ask_secret=ask_secret,
         ask_client=ask_client,
         call_package=packages,
+        ask_tables=ask_tables,
     )
     runner = Runner(settings, outbox, page, Segments(services, payloads), leftovers, packages)
     runner.serve(inbox, splitter, further)

@@ -17,6 +17,7 @@ from node.worker.user_steps import from_result
 from workflow.classes.reads import StepFlow, flows_of
 from workflow.definition import LoadError
 from workflow.execute import run_segment, run_segment_now
+from workflow.level2.analytics import asks_tables
 from workflow.level2.http import client_secrets
 from workflow.level2.links import LinkedQuestions
 from workflow.level2.templates import Data
@@ -105,6 +106,7 @@ class Segments:
                     http_client=next((_client_of(step) for step in steps if step.type == "http"), ""),
                     secret_hints=secret_hints(filter(self._is_python, steps)) if is_io else (),
                     hosted=needs,
+                    analytics_steps=tuple([step.id for step in steps if asks_tables(step, plan.level)]),
                 )
             )
         has_links = any(kind.has_links for kind in kinds)

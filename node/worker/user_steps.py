@@ -30,7 +30,7 @@ from thaiyyal.step_types import StepFailed as UserStepFailed
 from thaiyyal.step_types import StepTypeError, UserStepType, registered
 from workflow import codec
 from workflow.errors import StepFailed
-from workflow.level2.types import LEVEL2, SHAPES
+from workflow.level2.types import GIVE_WAY, LEVEL2, SHAPES
 from workflow.messages import Task, try_of
 from workflow.packages.data import code_fields
 from workflow.steps.base import Parameters, RunState, Services, Step, StepType
@@ -58,8 +58,8 @@ _making: Final = threading.Lock()
 TRACEBACK_LINES_MAX: Final = 40
 
 
-BUILTIN_NAMES: Final = frozenset({*LEVEL1, *LEVEL2, *SHAPES})
-"""Names that no module may take: the step types of both levels of the language."""
+BUILTIN_NAMES: Final = frozenset({*LEVEL1, *LEVEL2, *SHAPES}) - GIVE_WAY
+"""Names that no module may take: the step types of both levels of the language, but for those that give way."""
 
 
 class StepTypesInvalid(Exception):

@@ -103,6 +103,24 @@ SERVICES: Final[Mapping[str, Entry]] = {
         begins={},
         outside="It starts an execution, which does whatever that workflow does.",
     ),
+    "analytics": Entry(
+        "Asks the tables of ended executions in SQL, and gives the rows.",
+        "report, sql, statistics, select, history, figures, dashboard",
+        Example(
+            {
+                "sql": "SELECT count(*) AS n FROM executions WHERE workflow = $name",
+                "params": {"name": "order"},
+            },
+            has={"rows": [{"n": 0}]},
+            when="No execution of `order` has ended yet.",
+        ),
+        {
+            "sql": Note("One SELECT of `executions`, `steps` and `waits`. `$name` stands for a parameter."),
+            "query": Note("The name of a saved query, in place of `sql`."),
+            "params": Note("The parameters by name: texts, numbers, true, false, null, or arrays of these."),
+        },
+        outside="It reads what analytics has of the tenant's executions.",
+    ),
     "log": Entry(
         "Writes a line to the log of the execution, and passes its input on.",
         "print, debug, console, message, trace",

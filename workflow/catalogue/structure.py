@@ -11,6 +11,7 @@ WORKFLOW: Final[Mapping[str, str]] = {
     "inputs": "What a start is asked for, by name. Steps read it as `inputs.NAME`.",
     "policy": "How many executions run at once, how often one begins, and on which nodes.",
     "subject": "Whom an execution is about: an expression of `inputs`, or several. Their data is found by it.",
+    "facts": "Figures that analytics keeps of each execution, by name: expressions of `inputs`, `node.ID`, `output`.",
     "packages": "The version of each package that its steps are of. One that is left out becomes the newest.",
     "nodes": "The steps.",
     "edges": "What leads from one step to the next.",

@@ -14,7 +14,7 @@ from workflow.classes.written import EVERY_INPUT, NONE, built_in_of, is_meant_as
 from workflow.definition import Problem
 from workflow.level2.grammar import compile_expression
 from workflow.level2.plan import ERROR_PORT
-from workflow.level2.types import SHAPES
+from workflow.level2.types import shape_of
 from workflow.messages import BUILT_IN_CLASSES
 from workflow.plan import Plan, StepPlan
 
@@ -64,7 +64,7 @@ def odd_marks(plan: Plan) -> Iterable[Problem]:
                 yield Problem(
                     f"{path}.data.{field}", f"reads {classes}, and {what} stays readable for everybody"
                 )
-        by_result = step.id in branching and (step.type in _PORT_BY_RESULT or step.type not in SHAPES)
+        by_result = step.id in branching and (step.type in _PORT_BY_RESULT or shape_of(step.step) is None)
         if by_result and (classes := ", ".join(sorted(spread.result_of(step.index)))):
             yield Problem(
                 path, f"its result has {classes} and names a port, and {_BRANCH} stays readable for everybody"

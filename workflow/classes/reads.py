@@ -61,7 +61,7 @@ _CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})
 _OF_DATA_ALONE: Final = _CONTEXT_TYPES | {
     "number", "text_input", "boolean_input", "date_input", "datetime_input", "http", "range", "counter", GIVEN, KEPT,
 }  # fmt: skip
-_OF_DATA_ALONE_LEVEL2: Final = _OF_DATA_ALONE | {"expression", "set", "fail"}
+_OF_DATA_ALONE_LEVEL2: Final = _OF_DATA_ALONE | {"expression", "set", "fail", "analytics"}
 _IN_PLACE_OF_EDGE: Final = {"for_each": "items", "sub_workflow": "inputs"}
 _WITH_OWN_ITEM: Final = frozenset(
     {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map", "while_loop"}
@@ -204,7 +204,7 @@ class Sight:
             return step.type not in _OF_DATA_ALONE
         if step.type in _IN_PLACE_OF_EDGE:
             return data.get(_IN_PLACE_OF_EDGE[step.type]) is None
-        return step.type not in _OF_DATA_ALONE_LEVEL2
+        return step.step.is_users or step.type not in _OF_DATA_ALONE_LEVEL2
 
     def _use_of_state(self, step: StepPlan) -> tuple[bool, bool]:
         """(it reads, it writes), by its type."""

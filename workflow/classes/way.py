@@ -19,7 +19,7 @@ from workflow.classes.reads import Reads, Sight
 from workflow.classes.written import EVERY_INPUT, PERSONAL, Classes, MarkReader, with_personal
 from workflow.definition import LoadError
 from workflow.level2.plan import ERROR_PORT
-from workflow.level2.types import SHAPES
+from workflow.level2.types import SHAPES, shape_of
 from workflow.messages import Marks
 from workflow.steps.registry import LEVEL1
 from workflow.trials.given import TRIAL_TYPES
@@ -210,7 +210,8 @@ class Spread:
     def _exit(self, step: StepPlan) -> Exit | None:
         data, level = step.step.data or {}, self._plan.level
         classes = _sorted(self.classes_of(step, self.flows[step.index].reads))
-        if step.type not in (SHAPES if level > 1 else LEVEL1) and step.type not in TRIAL_TYPES:
+        is_built_in = shape_of(step.step) is not None if level > 1 else step.type in LEVEL1
+        if not is_built_in and step.type not in TRIAL_TYPES:
             return Exit(step.id, "python", step.type, classes)
         match step.type:
             case "task":

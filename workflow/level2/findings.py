@@ -22,7 +22,7 @@ from workflow.level2.questions import REMIND, asks_of
 from workflow.level2.scope import ExpressionError
 from workflow.level2.shapes import Shape, duration_s, has_template
 from workflow.level2.templates import Data
-from workflow.level2.types import SHAPES
+from workflow.level2.types import shape_of
 from workflow.messages import Deciders
 from workflow.plan import Plan, StepPlan
 from workflow.policy import keys_in
@@ -102,6 +102,7 @@ def _sees_input(step: StepPlan, own: Parameters | None, *, in_body: bool) -> boo
     data: Mapping[str, Any] = step.step.data or {}
     by_name = step.type in _SEES_INPUT_BY_NAME or data.get(_UNLESS_GIVEN.get(step.type, "")) is not None
     by_name = by_name or (step.type == "cache" and data.get("cache_op") != "set")
+    by_name = by_name or (step.type == "analytics" and not step.step.is_users)
     by_name = by_name or (own is not None and own.inputs == "none")
     return not by_name or bool(input_names(step, in_body=in_body))
 
@@ -191,7 +192,7 @@ def odd_fields(plan: Plan) -> Iterable[Problem]:
         for name, value in (("start", 0), ("end", 10)) if step.type == "range" else ():
             if data.get(name) is None:
                 yield Problem(path, f"{step.id!r} names no {name}, which counts as {value}")
-        for field in SHAPES[step.type].fields if step.type in SHAPES else ():
+        for field in (shape_of(step.step) or _OPEN).fields:
             given = data.get(field.name)
             if field.kind == "duration" and type(given) is str and given.isdecimal():
                 text = f"{given!r} counts as milliseconds; write {given}ms, or {given}s for seconds"
@@ -238,7 +239,7 @@ def _left_out_of_zip(path: str, step: StepPlan, types: Mapping[str, str]) -> Ite
 def nulls(plan: Plan) -> Iterable[Problem]:
     """Templates that give null on purpose, where that is an error: releases before took it for a field left out."""
     for step in sorted(plan.steps, key=lambda step: step.step.index):
-        shape, data = SHAPES.get(step.type, _OPEN), step.step.data or {}
+        shape, data = shape_of(step.step) or _OPEN, step.step.data or {}
         for field in shape.fields:
             if field.null or field.required or field.name in shape.one_of:
                 continue

@@ -6,6 +6,7 @@ A step's data becomes `Data`: numbers as floats, with the template of its texts 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from difflib import get_close_matches
 from itertools import chain, islice
 from typing import Any, Final
@@ -15,11 +16,12 @@ from workflow.definition import Definition, FlowEdge, InputSpec, LoadError, Prob
 from workflow.infer import infer_type
 from workflow.inputs import parse_inputs
 from workflow.level2.addresses import compile_address
+from workflow.level2.facts import wrong_facts
 from workflow.level2.grammar import Compiled, compile_expression
 from workflow.level2.scope import ExpressionError
 from workflow.level2.shapes import Shape, has_template, problems_of
 from workflow.level2.templates import Data, Template, compile_template, with_fields
-from workflow.level2.types import LEVEL2, SHAPES
+from workflow.level2.types import GIVE_WAY, LEVEL2, SHAPES
 from workflow.messages import StepPolicy
 from workflow.node_labels import contradictions
 from workflow.packages.data import faults_of, schema_with_code, with_code_quoted
@@ -106,6 +108,8 @@ class _Loader:
         inputs, limits = self.inputs(tree.get("inputs")), self.limits(tree.get("policy"))
         self.problems += contradictions(limits.labels, steps)
         written = read_marks(tree, steps, self.problems)
+        if wrong := tuple(wrong_facts(tree.get("facts"), steps, flows, inputs)):
+            written = replace(written, wrong=written.wrong + wrong)
         return Definition(2, workflow_id or "", steps, flows, inputs, self.types, canonical, limits, written)
 
     def limits(self, policy: Any) -> WorkflowPolicy:
@@ -167,7 +171,8 @@ class _Loader:
                 hint = hint or "; GET /v1/step-types lists the types"
                 self.problem(f"{path}.type", f"unknown step type {_shown(type_name)}{hint}")
             return None
-        shape = SHAPES.get(type_name, _OPEN)
+        is_users = type_name in GIVE_WAY and type_name in self.own
+        shape = _OPEN if is_users else SHAPES.get(type_name, _OPEN)
         raw = data
         if type_name == "for_each":
             data = {name: value for name, value in raw.items() if name != "subject"}  # read_marks takes it
@@ -186,11 +191,11 @@ class _Loader:
             self.own_fields(f"{path}.data", type_name, data)
         own = self.own.get(named if type(named) is str else type_name)
         fields = self.data(path, shape, data, None if own is None else schema_with_code(own, type_name))
-        if fields.secrets and type_name not in ("http", "task") and type_name in SHAPES:
+        if fields.secrets and type_name not in ("http", "task") and shape is not _OPEN:
             named = ", ".join(f"secrets.{name}" for name in sorted(fields.secrets))
             text = f"{named}: only http steps and Python steps may read a secret; a {type_name} step would show it"
             self.problem(f"{path}.data", text)
-        return Step(step_id, type_name, fields, raw, self.policy(path, node), index)
+        return Step(step_id, type_name, fields, raw, self.policy(path, node), index, is_users)
 
     def types_like(self, name: str) -> Iterable[str]:
         """No built-in type is meant by `mail.send`."""

@@ -29,7 +29,7 @@ from workflow.level2.http import READ_METHODS, method_of
 from workflow.level2.questions import REMIND, ports_of
 from workflow.level2.shapes import Shape, duration_s
 from workflow.level2.templates import Data
-from workflow.level2.types import SHAPES, with_templates
+from workflow.level2.types import SHAPES, shape_of, with_templates
 from workflow.messages import BodyPlan, Edge, RetryPolicy, SegmentPlan, StepPolicy
 from workflow.node_labels import effect_to_cut_by
 from workflow.state_uses import StateUse
@@ -175,7 +175,7 @@ class _Compiler:
 
     def _ports(self, step: Step) -> tuple[str, ...] | None:
         """Named ports of a step; None when any name may be one (a value with a `path` of its own)."""
-        shape = SHAPES.get(step.type)
+        shape = shape_of(step)
         if shape is None or step.type in ("task", "http", "set", "visualization", "renderer", "sub_workflow"):
             return None
         if step.type == "switch":
@@ -589,7 +589,7 @@ class _Compiler:
             own = types.get(str((step.data or {}).get("step")))
             return None if own is None else _own_type(own, "args")
         found = types.get(step.type)
-        return found if found is None or step.type in SHAPES else _own_type(found, None)
+        return found if found is None or shape_of(step) is not None else _own_type(found, None)
 
     def _effect(self, step: Step, step_type: StepType | None) -> str:
         if step_type is None:

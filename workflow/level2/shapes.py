@@ -25,7 +25,8 @@ class DataField:
     """One field. `kind`: see KINDS. An expression is never a template; any other text may hold templates, unless the
     field is `fixed`: then the plan depends on it. `least` and `most` bound a number (for a duration: its seconds).
     `null`: what it means when a template gives null; without a meaning that is an error. A null that is written out is
-    a field left out. `as_text`: whatever a template gives is taken, and written as a text.
+    a field left out. `as_text`: whatever a template gives is taken, and written as a text. `why_fixed`: where the plan
+    is not the reason.
     """
 
     name: str
@@ -37,6 +38,7 @@ class DataField:
     fixed: bool = False
     null: str = ""
     as_text: bool = False
+    why_fixed: str = "the plan of the workflow depends on it"
 
     def __post_init__(self) -> None:
         if self.kind not in KINDS:
@@ -217,7 +219,7 @@ def _problem(field: DataField, value: Any) -> str | None:
     if field.kind == "context_values":  # the plan reads its names; what is in it may be templates
         return _misfit(field, value)
     if has_template(value):
-        return "takes no template: the plan of the workflow depends on it" if field.fixed else None
+        return f"takes no template: {field.why_fixed}" if field.fixed else None
     return _misfit(field, value)
 
 

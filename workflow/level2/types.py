@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final
 
-from workflow.level2 import approval, control, evaluate, http, questions
+from workflow.level2 import analytics, approval, control, evaluate, http, questions
 from workflow.level2.decisions import needed_max
 from workflow.level2.evaluate import array_of, scope_of
 from workflow.level2.formats.formatting import run_format
@@ -103,6 +103,9 @@ _CONDITION = F("condition", "expression", True)
 _FIELD = F("field", "text")
 _KEY = F("key", "expression")
 _TIMEOUT = F("timeout", "duration")
+_SQL = F(
+    "sql", "text", fixed=True, why_fixed="a value must not become SQL; write $name, and give it in `params`"
+)
 
 SHAPES: Final[Mapping[str, Shape]] = MappingProxyType(
     {
@@ -228,6 +231,12 @@ SHAPES: Final[Mapping[str, Shape]] = MappingProxyType(
             ),
             either=("body", "form", "multipart"),
         ),
+        "analytics": Shape(
+            (_SQL, F("query", "text"), F("params", "object", null="none")),
+            one_of=("sql", "query"),
+            either=("sql", "query"),
+            check=analytics.faults_of,
+        ),
         "cache": Shape(
             (
                 F("cache_op", "text", True, choices=("get", "set", "delete")),
@@ -285,6 +294,15 @@ SHAPES: Final[Mapping[str, Shape]] = MappingProxyType(
         },
     }
 )
+
+
+GIVE_WAY: Final = frozenset({analytics.ANALYTICS})
+"""Built-in types that are younger than users' own: where a module has a type of that name, it is the module's."""
+
+
+def shape_of(step: Step) -> Shape | None:
+    """None for a step of a user's type."""
+    return None if step.is_users else SHAPES.get(step.type)
 
 
 def _filled(
@@ -371,6 +389,7 @@ _OWN: Final = (
     StepType("approval", (), "wait", approval.run_approval, wait=approval.wait_approval),
     StepType("sub_workflow", (), "wait", control.run_sub_workflow, wait=control.wait_sub_workflow),
     StepType("http", (), "read", http.run_http),
+    StepType("analytics", (), "read", analytics.run_analytics),
     StepType("cache", (), "wait", control.run_cache, wait=control.wait_cache),
     StepType("rate_limiter", (), "wait", control.run_rate_limiter, wait=control.wait_rate_limiter),
     StepType("throttle", (), "wait", control.run_throttle, wait=control.wait_throttle),

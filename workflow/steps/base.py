@@ -95,6 +95,7 @@ class Step:
     raw: Mapping[str, Any] | None = None
     policy: StepPolicy | None = None
     index: int = -1  # position in the payload
+    is_users: bool = False  # a loaded type has its name, to which the built-in one gives way (level 2)
 
 
 @dataclass(frozen=True, slots=True)
@@ -301,6 +302,8 @@ class Services:
     link: MakesLinks | None = field(default=None, repr=False)
     call_package: Callable[[Step, Sequence[Value]], Awaitable[Value]] | None = None
     """(step with its evaluated data, inputs) -> the result of a package's step. Raises StepFailed."""
+    ask_tables: Callable[[str, Mapping[str, Any]], Awaitable[Mapping[str, Any]]] | None = None
+    """(step id, {sql, query, params}) -> as `POST /v1/analytics/sql` answers. Raises StepFailed."""
 
     def rng(self, execution_id: str, step_id: str) -> random.Random:
         """Randomness of one step of one execution: the same on every attempt."""

@@ -18,7 +18,7 @@ from workflow.graph import inputs_of
 from workflow.infer import infer_type
 from workflow.inputs import looks_declared, parse_inputs
 from workflow.level2.plan import LOOP_DEPTH_MAX, compile_layout, gather, gather_guarded
-from workflow.level2.types import LEVEL2, SHAPES
+from workflow.level2.types import GIVE_WAY, LEVEL2, SHAPES
 from workflow.node_labels import labels_in
 from workflow.packages.data import schema_with_code, with_code_quoted
 from workflow.policy import required_labels
@@ -381,7 +381,10 @@ class Drawing:
 
     def built_in(self, step_id: str) -> StepType | None:
         """Its type, unless that is one of the user's."""
-        return (LEVEL2 if self.level == 2 else LEVEL1).get(self.steps[step_id].type)
+        name = self.steps[step_id].type
+        if name in GIVE_WAY and name in self.own:
+            return None
+        return (LEVEL2 if self.level == 2 else LEVEL1).get(name)
 
     def uses(self, step_id: str) -> Uses:
         """What it reads."""

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from node.caller import acting_as, current_caller
+from node.caller import Caller, acting_as, current_caller
+from node.coordinator.compiler import ASKS_TABLES
 from node.coordinator.definitions import Compiled, Need
 from node.coordinator.engine import Compatibility, Standing, Wishes, WorkflowView
 from node.coordinator.leader.callers import check_unbroken, compatibility, versions_in_use
@@ -20,12 +22,15 @@ from node.coordinator.state.releases import DRAWS
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.coordinator.state.workflows import LABELS_LEVEL, Mover, Version, Workflow, resolve, versions_max
-from node.errors import Conflict, NotFound, Problem, RequestInvalid, ThaiyyalError, Unavailable
+from node.errors import Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError, Unavailable
+from node.rights.judge import SENT_ALONG
+from node.rights.permissions import Permission
 from node.tenants import key_of, name_of, own_tenant
 from node.values.binding import bind_beside_references
 from node.values.marking import classes_in
 from thaiyyal.names import LIVE, Pin
 from workflow.classes.written import workflow_classes_max
+from workflow.level2 import facts
 from workflow.messages import Marks
 from workflow.packages.pins import missing_text, named_in
 from workflow.versions.meaning import meaning_of
@@ -65,12 +70,14 @@ async def register_workflow(
         for pin in await coordinator._definitions.aside(len(payload), lambda: _awaited(compiled)):
             if pin not in coordinator.state.packages:
                 raise Conflict(missing_text(pin))
-    check_written(coordinator, own_tenant(), workflow_id if coordinator.state.level < 8 else "", compiled)
+    written = _without_stored_facts(coordinator.state, workflow_id, compiled)
+    check_written(coordinator, own_tenant(), workflow_id if coordinator.state.level < 8 else "", written)
     if (marks := marks_of(coordinator.state, own_tenant(), "", compiled.control)) is not None:
         await check_marks(coordinator, own_tenant(), marks)
         _check_few_classes(coordinator.state, workflow_id, compiled.plan, marks)
     if caller is not None and caller.asks:
         coordinator.rights.check_started_by(caller, workflow_id, compiled)
+        check_reads_all(coordinator, caller, compiled)
     row = key_of(own_tenant(), workflow_id)
     how = (
         await _how(coordinator, row, compiled, wishes, key)
@@ -226,6 +233,36 @@ def check_written(coordinator: Coordinator, tenant: str, workflow_id: str, compi
         raise RequestInvalid(text, code="workflow_invalid", status=422, problems=problems)
     if written.subjects or written.item_subjects:
         _check_need(coordinator, Need(8, "subject", "it has `subject`"))
+
+
+def _without_stored_facts(state: State, workflow_id: str, compiled: Compiled) -> Compiled:
+    """A version that an earlier release has taken, with `facts` that are wrong, may be registered again."""
+    workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
+    if (
+        workflow is None
+        or not compiled.written.wrong
+        or all(each.plan != compiled.plan for each in workflow.versions)
+    ):
+        return compiled
+    wrong = tuple(each for each in compiled.written.wrong if each.path.partition(".")[0] != facts.KEY)
+    return dataclasses.replace(compiled, written=dataclasses.replace(compiled.written, wrong=wrong))
+
+
+def check_reads_all(coordinator: Coordinator, caller: Caller, compiled: Compiled) -> None:
+    """Whoever writes an `analytics` step may read what it does: the executions of every workflow. Raises Forbidden,
+    which does not name one that is hidden."""
+    need = next((each for each in compiled.needs if each.what == ASKS_TABLES), None)
+    if need is None:
+        return
+    sight = coordinator.rights.sight(caller)
+    if any(
+        sight.verdict(Permission.READ, thing).answer != "yes"
+        for thing in (*sight.workflows(Permission.READ), SENT_ALONG)
+    ):
+        raise Forbidden(
+            f"{need.path}: an analytics step reads the executions of all workflows, and {caller.subject} may not "
+            f"({Permission.READ}); somebody who may has to register it"
+        )
 
 
 def definition_to_put(

@@ -110,6 +110,10 @@ async def test_an_example_gives_what_it_says(name: str, level: int) -> None:
         assert view.error is not None
         assert view.error.code in kind["outcome"]["when"]
         return
+    if name == "analytics":  # tests/features/analytics/test_step.py runs it on a node
+        assert view.error is not None
+        assert view.error.code == "needs_node"
+        return
     assert view.error is None
     got, gives = results(view)["caught" if name == "fail" else "it"], kind["outcome"]["gives"]
     assert (part_of(got, gives) if kind["outcome"]["has_more"] else got) == gives

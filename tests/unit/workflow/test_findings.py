@@ -181,6 +181,7 @@ FIELDS = {
     "var_op": "set",
 }  # fmt: skip
 ELSEWHERE = {
+    "analytics",
     "http",
     "paginator",
     "approval",

@@ -131,6 +131,8 @@ WRITTEN = {
 @pytest.mark.parametrize(("kind", "field"), FIELDS, ids=lambda value: getattr(value, "name", value))
 def test_every_field_that_can_name_a_step_follows(kind: str, field: DataField) -> None:
     data = data_without(kind, field.name) | {field.name: WRITTEN.get(field.kind, "{{ node.old }}")}
+    if field.name in (either := SHAPES[kind].either):
+        data = {name: value for name, value in data.items() if name == field.name or name not in either}
     nodes = [{"id": "old", "type": "log", "data": {"message": ""}}, {"id": "n", "type": kind, "data": data}]
     workflow = {"language": 2, "nodes": nodes}
 

@@ -60,6 +60,7 @@ REQUIRED: Mapping[str, Any] = {
 }
 """Values of required fields."""
 ONE_OF: Mapping[str, Any] = {
+    "analytics": {"sql": "SELECT 1", "query": "q"},
     "map": {"field": "a", "expression": "1"},
     "find": {"condition": "true", "expression": "true"},
     "partition": {"condition": "true", "expression": "true"},
@@ -119,6 +120,9 @@ def test_an_optional_field_left_out_is_null_and_is_given_null(kind: str, field: 
     templated = {**data, field.name: "{{ null }}"}
     if field.fixed:
         with pytest.raises(LoadError, match="takes no template"):
+            outcome(kind, templated)
+    elif len(templated.keys() & SHAPES[kind].either) > 1:
+        with pytest.raises(LoadError, match="exclude each other"):
             outcome(kind, templated)
     elif (kind, field.name) in OTHER_MEANING:
         assert field.null

@@ -1,0 +1,214 @@
+"""Facts: what `validate` says of them, and what is found in real records."""
+
+import json
+
+import pytest
+
+from node.coordinator.checking import check_payload
+from node.coordinator.compiler import language_compiler
+from node.coordinator.state.state import decode_execution, encode_execution
+from node.errors import RequestInvalid
+from node.features.analytics.making.facts import Facts, fact_reader
+from node.values.references import Reference, fields_of, object_of
+from node.values.sealing import DataKey, TenantKeys
+from tests.level2_rig import level2
+from tests.marks_rig import step
+from workflow import codec
+from workflow.renaming import renamed, with_inputs_renamed
+from workflow.versions.meaning import meaning_of
+from workflow.versions.merging import merged
+
+NODES = [
+    step("double", "expression", expression="(inputs.amount ?? 0) * 2"),
+    step("big", "condition", condition="input > 100"),
+    step("stop", "fail", message="too much"),
+    step("each", "for_each", items=[1, 2]),
+    step("inner", "expression", expression="item"),
+    step("bill", "set", values={"total": "{{ node.double + 1 }}"}),
+]
+EDGES = [
+    dict(zip(("source", "target", "sourceHandle"), each.split(">"), strict=False))
+    for each in ["double>big", "big>stop>true", "big>each>false", "each>inner>item", "each>bill>done"]
+]
+
+
+def workflow(facts, **more):
+    return {"language": 2, "facts": facts, "nodes": NODES, "edges": EDGES, **more}
+
+
+def reader_of(payload):
+    compiled = language_compiler()(json.dumps(payload).encode())
+    return fact_reader(compiled.payload, compiled.control)
+
+
+async def record_of(payload, **inputs):
+    async with level2() as node:
+        view = await node.start(payload, inputs)
+        x = node.engine.state.executions.get(view.id)
+        await node.end(view.id)
+    assert x.status
+    return decode_execution(encode_execution(x))
+
+
+async def facts_of(facts, **inputs):
+    return reader_of(workflow(facts))(await record_of(workflow(facts), **inputs))
+
+
+def said(payload):
+    report = check_payload(json.dumps(payload))
+    return [f"{each.path}: {each.message}" for each in report.problems], [
+        f"{each.path}: {each.message}" for each in report.warnings if each.path.startswith("facts")
+    ]
+
+
+@pytest.mark.parametrize("padding", [0, 5000])
+async def test_facts_are_of_inputs_steps_and_output_and_numbers_are_figures_too(padding):
+    facts = {
+        "land": "inputs.land",
+        "twice": "node.double",
+        "total": "output.total",
+        "ok": "inputs.amount < 9",
+    }
+    found = await facts_of(facts, land="ไทย", amount=1.25, other="x" * padding)
+    texts = {"land": "ไทย", "twice": "2.5", "total": "3.5", "ok": "true"}
+    assert found == Facts(texts, {"twice": 2.5, "total": 3.5})
+
+
+async def test_what_a_failed_execution_lacks_has_no_value_unless_the_fact_says_what_counts():
+    facts = {
+        "a": "output.total",
+        "b": "node.bill.total",
+        "c": "node.bill.total ?? -1",
+        "d": "output ?? 'none'",
+    }
+    assert await facts_of(facts, amount=60) == Facts({"c": "-1", "d": "none"}, {"c": -1.0})
+
+
+async def test_null_containers_errors_and_too_much_work_have_no_value_and_leave_the_others():
+    facts = {
+        "null": "inputs.nothing",
+        "array": "inputs.all",
+        "object": "output",
+        "file": "bytes(inputs.word)",
+        "error": "inputs.word * 2",
+        "work": "length(inputs.all.map(a => inputs.all.map(b => a + b)))",
+        "count": "length(inputs.all)",
+    }
+    found = await facts_of(facts, nothing=None, all=list(range(1000)), word="w")
+    assert found == Facts({"count": "1000"}, {"count": 1000.0})
+
+
+async def test_a_text_has_200_bytes_at_most_and_shows_where_it_is_cut():
+    facts = {name: f"inputs.{name}" for name in ("at", "above", "thai", "huge")}
+    found = await facts_of(facts, at="a" * 200, above="a" * 201, thai="ก" * 67, huge=10**400)
+    cut = {"above": "a" * 197 + "…", "thai": "ก" * 65 + "…", "huge": "1" + "0" * 196 + "…"}
+    assert found == Facts({"at": "a" * 200, **cut}, {})
+
+
+async def test_a_value_that_is_stored_apart_or_damaged_is_not_taken_for_one_that_is_missing():
+    facts = {"big": "inputs.big ?? 'none'", "small": "inputs.small", "twice": "node.double ?? 7"}
+    x = await record_of(workflow(facts))
+    apart = Reference(bytes(32), 100_000, 0xDB).encoded()
+    x.context = object_of([(codec.encode("big"), apart), (codec.encode("small"), codec.encode("s"))])
+    x.outputs = dict.fromkeys(x.outputs, b"\xc1")
+    assert reader_of(workflow(facts))(x) == Facts({"small": "s"}, {})
+
+
+async def test_of_a_record_that_is_sealed_as_a_whole_not_even_what_is_missing_is_told():
+    payload = workflow(
+        {"amount": "inputs.amount", "absent": "inputs.absent ?? 1", "skipped": "node.stop ?? 1"}
+    )
+    x, key = await record_of(payload, amount=1), DataKey(b"key1", bytes(32))
+    sealer = TenantKeys("default", [key], key.id).sealer(bytes(12))
+    x.context = sealer.seal_fields(fields_of(x.context))
+    x.outputs = {at: sealer.seal(value) for at, value in x.outputs.items()}
+    assert reader_of(payload)(x) == Facts({}, {}, ("amount", "absent", "skipped"))
+
+
+async def test_an_input_with_a_class_is_named_as_sealed_also_where_it_was_not_given():
+    facts = {"mail": "inputs.mail ?? 'none'", "all": "length(inputs)", "amount": "inputs.amount"}
+    marked = workflow(facts, inputs={"mail": {"class": "personal"}, "amount": {}})
+    found = reader_of(marked)(await record_of(workflow(facts), amount=1))
+    assert found == Facts({"amount": "1"}, {"amount": 1.0}, ("mail", "all"))
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("secrets.KEY", "secrets.KEY: a fact is kept in the clear"),
+        ("connections.db.password", "connections: a fact is kept in the clear"),
+        ("node.doubel", "there is no step with this id; did you mean node.double?"),
+        ("node.inner", "in the body of 'each', and may run often or never; read node.each"),
+        ("inputs.amout", "inputs.amout is not declared; did you mean inputs.amount?"),
+        ("inputs.amount + price", "not 'price'"),
+        ("{{ inputs.amount }}", "write it without {{ }}"),
+        ("inputs.amount +", "must be an expression"),
+        ("text(now()) + inputs.amount", "now() is not to be had here"),
+    ],
+)
+def test_a_wrong_fact_is_refused_with_its_place(text, problem):
+    [found], _ = said(workflow({"it": text}, inputs={"amount": {"type": "number"}}))
+    assert found.startswith("facts.it: ")
+    assert problem in found
+
+
+def test_a_workflow_has_twenty_facts_at_most_with_plain_names():
+    many = {f"f{at}": "inputs.amount" for at in range(21)}
+    assert said(workflow(many))[0][0].startswith("facts: has 21 facts (limit: 20)")
+    assert said(workflow(dict(list(many.items())[:20]))) == ([], [])
+    assert said(workflow({"a b": "inputs.amount"}))[0][0].startswith("facts.a b: the name of a fact")
+
+
+def test_a_fact_that_reads_a_class_is_warned_of_unless_a_step_lets_go():
+    inputs = {"amount": {"class": "payment"}, "land": {}}
+    facts = {"a": "inputs.amount", "b": "node.double", "c": "output.total", "d": "inputs.land"}
+    problems, warnings = said(workflow(facts, inputs=inputs))
+    assert (problems, [each[:22] for each in warnings]) == ([], [f"facts.{n}: reads payment" for n in "abc"])
+    free = workflow({"b": "node.double"}, inputs=inputs, nodes=[NODES[0] | {"class": "none"}], edges=[])
+    assert said(free) == ([], [])
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [
+        workflow({"author": "Ann", "runs on": "node.js", "see": "https://wiki/inputs.html"}),
+        workflow(["inputs.amount"]),
+        workflow("none known"),
+        {"facts": {"key": "secrets.KEY"}, "nodes": [step("one", "number", value=1)]},
+    ],
+)
+def test_an_editors_key_and_level_1_stay_valid_and_name_no_facts(payload):
+    problems, [warning] = said(payload)
+    assert (problems, "passed over" in warning, reader_of(payload)) == ([], True, None)
+
+
+async def test_wrong_facts_are_refused_when_they_are_sent_and_a_stored_version_goes_on(monkeypatch):
+    payload = workflow({"key": "secrets.KEY", "twice": "node.double"})
+    async with level2() as node:
+        with pytest.raises(RequestInvalid, match=r"facts\.key"):
+            await node.start(payload)
+        with pytest.raises(RequestInvalid, match=r"facts\.key"):
+            await node.register("old", payload)
+        with monkeypatch.context() as earlier_release:
+            earlier_release.setattr("node.coordinator.leader.registry.check_written", lambda *_: None)
+            await node.register("old", payload)
+        await node.register("old", payload)
+        [view] = await node.engine.start([node.rig.request("", workflow=None, workflow_id="old")], wait_s=20)
+    assert view.status == "completed"
+    assert reader_of(payload)(await record_of(workflow(None), amount=2)).texts == {"twice": "4"}
+
+
+def test_facts_follow_a_step_or_an_input_that_is_renamed():
+    payload = workflow({"it": "node.double + inputs.amount"})
+    payload = with_inputs_renamed(renamed(payload, {"double": "x-2"}).workflow, {"amount": "sum"}).workflow
+    assert payload["facts"] == {"it": 'node["x-2"] + inputs.sum'}
+
+
+def test_other_facts_are_another_version_and_two_sides_are_merged_fact_by_fact():
+    base = workflow({"a": "inputs.a"})
+    ours, theirs = (workflow({"a": "inputs.a", name: "node.bill"}) for name in "bc")
+    assert meaning_of(json.dumps(base)) != meaning_of(json.dumps(ours))
+    both = merged(base, ours, theirs)
+    assert (both.conflicts, sorted(both.tree["facts"])) == ([], ["a", "b", "c"])
+    [conflict] = merged(base, ours, base | {"nodes": NODES[:-1], "edges": EDGES[:-1]}).conflicts
+    assert (conflict.field, "reads the step bill" in conflict.why) == ("facts.b", True)

@@ -1,0 +1,268 @@
+"""The step `analytics`, and facts of sealed values: on a real node."""
+
+import json
+import os
+import sqlite3
+from contextlib import closing
+from urllib.error import HTTPError
+
+import pytest
+
+from node.coordinator.checking import check_payload
+from node.coordinator.compiler import language_compiler
+from node.coordinator.state.state import decode_control, decode_execution
+from node.errors import Conflict, Overloaded, RequestInvalid, TooLarge, Unavailable
+from node.features.analytics.inquiries import Select
+from node.features.analytics.making.facts import Facts, fact_reader
+from node.features.analytics.schema import Rows
+from node.worker.door import Door, StepRefused, Visit, may_pass
+from node.worker.messages import SegmentKind, TaskFrame
+from node.worker.user_steps import BUILTIN_NAMES
+from tests.cluster_process import eventually, running_cluster
+from tests.features.analytics.rig import tables_with
+from tests.level2_rig import level2, output
+from tests.marks_rig import options, person, register, run, step
+from tests.node_process import node, run_cli
+from tests.process.test_sealing import found_in_files
+from workflow.catalogue.steps import ENTRIES
+from workflow.steps.base import StepType
+
+IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+WHO = "xyzzy48211@example.org"
+COUNT = "SELECT count(*) AS n FROM executions WHERE workflow = $name"
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("step")
+    with node(folder / "n", *options(folder)) as running:
+        yield running
+
+
+def asking(**data):
+    return {"language": 2, "nodes": [step("ask", "analytics", **data)]}
+
+
+def ended(request, workflow, **inputs):
+    return request("POST", "/v1/executions", {"workflow": workflow, "inputs": inputs, "wait_s": 30})
+
+
+def facts_in_history(served, id):
+    def read():
+        with closing(
+            sqlite3.connect(f"file:{next(served.data_dir.rglob('history.db'))}?mode=ro", uri=True)
+        ) as db:
+            for (record,) in db.execute("SELECT record FROM executions").fetchall():
+                if (x := decode_execution(record)).id == id:
+                    [(control, payload)] = db.execute(
+                        "SELECT control, payload FROM plans WHERE hash = ?", (x.plan,)
+                    )
+                    return fact_reader(payload, decode_control(control))(x)
+        return None
+
+    served.request("POST", "/v1/analytics/sql", {"sql": "SELECT 1"})  # has the history written
+    return eventually(read, timeout_s=20, what="its record")
+
+
+def test_the_example_of_the_catalogue_gives_what_it_says(served):
+    example = ENTRIES["analytics"].example
+    assert ended(served.request, asking(**example.data))["final_output"]["rows"] == example.has["rows"]
+
+
+def test_a_step_gets_rows_with_facts_of_its_own_tenant_alone(served):
+    register(
+        served, "sale", step("one", "number", value=1), facts={"amount": "inputs.amount", "to": "inputs.to"}
+    )
+    for amount in (5, 7):
+        run(served, "sale", amount=amount, to="TH", big="x" * 100_000)
+    sql = "SELECT facts['to'] AS land, sum(figures['amount']) AS sum FROM executions WHERE workflow = $w GROUP BY 1;"
+    workflow = asking(sql=sql, params={"w": "{{ inputs.w }}"})
+    found = ended(served.request, workflow, w="sale")["final_output"]
+    assert found.pop("complete_until")
+    columns = [{"name": "land", "type": "VARCHAR"}, {"name": "sum", "type": "DOUBLE"}]
+    assert found == {"rows": [{"land": "TH", "sum": 12}], "columns": columns, "gaps": []}
+    assert ended(served.request, workflow, w="x' OR '' = '")["final_output"]["rows"] == []
+    assert ended(person(served, "author", "other"), workflow, w="sale")["final_output"]["rows"] == []
+
+
+def test_a_step_runs_a_saved_query_of_its_tenant(served):
+    served.request("PUT", "/v1/analytics/queries/count", {"sql": COUNT})
+    workflow = asking(query="count", params={"name": "counted"})
+    assert ended(served.request, workflow)["final_output"]["rows"] == [{"n": 0}]
+    assert ended(person(served, "admin", "other"), workflow)["error"]["code"] == "not_found"
+
+
+@pytest.mark.parametrize(
+    ("sql", "code", "text"),
+    [
+        ("SELECT nope FROM executions", "query_invalid", "nope"),
+        ("SELECT 1 AS a, 2 AS a", "query_invalid", "two columns are called 'a'"),
+        ("FROM range(10001)", TooLarge.code, "answer_rows_max"),
+    ],
+)
+def test_a_wrong_query_is_not_tried_again(served, sql, code, text):
+    workflow = asking(sql=sql)
+    workflow["nodes"][0]["policy"] = {"retry": {"max_attempts": 2, "initial_interval_s": 60, "jitter": 0}}
+    error = ended(served.request, workflow)["error"]
+    assert (error["code"], text in error["message"]) == (code, True)
+
+
+def test_a_node_that_is_busy_or_away_is_worth_another_attempt():
+    assert may_pass(Overloaded("busy", limit="queries_waiting_max"))
+    assert may_pass(Unavailable("no voter"))
+
+
+def test_a_marked_parameter_is_in_no_file_and_in_no_error_that_everybody_reads(served):
+    ask = step("ask", "analytics", sql="SELECT $who::INTEGER", params={"who": "{{ inputs.who }}"})
+    register(served, "marked", ask, subject="inputs.who")
+    id = run(served, "marked", who=WHO)["id"]
+    assert WHO in served.request("GET", f"/v1/executions/{id}")["error"]["message"]
+    assert WHO not in json.dumps(person(served, "viewer")("GET", f"/v1/executions/{id}?steps=1"))
+    assert (found_in_files(served.data_dir, WHO), WHO in served.log_text()) == ([], False)
+
+
+def test_facts_of_marked_values_are_left_out_also_after_a_record_was_sealed_anew(served):
+    steps = (
+        step("card", "number", "payment", value=4),
+        step("hello", "expression", expression="'hi ' + inputs.who"),
+    )
+    facts = {
+        "card": "node.card ?? 0",
+        "who": "inputs.who ?? ''",
+        "hello": "length(node.hello)",
+        "n": "inputs.n",
+    }
+    register(served, "late", *steps, facts=facts)
+    id = run(served, "late", who="ann", n=1)["id"]
+    assert facts_in_history(served, id) == Facts(
+        {"who": "ann", "hello": "6", "n": "1"}, {"hello": 6, "n": 1}, ("card",)
+    )
+    with served.client() as client:
+        client.marks.put("late", subjects=["inputs.who"])
+        assert client.marks.reseal("late").sealed == 1
+    assert facts_in_history(served, id) == Facts({"n": "1"}, {"n": 1}, ("card", "who", "hello"))
+
+
+@pytest.mark.skipif(not IS_SOAK, reason="another node")
+def test_where_all_values_are_sealed_there_are_no_facts_and_the_step_works(tmp_path):
+    with node(tmp_path / "n", *options(tmp_path), "--encrypt-payloads") as sealing:
+        workflow = asking(sql="SELECT $a AS a", params={"a": "{{ inputs.a }}"})
+        view = ended(sealing.request, workflow | {"facts": {"a": "inputs.a", "b": "inputs.b ?? 1"}}, a=2)
+        assert view["final_output"]["rows"] == [{"a": 2}]
+        assert facts_in_history(sealing, view["id"]) == Facts({}, {}, ("a", "b"))
+
+
+def test_rules_that_hide_a_workflow_keep_the_step_from_its_author_and_its_starter(served):
+    admin, author, starter = (person(served, role, "ruled") for role in ("admin", "author", "operator"))
+    report = {"id": "report", "workflow": asking(sql="SELECT 1 AS one")}
+    start = {"workflow_id": "report", "wait_s": 30}
+    hiding = (
+        'forbid (principal, action == Action::"executions:read", resource == Workflow::"salaries") '
+        'unless { principal in Role::"admin" };'
+    )
+    admin("POST", "/v1/workflows", report)
+    admin("PUT", "/v1/access/rules", {"text": hiding.replace("executions:read", "executions:start")})
+    assert starter("POST", "/v1/executions", start)["status"] == "completed"
+    admin("PUT", "/v1/access/rules", {"text": hiding})
+    error = starter("POST", "/v1/executions", start)["error"]
+    assert error["code"] == "step_refused"
+    admin("PUT", "/v1/access/rules", {"text": hiding + error["message"].partition("by the rule: ")[2]})
+    assert starter("POST", "/v1/executions", start)["final_output"]["rows"] == [{"one": 1}]
+    assert ended(admin, report["workflow"])["error"]["code"] == "step_refused"
+    with pytest.raises(HTTPError) as refused:
+        author("POST", "/v1/workflows", report | {"workflow": asking(sql="FROM executions")})
+    detail = refused.value.read().decode()
+    assert (refused.value.code, "all workflows" in detail, "salaries" in detail) == (403, True, False)
+    with pytest.raises(HTTPError, match="403") as refused:
+        ended(author, report["workflow"])
+    refused.value.close()
+    admin("POST", "/v1/workflows", report | {"workflow": asking(sql="SELECT 2")})
+
+
+@pytest.mark.skipif(not IS_SOAK, reason="a cluster")
+def test_a_step_on_a_node_without_a_history_is_answered_by_a_voter(tmp_path):
+    with running_cluster(tmp_path, voters=3) as cluster:
+        worker = cluster.add("w0", options=("--labels", "at=worker"))
+        cluster.wait_formed(voters=3, up=4)
+        worker.request("PUT", "/v1/analytics/queries/count", {"sql": COUNT})
+        register(worker, "counted", step("one", "number", value=1))
+        run(worker, "counted")
+        workflow = asking(query="count", params={"name": "counted"}) | {
+            "policy": {"labels": {"at": "worker"}}
+        }
+        view = ended(worker.request, workflow)
+        assert view["error"] is None
+        assert view["final_output"]["rows"] == [{"n": 1}]
+
+
+async def test_the_door_gives_rows_to_analytics_steps_alone_and_nothing_else_to_them():
+    kind = SegmentKind(True, "ask", "analytics", 2, 2, python_steps=("own",), analytics_steps=("ask",))
+    visit = Visit(TaskFrame(None), ("x", 0, (), 1), kind)
+    for name, what in (("own", "rows"), ("ask", "secret")):
+        with pytest.raises(StepRefused, match="none of this task"):
+            await Door(None).give(visit, name, what, "{}")
+
+
+def test_without_a_node_it_says_that_it_needs_one(tmp_path):
+    (tmp_path / "w.json").write_text(json.dumps(asking(sql="SELECT 1")))
+    done = run_cli("run", "--local", str(tmp_path / "w.json"))
+    assert (done.returncode, "start a node" in done.stdout) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("data", "problem"),
+    [
+        ({"sql": "SELECT {{ inputs.a }}"}, "give it in `params`"),
+        ({"sql": "SELECT 1", "query": "q"}, "exclude each other"),
+        ({}, "missing: one of sql, query"),
+        ({"sql": "SELECT $a", "params": {"$a": 1}}, "its $ is left out"),
+        ({"sql": "SELECT $a", "params": {"a": {"b": 1}}}, "got object"),
+        ({"sql": "SELECT $a", "params": {"a": "{{ secrets.KEY }}"}}, "may read a secret"),
+    ],
+)
+def test_what_cannot_work_is_refused_before_it_runs(data, problem):
+    [found] = check_payload(json.dumps(asking(**data))).problems
+    assert problem in found.message
+
+
+async def test_it_waits_for_feature_level_13_and_a_loaded_type_of_its_name_stays_what_it_was():
+    async with level2(level=12) as old:
+        with pytest.raises((Conflict, Unavailable), match=r"`analytics`.*level 13"):
+            await old.start(asking(sql="SELECT 1"))
+    own = StepType("analytics", (), "write", lambda step, *_: dict(step.data), needs_data=False)
+    async with level2(level=12, step_types={"analytics": own}) as old:
+        view = await old.run(asking(event="paid", sql="{{ inputs.a }}"), {"a": 1})
+    assert output(view) == {"event": "paid", "sql": 1}
+    assert "analytics" not in BUILTIN_NAMES
+
+
+def test_with_node_labels_its_data_tells_it_from_a_python_step_of_those_nodes():
+    def python_steps(**data):
+        payload = asking(**data) | {"policy": {"labels": {"at": "there"}}}
+        return [each.name for each in language_compiler()(json.dumps(payload).encode()).python_steps]
+
+    assert (python_steps(sql="SELECT 1"), python_steps(event="paid")) == ([], ["analytics"])
+
+
+def test_a_trial_of_the_editor_runs_the_query(served):
+    workflow = asking(sql="SELECT $a AS a", params={"a": 1})
+    started = served.request("POST", "/v1/trials", {"workflow": workflow, "step": "ask", "wait_s": 30})
+    assert '"rows": [{"a": 1}]' in json.dumps(started)
+
+
+def test_parameters_are_values_of_their_kinds_and_the_statement_is_checked_all_the_same(tmp_path):
+    params = {"T": "'); --", "n": 2, "f": 0.5, "b": True, "z": None, "all": ["a", "b"], "unused": 1}
+    sql = "/* ; */ SELECT 'é;', $t, $f, $b, $z, 'b' IN $all, to_days($n) FROM range(9) LIMIT $n ; -- (the end"
+    with tables_with(tmp_path, Rows()) as tables:
+        rows = json.loads(Select(sql, params=params).answer(tables).rows)
+        assert rows == [["é;", "'); --", 0.5, True, None, True, 172_800]] * 2
+        assert Select("SELECT $n -- no end", params=params).answer(tables).count == 1
+        for wrong, text in [
+            ("SELECT $other", r"has \$other; give its value"),
+            ("SELECT ?", "a parameter has a name"),
+            ("FROM read_text($t)", "cannot read from"),
+            ("FROM query($t)", "cannot read from"),
+            ("SELECT $n; SELECT 2", "2 statements"),
+        ]:
+            with pytest.raises(RequestInvalid, match=text):
+                Select(wrong, params=params).answer(tables)
