@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import threading
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -171,6 +172,19 @@ def test_an_alarm_that_nobody_takes_has_woken_everybody(client: SyncClient, serv
     assert error.code == "nobody_answers"
     to = [mail["to"] for mail in asked(services, "mail/messages", id)]
     assert to == ["ann@example.com", "bo@example.com"]
+
+
+def test_the_weekly_page_counts_what_has_ended_and_shows_names_as_text(
+    client: SyncClient, services: Services
+) -> None:
+    failing = {"language": 2, "workflow_id": "<b>R&D", "nodes": [{"id": "no", "type": "fail"}]}
+    for _ in range(2):
+        end(client, client.start(failing).id)
+    id = start(client, "weekly_report", days=1)
+    assert end(client, id).error is None
+    [mail] = asked(services, "mail/messages", id)
+    assert re.search(r"<tr><td>&lt;b&gt;R&amp;D[^<]*</td><td>2</td><td>2</td>", mail["html"]), mail["html"]
+    assert "<b>" not in mail["html"]
 
 
 @pytest.mark.parametrize("name", NAMES)
