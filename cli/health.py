@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from cli import audit_health, audit_stream_health, step_health, trigger_health
 from cli.agreements import moment_text
+from cli.analytics import health as analytics_health
 from cli.findings import Finding
 from cli.output import some
 from cli.probes import closed_ports, data_directory, sync_s
@@ -61,6 +62,7 @@ class Facts:
     reach: step_health.Reach | None = None  # with what steps were refused of late
     audit: Mapping[str, Any] | None = None
     streams: Sequence[Mapping[str, Any]] = ()  # of the audit log
+    analytics: analytics_health.Heard = field(default_factory=analytics_health.Heard)
     disk: tuple[int, int] | None = None  # free, total bytes of the data directory, when it is on this machine
 
 
@@ -83,6 +85,8 @@ async def gather(addresses: Sequence[str]) -> Facts:
             triggers = await trigger_health.gather(client) if cluster.leader_id is not None else {}
             audit = await _audit(client) if cluster.leader_id is not None else None
             streams = await audit_stream_health.gather(client) if audit is not None else ()
+            leads = cluster.leader_id is not None
+            analytics = await analytics_health.gather(client) if leads else analytics_health.Heard()
     except ClientError as error:
         why = (error.detail or error.title) if isinstance(error, ApiError) else str(error)
         return Facts(status=status, statuses=statuses, cluster_error=why, disk=_disk(status))
@@ -102,6 +106,7 @@ async def gather(addresses: Sequence[str]) -> Facts:
         reach=reach,
         audit=audit,
         streams=streams,
+        analytics=analytics,
         statuses=statuses,
         ports=await closed_ports(members),
         sync_s=await asyncio.to_thread(sync_s, directory) if (directory := data_directory(status)) else None,
@@ -210,6 +215,8 @@ def examine(facts: Facts) -> list[Finding]:
     found += trigger_health.findings(facts.triggers)
     found += [_agreements(facts)] if facts.urgent else []
     found += audit_health.findings(facts.audit, facts.now) + audit_stream_health.findings(facts.streams)
+    alike = [m.id for m in facts.members if m.status == "up" and m.version == facts.status.get("version")]
+    found += analytics_health.findings(facts.analytics, facts.now, alike)
     found += [_ports(facts), _disk_speed(facts), _disk_free(facts)]
     return found
 

@@ -9,6 +9,7 @@ A period is `last` (`90m`, `7d`), or `since` and `until` (`2026-11-01`, `2026-11
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, TypedDict, Unpack, cast
@@ -19,6 +20,8 @@ from thaiyyal.analytics_files import AnalyticsFiles, SyncAnalyticsFiles
 Answer = Mapping[str, Any]
 
 _ANSWER_S: Final = 60.0  # a query waits for its turn and for a process, and then has 30 s
+_EARLY_S: Final = 10.0
+"""An answer that is lost later may have been too long in coming, for us or for a proxy, and would be so again."""
 _PROCESS_LOST: Final = "query_process"
 """The `limit` of a 503 for a query that has ended its process: another would end the same way."""
 _PAGE: Final = "100"
@@ -60,7 +63,8 @@ class Rows:
 class Analytics(AnalyticsFiles):
     """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client.
 
-    A query is not sent again when it has met one of its limits, has ended its process, or got no answer in time.
+    A query is not sent again when it has met one of its limits, has ended its process, or has lost its answer
+    after a long time.
     """
 
     async def sql(
@@ -188,13 +192,18 @@ class Analytics(AnalyticsFiles):
         await self._connection.call("DELETE", f"/v1/analytics/{_named('dashboards', name)}")
 
     async def _ask(self, method: str, path: str, body: Any = None, **given: object) -> Answer:
+        sent = time.monotonic()
+
+        async def is_lost_early() -> bool:
+            return time.monotonic() - sent < _EARLY_S
+
         answer = await self._connection.call(
             method,
             f"/v1/analytics/{path}",
             query={name: str(value) for name, value in given.items() if value is not None},
             body=body,
             answer_s=_ANSWER_S,
-            repeatable=False,
+            repeatable=is_lost_early,
             not_repeated=_PROCESS_LOST,
         )
         return cast(Answer, answer)

@@ -1,11 +1,29 @@
-"""Ask about ended executions: SQL, where time goes, paths, goals."""
+"""Ask about ended executions: SQL, where time goes, paths, goals.
+
+\b
+  thaiyyal-node analytics compare order  # slower than last week? where?
+  thaiyyal-node analytics time order --last 7d
+  thaiyyal-node analytics sql 'select count(*) from executions'
+
+Answers go to standard output; how fresh they are, and what they may lack, to standard error.
+"""
 
 from __future__ import annotations
 
-from cli.analytics import exchange
+from cli.analytics import comparison, exchange, goals, insights, saved, sql, standing
 from cli.options import Group
 
 SECTION = "Look at executions"
-ORDER = 90
+ORDER = 155
 
-command = Group(commands=list(exchange.COMMANDS))
+command = Group(
+    commands=[
+        *sql.COMMANDS,
+        *insights.COMMANDS,
+        *comparison.COMMANDS,
+        *goals.COMMANDS,
+        *saved.COMMANDS,
+        *standing.COMMANDS,
+        *exchange.COMMANDS,
+    ]
+)

@@ -1,0 +1,130 @@
+"""What the commands that ask the tables share: the period, how fresh an answer is, and what to try after an empty
+one."""
+
+from __future__ import annotations
+
+import difflib
+import shlex
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, TypeVar
+
+import click
+
+from cli.analytics.showing import counted, period_text
+from cli.options import Command
+from cli.output import age_text, note, one_line, shown, some
+from cli.questions import ask
+from thaiyyal.analytics import Analytics, Answer, Period
+from thaiyyal.client import ApiError, ClientError
+
+T = TypeVar("T")
+Gaps = Sequence[Mapping[str, str]]
+
+_OLD: Final = timedelta(minutes=1)
+_AS_TYPED: Final = {
+    "`GET /v1/analytics/goals`": "`thaiyyal-node analytics goal list`",
+    "`GET /v1/analytics/queries`": "`thaiyyal-node analytics query list`",
+    "`GET /v1/analytics/dashboards`": "`thaiyyal-node analytics dashboard list`",
+    "give its value in `params`": "give its value with --param NAME=VALUE",
+}
+"""What refusals say in the words of the API, in those of the command."""
+
+all_tenants_option = click.option(
+    "--all-tenants", is_flag=True, help="Of all tenants; it needs a role that holds for all."
+)
+
+
+def period_options(command: Command) -> Command:
+    """The fields of `Period`."""
+    options = (
+        click.option("--last", metavar="DURATION", help="What ended within so long: 90m, 30d. Else 7d."),
+        click.option("--since", metavar="TIME", help="Or from then on: 2026-11-01, 2026-11-01T08:00+01:00."),
+        click.option("--until", metavar="TIME", help="And before then. Times are UTC unless they say."),
+        click.option("--version", type=click.IntRange(1, 2**31 - 1), metavar="N", help="Only this version."),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def asked(addresses: list[str], question: Callable[[Analytics], Coroutine[Any, Any, T]]) -> T:
+    """As `ask`."""
+    try:
+        return ask(addresses, lambda client: question(client.analytics))
+    except ApiError as error:
+        detail, error.detail = error.detail, refusal_text(error.detail)
+        error.problems = [{**p, "message": refusal_text(str(p.get("message")))} for p in error.problems]
+        if error.code == "too_large" or any(words in detail for words in _AS_TYPED):
+            error.what_to_do = ""  # the detail says it better, and the limits of a query cannot be raised
+        raise
+
+
+def refusal_text(detail: str) -> str:
+    """It may quote a query or a cell that somebody else wrote."""
+    for words, typed in _AS_TYPED.items():
+        detail = detail.replace(words, typed)
+    return shown(detail)
+
+
+def tell_freshness(complete_until: str, gaps: Gaps, *, as_json: bool = False) -> None:
+    """JSON has both; gaps are named all the same, since a program may not look for them."""
+    if not as_json:
+        is_old = datetime.now(UTC) - datetime.fromisoformat(complete_until) > _OLD
+        note(f"complete until {complete_until}" + (f" ({age_text(complete_until)})" if is_old else ""))
+    for gap in gaps:
+        note(gap_text(gap))
+
+
+def gap_text(gap: Mapping[str, str]) -> str:
+    """When, and why."""
+    return one_line(
+        f"executions that ended from {gap['since']} to {gap['until']} may be missing: {gap['text']}"
+    )
+
+
+def tell_why_empty(addresses: list[str], workflow: str, period: Period) -> None:
+    """For an answer without executions."""
+    known = _known(addresses)
+    if known is None:
+        note("no executions in this period: look at the workflow's name, and at --last")
+    elif (own := known.get(workflow)) is None:
+        note(one_line(unknown_text(workflow, known)))
+    else:
+        version = period.get("version")
+        which = f" of version {version}" if version else ""
+        has = f"{counted(own['executions'], 'execution')} {period_text(own['since'], own['until'])}"
+        wider = f"--since {own['since'][:10]}" + (", or leave out --version" if version else "")
+        note(one_line(f"no executions{which} in this period; {workflow} has {has}: try {wider}"))
+
+
+def tell_if_unknown(addresses: list[str], workflow: str) -> bool:
+    """Whether the tables have no execution of it at all, which is said."""
+    known = _known(addresses)
+    if known is None or workflow in known:
+        return False
+    note(one_line(unknown_text(workflow, known)))
+    return True
+
+
+def _known(addresses: list[str]) -> dict[str, Answer] | None:
+    """None: it cannot be had. It is only for a hint, so the answer before it stands."""
+    try:
+        found = asked(addresses, lambda analytics: analytics.workflows())
+    except ClientError:
+        return None
+    return {each["workflow"]: each for each in found["workflows"]}
+
+
+def unknown_text(workflow: str, known: Collection[str]) -> str:
+    """With what may have been meant."""
+    text = f"no execution of {workflow!r} has ended"
+    name, at, pin = workflow.partition("@")
+    if at and pin.isdigit() and name in known:
+        return f"{text}; for a version write: {shlex.quote(name)} --version {pin}"
+    folded = {name.casefold().removeprefix("log/"): name for name in known if name}
+    if near := difflib.get_close_matches(workflow.casefold().removeprefix("log/"), folded, n=3):
+        return f"{text}; did you mean {' or '.join(repr(folded[name]) for name in near)}?"
+    if not known:
+        return f"{text}, nor of another workflow"
+    return f"{text}; `thaiyyal-node analytics workflows` lists those that have: {some(known)}"

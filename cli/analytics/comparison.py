@@ -1,0 +1,238 @@
+"""`analytics compare`: first the answer in a sentence, then where it comes from, then the figures."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple, Unpack
+
+import click
+
+from cli.analytics.asking import asked, period_options, tell_freshness, tell_if_unknown
+from cli.analytics.insights import kind_text
+from cli.analytics.showing import (
+    NOTHING,
+    counted,
+    number_text,
+    period_text,
+    print_columns,
+    say,
+    seconds_text,
+    share_text,
+)
+from cli.options import json_option, node_option
+from cli.output import note, print_json, some
+from thaiyyal.analytics import Answer, Period
+
+Format = Callable[[float | None], str]
+
+_TOLD: Final = ("higher", "lower")
+_causes_max: Final = 5
+_CAUSE_SHARE_MIN: Final = 0.05
+"""Of the greatest cause. With many executions the least change can be told, and would bury what matters."""
+
+
+class Cause(NamedTuple):
+    """What has changed the mean execution, by so many seconds."""
+
+    seconds: float
+    text: str
+
+
+def _versions(context: click.Context, parameter: click.Parameter, text: str | None) -> tuple[int, int] | None:
+    if text is None:
+        return None
+    two = re.fullmatch(r" *v?([1-9][0-9]{0,8}) *, *v?([1-9][0-9]{0,8}) *", text)
+    if two is None or two[1] == two[2]:
+        raise click.BadParameter(f"{text!r} is not two different versions, such as 3,4")
+    return int(two[1]), int(two[2])
+
+
+def _periods(context: click.Context, parameter: click.Parameter, text: str | None) -> tuple[str, str] | None:
+    if text is None:
+        return None
+    first, _, second = (each.strip() for each in text.partition(","))
+    if not first or not second or "," in second:
+        raise click.BadParameter(f"{text!r} is not two periods, such as 2026-11,2026-12")
+    return first, second
+
+
+@click.command("compare")
+@click.argument("workflow")
+@click.option("--versions", metavar="A,B", callback=_versions, help="Two versions, at any time: 3,4.")
+@click.option(
+    "--periods",
+    metavar="A,B",
+    callback=_periods,
+    help="Or two periods, each as 2026-11, 2026-W48, 2026-11-03 or 2026-11-01..2026-11-07.",
+)
+@period_options
+@click.option("--all", "everything", is_flag=True, help="The figures of each step and kind of time, too.")
+@node_option
+@json_option
+def compare_command(
+    workflow: str,
+    versions: tuple[int, int] | None,
+    periods: tuple[str, str] | None,
+    everything: bool,
+    addresses: list[str],
+    as_json: bool,
+    **period: Unpack[Period],
+) -> None:
+    """Whether WORKFLOW has become slower, and in which step.
+
+    Without --versions or --periods, the last 7 days against the 7 before them; or --last against as long before it.
+    A difference whose interval contains zero cannot be told.
+    """
+    found = asked(
+        addresses, lambda analytics: analytics.compare(workflow, versions=versions, periods=periods, **period)
+    )
+    counts = found["a"]["executions"], found["b"]["executions"]
+    if as_json:
+        print_json(found)
+    elif any(counts):
+        print_comparison(found, everything=everything)
+    if not all(counts) and (any(counts) or not tell_if_unknown(addresses, workflow)):
+        empty = [_side_text(found[side]) for side in "ab" if not found[side]["executions"]]
+        note(f"no executions {' nor '.join(empty)}; {_what_else(versions is not None)}")
+    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+
+
+def _what_else(of_versions: bool) -> str:
+    if of_versions:
+        return "`thaiyyal-node analytics sql 'select distinct workflow, version from executions'` has the versions"
+    return "try another --last, such as 1h, or --versions 1,2; `thaiyyal-node analytics workflows` says since when"
+
+
+def _side_text(side: Answer) -> str:
+    period = period_text(side["since"], side["until"])
+    if side["version"] is None:
+        return period
+    return f"of version {side['version']}" + (f" {period}" if side["since"] or side["until"] else "")
+
+
+def print_comparison(found: Answer, *, everything: bool = False) -> None:
+    """At least one side has executions."""
+    a, b = found["a"], found["b"]
+    names = ("BEFORE", "AFTER")
+    if a["version"] != b["version"]:
+        names = (f"V{a['version']}", f"V{b['version']}")
+    elif (a["since"] or "") > (b["since"] or ""):
+        names = ("FIRST", "SECOND")
+    say(headline(found), "bold")
+    causes = causes_of(found) if found["mean_s"]["verdict"] != "too_few" else []
+    amounts = [_signed(seconds_text, cause.seconds) for cause in causes]
+    for amount, cause in zip(amounts, causes, strict=True):
+        say(f"  {amount:>{max(map(len, amounts))}}  {cause.text}")
+    if _is_mix_alone(found):
+        say("That comes from the mix, how often steps are taken; in their pace no difference can be told.")
+    failures = found["failure_rate"]
+    if failures["verdict"] in _TOLD:
+        more = "More" if failures["verdict"] == "higher" else "Fewer"
+        say(f"{more} of them fail: {_against(share_text, failures)}.", "bold")
+    say("")
+    for name, side in zip(names, (a, b), strict=True):
+        label = name.lower().ljust(max(map(len, names)))
+        say(f"{label}  {counted(side['executions'], 'execution')} {_side_text(side)}")
+    if a["executions"] and b["executions"]:
+        say("")
+        _print_figures(found, names, everything=everything)
+
+
+def _is_mix_alone(found: Answer) -> bool:
+    """More big orders are no slower version."""
+    verdict, split = found["mean_s"]["verdict"], found["split"]
+    if verdict not in _TOLD or split["mix"]["verdict"] != verdict or split["slower"]["verdict"] in _TOLD:
+        return False
+    return bool(abs(split["mix"]["difference"]) > abs(found["mean_s"]["difference"]) / 2)
+
+
+def headline(found: Answer) -> str:
+    """The answer in a sentence."""
+    mean, name = found["mean_s"], found["workflow"]
+    if found["a"]["version"] != found["b"]["version"]:
+        name = f"version {found['b']['version']} of {name}"
+    if mean["verdict"] == "too_few":
+        return f"{found['workflow']}: {mean['text']}."
+    if mean["verdict"] not in _TOLD:
+        return f"{name}: {mean['text']} in the mean, {_against(seconds_text, mean)}."
+    word = "slower" if mean["verdict"] == "higher" else "faster"
+    part = f" ({mean['difference'] / mean['a'] * 100:+,.0f} %)" if mean["a"] else ""
+    return f"{name} is {word}: a mean of {_against(seconds_text, mean)}{part}."
+
+
+def causes_of(found: Answer) -> list[Cause]:
+    """The greatest first. A step is named where a change of it can be told, and executions have waited for it."""
+    causes, alone = [], []
+    for step in found["steps"]:
+        if not step["attempts_a"] or not step["attempts_b"]:
+            alone.append(f"{step['step']} is {'gone' if step['attempts_a'] else 'new'}")
+            continue
+        time, often = step["time_per_attempt_s"], step["attempts_per_execution"]
+        said = [f"an attempt takes {_against(seconds_text, time)}"] if _is_pace_news(step) else []
+        if often["verdict"] in _TOLD:
+            said.append(f"attempts in an execution: {_against(number_text, often)}")
+        if said:
+            causes.append(Cause(step["slower_s"] + step["mix_s"], f"{step['step']}: {'; '.join(said)}"))
+    split = found["split"]
+    if alone:
+        causes.append(Cause(split["other_steps_s"], some(alone)))
+    if found["mean_s"]["verdict"] in _TOLD:
+        causes.append(Cause(split["outside_steps_s"], "outside of steps: executions wait as a whole"))
+    causes.sort(key=lambda cause: -abs(cause.seconds))
+    greatest = max(abs(each) for each in (found["mean_s"]["difference"], *(c.seconds for c in causes)))
+    return [cause for cause in causes[:_causes_max] if abs(cause.seconds) > greatest * _CAUSE_SHARE_MIN]
+
+
+def _is_pace_news(step: Answer) -> bool:
+    """Beside a loop with many more items, that each takes a little longer is not the news."""
+    is_told = step["time_per_attempt_s"]["verdict"] in _TOLD
+    return is_told and abs(step["slower_s"]) >= abs(step["mix_s"]) * _CAUSE_SHARE_MIN
+
+
+def _against(text: Format, difference: Answer) -> str:
+    return f"{text(difference['b'])}, against {text(difference['a'])}"
+
+
+def _print_figures(found: Answer, names: Sequence[str], *, everything: bool) -> None:
+    rows = [
+        _row("mean", seconds_text, found["mean_s"]),
+        _row("median", seconds_text, found["median_s"]),
+        _row("failed", share_text, found["failure_rate"]),
+    ]
+    least_s = abs(found["mean_s"]["difference"] or 0.0) * _CAUSE_SHARE_MIN
+    rows[1:1] = [
+        _row(f"  {kind_text(kind['kind'])}", seconds_text, kind["mean_s"])
+        for kind in found["kinds"]
+        if everything or (kind["mean_s"]["verdict"] in _TOLD and abs(kind["mean_s"]["difference"]) >= least_s)
+    ]
+    if everything and found["split"] is not None:
+        rows.append(_row("mean, by the pace of steps", seconds_text, found["split"]["slower"]))
+        rows.append(_row("mean, by the mix of steps", seconds_text, found["split"]["mix"]))
+    for step in found["steps"] if everything else ():
+        rows.append(_row(f"{step['step']}: an attempt", seconds_text, step["time_per_attempt_s"]))
+        rows.append(_row(f"{step['step']}: attempts", number_text, step["attempts_per_execution"]))
+    interval = f"{found['confidence'] * 100:g} % INTERVAL"
+    print_columns(("", *names, "CHANGE", interval), rows, left=(0, 4), drops=("CHANGE",))
+    if not everything and found["steps"]:
+        note("--all has the figures of each step")
+
+
+def _row(label: str, text: Format, difference: Answer) -> tuple[str, ...]:
+    interval = "too few to tell" if difference["verdict"] == "too_few" else difference["text"]
+    if difference["verdict"] in _TOLD:
+        interval = f"{_signed(text, difference['low'])} to {_signed(text, difference['high'])}"
+    return (
+        label,
+        text(difference["a"]),
+        text(difference["b"]),
+        _signed(text, difference["difference"]),
+        interval,
+    )
+
+
+def _signed(text: Format, value: float | None) -> str:
+    return NOTHING if value is None else ("+" if value > 0 else "") + text(value)
+
+
+COMMANDS: Final = (compare_command,)

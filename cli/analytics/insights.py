@@ -1,0 +1,239 @@
+"""`analytics time`, `paths` and `anomalies`."""
+
+from __future__ import annotations
+
+import itertools
+import sys
+from typing import Final, Unpack
+
+import click
+
+from cli.analytics.asking import asked, period_options, tell_freshness, tell_if_unknown, tell_why_empty
+from cli.analytics.showing import (
+    NOTHING,
+    counted,
+    period_text,
+    print_columns,
+    print_list,
+    say,
+    seconds_text,
+    share_text,
+)
+from cli.hints import again
+from cli.options import json_option, node_option
+from cli.output import note, one_line, print_json
+from thaiyyal.analytics import Answer, Period
+
+KINDS: Final = {
+    "queued": "waiting for a worker",
+    "limited": "waiting for a limit",
+    "waited": "waiting outside",
+    "ran": "running",
+    "retried": "trying again",
+}
+_slowest_shown_max: Final = 3
+_variants_max: Final = 10_000
+_anomalies_max: Final = 500
+
+
+def kind_text(kind: str) -> str:
+    """One that a later version adds goes by its name."""
+    return KINDS.get(kind, kind)
+
+
+def _heading(found: Answer) -> str:
+    version = f", version {found['version']}" if found["version"] else ""
+    count = counted(found["executions"], "execution")
+    return f"{found['workflow']}{version}: {count} {period_text(found['since'], found['until'])}"
+
+
+@click.command("time")
+@click.argument("workflow")
+@period_options
+@click.option("--limit", type=click.IntRange(1), default=15, show_default=True, metavar="N", help="Steps.")
+@node_option
+@json_option
+def time_command(
+    workflow: str, limit: int, addresses: list[str], as_json: bool, **period: Unpack[Period]
+) -> None:
+    """Where the time of WORKFLOW goes: into which kind of waiting or work, and into which step.
+
+    Only what executions waited for counts, their critical path: steps that run side by side do not count twice, and
+    the lines of each table add up to the mean.
+    """
+    found = asked(addresses, lambda analytics: analytics.time(workflow, **period))
+    if as_json:
+        print_json(found)
+    elif found["executions"]:
+        print_time(found, limit)
+    if not found["executions"]:
+        tell_why_empty(addresses, workflow, period)
+    if found["sampled"]:
+        note(one_line(found["sampled"]["text"]))
+    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+
+
+def print_time(found: Answer, limit: int) -> None:
+    """Of at least one execution."""
+    say(_heading(found) + (f", {found['failed']:,} failed" if found["failed"] else ""), "bold")
+    say(", ".join(f"{name} {seconds_text(found[f'{name}_s'])}" for name in ("mean", "median", "p95")))
+    say("")
+    kinds = [
+        (kind_text(k["kind"]), seconds_text(k["mean_s"]), share_text(k["share"])) for k in found["kinds"]
+    ]
+    print_columns(("TIME GOES INTO", "MEAN", "SHARE"), kinds)
+    steps = sorted(found["steps"], key=lambda step: -step["mean_s"])
+    rows = [(s["step"], *_spent(s), f"{s['attempts']:,}", f"{s['failures']:,}") for s in steps[:limit]]
+    if rest := steps[limit:]:
+        fields = ("mean_s", "share", "attempts", "failures", *(f"{kind}_s" for kind in KINDS))
+        sums = {field: sum(step[field] for step in rest) for field in fields}
+        counts = f"{sums['attempts']:,}", f"{sums['failures']:,}"
+        rows.append((f"({counted(len(rest), 'more step')})", *_spent(sums), *counts))
+    if found["outside_steps"]["mean_s"]:
+        rows.append(("(outside of steps)", *_spent(found["outside_steps"]), "", ""))
+    if rows:
+        say("")
+        headings = ("STEP", "MEAN", "SHARE", "MOSTLY", "ATTEMPTS", "FAILED")
+        print_columns(headings, rows, left=(0, 3), drops=("ATTEMPTS", "FAILED", "SHARE"))
+    say("")
+    slowest = found["slowest"][:_slowest_shown_max]
+    took = [(each["id"], seconds_text(each["duration_s"]), each["status"]) for each in slowest]
+    print_columns(("SLOWEST", "TOOK", "STATUS"), took, left=(0, 2))
+
+
+def _spent(part: Answer) -> tuple[str, str, str]:
+    mostly = max(KINDS, key=lambda kind: part[f"{kind}_s"])
+    words = KINDS[mostly] if part["mean_s"] else "never waited for"
+    return seconds_text(part["mean_s"]), share_text(part["share"]), words
+
+
+@click.command("paths")
+@click.argument("workflow")
+@period_options
+@click.option(
+    "--limit",
+    type=click.IntRange(1, _variants_max),
+    default=20,
+    show_default=True,
+    metavar="N",
+    help="The most frequent; the others stand together.",
+)
+@node_option
+@json_option
+def paths_command(
+    workflow: str, limit: int, addresses: list[str], as_json: bool, **period: Unpack[Period]
+) -> None:
+    """Which ways the executions of WORKFLOW took: how often, how long, and how many failed.
+
+    Steps stand in the order in which they began; one of a loop stands once, with how often: `item ×3–40`.
+    """
+    found = asked(addresses, lambda analytics: analytics.paths(workflow, limit=limit, **period))
+    if as_json:
+        print_json(found)
+    elif found["executions"]:
+        print_paths(found)
+    if not found["executions"]:
+        tell_why_empty(addresses, workflow, period)
+    elif not as_json and found["rare"]["variants"] and len(found["variants"]) == limit < _variants_max:
+        more = min(_variants_max, limit + found["rare"]["variants"])
+        note(f"the rare ones too: {again('--limit', str(more))}")
+    if not found["are_quantiles_exact"]:
+        note("median and p95 are approximate; those of a shorter period are exact")
+    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+
+
+def print_paths(found: Answer) -> None:
+    """Of at least one execution."""
+    rare = found["rare"]
+    if sys.stdout.isatty():
+        say(f"{_heading(found)}, {counted(len(found['variants']) + rare['variants'], 'path')}", "bold")
+    rows = [
+        (*_taken(each), seconds_text(each["median_s"]), seconds_text(each["p95_s"]), path_text(each))
+        for each in found["variants"]
+    ]
+    if rare["variants"]:
+        text = f"({counted(rare['variants'], 'rare path')}, mean {seconds_text(rare['mean_s'])})"
+        rows.append((*_taken(rare), NOTHING, NOTHING, text))
+    print_list(("COUNT", "SHARE", "FAILED", "MEDIAN", "P95", "PATH"), rows, left=(5,), drops=("P95", "SHARE"))
+
+
+def _taken(some: Answer) -> tuple[str, str, str]:
+    return str(some["executions"]), share_text(some["share"]), str(some["failed"])
+
+
+def path_text(variant: Answer) -> str:
+    """`check > item ×3–40 > pay`. In a log an activity may follow itself."""
+    loops = {loop["step"]: (loop["min"], loop["max"]) for loop in variant["loops"]}
+    parts = []
+    for step, same in itertools.groupby(variant["steps"]):
+        count = len(list(same))
+        least, most = loops.get(step, (count, count))
+        parts.append(
+            step if least == most == 1 else f"{step} ×{least}" + (f"–{most}" if most > least else "")
+        )
+    return " > ".join(parts) or "(no step began)"
+
+
+@click.command("anomalies")
+@click.argument("workflow", required=False)
+@period_options
+@click.option(
+    "--limit",
+    type=click.IntRange(1, _anomalies_max),
+    default=20,
+    show_default=True,
+    metavar="N",
+    help="The newest.",
+)
+@node_option
+@json_option
+def anomalies_command(
+    workflow: str | None, limit: int, addresses: list[str], as_json: bool, **period: Unpack[Period]
+) -> None:
+    """Hours in which a step was slower, or failed more often, than in the same hours of the weeks before.
+
+    Of WORKFLOW, or of all; of 31 days at most.
+    """
+    found = asked(addresses, lambda analytics: analytics.anomalies(workflow, limit=limit, **period))
+    if as_json:
+        print_json(found)
+    else:
+        print_anomalies(found)
+    if workflow is not None and not found["hours_judged"] + found["hours_without_past"]:
+        tell_if_unknown(addresses, workflow)
+    if not as_json and found["found"] > limit:
+        more = again("--limit", str(min(_anomalies_max, found["found"])))
+        note(
+            f"these are {limit} of {found['found']:,}; "
+            + (more if limit < _anomalies_max else "narrow the period")
+        )
+    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+
+
+def print_anomalies(found: Answer) -> None:
+    """Where nothing could be judged, that is said instead of that nothing was found."""
+    for place, each in enumerate(found["anomalies"]):
+        if place:
+            say("")
+        what = "was slower" if each["measure"] == "time" else "failed more often"
+        say(f"{each['workflow']}: {each['step']} {what} {period_text(each['since'], each['until'])}", "bold")
+        say(f"  {each['text']}")
+        for slow in each["slowest"][:_slowest_shown_max]:
+            say(f"  {slow['id']}  {seconds_text(slow['took_s'])}")
+    judged, young = found["hours_judged"], found["hours_without_past"]
+    if not judged:
+        why = "too little past" if young else "too few attempts"
+        note(
+            f"{why} to judge: a step needs 50 attempts in an hour, and as many in the same hour of three of the six "
+            "weeks before. `thaiyyal-node analytics compare WORKFLOW` needs less"
+        )
+        return
+    if not found["anomalies"]:
+        note(
+            f"no anomalies in {counted(judged, 'hour')} of steps, {period_text(found['since'], found['until'])}"
+        )
+    if young:
+        note(f"too little past to judge {counted(young, 'more hour')} of steps")
+
+
+COMMANDS: Final = (time_command, paths_command, anomalies_command)

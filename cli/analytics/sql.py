@@ -1,0 +1,213 @@
+"""`analytics sql`, and what helps to write one: `tables` and `workflows`."""
+
+from __future__ import annotations
+
+import difflib
+import json
+import os
+import sys
+from collections.abc import Sequence
+from dataclasses import asdict
+from typing import Any, Final
+
+import click
+
+from cli import exits
+from cli.analytics.asking import all_tenants_option, asked, tell_freshness
+from cli.analytics.showing import NOTHING, minute_text, print_columns, print_list, say
+from cli.files import read_text
+from cli.options import Pairs, json_option, node_option, parse_pairs, workflow_files
+from cli.output import note, print_json, print_table, shown
+from thaiyyal.analytics import Analytics, Rows
+from thaiyyal.files import in_json
+from workflow.level2.formats.csv_writing import write_table
+
+_EXAMPLE: Final = "select count(*) from executions"
+_BLANK: Final = " \t\n\x1a"  # the last is the end of a file to old programs of Windows
+
+file_option = click.option(
+    "--file", "-f", metavar="FILE", shell_complete=workflow_files, help="The query is in this file."
+)
+param_option = click.option(
+    "--param",
+    "-p",
+    "params",
+    metavar="NAME=VALUE",
+    multiple=True,
+    callback=parse_pairs,
+    help="What $NAME stands for. JSON where it is JSON (3, true, [1,2], '\"3\"'), else text.",
+)
+
+
+def query_given(text: str | None, file: str | None) -> str:
+    """Of the argument, or of --file; exactly one of them is given. An argument may be `-`, or name a file."""
+    if text is not None and (text == "-" or _names_a_file(text)):
+        text, file = None, text
+    query = (text if text is not None else read_text(file or "-")).lstrip("\ufeff").rstrip(_BLANK)
+    if not query:
+        where = {None: "the query", "-": "standard input"}.get(file, file)
+        raise exits.Stop(f"{where} is empty; a query is such as: {_EXAMPLE}", exits.USAGE)
+    return query
+
+
+def _names_a_file(text: str) -> bool:
+    return text.lower().endswith(".sql") and (len(text.split()) == 1 or os.path.isfile(text))
+
+
+def values_of(params: Pairs | None) -> dict[str, Any]:
+    """By their names without `$`."""
+    return {name.removeprefix("$"): value for name, value in (params or {}).items()}
+
+
+@click.command("sql")
+@click.argument("query", required=False, shell_complete=workflow_files)
+@file_option
+@click.option("--saved", metavar="NAME", help="The query was saved by `analytics query put`.")
+@param_option
+@all_tenants_option
+@click.option("--csv", "as_csv", is_flag=True, help="Print CSV in UTF-8, with a line of headings.")
+@node_option
+@json_option
+def sql_command(
+    query: str | None,
+    file: str | None,
+    saved: str | None,
+    params: Pairs | None,
+    all_tenants: bool,
+    as_csv: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Run one SELECT on the tables executions, steps and waits.
+
+    QUERY is in the dialect of DuckDB; `-` reads it from standard input. `thaiyyal-node analytics tables` has the
+    columns.
+
+    \b
+      thaiyyal-node analytics sql -p w=order \\
+        'select step, median(ran_s) from steps where workflow = $w group by 1'
+    """
+    if [query, file, saved].count(None) != 2 or "" in (file, saved):
+        raise click.UsageError("give one of these: a query, - for standard input, --file FILE, --saved NAME")
+    if as_csv and as_json:
+        raise click.UsageError("give --csv or --json, not both")
+    text = query_given(query, file) if saved is None else ""
+
+    async def question(analytics: Analytics) -> Rows:
+        sql = text if saved is None else (await analytics.query(saved))["sql"]
+        return await analytics.sql(sql, values_of(params), all_tenants=all_tenants)
+
+    found = asked(addresses, question)
+    if as_json:
+        print_json(rows_object(found))
+    elif as_csv:
+        _print_csv(found)
+    elif not sys.stdout.isatty():
+        print_table((), [["" if cell is None else _exact(cell) for cell in row] for row in found.rows])
+    elif found.rows:
+        print_rows(found, found.rows)
+    if not found.rows and not as_json:
+        note("no rows; `thaiyyal-node analytics workflows` says which executions there are, and of when")
+    tell_freshness(found.complete_until, found.gaps, as_json=as_json)
+
+
+def rows_object(found: Rows) -> dict[str, Any]:
+    """As the API has it."""
+    fresh = {"complete_until": found.complete_until, "gaps": found.gaps, "node": found.node}
+    return {"columns": [asdict(column) for column in found.columns], "rows": found.rows, **fresh}
+
+
+def print_rows(found: Rows, rows: Sequence[Sequence[Any]]) -> None:
+    """Some of its rows, for people."""
+    places = range(len(found.columns))
+    left = [at for at in places if any(row[at] is not None and not is_number(row[at]) for row in rows)]
+    print_columns(
+        [column.name for column in found.columns], [list(map(cell_text, r)) for r in rows], left=left
+    )
+
+
+def is_number(cell: Any) -> bool:
+    """`true` is none."""
+    return type(cell) in (int, float)
+
+
+def cell_text(cell: Any) -> str:
+    """For people: a fraction to the microsecond of the tables."""
+    if isinstance(cell, float) and abs(cell) < 1e15:
+        return f"{cell:.6f}".rstrip("0").removesuffix(".") if abs(cell) >= 1e-6 else f"{cell + 0.0:.3g}"
+    return "NULL" if cell is None else _exact(cell)
+
+
+def _exact(cell: Any) -> str:
+    return cell if isinstance(cell, str) else json.dumps(cell, ensure_ascii=False, default=in_json)
+
+
+def _print_csv(found: Rows) -> None:
+    """The headings are a row like the others: two columns may have one name."""
+    lines = [[column.name for column in found.columns], *found.rows]
+    places = [str(place) for place in range(len(found.columns))]
+    rows = [dict(zip(places, map(_csv_cell, line), strict=True)) for line in lines]
+    text = write_table(rows, places, delimiter=",", header=False, guard_formulas=True)
+    click.echo(shown(text) if sys.stdout.isatty() else text.encode(errors="replace"), nl=False)
+
+
+def _csv_cell(cell: Any) -> Any:
+    return cell if cell is None or isinstance(cell, str | int | float) else _exact(cell)
+
+
+@click.command("tables")
+@click.argument("table", required=False)
+@node_option
+@json_option
+def tables_command(table: str | None, addresses: list[str], as_json: bool) -> None:
+    """The tables; with TABLE its columns, and what each means."""
+    tables = {each["name"]: each for each in asked(addresses, lambda analytics: analytics.tables())}
+    if table is None:
+        if as_json:
+            print_json({"tables": list(tables.values())})
+            return
+        rows = [
+            (name, len(each["columns"]), " ".join(each["about"].split())) for name, each in tables.items()
+        ]
+        print_table(("TABLE", "COLUMNS", "ABOUT"), rows)
+        note("the columns of one: thaiyyal-node analytics tables steps")
+        return
+    found = tables.get(table.lower())
+    if found is None:
+        near = difflib.get_close_matches(table.lower(), tables, n=1)
+        hint = f"did you mean {near[0]!r}?" if near else f"there are {', '.join(tables)}"
+        raise exits.Stop(f"there is no table {table!r}; {hint}", exits.USAGE)
+    if as_json:
+        print_json(found)
+        return
+    if sys.stdout.isatty():
+        say(" ".join(found["about"].split()))
+    print_table(("COLUMN", "TYPE", "ABOUT"), [(c["name"], c["type"], c["about"]) for c in found["columns"]])
+
+
+@click.command("workflows")
+@node_option
+@json_option
+def workflows_command(addresses: list[str], as_json: bool) -> None:
+    """The workflows and imported logs that the tables have executions of."""
+    found = asked(addresses, lambda analytics: analytics.workflows())
+    if as_json:
+        print_json(found)
+    elif not found["workflows"]:
+        note("no execution has ended yet; start one with: thaiyyal-node run WORKFLOW.json")
+    else:
+        rows = [
+            (
+                each["workflow"] or NOTHING,
+                str(each["executions"]),
+                *map(minute_text, (each["since"], each["until"])),
+            )
+            for each in found["workflows"]
+        ]
+        print_list(
+            ("WORKFLOW", "EXECUTIONS", "FIRST (UTC)", "LAST"), rows, left=(0, 2, 3), drops=["FIRST (UTC)"]
+        )
+    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+
+
+COMMANDS: Final = (sql_command, tables_command, workflows_command)
