@@ -35,6 +35,7 @@ CATCH_UP_EXECUTIONS_MAX: Final = 5000
 """With more to take over it does not wait: that node is busy, and takes them over every few seconds anyway."""
 _PLACE_S: Final = 1.0
 _APPLIED_EVERY_S: Final = 0.01
+_ROUNDED_S: Final = 0.001  # as the API tells a time
 _GAPS_MAX: Final = 20
 
 
@@ -115,9 +116,9 @@ class Answering:
     async def _on_place(self, caller: str, payload: bytes) -> bytes:
         coordinator = self._coordinator
         await coordinator.read_barrier()
-        place = Place(
-            coordinator.replica.applied_index, coordinator.cluster_clock.now(), sorted(self._node.voters())
-        )
+        is_idle = not coordinator.leader.proposing.commands_under_way  # else these have their time already
+        now = coordinator.cluster_clock.now() if is_idle else coordinator.state.now
+        place = Place(coordinator.replica.applied_index, now, sorted(self._node.voters()))
         return msgspec.msgpack.encode(place)
 
     async def _on_standing(self, caller: str, payload: bytes) -> bytes:
@@ -135,13 +136,15 @@ class Answering:
         )
 
     @contextlib.asynccontextmanager
-    async def answer(self, inquiry: Inquiry[Any], whose: Whose) -> AsyncIterator[Given]:
+    async def answer(
+        self, inquiry: Inquiry[Any], whose: Whose, *, is_own: bool = False
+    ) -> AsyncIterator[Given]:
         """For the present caller. Raises what the inquiry does, Forbidden, Overloaded and Unavailable."""
         caller, upkeep = current_caller(), self._upkeep
         if caller is not None and not caller.everywhere and whose.tenant != caller.tenant:
             raise Forbidden(f"{caller.subject} has a role in tenant {caller.tenant} alone")
         async with work_folder(upkeep.folder) as work:
-            async with self._readers.one(whose.tenant) as reader:
+            async with self._readers.one(whose.tenant, is_own=is_own) as reader:
                 applied_until, _ = await asyncio.gather(self._catch_up(), reader.prepare())
                 for is_last in (False, True):
                     with upkeep.reading():
@@ -168,8 +171,8 @@ class Answering:
                 async with asyncio.timeout(_PLACE_S):
                     while coordinator.replica.applied_index < place.applied_index:  # noqa: ASYNC110 - milliseconds
                         await asyncio.sleep(_APPLIED_EVERY_S)
-                return max(place.now, coordinator.state.now)
-        return coordinator.state.now
+                return max(place.now, coordinator.state.now) - _ROUNDED_S
+        return coordinator.state.now - _ROUNDED_S
 
     async def _catch_up(self) -> float:
         """See `_applied_until`."""

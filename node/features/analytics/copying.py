@@ -41,6 +41,7 @@ CHUNK_BYTES: Final = 256 * 1024
 COMPARE_EVERY_S: Final = float(DAY_S)
 _FIRST_S: Final = 5.0
 _RETRY_S_MAX: Final = 600.0
+_BEHIND_S: Final = 300.0
 _CALL_S: Final = 10.0
 _PARTS_AT_ONCE: Final = 50
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -72,18 +73,19 @@ class Copying:
         self._wanted = asyncio.Event()
         self._is_wanted = False
         self._looked = asyncio.Event()
+        self._made_up_for: tuple[float, float] | None = None
         self.copied_total = 0
         node.calls.serve(DAYS, self._on_days)
         node.calls.serve(PARTS, self._on_parts)
         node.calls.serve_stream(FILE, self._on_file)
 
     def gaps(self) -> list[Gap]:
-        """What is on its way."""
-        return (
-            [Gap(min(self._missing) * DAY_S, (max(self._missing) + 1) * DAY_S, "copying")]
-            if self._missing
-            else []
-        )
+        """What is on its way; and what a snapshot has passed over, until another voter has said what it has of that."""
+        missing, skipped = self._missing, self._coordinator.stores.skipped
+        gaps = [Gap(min(missing) * DAY_S, (max(missing) + 1) * DAY_S, "copying")] if missing else []
+        if skipped is not None and skipped != self._made_up_for and self._others():
+            gaps.append(Gap(*skipped, "copying"))
+        return gaps
 
     async def wait_looked(self) -> None:
         """Until `gaps` knows what the others have, for the first time."""
@@ -105,7 +107,7 @@ class Copying:
             await until_beat(unless=self._wanted)
             self._wanted.clear()
             others = self._others()
-            if self._upkeep.wants_copies or not others <= compared:
+            if self._upkeep.wants_copies or self.gaps() or not others <= compared:
                 due_at = min(due_at, loop.time() + pause_s)
             if not others or (loop.time() < due_at and not self._is_wanted):
                 continue
@@ -120,6 +122,7 @@ class Copying:
     async def _compare(self, others: list[str]) -> bool:
         """False: it is to be done again soon."""
         compared: list[Coverage] = []
+        skipped = self._coordinator.stores.skipped
         for other in others:
             with self._logged(other):
                 if (coverage := await self._compare_with(other)) is not None:
@@ -129,6 +132,8 @@ class Copying:
             own = await self._upkeep.read(self._coverage)
             if compared and (self._upkeep.wants_copies or own.gaps or together(own, compared) != own):
                 await self._upkeep.do(chores.Settle(compared=tuple(compared)))
+            if compared:
+                self._made_up_for = skipped
             return len(compared) == len(others)
         return False
 
@@ -155,7 +160,7 @@ class Copying:
         before = upkeep.complete_until(
             coordinator.state.now + 1e-3
         )  # what has ended since is on its way here
-        is_taking_over = bool(upkeep.gaps())
+        is_taking_over = bool(upkeep.gaps()) or coordinator.stores.untaken.since < now - _BEHIND_S
         ours, first_day = await upkeep.read(lambda catalog: (catalog.days(), catalog.first_day(now, keep_s)))
         days = [day for day, sums in theirs.days.items() if day >= first_day and ours.get(day) != sums]
         if is_taking_over:  # the newest are in the history, which is cheaper than to copy them as well

@@ -75,7 +75,7 @@ class Upkeep:
         """False: the catalog is not to be read before the keeper has made it again."""
         self._tidy_at = time.monotonic() + (TIDY_EVERY_S if self.is_open and not known else START_AFTER_S)
         self._history = self._stores.note_untaken(is_new=known != cluster_id).absolute()
-        self._history_until = self._stores.untaken.older_until
+        self._history_until = coordinator.state.now
         shutil.rmtree(folder / WORK, ignore_errors=True)
 
     def _look_at_catalog(self) -> str:
@@ -125,7 +125,11 @@ class Upkeep:
         """Until little is left: under load something always is."""
         has_more = True
         while has_more:
-            await self.take_over()
+            try:
+                await self.take_over()
+            except ThaiyyalError:
+                await self.do(chores.Tidy())  # on a full disk it may make room
+                raise
             self._tell_waiting()
             backlog = self._stores.untaken
             has_more = await self.do(chores.Tidy()) or backlog.older_below > 0 or backlog.executions > 10_000
@@ -239,8 +243,8 @@ class Upkeep:
 
     def complete_until(self, applied_until: float) -> float:
         """`applied_until`: everything that has ended by then was applied here."""
-        first = next(self._stores.all_ended_in_memory(), None)
-        unwritten = math.inf if first is None or first.rewritten_at else first.execution.finished_at
+        first = next((each for each in self._stores.all_ended_in_memory() if not each.rewritten_at), None)
+        unwritten = math.inf if first is None else first.execution.finished_at
         waiting = min(unwritten, self._stores.untaken.since)
         return min(applied_until, waiting - 0.001)
 

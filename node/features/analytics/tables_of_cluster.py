@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Raw, Struct
 
 from node.cluster.background import Around
-from node.errors import OutcomeUnknown, ThaiyyalError, Unavailable
+from node.errors import OutcomeUnknown, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.analytics import limits
 from node.features.analytics.answering import (
     CATCH_UP_S,
@@ -93,18 +93,19 @@ class TablesOfCluster:
                 return await _answer_in(chunks, inquiry), chunks
             except BaseException as error:
                 await chunks.aclose()
-                if not isinstance(error, Unavailable | OutcomeUnknown) or getattr(
-                    error, "is_of_query", False
-                ):
+                if not isinstance(error, ThaiyyalError) or not _is_of_the_voter(error):
                     raise
-                failure = Unavailable(error.message)
+                is_older = isinstance(error, RequestInvalid)
+                failure = Unavailable(
+                    f"voter {voter} has no analytics: upgrade it" if is_older else error.message
+                )
         raise failure
 
     async def ask_here(self, inquiry: Inquiry[A], whose: Whose) -> Answered[A]:
         """Of this voter's tables, whatever they lack: for its own work."""
         if self._answering is None:
             raise Unavailable("this node has no history")
-        async with self._answering.answer(inquiry, whose) as given:
+        async with self._answering.answer(inquiry, whose, is_own=True) as given:
             return Answered(
                 msgspec.msgpack.decode(given.value, type=answer_of(type(inquiry))), given.freshness
             )
@@ -166,6 +167,13 @@ class TablesOfCluster:
                 async with contextlib.aclosing(chunks_of(given.work / OUT)) as chunks:
                     async for chunk in chunks:
                         yield chunk
+
+
+def _is_of_the_voter(error: ThaiyyalError) -> bool:
+    """Another one may answer. One of an earlier release has no rule for the call."""
+    if isinstance(error, RequestInvalid):
+        return error.detail_code == "role_forbidden"
+    return isinstance(error, Unavailable | OutcomeUnknown) and not getattr(error, "is_of_query", False)
 
 
 async def _answer_in(chunks: AsyncIterator[bytes], inquiry: Inquiry[A]) -> Answered[A]:

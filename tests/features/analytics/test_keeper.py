@@ -133,7 +133,7 @@ async def test_what_is_copied_into_a_gap_of_the_history_is_taken_over(tmp_path):
         await copy_all(new.stores, old)
         new.machine, new.index = old.machine, old.index
         await new.take()
-        assert new.ids() == ["a", "b"]
+        assert (new.ids(), new.stores.skipped) == (["a", "b"], (0.0, 1002.0))
 
 
 async def test_an_execution_that_was_retried_replaces_its_rows_also_those_of_another_day(tmp_path):
@@ -227,6 +227,25 @@ async def test_a_damaged_file_is_set_aside_and_made_again_of_the_history(tmp_pat
         assert (node.folder / damage.file).exists()
 
 
+async def test_newer_executions_do_not_make_up_for_those_of_a_damaged_file(tmp_path):
+    async with voter(tmp_path, history_keep_max=2) as node:
+        await node.end("a", "b")
+        await node.take()
+        await node.end("c", "d")
+        flip(node.files()[0])
+        node.do(chores.Check((node.parts()[0].name,)))
+        await node.take()
+        assert (node.ids(), node.look(Catalog.gaps)) == (["c", "d"], [Gap(1001.0, 1002.0, "damaged")])
+
+
+async def test_the_first_of_what_is_not_written_yet_has_the_earliest_end_also_after_a_retry(tmp_path):
+    async with voter(tmp_path) as node:
+        node.run("a", fails=True)
+        node.run("b")
+        node.retry("a")
+        assert [each.execution.id for each in node.stores.all_ended_in_memory()] == ["b", "a"]
+
+
 async def test_a_damaged_file_is_not_merged_into_a_sound_one(tmp_path):
     async with voter(tmp_path) as node:
         for id in "ab":
@@ -253,8 +272,8 @@ async def test_a_catalog_that_is_lost_is_made_again_of_the_files(tmp_path, lose)
 
 async def test_a_cluster_that_was_recovered_keeps_the_files_as_far_as_its_history_goes(tmp_path):
     async with voter(tmp_path) as node:
-        for id in "ab":
-            await node.end(id)
+        for ids in ("ab", "c"):
+            await node.end(*ids)
             await node.take()
         node.restart_keeper()
         node.cluster_id, node.history_until = "another", 1001.0

@@ -101,6 +101,8 @@ class Stores:
         """Why the last write failed; None when it succeeded."""
         self.spared: Callable[[], Spared] = Spared
         """What retention leaves alone. Asked on the loop when a flush begins: to be set before the first one."""
+        self.skipped: tuple[float, float] | None = None
+        """(since, until) of the cluster time that snapshots have passed over since the start."""
         self.flushes = 0
         self.rows_written = 0
         self.big_bytes = 0
@@ -135,6 +137,7 @@ class Stores:
         """Executions that have become terminal; readable from now on."""
         for ended in finished:
             self._ended.append(ended)
+            self._by_id.pop(ended.execution.id, None)  # one that was retried is the newest
             self._by_id[ended.execution.id] = ended
 
     def add_audited(self, rows: Iterable[AuditRow]) -> None:
@@ -346,10 +349,12 @@ class Stores:
         """*(any thread; meanwhile nothing is applied and no flush begins)* Replace live.db by the snapshot of entry
         `index`; the state that it holds. A flush under way is given up; what had ended goes with the next one."""
         with self._files:
-            self._history.mark_gap(index, since=self._live.now())
+            since = self._live.now()
+            self._history.mark_gap(index, since=since)
             state, installed = self._live.install(chunks)
             self._history.skip_to(installed, accepted=state.accepted)
             self._history.audit.look_for_gap(Place(state.audit.number, state.audit.hash))
+            self.skipped = (since if self.skipped is None else self.skipped[0], state.now)
             self._live_index = installed
             self._accepted_at_flush = state.accepted
             job, self._job = self._job, None

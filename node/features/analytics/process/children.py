@@ -173,6 +173,7 @@ class Readers:
         self._idle: list[Child] = []
         self._busy: set[Child] = set()
         self._all = asyncio.Semaphore(limits.queries_max)
+        self._own_turn = asyncio.Lock()
         self._turns: dict[str | None, asyncio.Semaphore] = {}
         self._askers: Counter[str | None] = Counter()
 
@@ -187,9 +188,9 @@ class Readers:
         return [child.pid for child in (*self._idle, *self._busy) if child.pid is not None]
 
     @contextlib.asynccontextmanager
-    async def one(self, tenant: str | None) -> AsyncIterator[Child]:
-        """When it is this tenant's turn. Raises Overloaded."""
-        async with self._turn(tenant):
+    async def one(self, tenant: str | None, *, is_own: bool = False) -> AsyncIterator[Child]:
+        """When it is this tenant's turn. Raises Overloaded. The node's own work has a turn beside those of callers."""
+        async with self._own_turn if is_own else self._turn(tenant):
             child = self._idle.pop() if self._idle else Child(READER, self._folder)
             self._busy.add(child)
             try:

@@ -38,7 +38,8 @@ CREATE TABLE IF NOT EXISTS sealed (tenant TEXT, workflow TEXT, fact TEXT, plan B
   PRIMARY KEY (tenant, workflow, fact, plan)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS gaps (since REAL NOT NULL, until REAL NOT NULL, why TEXT NOT NULL);
 CREATE TABLE IF NOT EXISTS damages (at REAL NOT NULL, file TEXT NOT NULL, since REAL NOT NULL, until REAL NOT NULL,
-  day INTEGER NOT NULL, tenant TEXT NOT NULL, executions INTEGER NOT NULL, is_mended INTEGER NOT NULL)"""
+  day INTEGER NOT NULL, tenant TEXT NOT NULL, executions INTEGER NOT NULL, last_end REAL NOT NULL,
+  is_mended INTEGER NOT NULL)"""
 WANTS_HISTORY: Final = "wants_history"
 WANTS_COPIES: Final = "wants_copies"
 HAS_FACTS: Final = "has_facts"
@@ -50,7 +51,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class Damage(msgspec.Struct, frozen=True):
-    """A file that was set aside. `executions`: how many its day had of the tenant with it."""
+    """A file that was set aside. `executions`: how many its day had of the tenant with it, up to `last_end`."""
 
     at: float
     file: str
@@ -59,6 +60,7 @@ class Damage(msgspec.Struct, frozen=True):
     day: int
     tenant: str
     executions: int
+    last_end: float
     is_mended: bool
 
 

@@ -22,7 +22,7 @@ class Bounds(Struct, frozen=True):
     keep_s: float
     bytes_max: int
     unread_before: float
-    history_until: float = 0.0  # the last end that history.db had when this node started
+    history_until: float = 0.0  # the cluster time of the state that this node has started with
 
 
 class Said(Struct, frozen=True):

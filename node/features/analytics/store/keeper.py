@@ -24,7 +24,7 @@ from node.features.analytics.store.parts import CATALOG, DAMAGED, TABLES_FOLDER,
 from node.features.analytics.store.shelf import Shelf
 from node.features.analytics.store.taking import adopt, take_over
 from node.features.analytics.store.tidying import delete_retired, delete_strays, tidy
-from node.features.analytics.store.writing import described
+from node.features.analytics.store.writing import described, write_again
 
 _FOUND = Path("found")
 """Where the files of a catalog that was lost wait to be taken again."""
@@ -156,7 +156,11 @@ def _opened(cluster_id: str, said: list[Said]) -> KeptCatalog:
 
 def _go_on_in_another_cluster(shelf: Shelf) -> None:
     """After `recover` or a restore. What ended behind this history never happened, and its numbers come again."""
-    shelf.exchange(shelf.catalog.parts_where("until > ? AND log = ''", shelf.bounds.history_until + 1e-6), [])
+    until = shelf.bounds.history_until + 1e-6
+    for part in shelf.catalog.parts_where("until > ? AND log = ''", until):
+        if shelf.check([part]):
+            kept = write_again(shelf.connection, shelf.work, [part], without=f"epoch(ended_at) > {until!r}")
+            shelf.exchange([part], [kept])
     shelf.catalog.put("cluster", shelf.bounds.cluster_id)
 
 

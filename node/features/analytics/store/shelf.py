@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from node.features.analytics.process.engine import Connection, quoted, rows_in
-from node.features.analytics.schema import DAY_S, EXECUTIONS, day_of
+from node.features.analytics.schema import EXECUTIONS, day_of
 from node.features.analytics.store.catalog import WANTS_COPIES, WANTS_HISTORY, KeptCatalog
 from node.features.analytics.store.chores import Bounds, Said
 from node.features.analytics.store.numbers import Numbers
@@ -125,7 +125,7 @@ class Shelf:
 
     def _set_aside(self, part: Part, table: str) -> None:
         file, catalog = DAMAGED / part.file_name(table), self.catalog
-        count = self.executions_of(part.tenant, part.day)
+        count, last_end = self._extent_of(part)
         with catalog.changing():
             catalog.retire([part], time.time())
             about = (
@@ -136,9 +136,10 @@ class Shelf:
                 part.day,
                 part.tenant,
                 count,
+                last_end,
                 bool(part.log),
             )
-            catalog.connection.execute("INSERT INTO damages VALUES (?, ?, ?, ?, ?, ?, ?, ?)", about)
+            catalog.connection.execute("INSERT INTO damages VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", about)
             catalog.put(WANTS_HISTORY, 1)
             catalog.put(WANTS_COPIES, 1)
         self._numbers.clear()
@@ -150,19 +151,24 @@ class Shelf:
             Said("analytics.damaged", text, {"file": str(file), "day": day_text(part.day)}, True)
         )
 
-    def executions_of(self, tenant: str, day: int) -> int:
-        """How many are here."""
-        parts = self.catalog.parts_where("day = ? AND tenant = ? AND log = ''", day, tenant)
-        return sum(part.executions for part in parts)
+    def _extent_of(self, part: Part) -> tuple[int, float]:
+        """(executions, the last end) of its day and tenant, with those that were set aside a moment ago."""
+        parts = self.catalog.parts_where("day = ? AND tenant = ? AND log = ''", part.day, part.tenant)
+        found = [(sum(each.executions for each in parts), max(each.until for each in [part, *parts]))]
+        this = (self.bounds.now, part.day, part.tenant)
+        return max(
+            found
+            + [(d.executions, d.last_end) for d in self.catalog.damages() if (d.at, d.day, d.tenant) == this]
+        )
 
     def note_mended(self) -> None:
-        """Of the damages whose day has as many executions again. Those of today may have more for other reasons."""
+        """Of the damages whose day has as many executions again."""
         for damage in self.catalog.damages():
             if damage.is_mended:
                 continue
             parts = self.catalog.parts_where("day = ? AND tenant = ? AND log = ''", damage.day, damage.tenant)
             select = f"SELECT count(*) FROM ({rows_in(EXECUTIONS, parts)}) WHERE epoch(ended_at) <= ?"  # noqa: S608
-            until = min(damage.at, (damage.day + 1) * DAY_S)
+            until = damage.last_end + 1e-6
             if self.connection.execute(select, [until]).fetchall()[0][0] >= damage.executions:
                 self.catalog.connection.execute(
                     "UPDATE damages SET is_mended = 1 WHERE file = ?", (damage.file,)
