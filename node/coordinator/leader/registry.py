@@ -248,17 +248,20 @@ def _without_stored_facts(state: State, workflow_id: str, compiled: Compiled) ->
     return dataclasses.replace(compiled, written=dataclasses.replace(compiled.written, wrong=wrong))
 
 
+def reads_all(coordinator: Coordinator, caller: Caller) -> bool:
+    """The executions of every workflow of their tenant?"""
+    sight = coordinator.rights.sight(caller)
+    things = (*sight.workflows(Permission.READ), SENT_ALONG)
+    return all(sight.verdict(Permission.READ, thing).answer == "yes" for thing in things)
+
+
 def check_reads_all(coordinator: Coordinator, caller: Caller, compiled: Compiled) -> None:
     """Whoever writes an `analytics` step may read what it does: the executions of every workflow. Raises Forbidden,
     which does not name one that is hidden."""
     need = next((each for each in compiled.needs if each.what == ASKS_TABLES), None)
     if need is None:
         return
-    sight = coordinator.rights.sight(caller)
-    if any(
-        sight.verdict(Permission.READ, thing).answer != "yes"
-        for thing in (*sight.workflows(Permission.READ), SENT_ALONG)
-    ):
+    if not reads_all(coordinator, caller):
         raise Forbidden(
             f"{need.path}: an analytics step reads the executions of all workflows, and {caller.subject} may not "
             f"({Permission.READ}); somebody who may has to register it"

@@ -17,6 +17,7 @@ from tests.features.analytics.hands import QUICK, ask, processes, rows
 from tests.node_process import NodeProcess
 from tests.node_process import node as running
 from thaiyyal import SyncClient
+from thaiyyal.errors import ApiError
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 ENDLESS = "SELECT count(*) FROM range(1000000000000) WHERE hash(range) = 1"
@@ -82,6 +83,8 @@ def test_a_caller_has_the_rows_of_its_tenant_and_of_the_workflows_that_rules_let
             '@id("pay") forbid (principal, action == Action::"executions:read", resource == Workflow::"salaries");'
         )
         assert rows(node, seen, token=viewer) == both[:1]
+        with pytest.raises(ApiError, match="may not read all of them"):
+            acme.analytics.put_query("for-a-step", "SELECT 1")
         assert both[1] not in rows(node, seen, all_tenants=True)
 
 

@@ -32,6 +32,8 @@ def _fault(tables: Tables, sql: str) -> str:
     try:
         statement = checked(tables.connection, sql)
         names = tables.connection.extract_statements(statement)[0].named_parameters
+        if any(name.isdigit() for name in names):
+            return "a parameter has a name: write $name"
         tables.connection.sql(statement, params=dict.fromkeys(names) or None).columns  # noqa: B018 - it binds
     except RequestInvalid as error:
         return error.message

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from node.caller import who_asks
+from node.caller import current_caller, who_asks
 from node.cluster.questions import Change, Question
+from node.coordinator.leader.registry import reads_all
 from node.coordinator.state.commands import Command
-from node.errors import NotFound
+from node.errors import Forbidden, NotFound
 from node.features.analytics.saved import state
 from node.features.analytics.saved.named import Key, Named
 from node.features.analytics.saved.state import DASHBOARDS, QUERIES, Dashboard, Panel, Query
@@ -86,7 +87,7 @@ class ListDashboards(Question[list[tuple[str, Dashboard]]], frozen=True, tag=14)
 
 
 class PutQuery(Change[Query], frozen=True, tag=362):
-    """Raises Overloaded."""
+    """Raises Forbidden and Overloaded."""
 
     asked_by = "any node"
     is_remembered = False
@@ -96,6 +97,12 @@ class PutQuery(Change[Query], frozen=True, tag=362):
     about: str
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> Query:
+        caller = current_caller()
+        if caller is not None and not reads_all(leader, caller):
+            raise Forbidden(
+                f"an analytics step runs a saved query on the executions of all workflows, and {caller.subject} may "
+                "not read all of them; put the SQL into the panel of a dashboard, or ask somebody who may"
+            )
         command = state.PutQuery(self.tenant, self.name, self.sql, self.about, who_asks()[0])
         kept: Query = await leader.propose(command, size=len((self.sql + self.about).encode()))
         return kept

@@ -25,7 +25,7 @@ _NAMED_MAX: Final = 5
 
 
 class Query(Struct, array_like=True, frozen=True, gc=False):
-    """It belongs to a tenant. It is a text and no right: whoever runs it sees their own rows."""
+    """It belongs to a tenant. Whoever runs it sees their own rows; a step those of all workflows."""
 
     sql: str
     about: str
