@@ -48,9 +48,19 @@ class Fact(NamedTuple):
 
 def are_meant(given: Any) -> bool:
     """Whether this is an object of which at least one text reads a value of an execution."""
-    return isinstance(given, dict) and any(
-        type(text) is str and _MEANT.search(text) is not None for text in given.values()
-    )
+    return isinstance(given, dict) and any(type(text) is str and _is_meant(text) for text in given.values())
+
+
+def _is_meant(text: str) -> bool:
+    """Prose is not, though it names a file `output.csv`; an expression with a slip behind its first value is."""
+    found = _MEANT.search(text)
+    if found is None or re.fullmatch(r"[\s{]*(?:\w*\()*", text[: found.start()]):
+        return found is not None
+    try:
+        compile_expression(text[:fact_chars_max])
+    except ExpressionError:
+        return False
+    return True
 
 
 def facts_in(given: Any) -> list[Fact]:

@@ -14,6 +14,7 @@ from node.values.sealing import DataKey, TenantKeys
 from tests.level2_rig import level2
 from tests.marks_rig import step
 from workflow import codec
+from workflow.level2.facts import are_meant
 from workflow.renaming import renamed, with_inputs_renamed
 from workflow.versions.meaning import meaning_of
 from workflow.versions.merging import merged
@@ -212,3 +213,16 @@ def test_other_facts_are_another_version_and_two_sides_are_merged_fact_by_fact()
     assert (both.conflicts, sorted(both.tree["facts"])) == ([], ["a", "b", "c"])
     [conflict] = merged(base, ours, base | {"nodes": NODES[:-1], "edges": EDGES[:-1]}).conflicts
     assert (conflict.field, "reads the step bill" in conflict.why) == ("facts.b", True)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_meant"),
+    [
+        ("writes output.csv", False),
+        ("see inputs.json first", False),
+        ("inputs.a +", True),
+        ("2 * inputs.a", True),
+    ],
+)
+def test_an_editors_prose_under_this_key_is_no_fact(text, is_meant):
+    assert are_meant({"note": text}) == is_meant
