@@ -33,7 +33,7 @@ OWN: Final = "_thaiyyal"
 rounds_max: Final = 10
 """So often it begins anew with what has come so far, when files are merged meanwhile or a voter leaves."""
 _FORMAT: Final = "thaiyyal-analytics-1"
-_PASSING_GAPS: Final = ("taking_over", "copying", "damaged")
+_LOSSES: Final = ("taking_over", "copying", "damaged", "not_taken", "unreadable")
 _PATH: Final = re.compile(
     r"\A[a-z_]{1,40}/tenant=[A-Za-z0-9._-]{1,100}/day=[0-9]{4}-[0-9]{2}-[0-9]{2}/[0-9a-f]{16}\.parquet\Z"
 )
@@ -157,7 +157,8 @@ class _Run:
             text = f"{self._directory} has the tables of {has}, not of {asked}; give another directory"
             raise exits.Stop(text, exits.USAGE)
         had = {(gap["since"], gap["why"]) for gap in before.gaps}
-        gaps = [g for g in listed.gaps if g["why"] in _PASSING_GAPS and (g["since"], g["why"]) not in had]
+        losses = _LOSSES if listed.node == before.node else (*_LOSSES, "disk")
+        gaps = [g for g in listed.gaps if g["why"] in losses and (g["since"], g["why"]) not in had]
         if gaps and self._known.keys() - paths and not self._wishes.accepts_gaps:
             text = f"voter {listed.node} lacks executions that the copy may have: {gaps[0]['text']}"
             raise exits.Stop(f"{text}. Run it again later, or with --accept-gaps", exits.NOT_OK)

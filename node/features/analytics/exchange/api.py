@@ -227,6 +227,7 @@ def _one_of(values: Query, name: str, known: Sequence[str]) -> Any:
     parameters=(query("replace", _FLAG, "In the place of another log of this name."),),
     problems=ADDITIONS,
     thing="Some",
+    row="analytics_logs name",
 )
 async def put_log(call: Call) -> AnyReply:
     """Import an event log in XES, packed by gzip or not: the tables have it as the workflow `log/NAME`.
@@ -300,6 +301,7 @@ async def get_logs(call: Call) -> AnyReply:
     {204: None},
     problems=CHANGES,
     thing="Some",
+    row="analytics_logs name",
 )
 async def delete_log(call: Call) -> AnyReply:
     """Delete an imported log, with its rows. A voter that is away drops them when it is back."""

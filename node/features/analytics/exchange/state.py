@@ -39,6 +39,16 @@ class ImportedLog(Struct, array_like=True, frozen=True):
         """Each import has another."""
         return self.converted.part.log
 
+    @property
+    def revision(self) -> str:
+        """With the next, for a call that waits for others (node/coordinator/state/versions.py)."""
+        return self.id
+
+    @property
+    def changed_at(self) -> float:
+        """See `revision`."""
+        return self.at
+
 
 IMPORTED_LOGS: Final = Table(
     "analytics_logs",
