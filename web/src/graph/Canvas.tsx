@@ -14,11 +14,13 @@ interface CanvasProps {
   definition: Definition
   look: (step: string) => Partial<StepData>
   edgeClass?: (edge: WorkflowEdge) => string
+  /** Written on the edge. A graph with these is only read, so Tab does not stop in it. */
+  edgeLabel?: (edge: WorkflowEdge) => string
   chosen?: string
   onChoose?: (step: string | undefined) => void
 }
 
-export function Canvas({ definition, look, edgeClass, chosen, onChoose }: CanvasProps) {
+export function Canvas({ definition, look, edgeClass, edgeLabel, chosen, onChoose }: CanvasProps) {
   const positions = useMemo(() => positionsOf(definition), [definition])
   const steps = useMemo(() => definition.nodes ?? [], [definition])
   const fitting = useFitting()
@@ -58,7 +60,7 @@ export function Canvas({ definition, look, edgeClass, chosen, onChoose }: Canvas
   const edges = plainEdges.map((edge, place) => {
     const className = edgeClass?.(definition.edges![place]) ?? ""
     const before = drawnEdges.current[place]
-    const next = { ...edge, className }
+    const next = { ...edge, className, label: edgeLabel?.(definition.edges![place]) }
     return before && isSame(before, next) ? before : next
   })
   drawnEdges.current = edges
@@ -74,7 +76,9 @@ export function Canvas({ definition, look, edgeClass, chosen, onChoose }: Canvas
       minZoom={0.05}
       nodesDraggable={false}
       nodesConnectable={false}
-      elementsSelectable
+      elementsSelectable={!edgeLabel}
+      nodesFocusable={!edgeLabel}
+      edgesFocusable={!edgeLabel}
       onlyRenderVisibleElements={steps.length > ALL_DRAWN_MAX}
       onNodeClick={(_, node) => onChoose?.(node.id)}
       onKeyDown={(event) => {

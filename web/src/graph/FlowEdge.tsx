@@ -7,12 +7,15 @@ import type { Look } from "./StepNode"
 
 type Ends = Pick<EdgeProps, `${"source" | "target"}${"X" | "Y" | "Position"}`>
 
-export function pathOf(ends: Ends): string {
+/** Its path, and its middle. */
+function courseOf(ends: Ends) {
   if (ends.sourcePosition === Position.Bottom)
-    return getSmoothStepPath({ ...ends, borderRadius: 10, offset: 13 })[0]
+    return getSmoothStepPath({ ...ends, borderRadius: 10, offset: 13 })
   const isBack = ends.targetX < ends.sourceX
-  return (isBack ? getSmoothStepPath({ ...ends, borderRadius: 14, offset: 24 }) : getBezierPath(ends))[0]
+  return isBack ? getSmoothStepPath({ ...ends, borderRadius: 14, offset: 24 }) : getBezierPath(ends)
 }
+
+export const pathOf = (ends: Ends): string => courseOf(ends)[0]
 
 /** The port that a result names. */
 export const portTaken = (result: Json | undefined) =>
@@ -33,5 +36,8 @@ export function edgeLook(port: string | null, source: Look | undefined, target: 
 }
 
 export const EDGE_TYPES = {
-  default: memo((edge: EdgeProps) => <BaseEdge path={pathOf(edge)} interactionWidth={20} />),
+  default: memo((edge: EdgeProps) => {
+    const [path, labelX, labelY] = courseOf(edge)
+    return <BaseEdge {...{ path, labelX, labelY }} label={edge.label} interactionWidth={20} />
+  }),
 }

@@ -52,6 +52,8 @@ export interface StepData extends Look, Record<string, unknown> {
   isErrorJoined?: boolean
   isCritical?: boolean
   mark?: "added" | "removed" | "changed"
+  /** How slow it is beside the others, from 0 to 4. */
+  heat?: number
   /** Of data, in a few words. */
   classes?: string
   problem?: string
@@ -120,6 +122,7 @@ export function StepView({ id, data, selected, children }: StepViewProps) {
     <div
       className={classes.filter(Boolean).join(" ")}
       style={{ height: heightOf(ports) }}
+      data-heat={data.heat}
       title={data.problem ?? data.error ?? data.warning ?? data.note ?? data.value}
     >
       <Handle type="target" position={Position.Left} isConnectable={isEditable} />

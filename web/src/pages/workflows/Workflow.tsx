@@ -1,6 +1,6 @@
 /** One workflow: its graph, its versions and what each has changed, its labels and release, and how it has done. */
 
-import { Pencil, Play, Rocket, Trash2 } from "lucide-react"
+import { ChartColumn, Pencil, Play, Rocket, Trash2 } from "lucide-react"
 import { useEffect, useMemo, useState } from "react"
 import { at, send, type Summary, type Workflow } from "../../api"
 import { ago, duration, ms } from "../../format"
@@ -104,6 +104,11 @@ export function WorkflowPage({ id }: { id: string }) {
           <StandingTag known={known} version={workflow} />
         </div>
         <div className="actions">
+          <If may="executions:read">
+            <a className="button quiet" href={href(["analytics"], { workflow: id })}>
+              <ChartColumn size={14} aria-hidden="true" /> Analytics
+            </a>
+          </If>
           <If may="workflows:write">
             <button className="quiet" aria-label="Delete this workflow" onClick={() => setDialog("delete")}>
               <Trash2 size={14} aria-hidden="true" />

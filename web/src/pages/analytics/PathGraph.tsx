@@ -1,0 +1,108 @@
+/** Paths on a graph: an edge is as thick as it was often taken, a step as warm as it is slow. Both have their number. */
+
+import { useMemo } from "react"
+import type { Definition } from "../../api"
+import { count } from "../../format"
+import { Canvas } from "../../graph/Canvas"
+import { positionsOf } from "../../graph/layout"
+import type { StepData } from "../../graph/StepNode"
+import { secondsText, shareText } from "./figures"
+import type { Follows, PathsAnswer, Variant } from "./shapes"
+import { bothIn, bothOf, trafficOf } from "./traffic"
+import { followsOf, graphOf, keyOf } from "./variants"
+
+const WIDTHS = 5
+const HEATS = 4
+const STRETCH = 1.14 // room for the numbers on the edges
+/** More are a tangle in which nothing is seen. */
+export const FOLLOWS_MAX = 60
+
+interface GraphProps {
+  found: PathsAnswer
+  variant: Variant | undefined
+}
+
+const widthOf = (taken: number, most: number) =>
+  taken ? `traffic-${Math.ceil(Math.min(1, taken / most) * WIDTHS)}` : "traffic-0"
+
+function stretched(definition: Definition): Definition {
+  const positions = positionsOf(definition)
+  const nodes = definition.nodes?.map((node) => {
+    const { x, y } = positions.get(node.id)!
+    return { ...node, position: { x: x * STRETCH, y } }
+  })
+  return { ...definition, nodes }
+}
+
+/** The time of a step is that of all paths, also where one is chosen. */
+function looksOf({ found, variant }: GraphProps): (step: string) => Partial<StepData> {
+  const steps = new Map(found.steps.map((step) => [step.step, step]))
+  const slowest = Math.max(...found.steps.map(({ mean_s }) => mean_s)) || 1
+  const chosen = variant && new Set(variant.steps)
+  return (id) => {
+    const step = steps.get(id)
+    if (!step)
+      return { status: "skipped", note: found.is_graph_whole ? "never taken" : "rarely or never taken" }
+    if (chosen && !chosen.has(id)) return { status: "skipped", note: "not on this path" }
+    const { executions, share } = variant ?? step
+    return {
+      heat: Math.round((step.mean_s / slowest) * HEATS),
+      value: `${count(executions)} · ${shareText(share)}`,
+      note: secondsText(step.mean_s),
+    }
+  }
+}
+
+export function OnDefinition({ definition, found, variant }: GraphProps & { definition: Definition }) {
+  const shown = useMemo(() => stretched(definition), [definition])
+  const traffic = useMemo(() => {
+    const failed = new Set(found.steps.filter(({ failures }) => failures).map(({ step }) => step))
+    return trafficOf(shown, variant ? bothIn(variant) : bothOf(found), (step) => failed.has(step))
+  }, [shown, found, variant])
+  return (
+    <Canvas
+      definition={shown}
+      look={looksOf({ found, variant })}
+      edgeClass={(edge) => widthOf(traffic.get(edge)!.count, (variant ?? found).executions)}
+      edgeLabel={(edge) => {
+        const { count: taken, isBound } = traffic.get(edge)!
+        return taken ? `${isBound ? "≤ " : ""}${count(taken)}` : ""
+      }}
+    />
+  )
+}
+
+/** The most frequent of `follows`, and those of the chosen path. */
+export function OnFollows({ follows, found, variant }: GraphProps & { follows: Follows[] }) {
+  const own = useMemo(() => variant && followsOf([variant]), [variant])
+  const frequent = follows.slice(0, FOLLOWS_MAX)
+  const known = new Set(frequent.map(keyOf))
+  const all = [...frequent, ...(own ?? []).filter((one) => !known.has(keyOf(one)))]
+  const shape = all.map(keyOf).join()
+  const { shown, steps, ends } = useMemo(() => {
+    const { definition, steps, drawn } = graphOf(all)
+    const ends = new Map(definition.edges!.map((edge, place) => [edge, keyOf(drawn[place])]))
+    return { shown: stretched(definition), steps, ends }
+  }, [shape])
+  const counts = new Map((own ?? follows).map((one) => [keyOf(one), one.count]))
+  const most = Math.max(1, ...[...ends.values()].map((key) => counts.get(key) ?? 0))
+  const lookOf = looksOf({ found, variant })
+  const look = (id: string): Partial<StepData> => {
+    const step = steps.get(id)
+    if (step === undefined) return { value: count((variant ?? found).executions) }
+    const [own, again] = [lookOf(step), counts.get(keyOf({ source: step, target: step }))]
+    return again ? { ...own, note: `${own.note}, ${count(again)} after itself` } : own
+  }
+  return (
+    <Canvas
+      key={shape}
+      definition={shown}
+      look={look}
+      edgeClass={(edge) => widthOf(counts.get(ends.get(edge)!) ?? 0, most)}
+      edgeLabel={(edge) => {
+        const taken = counts.get(ends.get(edge)!)
+        return taken ? count(taken) : ""
+      }}
+    />
+  )
+}

@@ -1,0 +1,266 @@
+/** One SELECT, its parameters and its rows; beside them the tables, and the saved queries. */
+
+import { Play, Save, Square, Trash2 } from "lucide-react"
+import { useContext, useEffect, useRef, useState } from "react"
+import { at, type Problem, send } from "../../api"
+import { several } from "../../format"
+import { useQuery } from "../../live"
+import { coded, Dialog, Empty, Fold, ProblemNote } from "../../parts/basics"
+import { Form } from "../../parts/Form"
+import { TextField } from "../../parts/SimpleFields"
+import { refine, useRoute } from "../../route"
+import { If } from "../../session"
+import { pathOf, Round, runSql, useSavedQueries } from "./asking"
+import { Field, Pick } from "./Choice"
+import { Asking, DeleteDialog, Freshness, Gaps, Replaces } from "./parts"
+import { Result } from "./Result"
+import { NAME, type SavedQuery, type SqlAnswer, type Table } from "./shapes"
+import { SqlField, type SqlFieldHandle } from "./SqlField"
+import { parametersOf, paramsOf } from "./statements"
+
+const EXAMPLE = `select workflow, step, count(*) n, median(queued_s) queued, quantile_cont(ran_s, 0.95) p95
+from steps where ended_at > now() - interval 7 day
+group by all order by p95 desc`
+
+/** What is typed may name people, so it is in neither address nor storage. It stays while other pages are looked at.
+ * `from`: the saved query that was loaded last. */
+let kept = { text: EXAMPLE, values: new Map<string, string>(), from: "" }
+
+export default function Sql() {
+  const chosen = useRoute().query.get("query") ?? ""
+  const [draft, setDraft] = useState(kept)
+  const put = (changes: Partial<typeof kept>) => setDraft((kept = { ...kept, ...changes }))
+  const [dialog, setDialog] = useState<"save" | "delete">()
+  const field = useRef<SqlFieldHandle>(null)
+  const tables = useQuery<{ tables: Table[] }>(pathOf("tables"), { live: false }).data?.tables ?? []
+  const queries = useSavedQueries()
+  const saved = queries.data?.find(({ name }) => name === chosen)
+  const savedText = saved?.sql.replace(/\r\n?/g, "\n")
+  useEffect(() => {
+    if (savedText !== undefined && kept.from !== chosen) put({ text: savedText, from: chosen })
+  }, [chosen, savedText])
+  const { outcome, isBusy, run, stop } = useRun()
+  const names = parametersOf(draft.text)
+  const choose = (name: string) => {
+    put({ from: "" })
+    refine({ query: name })
+  }
+  return (
+    <div className="sql">
+      <div className="querying">
+        <div className="filters">
+          {!!queries.data?.length && (
+            <Pick
+              label="Saved query"
+              value={chosen}
+              options={[["", "None"], ...queries.data.map(({ name }): [string, string] => [name, name])]}
+              onPick={choose}
+            />
+          )}
+          <If may="workflows:write">
+            <button disabled={!draft.text.trim()} onClick={() => setDialog("save")}>
+              <Save size={13} aria-hidden="true" /> Save…
+            </button>
+            {saved && (
+              <button className="quiet" aria-label={`Delete ${chosen}`} onClick={() => setDialog("delete")}>
+                <Trash2 size={14} aria-hidden="true" />
+              </button>
+            )}
+          </If>
+          {saved && draft.from === chosen && savedText !== draft.text && <span className="tag">changed</span>}
+          {saved?.about && <span className="hint">{saved.about}</span>}
+          {chosen && !saved && queries.data && !queries.isBusy && (
+            <span className="bad">There is no saved query {chosen}.</span>
+          )}
+        </div>
+        {/* 403: a rule may permit the rows of single workflows, and not the saved queries. */}
+        {queries.error?.status !== 403 && <ProblemNote problem={queries.error} />}
+        <form
+          onSubmit={(event) => {
+            event.preventDefault()
+            run()
+          }}
+          onKeyDown={(event) => {
+            if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return
+            event.preventDefault()
+            run()
+          }}
+        >
+          <SqlField ref={field} text={draft.text} onText={(text) => put({ text })} tables={tables} />
+          <div className="filters">
+            <button className="primary" disabled={!draft.text.trim()}>
+              <Play size={14} aria-hidden="true" /> Run
+            </button>
+            {isBusy ? (
+              <button type="button" onClick={stop}>
+                <Square size={12} aria-hidden="true" /> Stop
+              </button>
+            ) : (
+              <kbd>Ctrl Enter</kbd>
+            )}
+            {names.map((name) => (
+              <Field
+                key={name}
+                label={`$${name}`}
+                value={draft.values.get(name) ?? ""}
+                onChange={({ target }) => put({ values: new Map(draft.values).set(name, target.value) })}
+              />
+            ))}
+            {names.length > 0 && <small>A text, or JSON: 7 is a number, "7" a text.</small>}
+          </div>
+        </form>
+        <Outcome outcome={outcome} isBusy={isBusy} />
+      </div>
+      <aside className="card table-names" aria-label="Tables">
+        {tables.map(({ name, about, columns }, place) => (
+          <Fold key={name} title={name} open={!place}>
+            <p className="hint">{coded(about)}</p>
+            <dl>
+              {columns.map((column) => (
+                <div key={column.name}>
+                  <dt>
+                    <button
+                      className="link mono"
+                      title="Put it into the query"
+                      onClick={() => field.current?.insert(column.name)}
+                    >
+                      {column.name}
+                    </button>{" "}
+                    <small>{column.type}</small>
+                  </dt>
+                  <dd>{coded(column.about)}</dd>
+                </div>
+              ))}
+            </dl>
+          </Fold>
+        ))}
+      </aside>
+      {dialog === "save" && (
+        <SaveDialog
+          sql={draft.text}
+          known={saved}
+          all={queries.data ?? []}
+          onSaved={(name) => {
+            put({ from: name })
+            refine({ query: name })
+            queries.reload()
+          }}
+          onClose={() => setDialog(undefined)}
+        />
+      )}
+      {dialog === "delete" && (
+        <DeleteDialog
+          of="queries"
+          name={chosen}
+          onDone={() => {
+            choose("")
+            queries.reload()
+          }}
+          onClose={() => setDialog(undefined)}
+        >
+          Only one that no dashboard shows can be deleted. A step that runs it fails from then on.
+        </DeleteDialog>
+      )}
+    </div>
+  )
+}
+
+interface Ran {
+  number: number
+  answer?: SqlAnswer
+  problem?: Problem
+}
+
+/** Runs what stands in the field, in the place of what is under way. */
+function useRun() {
+  const [outcome, setOutcome] = useState<Ran>()
+  const [isBusy, setBusy] = useState(false)
+  const underWay = useRef<AbortController>(undefined)
+  const stop = () => {
+    underWay.current?.abort()
+    setBusy(false)
+  }
+  const run = () => {
+    const { text, values } = kept
+    if (!text.trim()) return
+    stop()
+    const { signal } = (underWay.current = new AbortController())
+    const end = (how: Omit<Ran, "number">) => {
+      if (signal.aborted) return
+      setOutcome((before) => ({ ...how, number: (before?.number ?? 0) + 1 }))
+      setBusy(false)
+    }
+    setBusy(true)
+    const params = paramsOf(text, (name) => values.get(name) ?? "")
+    runSql(text, params, signal).then(
+      (answer) => end({ answer }),
+      (problem: Problem) => end({ problem }),
+    )
+  }
+  const round = useContext(Round)
+  useEffect(() => {
+    if (outcome) run()
+  }, [round])
+  useEffect(() => () => underWay.current?.abort(), [])
+  return { outcome, isBusy, run, stop }
+}
+
+function Outcome({ outcome, isBusy }: { outcome: Ran | undefined; isBusy: boolean }) {
+  if (!outcome)
+    return isBusy ? (
+      <Asking />
+    ) : (
+      <Empty title="One SELECT, in the dialect of DuckDB">
+        Of the tables executions, steps and waits. <kbd>Ctrl Space</kbd> offers their columns, and{" "}
+        <code>$name</code> is a parameter.
+      </Empty>
+    )
+  const { number, answer, problem } = outcome
+  return (
+    <div className="answered" aria-busy={isBusy}>
+      <ProblemNote problem={problem} />
+      {answer && (
+        <>
+          <Gaps of={answer} />
+          <Result key={number} label="Rows" of={answer} />
+          <p className="line" role="status">
+            <small>{several(answer.rows.length, "row")}</small> <Freshness of={answer} />
+          </p>
+        </>
+      )}
+    </div>
+  )
+}
+
+interface SaveProps {
+  sql: string
+  known: SavedQuery | undefined
+  all: SavedQuery[]
+  onSaved: (name: string) => void
+  onClose: () => void
+}
+
+function SaveDialog({ sql, known, all, onSaved, onClose }: SaveProps) {
+  const [name, setName] = useState(known?.name ?? "")
+  const [about, setAbout] = useState(known?.about ?? "")
+  const work = async () => {
+    await send("PUT", at("analytics", "queries", name), { sql, about })
+    onSaved(name)
+    return "Saved"
+  }
+  return (
+    <Dialog title="Save the query" onClose={onClose}>
+      <Form work={work} onDone={onClose}>
+        <p>
+          All who read the executions of this tenant see its text. The values of parameters are not saved.
+        </p>
+        <TextField label="Name" required {...NAME} value={name} onText={setName} />
+        <TextField label="What it is for" maxLength={2000} value={about} onText={setAbout} />
+        {name !== known?.name && all.some((one) => one.name === name) && <Replaces what="query" />}
+        <footer>
+          <button className="primary">Save</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}

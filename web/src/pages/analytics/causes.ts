@@ -1,0 +1,68 @@
+/** A comparison in sentences, as `analytics compare` has them: the answer, and where it comes from. */
+
+import { count } from "../../format"
+import { type Format, numberText, secondsText, signed } from "./figures"
+import type { ComparisonAnswer, Difference, StepCompared } from "./shapes"
+
+const CAUSES_MAX = 5
+/** Of the greatest cause. With many executions the least change can be told, and would bury what matters. */
+const CAUSE_SHARE_MIN = 0.05
+
+export const isTold = ({ verdict }: Difference) => verdict === "higher" || verdict === "lower"
+
+export const against = (format: Format, { a, b }: Difference) => `${format(b)}, against ${format(a)}`
+
+export function headlineOf({ workflow, a, b, mean_s: mean }: ComparisonAnswer): string {
+  const name = a.version === b.version ? workflow : `Version ${b.version} of ${workflow}`
+  if (mean.verdict === "too_few") return `${workflow}: ${mean.text}.`
+  if (!isTold(mean)) return `${name}: ${mean.text} in the mean, ${against(secondsText, mean)}.`
+  const percent: Format = (share) => `${count(Math.round(share! * 100) || 0)} %`
+  const part = mean.a ? ` (${signed(percent, mean.difference! / mean.a)})` : ""
+  return `${name} is ${mean.verdict === "higher" ? "slower" : "faster"}: a mean of ${against(secondsText, mean)}${part}.`
+}
+
+/** More big orders are no slower version. */
+export const isMixAlone = ({ mean_s: mean, split }: ComparisonAnswer) =>
+  isTold(mean) &&
+  split?.mix.verdict === mean.verdict &&
+  !isTold(split.slower) &&
+  Math.abs(split.mix.difference!) > Math.abs(mean.difference!) / 2
+
+/** What has changed the mean execution, by so many seconds; the greatest first. */
+export function causesOf({
+  mean_s: mean,
+  steps,
+  split,
+}: ComparisonAnswer): { seconds: number; text: string }[] {
+  if (mean.verdict === "too_few" || !split) return []
+  const isAlone = (step: StepCompared) => !step.attempts_a || !step.attempts_b
+  const alone = steps
+    .filter(isAlone)
+    .map(({ step, attempts_a }) => `${step} is ${attempts_a ? "gone" : "new"}`)
+  const more = alone.length > CAUSES_MAX ? ` and ${count(alone.length - CAUSES_MAX)} more` : ""
+  const causes = [
+    ...steps
+      .filter((step) => !isAlone(step))
+      .map((step) => ({ seconds: step.slower_s + step.mix_s, text: newsOf(step) })),
+    { seconds: split.other_steps_s, text: alone.slice(0, CAUSES_MAX).join(", ") + more },
+    {
+      seconds: split.outside_steps_s,
+      text: isTold(mean) ? "outside of steps: executions wait as a whole" : "",
+    },
+  ]
+    .filter(({ text }) => text)
+    .sort((one, other) => Math.abs(other.seconds) - Math.abs(one.seconds))
+  const greatest = Math.max(Math.abs(mean.difference!), Math.abs(causes[0]?.seconds ?? 0))
+  return causes.slice(0, CAUSES_MAX).filter(({ seconds }) => Math.abs(seconds) > greatest * CAUSE_SHARE_MIN)
+}
+
+function newsOf(step: StepCompared): string {
+  const { time_per_attempt_s: time, attempts_per_execution: often } = step
+  // Beside a loop with many more items, that each takes a little longer is not the news.
+  const isPaceNews = isTold(time) && Math.abs(step.slower_s) >= Math.abs(step.mix_s) * CAUSE_SHARE_MIN
+  const said = [
+    isPaceNews && `an attempt takes ${against(secondsText, time)}`,
+    isTold(often) && `attempts in an execution: ${against(numberText, often)}`,
+  ].filter(Boolean)
+  return said.length ? `${step.step}: ${said.join("; ")}` : ""
+}

@@ -1,0 +1,150 @@
+/** What several tabs of the page have. */
+
+import type { ReactNode } from "react"
+import { at, send } from "../../api"
+import { ago, fullMoment, several } from "../../format"
+import { useNow } from "../../live"
+import { Dialog, Empty, ProblemNote } from "../../parts/basics"
+import { Form } from "../../parts/Form"
+import { refine } from "../../route"
+import type { Asked } from "./asking"
+import { periodText } from "./figures"
+import { NO_PERIOD, type Scope } from "./scope"
+import type { Fresh, Known } from "./shapes"
+
+export interface TabProps {
+  scope: Scope
+  /** What the tables have of its workflow. */
+  known: Known | undefined
+}
+
+const OLD_MS = 60_000
+
+export function Freshness({ of: { complete_until } }: { of: Fresh }) {
+  const now = useNow(10_000)
+  const isOld = now - Date.parse(complete_until) > OLD_MS
+  return (
+    <small className="freshness">
+      Complete until {fullMoment(complete_until).slice(0, 19)} UTC{isOld && ` (${ago(complete_until, now)})`}
+    </small>
+  )
+}
+
+export const Gaps = ({ of: { gaps } }: { of: Fresh }) =>
+  gaps.length > 0 && (
+    <ul className="note wait">
+      {gaps.map((gap, place) => (
+        <li key={place}>
+          Executions that ended {periodText(gap)} may be missing: {gap.text}.
+        </li>
+      ))}
+    </ul>
+  )
+
+/** An answer between its gaps and how fresh it is; or why there is none. */
+export function Answer<T extends Fresh>(props: { to: Asked<T>; children: (answer: T) => ReactNode }) {
+  const { data, error, isBusy } = props.to
+  return (
+    <>
+      <ProblemNote problem={error} />
+      {isBusy && !data && !error && <Asking />}
+      {data && (
+        <div className="answered" aria-busy={isBusy}>
+          <Gaps of={data} />
+          {props.children(data)}
+          <Freshness of={data} />
+        </div>
+      )}
+    </>
+  )
+}
+
+export const Asking = () => (
+  <p className="hint asking-tables" role="status">
+    The tables are being asked…
+  </p>
+)
+
+export function NoExecutions({ scope: { workflow, version }, known }: TabProps) {
+  if (!known)
+    return (
+      <Empty title={`No execution of ${workflow} has ended`}>
+        Start one, or choose another workflow. Trials of the editor do not count.
+      </Empty>
+    )
+  return (
+    <Empty title={`No executions${version ? ` of version ${version}` : ""} in this period`}>
+      <p>
+        {workflow} has {several(known.executions, "execution")} {periodText(known)}. Trials of the editor do
+        not count here.
+      </p>
+      <button onClick={() => refine({ ...NO_PERIOD, since: known.since.slice(0, 10), version: undefined })}>
+        Show all that time
+      </button>
+    </Empty>
+  )
+}
+
+interface FiguresProps {
+  label: string
+  /** Columns of numbers stand flush right; a name that begins with `<` is of one with words. */
+  head: string[]
+  children: ReactNode
+}
+
+/** A table that scrolls sideways where the screen is too narrow for it. */
+export const Figures = ({ label, head, children }: FiguresProps) => (
+  <div className="sideways" role="region" aria-label={label} tabIndex={0}>
+    <table className="plain in-figures">
+      <thead>
+        <tr>
+          {head.map((name, place) => (
+            <th key={place} scope="col" className={name.startsWith("<") ? "words" : ""}>
+              {name.replace(/^</, "")}
+            </th>
+          ))}
+        </tr>
+      </thead>
+      <tbody>{children}</tbody>
+    </table>
+  </div>
+)
+
+export const Card = ({ title, children }: { title: string; children: ReactNode }) => (
+  <section className="card">
+    <h2>{title}</h2>
+    {children}
+  </section>
+)
+
+interface DeleteProps {
+  of: "goals" | "queries" | "dashboards"
+  name: string
+  onClose: () => void
+  onDone: () => void
+  children: ReactNode
+}
+
+export function DeleteDialog({ of, name, onClose, onDone, children }: DeleteProps) {
+  const work = async () => {
+    await send("DELETE", at("analytics", of, name))
+    onDone()
+    return "Deleted"
+  }
+  return (
+    <Dialog title={`Delete ${name}`} onClose={onClose}>
+      <Form work={work} onDone={onClose}>
+        <p>{children}</p>
+        <footer>
+          <button className="danger">Delete it</button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+export const Replaces = ({ what }: { what: string }) => (
+  <p className="note wait" role="status">
+    There is a {what} of this name: saving replaces it.
+  </p>
+)
