@@ -17,18 +17,13 @@ from cli import exits
 from cli.options import Group, json_option, node_option
 from cli.output import age_text, note, one_line, print_json, print_table, size_text
 from cli.questions import ask
-from thaiyyal.analytics_files import AnalyticsFiles
-from thaiyyal.client import Client, RetrySettings
+from thaiyyal.client import RetrySettings
 
 upload_bytes_max: Final = 256 * 1024 * 1024
 """As a node's."""
 _FORMATS: Final = {".parquet": "parquet", ".csv": "csv", ".xes": "xes", ".json": "ocel", ".jsonocel": "ocel"}
 _WAITS_FOR_EXPORT: Final = RetrySettings(answer_timeout_s=200.0)
 _GZIP: Final = b"\x1f\x8b"
-
-
-def _calls(client: Client) -> AnalyticsFiles:
-    return AnalyticsFiles(client._connection)
 
 
 @click.command("export")
@@ -75,7 +70,7 @@ def export_command(
 
         exported = ask(
             addresses,
-            lambda client: _calls(client).export(write, workflow, format=chosen, **options),
+            lambda client: client.analytics.export(write, workflow, format=chosen, **options),
             retry=_WAITS_FOR_EXPORT,
         )
     counts = ", ".join(f"{count:,} {what}" for what, count in exported.counts.items())
@@ -128,7 +123,7 @@ def import_command(file: str, name: str | None, replace: bool, addresses: list[s
     """Read a foreign event log, FILE.xes or FILE.xes.gz, under a name of its own."""
     chosen = name or _name_of(file)
     content = _packed(file)
-    log = ask(addresses, lambda client: _calls(client).import_log(chosen, content, replace=replace))
+    log = ask(addresses, lambda client: client.analytics.import_log(chosen, content, replace=replace))
     if as_json:
         print_json(asdict(log))
         return
@@ -172,7 +167,7 @@ logs_command = Group("logs", help="The event logs that were imported: list, dele
 @json_option
 def list_logs_command(addresses: list[str], as_json: bool) -> None:
     """The imported logs."""
-    logs = ask(addresses, lambda client: _calls(client).logs())
+    logs = ask(addresses, lambda client: client.analytics.logs())
     if as_json:
         print_json({"logs": [asdict(log) for log in logs]})
     elif not logs:
@@ -192,7 +187,7 @@ def list_logs_command(addresses: list[str], as_json: bool) -> None:
 @node_option
 def delete_log_command(name: str, addresses: list[str]) -> None:
     """Delete an imported log, with its rows."""
-    ask(addresses, lambda client: _calls(client).delete_log(name))
+    ask(addresses, lambda client: client.analytics.delete_log(name))
     note(f"the log {one_line(name)} is deleted")
 
 
@@ -212,7 +207,7 @@ def sync_command(directory: Path, addresses: list[str], as_json: bool, **wishes:
     from cli.analytics.syncing import Wishes, sync
 
     try:
-        done = ask(addresses, lambda client: sync(_calls(client), directory, Wishes(**wishes), note))
+        done = ask(addresses, lambda client: sync(client.analytics, directory, Wishes(**wishes), note))
     except OSError as error:
         raise exits.Stop(f"{error.filename or directory}: {error.strerror or error}", exits.NOT_OK) from None
     valid = done.valid

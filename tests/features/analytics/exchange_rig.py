@@ -1,0 +1,110 @@
+"""Logs and rows for the tests of export, import and sync, and the programs of others that read what we write."""
+
+import contextlib
+import json
+import subprocess
+import tempfile
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import pytest
+
+from node.features.analytics.exchange.importing import convert
+from node.features.analytics.process.engine import connect
+from node.features.analytics.process.tables import Tables
+from node.features.analytics.schema import ExecutionRow, Rows, StepRow, WaitRow
+from node.features.analytics.store.numbers import Numbers
+from node.features.analytics.store.writing import Written, put_in_place
+
+REPAIRS = Path(__file__).with_name("repairs.xes")
+OTHERS = Path(__file__).resolve().parents[3] / "build/tools/pm4py/bin/python"
+needs_others = pytest.mark.skipif(
+    not (OTHERS.parents[1] / "ready").exists(), reason="no PM4Py and polars: .ci/run makes build/tools/pm4py"
+)
+NASTY = '=cmd|<a b="c">&amp;\'\r\n\t\x00\x1b\x85\uffff ü😀,;'
+DAY_US = 86_400 * 10**6
+BEGIN_US = 20_000 * DAY_US
+
+
+def asked_of_others(*tasks):
+    """See others.py."""
+    done = subprocess.run(
+        [OTHERS, "-I", Path(__file__).with_name("others.py")],
+        input=json.dumps(tasks, default=str),
+        capture_output=True,
+        text=True,
+        timeout=900,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout.splitlines()[-1])
+
+
+@contextlib.contextmanager
+def imported(tmp_path, content):
+    """(what the file has given, the tables with it)."""
+    with contextlib.chdir(tempfile.mkdtemp(dir=tmp_path)):
+        work, file = Path("work"), Path("upload")
+        work.mkdir()
+        file.write_bytes(content.encode() if isinstance(content, str) else content)
+        with contextlib.closing(connect()) as connection:
+            converted = convert(
+                Tables(connection, work, [], now=0), file, tenant="t", workflow="log/x", id="1"
+            )
+        put_in_place(Written(converted.part, Numbers(), [], work))
+        with contextlib.closing(connect()) as connection:
+            yield converted, Tables(connection, work, [converted.part], now=0)
+
+
+def shop():
+    """Three orders on three days, each with a child that it waits for and one that it does not; and a trial."""
+    rows = Rows()
+
+    def add(id, workflow, day, steps, kind="run", **more):
+        began = BEGIN_US + day * DAY_US
+        ended = began + len(steps) * 10**6
+        about = ("t", workflow, 1, kind)
+        number = len(rows.executions) + 2**60
+        status = more.pop("status", "completed")
+        rows.executions.append(ExecutionRow(id, number, *about, status, began, ended, len(steps), **more))
+        for seq, (step, status) in enumerate(steps, 1):
+            times = (began + (seq - 1) * 10**6, began + seq * 10**6)
+            rows.steps.append(
+                StepRow(id, *about, ended, seq, step, "http", [], 1, status, *times, 0.25, node="n1")
+            )
+            if step == "ship":
+                rows.waits.append(
+                    WaitRow(id, *about, ended, seq, step, "child", f"s{day}", *times, 1.0, True)
+                )
+
+    usual = [("pay", "retried"), ("pay", "completed"), ("ship", "completed")]
+    add(
+        "o0",
+        "order",
+        0,
+        usual,
+        tags={"shop": "berlin", "lane": "a"},
+        facts={"sum": "9"},
+        figures={"sum": 9.0},
+    )
+    add("o1", "order", 1, usual[1:], tags={"shop": "berlin"}, parent="batch")
+    add("o2", "order", 2, [(NASTY, "failed"), usual[2]], tags={"shop": NASTY}, status="failed", label="-1+1")
+    for day in range(3):
+        add(f"s{day}", "ship", day, [("pack", "completed")], parent=f"o{day}")
+        add(f"m{day}", "mail", day, [("send", "completed")], parent=f"o{day}")
+    add("try", "order", 0, usual[:1], kind="trial")
+    return rows
+
+
+def send(node, method, path, body=None, token=None):
+    """(status, headers, content)."""
+    headers = {} if token is None else {"Authorization": f"Bearer {token}"}
+    try:
+        answer = urlopen(
+            Request(f"{node.address}/v1/analytics/{path}", body, headers, method=method), timeout=600
+        )
+    except HTTPError as error:
+        answer = error
+    with answer:
+        return answer.status, answer.headers, answer.read()

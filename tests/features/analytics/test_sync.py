@@ -1,0 +1,223 @@
+"""`analytics sync`: the copy has the valid files of a real node, whatever happens meanwhile; polars reads it."""
+
+import json
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from cli.analytics import syncing
+from cli.analytics.syncing import Wishes
+from cli.exits import Stop
+from node.features.analytics.schema import TABLES
+from tests.cluster_process import eventually
+from tests.features.analytics.exchange_rig import REPAIRS, asked_of_others, needs_others, send
+from tests.features.analytics.hands import QUICK, rows
+from tests.node_process import ROOT, run_cli
+from tests.node_process import node as running
+from thaiyyal.analytics_files import AnalyticsFiles
+from thaiyyal.client import Client, SyncClient
+from thaiyyal.connection import Connection
+
+SLOW = {"language": 2, "nodes": [{"id": "nap", "type": "delay", "data": {"duration": "20ms"}}]}
+QUESTIONS = [  # others.py has them in the words of polars
+    "SELECT count(*), count(DISTINCT id), sum(number) FROM executions",
+    "SELECT tenant, workflow, status, count(*) FROM executions GROUP BY ALL",
+    "SELECT workflow, sum(duration_s), median(duration_s) FROM executions GROUP BY ALL",
+    "SELECT step, quantile_cont(ran_s, 0.95) FROM steps GROUP BY ALL",
+    "SELECT sum(wall_us), sum(cpu_us), max(bytes_out) FROM steps",
+    "SELECT array_to_string(path, '>'), count(*) FROM executions GROUP BY ALL",
+    "SELECT e.status, step, count(*), sum(s.waited_s) FROM steps s JOIN executions e ON id = execution_id "
+    "WHERE critical GROUP BY ALL",
+    "SELECT ended_at::DATE::VARCHAR, count(*) FROM executions WHERE kind = 'run' GROUP BY ALL",
+    "SELECT epoch_us(min(ended_at)), epoch_us(max(accepted_at)) FROM executions",
+    "SELECT waited_for, count(*), sum(duration_s) FROM waits GROUP BY ALL",
+]
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("sync") / "data", "--slots", "1") as started:
+        for tenant in ("default", "007"):
+            with SyncClient(started.address, tenant=tenant) as client:
+                for name, workflow in {"quick": QUICK, "slow": SLOW}.items():
+                    client.batch([workflow | {"workflow_id": name}] * 3)
+        count = "SELECT count(*) FROM executions"
+        eventually(lambda: rows(started, count, all_tenants=True) == [[12]], timeout_s=60, what="rows")
+        renew(started)
+        yield started
+
+
+def renew(node):
+    """Two files are valid no more, and two others are."""
+    assert send(node, "PUT", "logs/bikes", REPAIRS.read_bytes())[0] == 200
+
+
+async def sync(node, directory, kind=AnalyticsFiles, **wishes):
+    connection = Connection(node.address, token=None, tenant=None, ca=None, retry=None)
+    try:
+        return await syncing.sync(kind(connection), directory, Wishes(**wishes), print)
+    finally:
+        await connection.close()
+
+
+def copied(directory):
+    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*.parquet")}
+
+
+def listed(directory):
+    return {file["path"] for file in json.loads((directory / "_valid.json").read_bytes())["files"]}
+
+
+async def check_copy(node, directory):
+    async with Client(node.address) as client:
+        valid = (await client.analytics.files()).files
+    wanted = {
+        f"{f.table}/tenant=default/day={f.day}/{f.name[:16]}.parquet": next(
+            node.data_dir.rglob(f.name)
+        ).read_bytes()
+        for f in valid
+    }
+    assert (copied(directory), listed(directory)) == (wanted, wanted.keys())
+    assert [path.name for path in (directory / "_thaiyyal").iterdir()] == ["lock"]
+
+
+async def test_a_copy_gets_what_is_new_and_loses_what_is_valid_no_more_but_nothing_foreign(node, tmp_path):
+    first = await sync(node, tmp_path)
+    assert (first.fetched, (await sync(node, tmp_path)).fetched) == (len(first.valid.files), 0)
+    foreign = tmp_path / "steps/tenant=default/day=2011-10-01/0123456789abcdef.parquet"
+    foreign.write_bytes(b"mine")
+    renew(node)
+    assert (await sync(node, tmp_path))[1::2] == (2, 2)
+    foreign.unlink()
+    await check_copy(node, tmp_path)
+
+
+async def test_a_file_that_is_lost_or_changed_in_the_copy_comes_again(node, tmp_path):
+    await sync(node, tmp_path)
+    lost, changed, *_ = (tmp_path / path for path in listed(tmp_path))
+    lost.unlink()
+    changed.write_bytes(bytes(changed.stat().st_size))
+    assert [(await sync(node, tmp_path, verifies=verifies)).fetched for verifies in (False, True)] == [1, 1]
+    await check_copy(node, tmp_path)
+
+
+async def test_files_that_go_meanwhile_or_come_spoilt_are_asked_for_anew(node, tmp_path):
+    troubles = ["goes", "spoilt"]
+
+    class Troubled(AnalyticsFiles):
+        async def read_file(self, write, files, file):
+            trouble = troubles.pop() if troubles and file.day < "2012" else ""
+            if trouble == "goes":
+                renew(node)
+            await super().read_file((lambda piece: write(piece[::-1])) if trouble else write, files, file)
+
+    done = await sync(node, tmp_path, Troubled)
+    assert (troubles, done.fetched) == ([], len(done.valid.files))
+    await check_copy(node, tmp_path)
+
+
+@pytest.mark.parametrize("changes", [0, 2, 3, 5])
+async def test_a_run_that_is_cut_off_leaves_a_valid_list_and_the_next_one_tidies_up(
+    node, tmp_path, monkeypatch, changes
+):
+    await sync(node, tmp_path)
+    renew(node)
+    left = iter(range(changes))
+
+    def until_cut_off(change):
+        def changing(path, *more):
+            if next(left, None) is None:
+                raise InterruptedError
+            return change(path, *more)
+
+        return changing
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "replace", until_cut_off(Path.replace))
+        patch.setattr(Path, "unlink", until_cut_off(Path.unlink))
+        with pytest.raises(InterruptedError):
+            await sync(node, tmp_path)
+    assert listed(tmp_path) <= copied(tmp_path).keys()
+    renew(node)
+    await sync(node, tmp_path)
+    await check_copy(node, tmp_path)
+
+
+async def test_a_copy_whose_voter_has_left_goes_on_with_another(node, tmp_path):
+    voter = (await sync(node, tmp_path)).valid.node
+    file = tmp_path / "_valid.json"
+    file.write_text(file.read_text().replace(voter, "gone"))
+    assert (await sync(node, tmp_path)).valid.node == voter
+
+
+async def test_a_copy_is_not_given_up_for_something_else_or_for_less(node, tmp_path):
+    class Behind(AnalyticsFiles):
+        async def files(self, **options):
+            gap = {"since": "", "until": "", "why": "copying", "text": "it copies"}
+            return replace(await super().files(**options), files=(), gaps=[gap])
+
+    await sync(node, tmp_path)
+    with pytest.raises(Stop, match=r"has the tables of tenant default of cluster \S+, not of all tenants"):
+        await sync(node, tmp_path, all_tenants=True)
+    with pytest.raises(Stop, match="--accept-gaps"):
+        await sync(node, tmp_path, Behind)
+    with syncing._locked(tmp_path), pytest.raises(Stop, match="another sync"):
+        await sync(node, tmp_path)
+    await check_copy(node, tmp_path)
+    await sync(node, tmp_path, Behind, accepts_gaps=True)
+    assert copied(tmp_path) == {}
+    (tmp_path / "_valid.json").write_text('{"mine": 1}')
+    with pytest.raises(Stop, match="not a list that this command has written"):
+        await sync(node, tmp_path)
+
+
+async def test_a_damaged_file_of_the_voter_does_not_get_into_the_copy(node, tmp_path):
+    async with Client(node.address) as client:
+        [name, *_] = [file.name for file in (await client.analytics.files()).files if file.day > "2012"]
+    file = next(node.data_dir.rglob(name))
+    file.write_bytes(rotten := file.read_bytes().replace(b"default", b"DEFAULT"))
+    await sync(node, tmp_path)
+    assert rotten not in copied(tmp_path).values()
+    assert next(node.data_dir.rglob(name)).parent.name == "damaged"
+
+
+@needs_others
+def test_polars_answers_ten_questions_of_the_copy_as_the_node_does(node, tmp_path):
+    count = "SELECT count(*) FROM executions"
+    eventually(lambda: rows(node, count, all_tenants=True) == [[16]], timeout_s=60, what="rows")
+    done = run_cli("analytics", "sync", str(tmp_path), "--all-tenants", node=node)
+    assert done.returncode == 0, done.stderr
+    [answers] = asked_of_others(("polars", tmp_path))
+    for question, theirs in zip(QUESTIONS, answers, strict=True):
+        ours = sorted(rows(node, question, all_tenants=True))
+        assert ours, question
+        close = [[pytest.approx(cell) if type(cell) is float else cell for cell in row] for row in ours]
+        assert theirs == close, question
+
+
+TYPES = {
+    "Trino": "varchar|bigint|timestamp(6)|double|boolean|array(varchar)|array(bigint)|map(varchar, varchar)|"
+    "map(varchar, double)",
+    "ClickHouse": "String|Int64|DateTime64(6, 'UTC')|Float64|Bool|Array(String)|Array(Int64)|Map(String, String)|"
+    "Map(String, Float64)",
+    "Spark": "string|bigint|timestamp|double|boolean|array<string>|array<bigint>|map<string, string>|"
+    "map<string, double>",
+}
+OURS = (
+    "VARCHAR|BIGINT|TIMESTAMPTZ|DOUBLE|BOOLEAN|VARCHAR[]|BIGINT[]|MAP(VARCHAR, VARCHAR)|MAP(VARCHAR, DOUBLE)"
+)
+
+
+@pytest.mark.parametrize("engine", TYPES)
+def test_the_guide_defines_the_tables_with_the_columns_of_the_schema(engine):
+    page = (ROOT / "docs/how-to/query-elsewhere.md").read_text()
+    section = page.partition(f"\n## {engine}\n")[2].partition("\n## ")[0]
+    types = dict(zip(OURS.split("|"), TYPES[engine].split("|"), strict=True))
+    for table in TABLES:
+        [body] = re.findall(rf"CREATE TABLE \S*{table.name} \(\n(.*?)\n\)", section, re.DOTALL)
+        body = re.sub(r"Nullable\((\w+)\)", r"\1", body)
+        said = dict(re.findall(r"(\w+) (\w+(?:\(.*?\)|<.*?>)?)(?:,\s+|$)", body))
+        said.pop("day", None)
+        assert said == {column.name: types[column.type] for column in table.columns}
