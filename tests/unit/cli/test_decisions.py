@@ -177,6 +177,10 @@ def test_times_are_told_as_people_say_them() -> None:
 
 
 NEVER_HELD = """
+analytics sql, analytics tables, analytics workflows, analytics status, analytics time, analytics paths,
+analytics compare, analytics anomalies, analytics goal, analytics goal list, analytics goal show, analytics query list,
+analytics query show, analytics dashboard list, analytics dashboard show, analytics export, analytics logs list,
+analytics sync,
 connections list, connections show, connections test, connections types, packages list, packages show,
 data check, data find, data reads, data class list, data hold list,
 data erasures list, data erasures show, data erasures receipt,

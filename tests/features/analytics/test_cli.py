@@ -1,0 +1,277 @@
+"""`thaiyyal-node analytics`, `doctor` and `client.analytics` on a real node, of executions that it has run."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import os
+import signal
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from urllib.request import urlopen
+
+import pytest
+
+from cli.main import main
+from tests import forks
+from tests.cluster_process import eventually
+from tests.features.analytics.hands import QUICK, processes, rows
+from tests.node_process import node
+from tests.terminal import copied, on_terminal
+from tests.unit.cli.conftest import Result
+from thaiyyal.client import ApiError, Start
+
+pytestmark = pytest.mark.timeout(120)
+
+SIDE = 48
+BY_STATUS = "select status, count(*) n from executions where workflow = 'order' group by all order by 1"
+ODD = (
+    """select null a, -5 a, '=1+1' "NAME", chr(27) || '[2J[red]x' || chr(10) || 'é,"' e, [1, 2] l, 1 / 3 f"""
+)
+
+
+def order(charge):
+    return {
+        "language": 2,
+        "nodes": [
+            {"id": "check", "type": "expression", "data": {"expression": "1 / inputs.items.length()"}},
+            {"id": "charge", "type": "delay", "data": {"duration": charge}},
+            {"id": "each", "type": "for_each", "data": {"items": "{{ inputs.items }}"}},
+            {"id": "item", "type": "delay", "data": {"duration": "1ms"}},
+        ],
+        "edges": [
+            {"source": "check", "target": "charge"},
+            {"source": "charge", "target": "each"},
+            {"source": "each", "sourceHandle": "item", "target": "item"},
+        ],
+    }
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    with node(tmp_path_factory.mktemp("cli") / "n", "--slots", "1") as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def orders(served):
+    with served.client() as client:
+        client.register_workflow(QUICK, workflow_id="tell-the-team")
+        items = [[], *([1] * (2 + each % 2) for each in range(SIDE - 1))]
+        for charge in ("10ms", "3s"):
+            client.register_workflow(order(charge), workflow_id="order")
+            for started in client.batch(
+                [Start(workflow_id="order", inputs={"items": some}) for some in items]
+            ):
+                client.wait(started.id)
+    count = "select count(*) from executions"
+    eventually(lambda: rows(served, count) == [[2 * SIDE]], timeout_s=90, what="all are taken over")
+
+
+@pytest.fixture
+def command(served, capsys, monkeypatch):
+    monkeypatch.setenv("THAIYYAL_NODE", served.address)
+
+    def run(*arguments, given=b""):
+        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(given)))
+        with pytest.raises(SystemExit) as ended:
+            main(arguments)
+        return Result(ended.value.code, *capsys.readouterr())
+
+    return run
+
+
+@pytest.fixture
+def analytics(command, orders):
+    return lambda *arguments, **more: command("analytics", *arguments, **more)
+
+
+def checks(command, name):
+    return [each for each in json.loads(command("doctor", "--json").out)["findings"] if each["check"] == name]
+
+
+def test_doctor_starts_no_process_where_there_are_no_goals(served, command):
+    before = processes(served, "reader")
+    assert checks(command, "goals") == checks(command, "analytics") == []
+    assert set(processes(served, "reader")) <= set(before)
+
+
+def test_a_comparison_says_first_that_it_is_slower_and_then_in_which_step(analytics):
+    status, out, err = analytics("compare", "order", "--versions", "1,2")
+    first, second = out.splitlines()[:2]
+    assert status == 0
+    assert first.startswith("version 2 of order is slower: a mean of ")
+    assert "charge: an attempt takes " in second
+    assert "no difference can be told" in next(line for line in out.splitlines() if line.startswith("failed"))
+    assert "complete until 20" in err
+    assert "complete until" not in out
+
+
+def test_time_and_paths_name_the_step_and_fold_the_loop(analytics):
+    lines = analytics("time", "order", "--last", "1h", "--version", "2").out.splitlines()
+    assert lines[0].startswith(f"order, version 2: {SIDE} executions since ")
+    steps = lines[next(at for at, line in enumerate(lines) if line.startswith("STEP")) + 1 :]
+    assert (steps[0].split()[0], "waiting outside" in steps[0]) == ("charge", True)
+    _, out, err = analytics("paths", "order", "--limit", "1")
+    usual, rare = (line.split("\t") for line in out.splitlines())
+    assert (usual[0], usual[-1]) == (str(2 * SIDE - 2), "check > charge > each > item ×2–3")
+    assert (rare[0], rare[2], "1 rare path" in rare[-1]) == ("2", "2", True)
+    assert "thaiyyal-node analytics paths order --limit 2" in err
+
+
+@pytest.mark.parametrize(
+    ("arguments", "hint"),
+    [
+        ("time Ordr", "did you mean 'order'?"),
+        ("compare ordr", "did you mean 'order'?"),
+        ("anomalies ordr", "did you mean 'order'?"),
+        ("paths order@2", "order --version 2"),
+        ("paths order --until 2020-01-01", f"order has {2 * SIDE} executions from "),
+        ("time order --version 7", "leave out --version"),
+        ("compare order --periods 2019-11,2019-12", "no executions from 2019-11-01 00:00 to 2019-12-01"),
+        ("anomalies order", "to judge"),
+    ],
+)
+def test_an_empty_answer_says_what_to_try(analytics, arguments, hint):
+    status, out, err = analytics(*arguments.split())
+    assert (status, out) == (0, "")
+    assert hint in err
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+def test_a_query_is_read_as_people_save_it(analytics, tmp_path, encoding):
+    content = "-- Größe\r\nselect 'café', $n + 1;\r\n\r\n\x1a".encode(encoding)
+    (tmp_path / "a query.SQL").write_bytes(content)
+    for source in (["--file", str(tmp_path / "a query.SQL")], [str(tmp_path / "a query.SQL")], ["-"]):
+        assert analytics("sql", *source, "--param", "n=2", given=content)[:2] == (0, "café\t3\n")
+
+
+def test_cells_stay_text_in_each_form(analytics):
+    assert analytics("sql", ODD).out == '\t-5\t=1+1\t [2J[red]x é,"\t[1, 2]\t0.3333333333333333\n'
+    text = '\x1b[2J[red]x\né,"'
+    assert list(csv.reader(io.StringIO(analytics("sql", ODD, "--csv").out))) == [
+        ["a", "a", "NAME", "e", "l", "f"],
+        ["", "-5", "'=1+1", text, "[1, 2]", "0.3333333333333333"],
+    ]
+    _, out, err = analytics("sql", ODD, "--json")
+    assert (json.loads(out)["rows"], err) == ([[None, -5, "=1+1", text, [1, 2], 1 / 3]], "")
+
+
+def test_on_a_narrow_terminal_no_cell_is_cut_and_none_paints_it(served):
+    command = [*forks.AS_SCRIPT, "analytics", "sql", ODD, "--node", served.address]
+    status, screen = on_terminal(command, columns=30)
+    assert (status, "\x1b[2J" in screen) == (0, False)
+    assert copied(screen)[:2] == [
+        "   a   a  NAME  e               l              f",
+        'NULL  -5  =1+1   [2J[red]x é,"  [1, 2]  0.333333',
+    ]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected", "text"),
+    [
+        (["sql"], 2, "give one of these"),
+        (["sql", "select 1", "--saved", "x"], 2, "give one of these"),
+        (["sql", "-"], 2, "standard input is empty"),
+        (["sql", "missing.sql"], 2, "missing.sql: No such file"),
+        (["sql", "select 1", "--csv", "--json"], 2, "not both"),
+        (["sql", "select $w"], 4, "--param NAME=VALUE"),
+        (["sql", "select (chr(27) || '[2J')::int"], 4, "Could not convert"),
+        (["sql", "from range(10001)"], 4, "answer_rows_max"),
+        (["sql", "--saved", "none"], 4, "`thaiyyal-node analytics query list`"),
+        (["tables", "step"], 2, "did you mean 'steps'?"),
+        (["compare", "order", "--versions", "3"], 2, "such as 3,4"),
+        (["time", "order", "--last", "7"], 4, "7d"),
+        (["goal", "put", "order", "--share", "99"], 2, "write 99% or 0.99"),
+        (["goal", "put", "order", "--share", "100%"], 2, "room for some misses"),
+        (["goal", "put", "order", "--share", "99%", "--over", "28"], 2, "from 1h to 366d"),
+        (["goal", "--node", "127.0.0.1:1", "delete", "order"], 2, "options stand behind `delete`"),
+    ],
+)
+def test_what_is_wrong_is_said_with_its_status(analytics, arguments, expected, text):
+    status, out, err = analytics(*arguments)
+    assert (status, out, "\x1b" in err) == (expected, "", False)
+    assert text in err
+
+
+def test_tables_workflows_and_status_say_what_there_is(analytics):
+    assert [line.split("\t")[0] for line in analytics("tables").out.splitlines()] == [
+        "executions",
+        "steps",
+        "waits",
+    ]
+    assert "queued_s\tDOUBLE\tWaiting for a worker" in analytics("tables", "Steps").out
+    assert f"order\t{2 * SIDE}\t" in analytics("workflows").out
+    [voter] = analytics("status").out.splitlines()
+    assert int(voter.split("\t")[2]) >= 2 * SIDE
+
+
+def test_a_goal_that_burns_is_listed_and_doctor_names_it(analytics, command):
+    terms = ("--within", "500ms", "--share", "99,9 %", "--over", "4w", "--notify", "tell-the-team")
+    goal = json.loads(analytics("goal", "put", "order", *terms, "--json").out)
+    assert (goal["within_s"], goal["share"], goal["over_s"]) == (0.5, 0.999, 28 * 86400)
+    assert analytics("goal").out.split("\t")[:3] == ["order", "burning", "99.9 % in 500ms, 28d"]
+    assert f"of {2 * SIDE} executions have met it" in analytics("goal", "show", "order").out
+    [found] = checks(command, "goals")
+    assert (found["verdict"], found["text"].startswith("order burns: ")) == ("warn", True)
+    assert "thaiyyal-node analytics goal show order" in found["what_to_do"]
+    assert analytics("goal", "delete", "order").status == 0
+    assert "no goals yet" in analytics("goal", "list").err
+
+
+def test_a_dashboard_runs_its_panels_and_one_that_is_refused_costs_no_other(analytics, tmp_path):
+    assert analytics("query", "put", "ends", "-", "--about", "How", given=BY_STATUS.encode()).status == 0
+    assert analytics("query", "show", "ends").out == f"{BY_STATUS}\n"
+    assert analytics("sql", "--saved", "ends").out == f"completed\t{2 * SIDE - 2}\nfailed\t2\n"
+    panels = [
+        {"title": "Bad", "sql": "select step::int from steps", "show": "table"},
+        {"title": "[red]Ends", "query": "ends", "show": "bars"},
+    ]
+    file = tmp_path / "week.json"
+    file.write_text(json.dumps({"titel": "Week", "panels": panels}))
+    assert "did you mean 'title'?" in analytics("dashboard", "put", "week", str(file)).err
+    file.write_text(json.dumps({"title": "Week", "panels": panels}))
+    assert analytics("dashboard", "put", "week", str(file)).status == 0
+    assert json.loads(analytics("dashboard", "show", "week", "--definition").out) == json.loads(
+        file.read_text()
+    )
+    status, out, _ = analytics("dashboard", "show", "week")
+    assert (status, "refused: Conversion Error" in out) == (1, True)
+    assert out.splitlines()[-4:-1] == ["[red]Ends", "status      n", f"completed  {2 * SIDE - 2}  {'━' * 30}"]
+    assert analytics("dashboard", "list").out.startswith("week\t2\t")
+    assert [
+        analytics(what, "delete", name).status for what, name in (("dashboard", "week"), ("query", "ends"))
+    ] == [0, 0]
+    assert "no saved queries yet" in analytics("query", "list").err
+
+
+def test_the_client_has_lists_whole(served, orders, monkeypatch):
+    monkeypatch.setattr("thaiyyal.analytics._PAGE", "1")
+    with served.client() as client:
+        for name in "ab":
+            client.analytics.put_query(name, "select 1")
+            client.analytics.put_goal(name, workflow="tell-the-team", share=0.5)
+        assert [each["name"] for each in client.analytics.queries()] == ["a", "b"]
+        assert [each["name"] for each in client.analytics.goals()["items"]] == ["a", "b"]
+        for name in "ab":
+            client.analytics.delete_query(name)
+            client.analytics.delete_goal(name)
+
+
+def test_a_query_that_has_ended_its_process_is_not_sent_again(served):
+    def is_running():
+        with urlopen(served.address + "/metrics") as answer:
+            return b"thaiyyal_analytics_queries_running 1" in answer.read()
+
+    with served.client() as client, ThreadPoolExecutor() as threads:
+        client.analytics.sql("select 1")
+        readers = processes(served, "reader")
+        for pid in readers:
+            os.kill(pid, signal.SIGSTOP)
+        doomed = threads.submit(client.analytics.sql, "select 2")
+        eventually(is_running, timeout_s=20, what="it runs")
+        for pid in readers:
+            os.kill(pid, signal.SIGKILL)
+        with pytest.raises(ApiError, match="has ended"):
+            doomed.result()

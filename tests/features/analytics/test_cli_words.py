@@ -1,0 +1,145 @@
+"""What the commands and `doctor` say of things that take weeks, or broken disks, to come about."""
+
+from __future__ import annotations
+
+import random
+from datetime import UTC, datetime
+
+import pytest
+
+from cli.analytics.asking import tell_freshness
+from cli.analytics.comparison import print_comparison
+from cli.analytics.health import Heard, findings
+from cli.analytics.insights import path_text, print_anomalies
+from cli.analytics.showing import seconds_text, share_text
+from node.features.analytics.insights import shown
+from node.features.analytics.insights.anomalies import Anomalies, Anomaly
+from node.features.analytics.insights.comparison import comparison
+from node.features.analytics.insights.scope import Scope
+from node.features.analytics.insights.unusual import Finding, Release
+from node.features.analytics.schema import Rows
+from tests.features.analytics.insights_rig import MONDAY, add
+from tests.features.analytics.rig import tables_with
+
+NOW = datetime(2026, 12, 30, 12, tzinfo=UTC)
+GAP = {
+    "since": "2026-12-29T08:00:00Z",
+    "until": "2026-12-29T09:00:00Z",
+    "why": "not_taken",
+    "text": "they left",
+}
+VOTER = {
+    "node": "n1", "is_heard": True, "problem": None, "complete_until": "2026-12-30T11:59:58Z", "untaken": 3,
+    "gaps": [], "damaged": [],
+}  # fmt: skip
+GOAL = {
+    "name": "quick", "tenant": "shop", "workflow": "order", "notify": "tell", "burning": False, "breach": None,
+    "standing": {"executions": 100, "share": 0.9, "budget_left": 0.5, "burns": []},
+}  # fmt: skip
+
+
+def compared(folder, capsys, before, after):
+    """The lines of `compare` for two weeks, each of executions with such steps."""
+    rows, chance, week = Rows(), random.Random(1), 7 * 86400
+    for since, steps in ((MONDAY, before), (MONDAY + week, after)):
+        for at in range(200):
+            add(rows, since + at, [(step, seconds * chance.uniform(0.9, 1.1)) for step, seconds in steps])
+    a, b = Scope("order", MONDAY, MONDAY + week), Scope("order", MONDAY + week, MONDAY + 2 * week)
+    with tables_with(folder, rows) as tables:
+        print_comparison(shown.rounded(shown.comparison_object(comparison(tables, a, b), a, b)))
+    return capsys.readouterr().out.partition("\n\n")[0].splitlines()
+
+
+def test_bigger_orders_are_not_called_a_slower_step(tmp_path, capsys):
+    first, cause, mix = compared(tmp_path, capsys, [("item", 1)] * 2, [("item", 1)] * 5)
+    assert first.startswith("order is slower")
+    assert cause.endswith("item: attempts in an execution: 5, against 2")
+    assert "comes from the mix" in mix
+
+
+def test_causes_stand_by_their_size_and_a_trifle_is_left_out(tmp_path, capsys):
+    before, after = [("log", 0.01), ("pay", 1)], [("log", 0.02), ("pay", 2), ("fraud", 3)]
+    _, first, second = compared(tmp_path, capsys, before, after)
+    assert first.endswith("s  fraud is new")
+    assert "pay: an attempt takes " in second
+
+
+def test_of_equal_weeks_no_difference_can_be_told(tmp_path, capsys):
+    [only] = compared(tmp_path, capsys, [("pay", 1)], [("pay", 1)])
+    assert only.startswith("order: no difference can be told")
+
+
+def test_an_activity_of_a_log_that_follows_itself_is_folded():
+    assert path_text({"steps": ["a", "b", "b", "a"], "loops": []}) == "a > b ×2 > a"
+    assert path_text({"steps": ["a", "b"], "loops": [{"step": "b", "min": 1, "max": 4}]}) == "a > b ×1–4"
+
+
+def test_figures_have_three_digits_and_a_share_is_never_rounded_to_all():
+    seconds = (0, 0.0004321, 0.99996, 61.26, -150, 86400 * 3)
+    assert list(map(seconds_text, seconds)) == ["0 ms", "0.432 ms", "1 s", "61.3 s", "-2.5 min", "3 d"]
+    assert list(map(share_text, (0, 0.00002, 0.125, 0.99996, 1))) == [
+        "0 %",
+        "0.002 %",
+        "12.5 %",
+        "99.996 %",
+        "100 %",
+    ]
+
+
+@pytest.mark.parametrize("as_json", [False, True])
+def test_a_gap_is_named_whatever_the_form_of_the_answer(capsys, as_json):
+    tell_freshness("2026-12-30T11:59:58Z", [GAP], as_json=as_json)
+    out, err = capsys.readouterr()
+    assert out == ""
+    assert "from 2026-12-29T08:00:00Z to 2026-12-29T09:00:00Z may be missing: they left" in err
+
+
+def test_doctor_says_nothing_of_tables_that_are_well_nor_of_a_voter_that_cannot_have_any():
+    earlier = {**VOTER, "node": "n2", "is_heard": False, "complete_until": None, "problem": "no such method"}
+    assert findings(Heard([VOTER, earlier]), NOW, ["n1"]) == []
+    [found] = findings(Heard([VOTER, earlier]), NOW, ["n1", "n2"])
+    assert found.text == "n2 does not say how its tables are: no such method"
+
+
+@pytest.mark.parametrize(
+    ("fields", "verdict", "text"),
+    [
+        ({"complete_until": "2026-12-30T11:00:00Z"}, "warn", "are 60 min behind, with 3 executions"),
+        ({"problem": "the disk is\x1b full"}, "warn", "have a problem: the disk is  full"),
+        (
+            {"damaged": [{"file": "a.parquet", "is_mended": False}], "gaps": [{**GAP, "why": "damaged"}]},
+            "warn",
+            "a.parquet",
+        ),
+        ({"damaged": [{"file": "a.parquet", "is_mended": True}]}, "unknown", "the rows are back"),
+        ({"gaps": [GAP]}, "warn", "may be missing: they left"),
+        ({"gaps": [{**GAP, "until": "2026-12-01T00:00:00Z"}]}, "unknown", "may be missing"),
+        ({"gaps": [{**GAP, "why": "taking_over"}]}, "unknown", "may be missing"),
+    ],
+)
+def test_doctor_names_what_is_wrong_with_tables_and_what_to_do(fields, verdict, text):
+    [found] = findings(Heard([{**VOTER, **fields}]), NOW, ["n1"])
+    assert (found.check, found.verdict, bool(found.what_to_do)) == ("analytics", verdict, True)
+    assert text in found.text
+
+
+def test_doctor_names_a_breach_that_nobody_is_told_of_while_it_lasts():
+    breach = {"until": None, "problem": "the quota is used up"}
+    burns, untold = findings(Heard(goals=[{**GOAL, "burning": True, "breach": breach}]), NOW, [])
+    assert "THAIYYAL_TENANT=shop thaiyyal-node analytics goal show quick" in burns.what_to_do
+    assert untold.text == "nobody is told of shop/quick: tell cannot be started: the quota is used up"
+    [well] = findings(Heard(goals=[{**GOAL, "breach": {**breach, "until": "2026-12-30T10:00:00Z"}}]), NOW, [])
+    assert well.verdict == "ok"
+    [spent] = findings(Heard(goals=[{**GOAL, "standing": {**GOAL["standing"], "budget_left": -1}}]), NOW, [])
+    assert "its budget is spent" in spent.text
+
+
+def test_an_anomaly_has_its_numbers_and_without_a_past_none_is_denied(capsys):
+    worst = Finding(500_000, 1200, 2.5, 0.5, 0.02, [(499_496, 0.48, 990)])
+    slow = Anomaly("order", "pay", "time", 1.8e9, 1.8e9 + 3600, worst, [("x1", 9.0)], Release(4, 3, 1.8e9))
+    print_anomalies(shown.anomalies_object(Anomalies([slow], 1, 168, 0)))
+    title, numbers, slowest = capsys.readouterr().out.splitlines()
+    assert title == "order: pay was slower from 2027-01-15 08:00 to 2027-01-15 09:00 UTC"
+    assert ("likely cause: version 4" in numbers, slowest) == (True, "  x1  9 s")
+    print_anomalies(shown.anomalies_object(Anomalies([], 0, 0, 5)))
+    assert capsys.readouterr().err.startswith("too little past to judge")
