@@ -370,6 +370,8 @@ def _value(info: Any, name: str, depth: int) -> Any:
             return min(max(number, info.ge or 0), most)
         case "FloatType":
             return number + 0.5
+        case "StrType" if "[0-9a-f]{16}" in (info.pattern or ""):
+            return f"{number:016x}"
         case "StrType":
             return "10.0.0.1" if name == "host" else name
         case "BytesType":
