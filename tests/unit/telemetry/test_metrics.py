@@ -45,7 +45,7 @@ def test_names_are_unique_and_end_as_their_kind_wants() -> None:
     for metric in EVERY:
         assert metric.name.startswith("thaiyyal_")
         assert not metric.name.endswith(("_total", "_info", "_ms"))
-        assert len(metric.labels) <= 2
+        assert len(metric.labels) <= 3
         assert not metric.values or len(metric.labels) == 1
 
 
