@@ -27,11 +27,12 @@ nav:
           - Test a workflow: how-to/test-a-workflow.md
           - Release changed Python code: how-to/release-code.md
           - Find out why something waits: how-to/why-it-waits.md
-          - Twelve examples: examples.md
+          - Thirteen examples: examples.md
       - Clusters:
           - Running a cluster: operations.md
           - Observability: observability.md
           - Runbooks of the alerts: runbooks.md
+          - Query the tables elsewhere: how-to/query-elsewhere.md
           - Check an audit log as an auditor: how-to/check-an-audit-log.md
       - Move here from the Thaiyyal server: migration.md
   - Features: [features/README.md] # and every other page in that folder, by docs/hooks.py
@@ -45,6 +46,7 @@ nav:
       - HTTP API: api.md
       - HTTP API, route by route: openapi.md
       - GraphQL: graphql.md
+      - Analytics: analytics.md
       - Metrics: metrics.md
       - Differences from the original engine: compatibility.md
       - Changes: changelog.md

@@ -38,6 +38,10 @@ from node.coordinator.settings import FLOW_LIMITS
 from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.state.limits import Limits
 from node.features.access.background import AccessServiceSettings
+from node.features.analytics import limits as analytics
+from node.features.analytics.exchange import limits as exchange
+from node.features.analytics.goals import state as goals
+from node.features.analytics.saved import state as saved
 from node.features.connections import forms, trying
 from node.features.connections import state as connections
 from node.features.decisions import questions as decisions
@@ -206,6 +210,23 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
         open_questions.closed_max,
         "questions that an execution keeps when they are over: the last ones",
     ),
+    ("query_s_max", analytics.query_s_max, "of a query of analytics"),
+    ("query_memory_bytes_max", analytics.query_memory_bytes_max, "of its process"),
+    (
+        "query_disk_bytes_max",
+        analytics.query_disk_bytes_max,
+        "that it may put aside while it sorts and groups",
+    ),
+    ("query_chars_max", analytics.query_chars_max, "of its SQL"),
+    ("answer_rows_max", analytics.answer_rows_max, "of its answer"),
+    ("queries_of_tenant_max", analytics.queries_of_tenant_max, "of them at a time, on one node"),
+    ("queries_max", analytics.queries_max, "the same of all tenants"),
+    ("export_bytes_max", exchange.export_bytes_max, "of an export of analytics"),
+    ("upload_bytes_max", exchange.upload_bytes_max, "of an event log that is imported"),
+    ("logs_of_tenant_max", exchange.logs_of_tenant_max, "imported logs"),
+    ("goals_max", goals.goals_max, "of a tenant"),
+    ("saved_queries_max", saved.saved_queries_max, "of a tenant"),
+    ("dashboards_max", saved.dashboards_max, "of a tenant"),
     ("KEPT_BYTES_MAX", holding.KEPT_BYTES_MAX, "of the body of a call that waits for others to agree"),
     ("ROLES_ASKED_MAX", decisions.ROLES_ASKED_MAX, "requests of one person for a role that wait at a time"),
     ("signatures_max", signers.signatures_max, "of a workflow file, in one call"),

@@ -1,0 +1,28 @@
+"""docs/analytics.md says what is there."""
+
+import re
+
+from node.features.analytics.inquiries import Select
+from node.features.analytics.inquiry import WHY_MISSING
+from node.features.analytics.schema import TABLES, Rows
+from tests.features.analytics.rig import tables_with
+from tests.unit.docs.analytics import DOCUMENT, renewed
+
+TEXT = DOCUMENT.read_text()
+
+
+def test_it_has_every_column_as_the_schema_has_it():
+    assert renewed(TEXT) == TEXT, "run `python -m tests.unit.docs.analytics`"
+    assert all(f"| `{column.name}` | {column.type} |" in TEXT for table in TABLES for column in table.columns)
+
+
+def test_it_explains_every_kind_of_gap():
+    assert [why for why in WHY_MISSING if f"| `{why}` |" not in TEXT] == []
+
+
+def test_its_queries_run(tmp_path):
+    queries = re.findall(r"```sql\n(.*?)```", TEXT, re.DOTALL) + re.findall(r'analytics sql "([^"]*)"', TEXT)
+    assert len(queries) >= 4
+    with tables_with(tmp_path, Rows()) as tables:
+        for sql in queries:
+            assert Select(sql, params={"shop": "a"}).answer(tables).columns
