@@ -42,6 +42,8 @@ PAGES = {
     "trigger": "schedules/new-orders",
     "package": "packages/thaiyyal-postgres",
     "connection": "connections/shop",
+    "time": "analytics?workflow=checkout&last=1h",
+    "paths": "analytics?tab=paths&workflow=checkout",
     "queues": "queues",
     "dead-letters": "dead-letters?letter=dl-2",
     "cluster": "cluster",

@@ -413,7 +413,7 @@ PAGES = (
     "workflows/checkout?against=1",
     "editor/checkout",
 )
-PAGES += ("queues", "dead-letters", "decisions", "cluster", "audit")
+PAGES += ("queues", "dead-letters", "decisions", "cluster", "audit", "analytics")
 PAGES += tuple(f"access?tab={tab}" for tab in ("tokens", "roles", "rules", "question"))
 
 

@@ -1,0 +1,324 @@
+"""The page of analytics, on one node whose executions have ended."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+from tests.browser.conftest import WAIT_MS, login
+from tests.browser.ended_scene import EACH_VERSION, HOSTILE, fill
+from tests.browser.hands import Keys, Mouse
+from tests.cluster_process import running_cluster
+from thaiyyal.client import SyncClient
+
+playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
+axe = pytest.importorskip(
+    "axe_playwright_python.sync_playwright", reason="axe-playwright-python is not installed"
+)
+Page = playwright.Page
+expect = playwright.expect
+pytestmark = pytest.mark.timeout(300)
+
+Visit = Callable[..., Page]
+BY_STATUS = "select status, count(*) n from executions where workflow = 'order' group by all order by n desc"
+PANELS = [
+    {"title": "Ends", "query": "by-status", "show": "bars"},
+    {"title": "Broken", "sql": "select error('out of ' || min(workflow)) from executions", "show": "table"},
+    {"title": HOSTILE, "sql": f"select '{HOSTILE}' as a, 9007199254740993 as b", "show": "number"},
+    {"title": "Days", "sql": "select ended_at::date as d, count(*) n from steps group by d", "show": "lines"},
+    {"title": "No bars", "sql": "select 'a' as name, -1 as n", "show": "bars"},
+]
+HELD = """@id("orders") @agree("1 of role:viewer")
+forbid (principal, action == Action::"workflows:write", resource == Workflow::"order")
+unless { principal in Role::"admin" };"""
+ANOMALY = "tab=anomalies&workflow=log/workshop&since=2024-03-25&until=2024-03-26"
+
+
+@dataclass
+class Ended:
+    address: str
+    client: SyncClient
+
+
+@pytest.fixture(scope="module")
+def ended(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ended]:
+    with (
+        running_cluster(tmp_path_factory.mktemp("ended"), voters=1, options=("--slots", "1")) as cluster,
+        cluster.client() as client,
+    ):
+        fill(client)
+        client.analytics.put_query("by-status", BY_STATUS, about=HOSTILE)
+        client.analytics.put_dashboard("day", PANELS)
+        client.analytics.put_goal("order", share=0.999, within_s=600)
+        yield Ended(cluster.leader().address, client)
+
+
+@pytest.fixture
+def visit(browser: Any, ended: Ended) -> Iterator[Visit]:
+    """As the operator, or in a role. At the end no script has failed, and no name has become an element."""
+    context = browser.new_context(
+        base_url=ended.address, viewport={"width": 1400, "height": 900}, timezone_id="Asia/Kolkata"
+    )
+    context.set_default_timeout(WAIT_MS)
+    found: list[str] = []
+
+    def printed(message: Any) -> None:
+        if message.type == "error" and not re.search("status of (400|422)", message.text):
+            found.append(message.text)
+
+    def opened(query: str = "", role: str = "") -> Page:
+        page = context.new_page()
+        page.on("console", printed)
+        page.on("pageerror", lambda error: found.append(str(error)))
+        token = role and ended.client.access.create_token(role, role=role).text
+        page.goto(f"/#/login?token={token}" if token else login(ended.address))
+        page.get_by_role("heading", name="Executions").wait_for()
+        page.goto(f"/#/analytics?{query}")
+        return page
+
+    yield opened
+    assert not any(page.locator("main img").count() for page in context.pages)
+    context.close()
+    assert not found
+
+
+def rows(page: Page, name: str) -> Any:
+    return page.get_by_role("region", name=name, exact=True).locator("tbody tr:not([aria-hidden])")
+
+
+def fact(page: Any, name: str) -> Any:
+    return page.locator(f".fact:has(dt:text-is('{name}')) dd")
+
+
+def test_by_keys_a_workflow_leads_to_its_time_its_paths_and_what_has_made_it_slower(visit: Visit) -> None:
+    page = visit()
+    keys = Keys(page)
+    page.goto("/#/workflows/order")
+    keys.use(page.locator("main").get_by_role("link", name="Analytics"))
+    expect(fact(page, "Executions")).to_have_text("64")
+    expect(fact(page, "Failed")).to_have_text("4")
+    expect(rows(page, "Kinds of time")).to_have_count(5)
+    expect(rows(page, "Steps").filter(has_text="pack")).to_contain_text("waiting outside")
+    expect(rows(page, "Slowest executions").get_by_role("link")).to_have_count(10)
+    expect(page.get_by_text(re.compile("^Complete until .* UTC"))).to_be_visible()
+
+    keys.enter(page.get_by_role("tab", name="Time"))
+    page.keyboard.press("ArrowRight")
+    edges, steps = page.locator(".react-flow__edge"), page.locator(".step")
+    expect(edges).to_have_text(["60", "16", "44", "16", "", "16", "60", "60"])
+    expect(steps.filter(has_text="never taken")).to_have_text(re.compile("^refused"))
+    expect(steps.filter(has_text="pack")).to_have_attribute("data-heat", "4")
+    expect(steps.filter(has_text=HOSTILE)).to_contain_text("16 · 25 %")
+    widths = edges.locator(".react-flow__edge-path").evaluate_all(
+        "(all) => all.map((one) => parseFloat(getComputedStyle(one).strokeWidth))"
+    )
+    assert widths[0] > widths[2] > widths[1] > widths[4]
+    keys.press("check › is_big › review › is_fraud › pack › each › item ×3–5")
+    page.reload()
+    expect(edges).to_have_text(["16", "16", "", "16", "", "16", "16", "16"])
+
+    keys.enter(page.get_by_role("tab", name="Paths"))
+    page.keyboard.press("ArrowRight")
+    expect(page.get_by_text(re.compile("^No executions from"))).to_be_visible()
+    expect(page.get_by_role("option", name="Two versions")).to_be_attached()
+    keys.pick("Compare", "Two v")
+    expect(page.get_by_role("heading", name="Version 2 of order is slower")).to_be_visible()
+    expect(page.get_by_role("list", name="Where it comes from")).to_contain_text("pack: an attempt takes 2")
+    expect(rows(page, "Executions compared").last).to_contain_text("no difference can be told")
+    assert "versions=1%2C2" in page.url
+
+
+def test_a_log_is_drawn_by_what_follows_and_its_anomaly_leads_to_its_hour(visit: Visit) -> None:
+    page = visit("tab=paths&workflow=log/workshop")
+    expect(page.locator(".react-flow__edge")).to_have_text(["240", "240", "180", "60", "60"])
+    expect(rows(page, "Paths").first).to_contain_text(f"receive › {HOSTILE}")
+    page.goto(f"/#/analytics?{ANOMALY}")
+    card = page.get_by_role("article")
+    expect(card).to_contain_text(f"{HOSTILE} was slower from 2024-03-25 09:00 to 2024-03-25 10:00 UTC")
+    expect(card).to_contain_text("took 10 s, against 2 s")
+    card.get_by_role("link", name="Where the time went").click()
+    expect(fact(page, "Executions")).to_have_text("60")
+    expect(page.get_by_label("Since (UTC)")).to_have_value("2024-03-25T09:00")
+    page.goto("/#/analytics?tab=anomalies")
+    expect(page.get_by_text(re.compile("^Too .* to judge$"))).to_be_visible()
+
+
+def test_gaps_and_samples_are_named_an_empty_period_leads_on_and_a_period_is_exported(visit: Visit) -> None:
+    page = visit("workflow=order&since=2020-01-01&until=2020-01-02")
+    gap = {"since": "2026-01-01T08:00:00Z", "until": "2026-01-01T09:00:00Z", "why": "disk", "text": "no room"}
+
+    def with_gap(route: Any) -> None:
+        route.fulfill(json=route.fetch().json() | {"gaps": [gap], "sampled": {"text": "1 in 32"}})
+
+    expect(page.get_by_text("No executions in this period")).to_be_visible()
+    page.route("**/v1/analytics/time?*", with_gap)
+    page.get_by_role("button", name="Show all that time").click()
+    expect(page.get_by_text("08:00 to 2026-01-01 09:00 UTC may be missing: no room")).to_be_visible()
+    expect(page.get_by_text("Sampled: 1 in 32")).to_be_visible()
+    mouse = Mouse(page)
+    mouse.press("Export…")
+    mouse.pick("Format", "csv")
+    with page.expect_download() as download:
+        mouse.press("Download")
+    assert download.value.suggested_filename == "order-executions.csv"
+    assert len(list(csv.DictReader(download.value.path().read_text().splitlines()))) == 2 * EACH_VERSION
+
+
+def test_by_keys_a_query_is_completed_run_and_saved_and_its_rows_are_as_they_came(
+    visit: Visit, ended: Ended
+) -> None:
+    page = visit("tab=sql")
+    keys, field = Keys(page), page.get_by_role("textbox", name="Query")
+    expect(page.get_by_role("button", name="duration_s")).to_be_visible()
+    keys.enter(page.get_by_role("button", name="Run"))
+    for key in ("Shift+Tab", "Control+a"):
+        page.keyboard.press(key)
+    page.keyboard.type("select error_s")
+    expect(page.get_by_role("listbox").get_by_role("option")).to_have_text([re.compile("^error_step")])
+    page.keyboard.type(" from executions")
+    page.keyboard.press("Control+Enter")
+    expect(page.get_by_role("alert")).to_contain_text('"error_s" not found')
+
+    text = "select range + $first as n, $text as t from range(10000) order by n"
+    field.fill(text)
+    keys.write("$first", "9007199254740993")
+    keys.write("$text", HOSTILE)
+    page.keyboard.press("Control+Enter")
+    expect(rows(page, "Rows").first.locator("td")).to_have_text(["9007199254740993", HOSTILE])
+    expect(page.get_by_text("10,000 rows")).to_be_visible()
+    assert rows(page, "Rows").count() < 100
+    keys.enter(page.get_by_role("region", name="Rows"))
+    page.keyboard.press("End")
+    expect(page.get_by_role("cell", name="9007199254750992")).to_be_in_viewport()
+
+    keys.press("Save…")
+    keys.write("Name", "many")
+    page.keyboard.press("Enter")
+    expect(page.get_by_label("Saved query")).to_have_value("many")
+    assert ended.client.analytics.query("many")["sql"] == text
+    keys.press("Delete many")
+    keys.press("Delete it")
+    expect(page.get_by_role("option", name="many")).to_have_count(0)
+    keys.pick("Saved query", "by")
+    expect(field).to_have_text(BY_STATUS)
+
+
+def test_panels_are_asked_two_at_a_time_and_each_has_its_own_error(visit: Visit) -> None:
+    page, held = visit("tab=goals"), []
+    page.route("**/v1/analytics/sql", lambda route: held.append(route))
+    page.get_by_role("tab", name="Dashboards").click()
+    expect(page.get_by_text("The tables are being asked…")).to_have_count(len(PANELS))
+    page.evaluate("fetch('/v1/login').then(() => {})")  # what was sent before it has arrived
+    assert len(held) == 2
+    page.unroute("**/v1/analytics/sql")
+    page.get_by_role("button", name="Refresh").click()
+    expect(rows(page, "Bars of Ends")).to_have_text(["completed60", "failed4"])
+    expect(page.get_by_role("article", name="Broken").get_by_role("alert")).to_contain_text("out of log/")
+    expect(page.get_by_role("article", name=HOSTILE).locator("dd")).to_have_text(
+        [HOSTILE, "9,007,199,254,740,993"]
+    )
+    expect(page.get_by_role("article", name="Days").locator(".dot")).to_have_count(5)
+    expect(rows(page, "Rows of No bars")).to_have_text(["a-1"])
+    expect(page.get_by_role("alert")).to_have_count(1)
+
+
+def test_by_keys_a_dashboard_and_a_goal_are_made_changed_and_deleted(visit: Visit, ended: Ended) -> None:
+    page = visit("tab=dashboards&dashboard=none")
+    keys = Keys(page)
+    keys.press("New dashboard")
+    keys.write("Name", "own")
+    keys.write("Heading", "Twice")
+    keys.write("SQL", "select nothing")
+    page.keyboard.press("Control+Enter")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("Panel 1: ")
+    keys.write("SQL", "select 2 * $n as d")
+    page.keyboard.press("Control+Enter")
+    expect(page.get_by_text("It needs a value for $n")).to_be_visible()
+    keys.write("$n", "21")
+    page.keyboard.press("Enter")
+    expect(rows(page, "Rows of Twice")).to_have_text(["42"])
+    keys.press("Edit")
+    keys.pick("Shown as", "n")
+    keys.press("Save")
+    expect(fact(page, "d")).to_have_text("42")
+    keys.press("Delete own")
+    keys.press("Delete it")
+    expect(page.get_by_label("Dashboard", exact=True)).to_have_value("day")
+
+    page.goto("/#/analytics?tab=goals&workflow=order")
+    expect(page.get_by_role("article", name="order").locator(".status")).to_have_text("burning")
+    keys.press("New goal")
+    expect(page.get_by_text("There is a goal of this name")).to_be_visible()
+    for label, text in {"Share in %": "87.5", "Within": "10", "Name": "mild"}.items():
+        keys.write(label, text)
+    page.keyboard.press("Enter")
+    expect(page.get_by_text("With its unit")).to_be_visible()
+    keys.write("Within", "10m")
+    page.keyboard.press("Enter")
+    mild = page.get_by_role("article", name="mild")
+    expect(fact(mild, "Budget left")).to_have_text("50 %")
+    keys.press("Edit mild")
+    keys.write("Over", "1w")
+    page.keyboard.press("Enter")
+    expect(mild).to_contain_text("87.5 % of order complete within 10m, over 7d")
+    keys.press("Delete mild")
+    keys.press("Delete it")
+    expect(mild).to_have_count(0)
+    assert [goal["name"] for goal in ended.client.analytics.goals()["items"]] == ["order"]
+
+
+def test_a_viewer_sees_nothing_that_changes_and_an_author_is_told_what_waits(
+    visit: Visit, ended: Ended
+) -> None:
+    page = visit(role="viewer")
+    for query, seen in {
+        "goals": "Budget left",
+        "dashboards": "completed",
+        "sql&query=by-status": HOSTILE,
+    }.items():
+        page.goto(f"/#/analytics?tab={query}")
+        expect(page.get_by_text(seen, exact=True).first).to_be_visible()
+        expect(page.get_by_role("button", name=re.compile("^(New|Edit|Delete|Save)"))).to_have_count(0)
+
+    ended.client.access.put_rules(HELD)
+    mouse = Mouse(page := visit("tab=goals", role="author"))
+    mouse.press("Delete order")
+    mouse.press("Delete it")
+    expect(page.get_by_role("dialog")).to_contain_text("it waits for the agreement of 1 of role:viewer")
+    assert ended.client.analytics.goal("order")
+
+
+def test_nothing_serious_keeps_anybody_out_and_a_phone_has_nothing_beyond_its_edge(visit: Visit) -> None:
+    """axe-core on each tab: all its rules in the light, and that of colours in the dark."""
+    page, found = visit("tab=goals"), []
+    page.evaluate(axe.Axe().axe_script)
+    tabs = {
+        "workflow=order": ".chart",
+        "tab=paths&workflow=order": ".react-flow__edge-text",
+        "tab=comparison&workflow=order&versions=1,2": ".causes",
+        ANOMALY: "article",
+        "tab=goals": "article",
+        "tab=dashboards": ".result",
+        "tab=sql": ".table-names dd",
+    }
+    for query, mark in tabs.items():
+        page.goto(f"/#/analytics?{query}")
+        page.locator(mark).first.wait_for()
+        for theme, width, only in (("light", 1400, {}), ("dark", 390, {"runOnly": ["color-contrast"]})):
+            page.set_viewport_size({"width": width, "height": 900})
+            page.evaluate("(theme) => { document.documentElement.dataset.theme = theme }", theme)
+            options = {"resultTypes": ["violations"], **only}
+            found += [
+                (query, theme, each["id"], [node["html"][:160] for node in each["nodes"][:3]])
+                for each in page.evaluate(
+                    "(options) => axe.run('main', options).then((found) => found.violations)", options
+                )
+                if each["impact"] in ("serious", "critical")
+            ]
+            assert page.locator("main").evaluate("(main) => main.scrollWidth - main.clientWidth") <= 0, query
+    assert not found
