@@ -74,7 +74,7 @@ def workshop() -> bytes:
 def fill(client: SyncClient) -> None:
     """Returns when the tables have it all."""
     sizes = [0] * 2 + [3, 5] * 4 + [1] * (EACH_VERSION - 10)
-    for pack in ("1ms", "2s"):
+    for pack in ("1ms", "1s"):
         client.register_workflow(order(pack), workflow_id="order")
         client.batch([Start(workflow_id="order", inputs={"items": [0] * size}) for size in sizes])
     client.analytics.import_log("workshop", workshop())

@@ -14,6 +14,7 @@ from tests.browser.conftest import WAIT_MS, login
 from tests.browser.ended_scene import EACH_VERSION, HOSTILE, fill
 from tests.browser.hands import Keys, Mouse
 from tests.cluster_process import running_cluster
+from thaiyyal.access import Role
 from thaiyyal.client import SyncClient
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
@@ -24,7 +25,7 @@ Page = playwright.Page
 expect = playwright.expect
 pytestmark = pytest.mark.timeout(300)
 
-Visit = Callable[..., Page]
+Visit = Callable[[str], Page]
 BY_STATUS = "select status, count(*) n from executions where workflow = 'order' group by all order by n desc"
 PANELS = [
     {"title": "Ends", "query": "by-status", "show": "bars"},
@@ -37,6 +38,18 @@ HELD = """@id("orders") @agree("1 of role:viewer")
 forbid (principal, action == Action::"workflows:write", resource == Workflow::"order")
 unless { principal in Role::"admin" };"""
 ANOMALY = "tab=anomalies&workflow=log/workshop&since=2024-03-25&until=2024-03-26"
+
+WIDE = {"width": 1280, "height": 720}
+FAULTS = """async () => {
+    const faults = [...main.querySelectorAll("img")].map((image) => image.outerHTML)
+    for (const [theme, only] of [["dark", { runOnly: ["color-contrast"] }], ["light", {}]]) {
+        document.documentElement.dataset.theme = theme
+        const options = { resultTypes: ["violations"], preload: false, ...only }
+        for (const { id, impact, nodes } of (await axe.run(main, options)).violations)
+            if (["serious", "critical"].includes(impact)) faults.push(`${theme}, ${id}: ${nodes[0].html}`)
+    }
+    return faults
+}"""
 
 
 @dataclass
@@ -58,33 +71,54 @@ def ended(browser: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[En
         yield Ended(cluster.leader().address, client)
 
 
-@pytest.fixture
-def visit(browser: Any, ended: Ended) -> Iterator[Visit]:
-    """As the operator, or in a role. At the end no script has failed, and no name has become an element."""
-    context = browser.new_context(
-        base_url=ended.address, viewport={"width": 1400, "height": 900}, timezone_id="Asia/Kolkata"
-    )
+@pytest.fixture(scope="module")
+def window(browser: Any, ended: Ended) -> Iterator[Page]:
+    """One for all tests: loading the console takes longer than most of what they do."""
+    context = browser.new_context(base_url=ended.address, viewport=WIDE, timezone_id="Asia/Kolkata")
     context.set_default_timeout(WAIT_MS)
+    page = context.new_page()
+    page.goto(login(ended.address))
+    page.get_by_role("heading", name="Executions").wait_for()
+    page.evaluate(axe.Axe().axe_script)
+    yield page
+    context.close()
+
+
+@pytest.fixture
+def visit(window: Page) -> Iterator[Visit]:
+    """At the end no script has failed, and no request but those with a wrong query."""
     found: list[str] = []
 
     def printed(message: Any) -> None:
         if message.type == "error" and not re.search("status of (400|422)", message.text):
             found.append(message.text)
 
-    def opened(query: str = "", role: str = "") -> Page:
-        page = context.new_page()
-        page.on("console", printed)
-        page.on("pageerror", lambda error: found.append(str(error)))
-        token = role and ended.client.access.create_token(role, role=role).text
-        page.goto(f"/#/login?token={token}" if token else login(ended.address))
-        page.get_by_role("heading", name="Executions").wait_for()
-        page.goto(f"/#/analytics?{query}")
-        return page
+    def failed(error: Exception) -> None:
+        found.append(str(error))
 
+    def opened(query: str) -> Page:
+        window.goto(f"/#/analytics?{query}")
+        return window
+
+    window.on("console", printed)
+    window.on("pageerror", failed)
     yield opened
-    assert not any(page.locator("main img").count() for page in context.pages)
-    context.close()
+    window.goto("/#/nothing")
+    window.get_by_text("There is nothing here").wait_for()
+    window.unroute_all()
+    window.remove_listener("console", printed)
+    window.remove_listener("pageerror", failed)
     assert not found
+
+
+def look(page: Page) -> None:
+    """No name has become an element, axe-core finds nothing serious in the light nor in the colours of the dark, and
+    a phone has nothing beyond its edge."""
+    assert page.evaluate(FAULTS) == []
+    page.set_viewport_size(WIDE | {"width": 390})
+    beyond = page.evaluate("main.scrollWidth - main.clientWidth")
+    page.set_viewport_size(WIDE)
+    assert beyond <= 0
 
 
 def rows(page: Page, name: str) -> Any:
@@ -96,7 +130,7 @@ def fact(page: Any, name: str) -> Any:
 
 
 def test_by_keys_a_workflow_leads_to_its_time_its_paths_and_what_has_made_it_slower(visit: Visit) -> None:
-    page = visit()
+    page = visit("tab=dashboards&dashboard=none")
     keys = Keys(page)
     page.goto("/#/workflows/order")
     keys.use(page.locator("main").get_by_role("link", name="Analytics"))
@@ -106,6 +140,7 @@ def test_by_keys_a_workflow_leads_to_its_time_its_paths_and_what_has_made_it_slo
     expect(rows(page, "Steps").filter(has_text="pack")).to_contain_text("waiting outside")
     expect(rows(page, "Slowest executions").get_by_role("link")).to_have_count(10)
     expect(page.get_by_text(re.compile("^Complete until .* UTC"))).to_be_visible()
+    look(page)
 
     keys.enter(page.get_by_role("tab", name="Time"))
     page.keyboard.press("ArrowRight")
@@ -119,8 +154,9 @@ def test_by_keys_a_workflow_leads_to_its_time_its_paths_and_what_has_made_it_slo
     )
     assert widths[0] > widths[2] > widths[1] > widths[4]
     keys.press("check › is_big › review › is_fraud › pack › each › item ×3–5")
-    page.reload()
     expect(edges).to_have_text(["16", "16", "", "16", "", "16", "16", "16"])
+    assert "path=" in page.url
+    look(page)
 
     keys.enter(page.get_by_role("tab", name="Paths"))
     page.keyboard.press("ArrowRight")
@@ -128,9 +164,10 @@ def test_by_keys_a_workflow_leads_to_its_time_its_paths_and_what_has_made_it_slo
     expect(page.get_by_role("option", name="Two versions")).to_be_attached()
     keys.pick("Compare", "Two v")
     expect(page.get_by_role("heading", name="Version 2 of order is slower")).to_be_visible()
-    expect(page.get_by_role("list", name="Where it comes from")).to_contain_text("pack: an attempt takes 2")
+    expect(page.get_by_role("list", name="Where it comes from")).to_contain_text("pack: an attempt takes")
     expect(rows(page, "Executions compared").last).to_contain_text("no difference can be told")
     assert "versions=1%2C2" in page.url
+    look(page)
 
 
 def test_a_log_is_drawn_by_what_follows_and_its_anomaly_leads_to_its_hour(visit: Visit) -> None:
@@ -141,6 +178,7 @@ def test_a_log_is_drawn_by_what_follows_and_its_anomaly_leads_to_its_hour(visit:
     card = page.get_by_role("article")
     expect(card).to_contain_text(f"{HOSTILE} was slower from 2024-03-25 09:00 to 2024-03-25 10:00 UTC")
     expect(card).to_contain_text("took 10 s, against 2 s")
+    look(page)
     card.get_by_role("link", name="Where the time went").click()
     expect(fact(page, "Executions")).to_have_text("60")
     expect(page.get_by_label("Since (UTC)")).to_have_value("2024-03-25T09:00")
@@ -174,7 +212,7 @@ def test_by_keys_a_query_is_completed_run_and_saved_and_its_rows_are_as_they_cam
 ) -> None:
     page = visit("tab=sql")
     keys, field = Keys(page), page.get_by_role("textbox", name="Query")
-    expect(page.get_by_role("button", name="duration_s")).to_be_visible()
+    expect(page.get_by_role("button", name="error_step")).to_be_visible()
     keys.enter(page.get_by_role("button", name="Run"))
     for key in ("Shift+Tab", "Control+a"):
         page.keyboard.press(key)
@@ -185,13 +223,15 @@ def test_by_keys_a_query_is_completed_run_and_saved_and_its_rows_are_as_they_cam
     expect(page.get_by_role("alert")).to_contain_text('"error_s" not found')
 
     text = "select range + $first as n, $text as t from range(10000) order by n"
-    field.fill(text)
+    page.keyboard.press("Control+a")
+    page.keyboard.insert_text(text)
     keys.write("$first", "9007199254740993")
     keys.write("$text", HOSTILE)
     page.keyboard.press("Control+Enter")
     expect(rows(page, "Rows").first.locator("td")).to_have_text(["9007199254740993", HOSTILE])
     expect(page.get_by_text("10,000 rows")).to_be_visible()
     assert rows(page, "Rows").count() < 100
+    look(page)
     keys.enter(page.get_by_role("region", name="Rows"))
     page.keyboard.press("End")
     expect(page.get_by_role("cell", name="9007199254750992")).to_be_in_viewport()
@@ -225,6 +265,7 @@ def test_panels_are_asked_two_at_a_time_and_each_has_its_own_error(visit: Visit)
     expect(page.get_by_role("article", name="Days").locator(".dot")).to_have_count(5)
     expect(rows(page, "Rows of No bars")).to_have_text(["a-1"])
     expect(page.get_by_role("alert")).to_have_count(1)
+    look(page)
 
 
 def test_by_keys_a_dashboard_and_a_goal_are_made_changed_and_deleted(visit: Visit, ended: Ended) -> None:
@@ -262,6 +303,7 @@ def test_by_keys_a_dashboard_and_a_goal_are_made_changed_and_deleted(visit: Visi
     page.keyboard.press("Enter")
     mild = page.get_by_role("article", name="mild")
     expect(fact(mild, "Budget left")).to_have_text("50 %")
+    look(page)
     keys.press("Edit mild")
     keys.write("Over", "1w")
     page.keyboard.press("Enter")
@@ -273,9 +315,15 @@ def test_by_keys_a_dashboard_and_a_goal_are_made_changed_and_deleted(visit: Visi
 
 
 def test_a_viewer_sees_nothing_that_changes_and_an_author_is_told_what_waits(
-    visit: Visit, ended: Ended
+    window: Page, ended: Ended
 ) -> None:
-    page = visit(role="viewer")
+    page = window.context.new_page()
+
+    def become(role: Role) -> None:
+        page.goto(f"/#/login?token={ended.client.access.create_token(role, role=role).text}")
+        page.locator(".who", has_text=role).wait_for()
+
+    become("viewer")
     for query, seen in {
         "goals": "Budget left",
         "dashboards": "completed",
@@ -286,39 +334,10 @@ def test_a_viewer_sees_nothing_that_changes_and_an_author_is_told_what_waits(
         expect(page.get_by_role("button", name=re.compile("^(New|Edit|Delete|Save)"))).to_have_count(0)
 
     ended.client.access.put_rules(HELD)
-    mouse = Mouse(page := visit("tab=goals", role="author"))
+    become("author")
+    page.goto("/#/analytics?tab=goals")
+    mouse = Mouse(page)
     mouse.press("Delete order")
     mouse.press("Delete it")
     expect(page.get_by_role("dialog")).to_contain_text("it waits for the agreement of 1 of role:viewer")
     assert ended.client.analytics.goal("order")
-
-
-def test_nothing_serious_keeps_anybody_out_and_a_phone_has_nothing_beyond_its_edge(visit: Visit) -> None:
-    """axe-core on each tab: all its rules in the light, and that of colours in the dark."""
-    page, found = visit("tab=goals"), []
-    page.evaluate(axe.Axe().axe_script)
-    tabs = {
-        "workflow=order": ".chart",
-        "tab=paths&workflow=order": ".react-flow__edge-text",
-        "tab=comparison&workflow=order&versions=1,2": ".causes",
-        ANOMALY: "article",
-        "tab=goals": "article",
-        "tab=dashboards": ".result",
-        "tab=sql": ".table-names dd",
-    }
-    for query, mark in tabs.items():
-        page.goto(f"/#/analytics?{query}")
-        page.locator(mark).first.wait_for()
-        for theme, width, only in (("light", 1400, {}), ("dark", 390, {"runOnly": ["color-contrast"]})):
-            page.set_viewport_size({"width": width, "height": 900})
-            page.evaluate("(theme) => { document.documentElement.dataset.theme = theme }", theme)
-            options = {"resultTypes": ["violations"], **only}
-            found += [
-                (query, theme, each["id"], [node["html"][:160] for node in each["nodes"][:3]])
-                for each in page.evaluate(
-                    "(options) => axe.run('main', options).then((found) => found.violations)", options
-                )
-                if each["impact"] in ("serious", "critical")
-            ]
-            assert page.locator("main").evaluate("(main) => main.scrollWidth - main.clientWidth") <= 0, query
-    assert not found

@@ -3,16 +3,22 @@
 import { BaseEdge, type EdgeProps, getBezierPath, getSmoothStepPath, Position } from "@xyflow/react"
 import { memo } from "react"
 import type { Json } from "../api"
+import { HEIGHT } from "./layout"
 import type { Look } from "./StepNode"
 
 type Ends = Pick<EdgeProps, `${"source" | "target"}${"X" | "Y" | "Position"}`>
 
 /** Its path, and its middle. */
-function courseOf(ends: Ends) {
+function courseOf(ends: Ends, isCounted = false) {
   if (ends.sourcePosition === Position.Bottom)
     return getSmoothStepPath({ ...ends, borderRadius: 10, offset: 13 })
   const isBack = ends.targetX < ends.sourceX
-  return isBack ? getSmoothStepPath({ ...ends, borderRadius: 14, offset: 24 }) : getBezierPath(ends)
+  if (!isBack) return getBezierPath(ends)
+  const { sourceX, sourceY, targetX, targetY } = ends
+  // Within one line it would lie behind the steps: it goes below them, the further the longer it is.
+  const isInLine = isCounted && Math.abs(sourceY - targetY) < HEIGHT * 1.5
+  const centerY = isInLine ? Math.max(sourceY, targetY) + HEIGHT * 0.7 + (sourceX - targetX) / 30 : undefined
+  return getSmoothStepPath({ ...ends, borderRadius: 14, offset: 24, centerY })
 }
 
 export const pathOf = (ends: Ends): string => courseOf(ends)[0]
@@ -37,7 +43,7 @@ export function edgeLook(port: string | null, source: Look | undefined, target: 
 
 export const EDGE_TYPES = {
   default: memo((edge: EdgeProps) => {
-    const [path, labelX, labelY] = courseOf(edge)
+    const [path, labelX, labelY] = courseOf(edge, edge.label !== undefined)
     return <BaseEdge {...{ path, labelX, labelY }} label={edge.label} interactionWidth={20} />
   }),
 }

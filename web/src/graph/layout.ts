@@ -91,10 +91,13 @@ const MANY = 300
 
 /** In layers from left to right, every step behind those that it follows. */
 export function layered(nodes: WorkflowNode[], edges: WorkflowEdge[], level = 2): Positions {
-  const sizes = sizesOf(nodes, edges, level)
-  const positions = folded((nodes.length > MANY ? quicklyLayered : carefullyLayered)(nodes, edges, sizes))
+  const positions = folded(inOneLine(nodes, edges, level))
   return new Map([...positions].map(([id, { x, y }]) => [id, { x: Math.round(x), y: Math.round(y) }]))
 }
+
+/** The same, however wide it gets: an edge that goes back then belongs to a cycle. */
+export const inOneLine = (nodes: WorkflowNode[], edges: WorkflowEdge[], level = 2): Positions =>
+  (nodes.length > MANY ? quicklyLayered : carefullyLayered)(nodes, edges, sizesOf(nodes, edges, level))
 
 /** Layers by the longest way to a step, and each step near the middle of its sources: milliseconds for thousands of
  * steps, for which dagre takes seconds. Steps of a cycle, which no valid workflow has, stand in the last layer. */

@@ -75,7 +75,8 @@ function Compared({ found }: { found: ComparisonAnswer }) {
         <dl className="facts">
           {[found.a, found.b].map((side, place) => (
             <Fact key={place} name={names[place]}>
-              {several(side.executions, "execution")} {sideText(side)}
+              {several(side.executions, "execution")}{" "}
+              {found.a.version === found.b.version ? sideText(side) : periodText(side)}
             </Fact>
           ))}
         </dl>

@@ -4,7 +4,7 @@ import { useMemo } from "react"
 import type { Definition } from "../../api"
 import { count } from "../../format"
 import { Canvas } from "../../graph/Canvas"
-import { positionsOf } from "../../graph/layout"
+import { inOneLine, positionsOf } from "../../graph/layout"
 import type { StepData } from "../../graph/StepNode"
 import { secondsText, shareText } from "./figures"
 import type { Follows, PathsAnswer, Variant } from "./shapes"
@@ -14,8 +14,9 @@ import { followsOf, graphOf, keyOf } from "./variants"
 const WIDTHS = 5
 const HEATS = 4
 const STRETCH = 1.14 // room for the numbers on the edges
+const SPREAD = 3 // of lines: an edge that passes a step is not to lie behind it
 /** More are a tangle in which nothing is seen. */
-export const FOLLOWS_MAX = 60
+export const FOLLOWS_MAX = 40
 
 interface GraphProps {
   found: PathsAnswer
@@ -25,11 +26,10 @@ interface GraphProps {
 const widthOf = (taken: number, most: number) =>
   taken ? `traffic-${Math.ceil(Math.min(1, taken / most) * WIDTHS)}` : "traffic-0"
 
-function stretched(definition: Definition): Definition {
-  const positions = positionsOf(definition)
+function stretched(definition: Definition, positions = positionsOf(definition), spread = 1): Definition {
   const nodes = definition.nodes?.map((node) => {
     const { x, y } = positions.get(node.id)!
-    return { ...node, position: { x: x * STRETCH, y } }
+    return { ...node, position: { x: x * STRETCH, y: y * spread } }
   })
   return { ...definition, nodes }
 }
@@ -82,7 +82,11 @@ export function OnFollows({ follows, found, variant }: GraphProps & { follows: F
   const { shown, steps, ends } = useMemo(() => {
     const { definition, steps, drawn } = graphOf(all)
     const ends = new Map(definition.edges!.map((edge, place) => [edge, keyOf(drawn[place])]))
-    return { shown: stretched(definition), steps, ends }
+    return {
+      shown: stretched(definition, inOneLine(definition.nodes!, definition.edges!), SPREAD),
+      steps,
+      ends,
+    }
   }, [shape])
   const counts = new Map((own ?? follows).map((one) => [keyOf(one), one.count]))
   const most = Math.max(1, ...[...ends.values()].map((key) => counts.get(key) ?? 0))

@@ -4,7 +4,7 @@ import { useMemo } from "react"
 import type { Workflow } from "../../api"
 import { count, several } from "../../format"
 import { useQuery } from "../../live"
-import { Fold } from "../../parts/basics"
+import { Fold, More } from "../../parts/basics"
 import { versionAt } from "../../releases/labels"
 import { href, refine, useRoute } from "../../route"
 import { useMay } from "../../session"
@@ -38,6 +38,11 @@ export function Paths(props: TabProps) {
               <Fold title="Steps">
                 <Steps found={found} />
               </Fold>
+              {found.follows.length > 0 && (
+                <Fold title="What follows what">
+                  <Following found={found} />
+                </Fold>
+              )}
             </div>
           </>
         )
@@ -158,6 +163,21 @@ function Variants({ found, chosen, hasMore }: VariantsProps) {
     </>
   )
 }
+
+const Following = ({ found: { follows } }: { found: PathsAnswer }) => (
+  <>
+    <Figures label="What follows what" head={["<After", "<Came", "Count"]}>
+      {follows.slice(0, MANY).map(({ source, target, count: times }, place) => (
+        <tr key={place}>
+          <th scope="row">{source ?? <em>the start</em>}</th>
+          <td className="words">{target ?? <em>the end</em>}</td>
+          <td>{count(times)}</td>
+        </tr>
+      ))}
+    </Figures>
+    <More left={follows.length - MANY} of="pair" />
+  </>
+)
 
 const Steps = ({ found }: { found: PathsAnswer }) => (
   <Figures label="Steps" head={["<Step", "Executions", "Share", "Attempts", "Failed", "Mean of an attempt"]}>

@@ -51,7 +51,8 @@ export function Result({ label, of: { columns, rows } }: { label: string; of: Ro
           <tr aria-rowindex={1}>
             {columns.map(({ name, type }, place) => (
               <th key={place} scope="col" className={sides[place]}>
-                {name} <small title={type}>{type}</small>
+                {name}
+                <small title={type}>{type}</small>
               </th>
             ))}
           </tr>

@@ -5,7 +5,7 @@ import { useContext, useEffect, useRef, useState } from "react"
 import { at, type Problem, send } from "../../api"
 import { several } from "../../format"
 import { useQuery } from "../../live"
-import { coded, Dialog, Empty, Fold, ProblemNote } from "../../parts/basics"
+import { Dialog, Empty, ProblemNote } from "../../parts/basics"
 import { Form } from "../../parts/Form"
 import { TextField } from "../../parts/SimpleFields"
 import { refine, useRoute } from "../../route"
@@ -17,6 +17,7 @@ import { Result } from "./Result"
 import { NAME, type SavedQuery, type SqlAnswer, type Table } from "./shapes"
 import { SqlField, type SqlFieldHandle } from "./SqlField"
 import { parametersOf, paramsOf } from "./statements"
+import { TableNames } from "./TableNames"
 
 const EXAMPLE = `select workflow, step, count(*) n, median(queued_s) queued, quantile_cont(ran_s, 0.95) p95
 from steps where ended_at > now() - interval 7 day
@@ -111,30 +112,7 @@ export default function Sql() {
         </form>
         <Outcome outcome={outcome} isBusy={isBusy} />
       </div>
-      <aside className="card table-names" aria-label="Tables">
-        {tables.map(({ name, about, columns }, place) => (
-          <Fold key={name} title={name} open={!place}>
-            <p className="hint">{coded(about)}</p>
-            <dl>
-              {columns.map((column) => (
-                <div key={column.name}>
-                  <dt>
-                    <button
-                      className="link mono"
-                      title="Put it into the query"
-                      onClick={() => field.current?.insert(column.name)}
-                    >
-                      {column.name}
-                    </button>{" "}
-                    <small>{column.type}</small>
-                  </dt>
-                  <dd>{coded(column.about)}</dd>
-                </div>
-              ))}
-            </dl>
-          </Fold>
-        ))}
-      </aside>
+      <TableNames tables={tables} onChoose={(name) => field.current?.insert(name)} />
       {dialog === "save" && (
         <SaveDialog
           sql={draft.text}

@@ -42,6 +42,14 @@ test("tables are offered behind FROM, and else the columns of those that are nam
 })
 
 test("nothing is offered where Enter is meant to begin a line", () => {
-  for (const sql of ["where a or|", "count(*) s|", "select 1 as st|", "select 'st|", "-- st|", "select $st|"])
+  for (const sql of [
+    "where a or|",
+    "from steps|",
+    "count(*) s|",
+    "select 1 as st|",
+    "select 'st|",
+    "-- st|",
+    "select $st|",
+  ])
     expect(offered(sql), sql).toBeUndefined()
 })

@@ -62,5 +62,6 @@ export function offersAt(sql: string, at: number, tables: Table[], isAsked: bool
   const options = offers.filter(
     ({ label }, place) => label.startsWith(word) && offers.findIndex((one) => one.label === label) === place,
   )
+  if (!isAsked && options.length === 1 && options[0].label === word) return undefined
   return { from: at - word.length, options }
 }
