@@ -129,11 +129,11 @@ def fact(page: Any, name: str) -> Any:
     return page.locator(f".fact:has(dt:text-is('{name}')) dd")
 
 
-def test_by_keys_a_workflow_leads_to_its_time_its_paths_and_what_has_made_it_slower(visit: Visit) -> None:
-    page = visit("tab=dashboards&dashboard=none")
+def test_by_keys_a_workflow_shows_its_time_its_paths_and_what_has_made_it_slower(visit: Visit) -> None:
+    page = visit("")
     keys = Keys(page)
-    page.goto("/#/workflows/order")
-    keys.use(page.locator("main").get_by_role("link", name="Analytics"))
+    expect(page.get_by_label("Workflow")).to_have_value("log/workshop")  # it has the most executions
+    keys.pick("Workflow", "o")
     expect(fact(page, "Executions")).to_have_text("64")
     expect(fact(page, "Failed")).to_have_text("4")
     expect(rows(page, "Kinds of time")).to_have_count(5)
@@ -197,6 +197,9 @@ def test_gaps_and_samples_are_named_an_empty_period_leads_on_and_a_period_is_exp
     page.route("**/v1/analytics/time?*", with_gap)
     page.get_by_role("button", name="Show all that time").click()
     expect(page.get_by_text("08:00 to 2026-01-01 09:00 UTC may be missing: no room")).to_be_visible()
+    expect(page.get_by_text("Sampled: 1 in 32")).to_be_visible()
+    page.goto("/#/workflows/order")
+    page.locator("main").get_by_role("link", name="Analytics").click()
     expect(page.get_by_text("Sampled: 1 in 32")).to_be_visible()
     mouse = Mouse(page)
     mouse.press("Export…")
@@ -315,9 +318,10 @@ def test_by_keys_a_dashboard_and_a_goal_are_made_changed_and_deleted(visit: Visi
 
 
 def test_a_viewer_sees_nothing_that_changes_and_an_author_is_told_what_waits(
-    window: Page, ended: Ended
+    window: Page, ended: Ended, request: pytest.FixtureRequest
 ) -> None:
-    page = window.context.new_page()
+    page = window
+    request.addfinalizer(lambda: page.goto(login(ended.address)))
 
     def become(role: Role) -> None:
         page.goto(f"/#/login?token={ended.client.access.create_token(role, role=role).text}")

@@ -6,6 +6,7 @@ import type { Definition, WorkflowEdge } from "../api"
 import { EDGE_TYPES } from "./FlowEdge"
 import { ALL_DRAWN_MAX, FIT, useFitting } from "./fitting"
 import { bySource, drawnPortOf, ERROR, levelOf, portOf, portsInOrder, positionsOf } from "./layout"
+import { passingOf } from "./passing"
 import { isSame, NODE_TYPES, shapeOf, type StepData, type StepNodeType } from "./StepNode"
 
 const SMALL = 60 // with more steps than this a small map helps
@@ -48,14 +49,23 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, chosen, onChoos
     drawn.current.set(node.id, { look: next, base: node, node: made })
     return made
   })
+  const isCounted = !!edgeLabel
   const plainEdges = useMemo(() => {
     const byId = new Map(steps.map((node) => [node.id, node]))
+    const boxes = new Map(
+      isCounted
+        ? base.map(({ id, position, width, height }) => [id, { ...position, width: width!, height: height! }])
+        : [],
+    )
+    const all = [...boxes.values()]
     return (definition.edges ?? []).map((edge, place): Edge => {
       const { source, target } = edge
       const port = drawnPortOf(edge, byId.get(source) ?? { id: source }, levelOf(definition))
-      return { id: `${place}`, source, target, sourceHandle: port || null, className: "" }
+      const [from, to] = [boxes.get(source), boxes.get(target)]
+      const data = from && to && { passing: passingOf(from, to, all) }
+      return { id: `${place}`, source, target, sourceHandle: port || null, className: "", data }
     })
-  }, [definition, steps])
+  }, [definition, steps, base, isCounted])
   const drawnEdges = useRef<Edge[]>([])
   const edges = plainEdges.map((edge, place) => {
     const className = edgeClass?.(definition.edges![place]) ?? ""
@@ -76,9 +86,9 @@ export function Canvas({ definition, look, edgeClass, edgeLabel, chosen, onChoos
       minZoom={0.05}
       nodesDraggable={false}
       nodesConnectable={false}
-      elementsSelectable={!edgeLabel}
-      nodesFocusable={!edgeLabel}
-      edgesFocusable={!edgeLabel}
+      elementsSelectable={!isCounted}
+      nodesFocusable={!isCounted}
+      edgesFocusable={!isCounted}
       onlyRenderVisibleElements={steps.length > ALL_DRAWN_MAX}
       onNodeClick={(_, node) => onChoose?.(node.id)}
       onKeyDown={(event) => {

@@ -21,6 +21,13 @@ function courseOf(ends: Ends, isCounted = false) {
   return getSmoothStepPath({ ...ends, borderRadius: 14, offset: 24, centerY })
 }
 
+/** Down to the height `y`, along it, and up again. */
+function detourOf({ sourceX, sourceY, targetX, targetY }: Ends, y: number): [string, number, number] {
+  const down = `C${sourceX + 60} ${sourceY} ${sourceX + 40} ${y} ${sourceX + 90} ${y}`
+  const up = `C${targetX - 30} ${y} ${targetX - 50} ${targetY} ${targetX} ${targetY}`
+  return [`M${sourceX} ${sourceY}${down}H${targetX - 80}${up}`, (sourceX + targetX) / 2, y]
+}
+
 export const pathOf = (ends: Ends): string => courseOf(ends)[0]
 
 /** The port that a result names. */
@@ -43,7 +50,9 @@ export function edgeLook(port: string | null, source: Look | undefined, target: 
 
 export const EDGE_TYPES = {
   default: memo((edge: EdgeProps) => {
-    const [path, labelX, labelY] = courseOf(edge, edge.label !== undefined)
+    const passing = edge.data?.passing as number | undefined
+    const [path, labelX, labelY] =
+      passing === undefined ? courseOf(edge, edge.label !== undefined) : detourOf(edge, passing)
     return <BaseEdge {...{ path, labelX, labelY }} label={edge.label} interactionWidth={20} />
   }),
 }
