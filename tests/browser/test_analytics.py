@@ -42,10 +42,12 @@ ANOMALY = "tab=anomalies&workflow=log/workshop&since=2024-03-25&until=2024-03-26
 WIDE = {"width": 1280, "height": 720}
 FAULTS = """async () => {
     const faults = [...main.querySelectorAll("img")].map((image) => image.outerHTML)
+    const repeated = ["tbody tr:nth-child(n + 4):not(:has(.bad))", ".table-names button:nth-of-type(n + 3)"]
+    const context = { include: ["main"], exclude: repeated }
     for (const [theme, only] of [["dark", { runOnly: ["color-contrast"] }], ["light", {}]]) {
         document.documentElement.dataset.theme = theme
         const options = { resultTypes: ["violations"], preload: false, ...only }
-        for (const { id, impact, nodes } of (await axe.run(main, options)).violations)
+        for (const { id, impact, nodes } of (await axe.run(context, options)).violations)
             if (["serious", "critical"].includes(impact)) faults.push(`${theme}, ${id}: ${nodes[0].html}`)
     }
     return faults
