@@ -310,8 +310,9 @@ def _document(error: ThaiyyalError) -> tuple[dict[str, Any], Mapping[str, str]]:
         "detail": _text(error.message),
         "what_to_do": getattr(error, "what_to_do", "") or kind.what_to_do,
     }
+    if isinstance(error, Overloaded | Unavailable) and (limit := getattr(error, "limit", None)):
+        document["limit"] = limit
     if isinstance(error, Overloaded):
-        document["limit"] = error.limit
         document["retry_after_s"] = error.retry_after_s
     if isinstance(error, NotLeader) and error.leader_id is not None:
         document["leader_id"] = error.leader_id

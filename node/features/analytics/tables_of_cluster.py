@@ -173,7 +173,7 @@ def _is_of_the_voter(error: ThaiyyalError) -> bool:
     """Another one may answer. One of an earlier release has no rule for the call."""
     if isinstance(error, RequestInvalid):
         return error.detail_code == "role_forbidden"
-    return isinstance(error, Unavailable | OutcomeUnknown) and not getattr(error, "is_of_query", False)
+    return isinstance(error, Unavailable | OutcomeUnknown) and getattr(error, "limit", "") != "query_process"
 
 
 async def _answer_in(chunks: AsyncIterator[bytes], inquiry: Inquiry[A]) -> Answered[A]:

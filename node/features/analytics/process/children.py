@@ -36,11 +36,11 @@ _decode: Final = msgspec.msgpack.Decoder(Ended).decode
 
 
 class ProcessLost(Unavailable):
-    """No other voter is asked the same: it may have been the query that has ended it."""
+    """No other voter is asked the same, and no client sends it again: it may have been the query that has ended it."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message)
-        self.is_of_query = True  # a field, so that it travels
+        self.limit = "query_process"  # a field, so that it travels
 
 
 class Child:
