@@ -14,6 +14,7 @@ from typing import Any, BinaryIO, Final
 import click
 
 from cli import exits
+from cli.held import held_options
 from cli.options import Group, json_option, node_option
 from cli.output import age_text, note, one_line, print_json, print_table, size_text
 from cli.questions import ask
@@ -117,6 +118,7 @@ def _tell_gaps(gaps: Sequence[Mapping[str, str]]) -> None:
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--name", metavar="NAME", help="The tables call it log/NAME. Else by the file's name.")
 @click.option("--replace", is_flag=True, help="In the place of another log of this name.")
+@held_options
 @node_option
 @json_option
 def import_command(file: str, name: str | None, replace: bool, addresses: list[str], as_json: bool) -> None:
@@ -184,6 +186,7 @@ def list_logs_command(addresses: list[str], as_json: bool) -> None:
 
 @logs_command.command("delete")
 @click.argument("name")
+@held_options
 @node_option
 def delete_log_command(name: str, addresses: list[str]) -> None:
     """Delete an imported log, with its rows."""
