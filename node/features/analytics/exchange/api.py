@@ -161,7 +161,7 @@ async def _stream(
         *PERIOD,
     ),
     problems=PROBLEMS,
-    content="application/octet-stream",
+    content=", ".join(kind.partition(";")[0] for kind, _ in _TYPES.values()),
     thing="Some",
     is_told=True,
 )
