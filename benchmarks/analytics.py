@@ -204,6 +204,6 @@ if __name__ == "__main__":
     parser.add_argument(
         "--pairs", type=int, default=4, help="of nodes: equal processes differ by some percent, too"
     )
-    parser.add_argument("--rounds", type=int, default=25, help=f"bursts of {BURST} for each node")
+    parser.add_argument("--rounds", type=int, default=15, help=f"bursts of {BURST} for each node")
     parser.add_argument("--executions", type=int, default=5_000_000, help="of the month")
     uvloop.run(main(parser.parse_args()))

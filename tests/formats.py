@@ -62,6 +62,10 @@ from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.tables import Table
 from node.features import features, questions, schema
+from node.features.analytics import step as reporting
+from node.features.analytics.goals import questions as goals
+from node.features.analytics.goals.counting import Late
+from node.features.analytics.goals.inquiries import Counted
 from node.features.audit import questions as audit_log
 from node.features.audit import voters as audit_voters
 from node.features.backup.format import KEYS, Decoder, Encoder, Header, Section, Trailer, encode_frame
@@ -247,6 +251,8 @@ FAMILIES: Final[dict[str, Family]] = {
     "schedules": Family(
         (), (schedules.Claim, due_times.DueView, due_times.ScheduleView, due_times.CalendarView)
     ),
+    "goals": Family((), (goals.Found, Late, Counted)),
+    "reports": Family((), (reporting._Wanted,)),
     "many": Family((), (engine.ManyCall,)),
     "feed": Family((), (feed.Piece, feed.Touched)),
     "rules": Family((), (rights.RuleText, past.Past)),

@@ -1,9 +1,9 @@
 """The table of a node's own metrics: name, meaning, and where its figure is. Features have theirs beside their code.
 
 A figure is found by its path in what the parts tell (`collector.py` puts that together): a number; with labels a
-mapping of their values (a tuple for several) to numbers; for histograms `Histogram`s in their place. What is not there is
-left out: a node that only works has no log. Label values are bounded where they are counted, or by `values`; of gauges
-with more than `SERIES_MAX` the largest are told, and the rest together as `other`.
+mapping of their values (a tuple for several) to numbers; for histograms `Histogram`s in their place. What is not there
+is left out: a node that only works has no log. Label values are bounded where they are counted, or by `values`; of
+gauges with more than `SERIES_MAX` the largest are told, and the rest together as `other`.
 """
 
 from __future__ import annotations

@@ -250,7 +250,7 @@ async def test_no_route_tells_a_tenant_a_word_of_another_or_changes_what_it_has(
 
     async def ask(http: aiohttp.ClientSession, method: str, path: str, body: Any = None) -> tuple[int, str]:
         async with http.request(method, path, json=body) as response:
-            return response.status, await response.text()
+            return response.status, await response.text(errors="replace")
 
     async def owned() -> list[str]:
         paths = ("executions", "dead-letters", "workflows", "kv/thing", "secrets")

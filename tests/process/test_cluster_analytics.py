@@ -91,14 +91,16 @@ def test_after_kills_of_nodes_and_keepers_all_tables_agree_with_each_other_and_w
         assert rows(worker, "SELECT sum(figures['n']) FROM executions") == [[sum(ended)]]
 
         usage = worker.request("GET", "/v1/usage")["total"]
+        usage |= {f"{name}_us": round(usage[f"{name}_s"] * 1e6) for name in ("wall", "cpu")}
         for table in ("executions", "steps"):
             sums = ", ".join(f"sum({name})" for name in USED)
             assert rows(worker, f"SELECT {sums} FROM {table}") == [[usage[name] for name in USED]]
         assert usage["executions"] == len(ended)
         added_up = "abs(queued_s + limited_s + waited_s + ran_s + retried_s - duration_s) > 0.0001"
         assert rows(worker, f"SELECT count(*) FROM executions WHERE {added_up}") == [[0]]
-        shown = run_cli("analytics", "sql", "select count(*) from executions", node=worker)
-        assert str(len(ended)) in shown.stdout.split()
+        for node in cluster.alive():
+            shown = run_cli("analytics", "sql", "select count(*) from executions", node=node)
+            assert str(len(ended)) in shown.stdout.replace(",", "").split()
         kill(cluster, *[name for name in ("v0", "v1", "v2") if cluster.nodes[name] is not leader][:1])
         assert rows(worker, "SELECT count(*) FROM executions") == [[len(ended)]]
         check_logs(cluster)

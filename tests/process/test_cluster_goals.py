@@ -76,8 +76,12 @@ def test_a_breach_that_was_decided_under_a_leader_that_dies_is_told_once(cluster
     leader.request("DELETE", "/v1/workflows/tell-order")  # so the start is still owed when it dies
     make_fault(cluster, "order")
     other = next(node for node in cluster.alive() if node is not leader)
-    goal = other.request("GET", "/v1/analytics/goals/order")
-    assert (goal["burning"], goal["standing"]["met"], goal["standing"]["failed"]) == (True, 2, 3)
+
+    def standing() -> bool:
+        goal = other.request("GET", "/v1/analytics/goals/order")
+        return (goal["burning"], goal["standing"]["met"], goal["standing"]["failed"]) == (True, 2, 3)
+
+    eventually(standing, timeout_s=120, every_s=1.0, what="a burn, by two that are met and three that failed")
     decided = breach_with("problem", other, "order")
     assert "'tell-order'" in decided["problem"]
     leader.kill()

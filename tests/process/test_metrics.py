@@ -78,6 +78,8 @@ def test_a_running_cluster_exports_every_metric_and_what_alerts_and_dashboards_a
         with cluster.client() as client:
             client.start(FAILS)
             client.start(NOBODY_TAKES)
+            client.register_workflow(FAILS, workflow_id="fails")
+            client.analytics.put_goal("fails", share=0.99)
         names = {metric.exported for metric in EVERY}
 
         def all_there() -> bool:

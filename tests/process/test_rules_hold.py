@@ -209,6 +209,7 @@ def body_of(route: Route, about: Things) -> Any:
         "putDraft": {"workflow": workflow, "workflow_id": about.name, "version": 1, "revision": "r"},
         "putValue": {"value": about.name},
         "putConnection": {"type": "http", "fields": {"base_url": "http://127.0.0.1"}},
+        "putGoal": {"share": 0.99},
         "putSecret": {"value": about.name},
         "linkSecret": {"place": "file:absent"},
         "sendEvents": {"specversion": "1.0", "id": about.name, "source": "test", "type": "none"},

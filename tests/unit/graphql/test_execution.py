@@ -9,6 +9,7 @@ from functools import cache, partial
 
 import pytest
 from graphql import (
+    GraphQLInt,
     GraphQLObjectType,
     execute_sync,
     get_named_type,
@@ -301,7 +302,11 @@ def selection(kind, rng: random.Random, depth: int, fragments: list[str]) -> str
         if is_composite_type(named) and depth >= 4:
             continue
         arguments = [f'{arg}: "a"' for arg, each in field.args.items() if is_required_argument(each)]
-        arguments += [f"{arg}: 3" for arg in ("first", "last") if arg in field.args]
+        arguments += [
+            f"{arg}: 3"
+            for arg in ("first", "last")
+            if arg in field.args and field.args[arg].type is GraphQLInt
+        ]
         text = (
             (f"{name}2: " if rng.random() < 0.05 else "")
             + name
