@@ -35,6 +35,7 @@ _FAILURES_MIN: Final = 5
 _FAILING_BY: Final = 2.0
 _FAILING_BY_SHARE: Final = 0.01
 _OF_RELEASE: Final = 0.1  # of an hour's attempts: fewer cannot have moved it
+_STEP: Final = 0.2  # of a version's share, from one hour to the next: less may be chance
 
 Measure = Literal["time", "failures"]
 
@@ -67,7 +68,7 @@ class Finding(Struct, frozen=True):
 
 
 class Release(Struct, frozen=True):
-    """`at`: when the first attempt of `version` ended."""
+    """`at`: when the first attempt of `version` ended, in the hour of the change."""
 
     version: int
     previous: int
@@ -136,19 +137,24 @@ def spells(findings: Sequence[Finding]) -> list[list[Finding]]:
 
 
 def release_before(at: int, versions: Mapping[int, Mapping[int, tuple[int, float]]]) -> Release | None:
-    """The last change of version in this hour or shortly before; going back to an old one is a change too.
-    `versions`: (attempts, the first end) of a workflow, by hour and version."""
+    """The last change of version in this hour or shortly before; going back to an old one is a change too, and so is
+    the next step of a release. `versions`: (attempts, the first end) of a workflow, by hour and version."""
     own = versions.get(at, {})
     enough = _OF_RELEASE * sum(attempts for attempts, _ in own.values())
     hours = sorted((hour for hour in versions if hour <= at), reverse=True)
     for hour, earlier in zip(hours, [*hours[1:], None], strict=False):
         if hour < at - RELEASE_HOURS or earlier is None:
             break
-        previous = max(versions[earlier], key=versions[earlier].__getitem__)
-        for version, (_, first) in sorted(versions[hour].items(), reverse=True):
-            if version not in versions[earlier] and version in own and own[version][0] >= enough:
-                return Release(version, previous, first)
+        before, then = versions[earlier], versions[hour]
+        for version, (_, first) in sorted(then.items(), reverse=True):
+            has_come = version not in before or _share(version, then) - _share(version, before) >= _STEP
+            if has_come and version in own and own[version][0] >= enough:
+                return Release(version, max(before.keys() - {version}, key=before.__getitem__), first)
     return None
+
+
+def _share(version: int, hour: Mapping[int, tuple[int, float]]) -> float:
+    return hour[version][0] / sum(attempts for attempts, _ in hour.values())
 
 
 def _finding(at: int, attempts: int, value: float, before: list[tuple[int, float, int]]) -> Finding:
