@@ -6,6 +6,7 @@ kept in a bounded cache; the rest of an object is spliced from finished pieces i
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -76,10 +77,10 @@ def plain(value: Any) -> Any:
 def time_text(moment: float) -> str:
     """Unix seconds as RFC 3339 in UTC with milliseconds."""
     global _second
-    milliseconds = int(moment * 1000 + 0.5)
+    milliseconds = math.floor(moment * 1000 + 0.5)
     second, rest = divmod(milliseconds, 1000)
     if _second[0] != second:
-        _second = (second, time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second)))
+        _second = (second, time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second)).zfill(19))
     return f"{_second[1]}.{rest:03d}Z"
 
 
