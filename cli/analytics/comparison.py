@@ -174,6 +174,9 @@ def causes_of(found: Answer) -> list[Cause]:
             said.append(f"attempts in an execution: {_against(number_text, often)}")
         if said:
             causes.append(Cause(step["slower_s"] + step["mix_s"], f"{step['step']}: {'; '.join(said)}"))
+        elif found["mean_s"]["verdict"] in _TOLD:  # it is as before, and one beside it is not
+            how = "more" if step["mix_s"] > 0 else "less"
+            causes.append(Cause(step["mix_s"], f"{step['step']}: executions wait {how} for it"))
     split = found["split"]
     if alone:
         causes.append(Cause(split["other_steps_s"], some(alone)))

@@ -43,7 +43,7 @@ def compared(folder, capsys, before, after):
     rows, chance, week = Rows(), random.Random(1), 7 * 86400
     for since, steps in ((MONDAY, before), (MONDAY + week, after)):
         for at in range(200):
-            add(rows, since + at, [(step, seconds * chance.uniform(0.9, 1.1)) for step, seconds in steps])
+            add(rows, since + at, [(step, s * chance.uniform(0.9, 1.1), *more) for step, s, *more in steps])
     a, b = Scope("order", MONDAY, MONDAY + week), Scope("order", MONDAY + week, MONDAY + 2 * week)
     with tables_with(folder, rows) as tables:
         print_comparison(shown.rounded(shown.comparison_object(comparison(tables, a, b), a, b)))
@@ -62,6 +62,14 @@ def test_causes_stand_by_their_size_and_a_trifle_is_left_out(tmp_path, capsys):
     _, first, second = compared(tmp_path, capsys, before, after)
     assert first.endswith("s  fraud is new")
     assert "pay: an attempt takes " in second
+
+
+def test_a_step_that_a_slower_one_beside_it_has_overtaken_is_taken_off(tmp_path, capsys):
+    beside = {"critical": False}
+    before, after = [("stock", 2), ("pay", 1, beside)], [("stock", 2, beside), ("pay", 4)]
+    _, pay, stock = compared(tmp_path, capsys, before, after)
+    assert stock.endswith("stock: executions wait less for it")
+    assert [round(float(line.split()[0])) for line in (pay, stock)] == [4, -2]
 
 
 def test_of_equal_weeks_no_difference_can_be_told(tmp_path, capsys):
