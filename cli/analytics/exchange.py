@@ -14,6 +14,7 @@ from typing import Any, BinaryIO, Final
 import click
 
 from cli import exits
+from cli.analytics.asking import tell_if_unknown
 from cli.held import held_options
 from cli.options import Group, json_option, node_option
 from cli.output import age_text, note, one_line, print_json, print_table, size_text
@@ -22,7 +23,14 @@ from thaiyyal.client import RetrySettings
 
 upload_bytes_max: Final = 256 * 1024 * 1024
 """As a node's."""
-_FORMATS: Final = {".parquet": "parquet", ".csv": "csv", ".xes": "xes", ".json": "ocel", ".jsonocel": "ocel"}
+_FORMATS: Final = {
+    ".parquet": "parquet",
+    ".csv": "csv",
+    ".xes": "xes",
+    ".json": "ocel",
+    ".jsonocel": "ocel",
+    ".ocel": "ocel",
+}
 _WAITS_FOR_EXPORT: Final = RetrySettings(answer_timeout_s=200.0)
 _GZIP: Final = b"\x1f\x8b"
 
@@ -58,7 +66,13 @@ def export_command(
 ) -> None:
     """The executions of WORKFLOW, or of all, as a file: Parquet, CSV, XES or OCEL 2.0."""
     output = None if output == Path("-") else output
-    chosen = form or _FORMATS.get(output.suffix.lower() if output else "", "csv")
+    ending = output.suffix.lower() if output else ""
+    chosen = form or (_FORMATS.get(ending) if ending else "csv")
+    if chosen is None:
+        raise exits.Stop(
+            f"there is no format for {one_line(ending)}; name the file .parquet, .csv, .xes or .ocel, or give --format",
+            exits.USAGE,
+        )
     if chosen == "parquet" and output is None and sys.stdout.isatty():
         raise exits.Stop("Parquet is not for a terminal; give --output FILE", exits.USAGE)
     with _written(output) as out:
@@ -77,8 +91,8 @@ def export_command(
     counts = ", ".join(f"{count:,} {what}" for what, count in exported.counts.items())
     note(f"{counts}, {size_text(exported.bytes)}; complete until {exported.complete_until}")
     _tell_gaps(exported.gaps)
-    if not any(exported.counts.values()):
-        note("nothing has ended in this period: look at the workflow's name, and at --last")
+    if not any(exported.counts.values()) and not (workflow and tell_if_unknown(addresses, workflow)):
+        note("nothing has ended in this period: try a longer --last")
 
 
 class _Unwritten(Exception):

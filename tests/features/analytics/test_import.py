@@ -74,6 +74,8 @@ def test_the_commands_import_and_export_and_leave_no_file_that_is_not_whole(node
     export = ("analytics", "export", "log/repairs", "-o", str(file))
     refused = run_cli(*export, "--table", "steps", node=node)
     assert (refused.returncode, list(tmp_path.iterdir())) == (4, [])
+    unknown = run_cli(*export[:-1], str(tmp_path / "again.xlsx"), node=node)
+    assert ("no format for .xlsx" in unknown.stderr, list(tmp_path.iterdir())) == (True, [])
     assert "4 cases, 12 events" in run_cli(*export, node=node).stderr
     assert file.read_text().count("<event>") == 12
     assert run_cli("analytics", "logs", "delete", "log/repairs", node=node).returncode == 0
