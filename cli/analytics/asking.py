@@ -26,6 +26,9 @@ _AS_TYPED: Final = {
     "`GET /v1/analytics/goals`": "`thaiyyal-node analytics goal list`",
     "`GET /v1/analytics/queries`": "`thaiyyal-node analytics query list`",
     "`GET /v1/analytics/dashboards`": "`thaiyyal-node analytics dashboard list`",
+    **{
+        f"query parameter {name}:": f"--{name}:" for name in ("last", "since", "until", "versions", "periods")
+    },
     "give its value in `params`": "give its value with --param NAME=VALUE",
 }
 """What refusals say in the words of the API, in those of the command."""

@@ -14,6 +14,7 @@ from cli import exits
 from cli.analytics.asking import all_tenants_option, asked, refusal_text, tell_freshness
 from cli.analytics.showing import counted, print_columns, say
 from cli.analytics.sql import (
+    TakesQuery,
     cell_text,
     file_option,
     is_number,
@@ -40,23 +41,37 @@ query_command = Group("query", help="Queries that are kept under names: put, lis
 dashboard_command = Group("dashboard", help="Dashboards, whose panels are queries: put, list, show, delete.")
 
 
-@query_command.command("put")
+@query_command.command("put", cls=TakesQuery)
 @click.argument("name")
 @click.argument("query", required=False, shell_complete=workflow_files)
 @file_option
-@click.option("--about", default="", metavar="TEXT", help="What it is for.")
+@click.option("--about", metavar="TEXT", help="What it is for. Else as before.")
 @held_options
 @node_option
 @json_option
 def put_query_command(
-    name: str, query: str | None, file: str | None, about: str, addresses: list[str], as_json: bool
+    name: str, query: str | None, file: str | None, about: str | None, addresses: list[str], as_json: bool
 ) -> None:
     """Keep QUERY under NAME; `-` reads it from standard input. It is checked, and not run."""
     if (query is None) == (file is None) or file == "":
         raise click.UsageError("give one of these: a query, - for standard input, --file FILE")
     sql = query_given(query, file)
-    kept = asked(addresses, lambda analytics: analytics.put_query(name, sql, about=about))
+
+    async def put(analytics: Analytics) -> Answer:
+        text = await _about(analytics, name) if about is None else about
+        return await analytics.put_query(name, sql, about=text)
+
+    kept = asked(addresses, put)
     tell(f"saved; run it with: thaiyyal-node analytics sql --saved {kept['name']}", kept, as_json=as_json)
+
+
+async def _about(analytics: Analytics, name: str) -> str:
+    try:
+        return str((await analytics.query(name))["about"])
+    except ApiError as error:
+        if error.code != "not_found":
+            raise
+        return ""
 
 
 @query_command.command("list")

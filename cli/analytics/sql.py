@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 import json
 import os
+import re
 import sys
 from collections.abc import Sequence
 from dataclasses import asdict
@@ -24,6 +25,7 @@ from workflow.level2.formats.csv_writing import write_table
 
 _EXAMPLE: Final = "select count(*) from executions"
 _BLANK: Final = " \t\n\x1a"  # the last is the end of a file to old programs of Windows
+_COMMENT: Final = re.compile(r"--(?![\w-]+=)[^\n]*\n")
 
 file_option = click.option(
     "--file", "-f", metavar="FILE", shell_complete=workflow_files, help="The query is in this file."
@@ -39,10 +41,20 @@ param_option = click.option(
 )
 
 
+class TakesQuery(click.Command):
+    """A query may begin with a comment, `-- …`, which is no option."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """A blank before it hides it from click; `query_given` takes that off."""
+        return super().parse_args(ctx, [f" {each}" if _COMMENT.match(each) else each for each in args])
+
+
 def query_given(text: str | None, file: str | None) -> str:
     """Of the argument, or of --file; exactly one of them is given. An argument may be `-`, or name a file."""
     if text is not None and (text == "-" or _names_a_file(text)):
         text, file = None, text
+    elif text is not None:
+        text = text.removeprefix(" ")
     query = (text if text is not None else read_text(file or "-")).lstrip("\ufeff").rstrip(_BLANK)
     if not query:
         where = {None: "the query", "-": "standard input"}.get(file, file)
@@ -59,7 +71,7 @@ def values_of(params: Pairs | None) -> dict[str, Any]:
     return {name.removeprefix("$"): value for name, value in (params or {}).items()}
 
 
-@click.command("sql")
+@click.command("sql", cls=TakesQuery)
 @click.argument("query", required=False, shell_complete=workflow_files)
 @file_option
 @click.option("--saved", metavar="NAME", help="The query was saved by `analytics query put`.")

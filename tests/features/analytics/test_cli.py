@@ -147,6 +147,22 @@ def test_a_query_is_read_as_people_save_it(analytics, tmp_path, encoding):
         assert analytics("sql", *source, "--param", "n=2", given=content)[:2] == (0, "café\t3\n")
 
 
+@pytest.mark.parametrize("comment", ["-- which ones", "--which", "----", "-- a=b"])
+def test_a_query_may_begin_with_a_comment_and_keeps_its_description(analytics, comment):
+    sql = f"{comment}\nselect 1"
+    assert analytics("sql", sql)[:2] == (0, "1\n")
+    analytics("query", "put", "one", "select 2", "--about", "the first")
+    kept = json.loads(analytics("query", "put", "one", sql, "--json").out)
+    analytics("query", "delete", "one")
+    assert (kept["sql"], kept["about"]) == (sql, "the first")
+
+
+def test_a_period_may_begin_in_the_year_1(analytics):
+    assert analytics("time", "order", "--since", "0001-01-01")[0] == 0
+    found = json.loads(analytics("time", "order", "--since", "0001-01-01", "--json").out)
+    assert found["since"] == "0001-01-01T00:00:00.000Z"
+
+
 def test_cells_stay_text_in_each_form(analytics):
     assert analytics("sql", ODD).out == '\t-5\t=1+1\t [2J[red]x é,"\t[1, 2]\t0.3333333333333333\n'
     text = '\x1b[2J[red]x\né,"'
@@ -182,7 +198,7 @@ def test_on_a_narrow_terminal_no_cell_is_cut_and_none_paints_it(served):
         (["sql", "--saved", "none"], 4, "`thaiyyal-node analytics query list`"),
         (["tables", "step"], 2, "did you mean 'steps'?"),
         (["compare", "order", "--versions", "3"], 2, "such as 3,4"),
-        (["time", "order", "--last", "7"], 4, "7d"),
+        (["time", "order", "--last", "7"], 4, "--last: "),
         (["goal", "put", "order", "--share", "99"], 2, "write 99% or 0.99"),
         (["goal", "put", "order", "--share", "100%"], 2, "room for some misses"),
         (["goal", "put", "order", "--share", "99%", "--over", "28"], 2, "from 1h to 366d"),
