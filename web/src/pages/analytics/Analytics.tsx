@@ -13,7 +13,7 @@ import { ExportDialog } from "./Export"
 import { Goals } from "./Goals"
 import { Asking, Freshness, Gaps } from "./parts"
 import { Paths } from "./Paths"
-import { scopeOf } from "./scope"
+import { scopeOf, withinAMonth } from "./scope"
 import type { Fresh, Known } from "./shapes"
 import { Time } from "./Time"
 import "./page.css"
@@ -58,7 +58,13 @@ export default function Analytics() {
       <Tabs
         tabs={TABS}
         chosen={tab}
-        onChoose={(next) => go(["analytics"], { tab: next, ...scope }, { replace: true })}
+        onChoose={(next) =>
+          go(
+            ["analytics"],
+            { tab: next, ...(next === "anomalies" ? withinAMonth(scope) : scope) },
+            { replace: true },
+          )
+        }
         label="What is asked"
       />
       <Round value={round}>

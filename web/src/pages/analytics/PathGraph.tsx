@@ -14,7 +14,7 @@ import { followsOf, graphOf, keyOf } from "./variants"
 const WIDTHS = 5
 const HEATS = 4
 const STRETCH = 1.14 // room for the numbers on the edges
-const SPREAD = 3 // of lines: an edge that passes a step is not to lie behind it
+const SPREAD = 1.3 // of lines: room for the edges that pass between two steps
 /** More are a tangle in which nothing is seen. */
 export const FOLLOWS_MAX = 40
 

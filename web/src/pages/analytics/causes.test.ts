@@ -39,6 +39,17 @@ test("causes are the steps whose change can be told and matters, the greatest fi
   ])
 })
 
+test("a step that a slower one beside it has overtaken is taken off", () => {
+  const steps = [
+    { ...STEP, step: "pay", time_per_attempt_s: differs(1, 5), slower_s: 2, mix_s: 3 },
+    { ...STEP, step: "stock", slower_s: 0, mix_s: -2 },
+  ]
+  expect(causesOf(compared({ steps }))).toEqual([
+    { seconds: 5, text: "pay: an attempt takes 5 s, against 1 s" },
+    { seconds: -2, text: "stock: executions wait less for it" },
+  ])
+})
+
 test("more big orders are no slower version", () => {
   expect(isMixAlone(compared({ split: { slower: SAME, mix: differs(0, 2.9) } }))).toBe(true)
   expect(isMixAlone(compared({}))).toBe(false)

@@ -41,9 +41,7 @@ export function causesOf({
     .map(({ step, attempts_a }) => `${step} is ${attempts_a ? "gone" : "new"}`)
   const more = alone.length > CAUSES_MAX ? ` and ${count(alone.length - CAUSES_MAX)} more` : ""
   const causes = [
-    ...steps
-      .filter((step) => !isAlone(step))
-      .map((step) => ({ seconds: step.slower_s + step.mix_s, text: newsOf(step) })),
+    ...steps.filter((step) => !isAlone(step)).map((step) => causeOf(step, mean)),
     { seconds: split.other_steps_s, text: alone.slice(0, CAUSES_MAX).join(", ") + more },
     {
       seconds: split.outside_steps_s,
@@ -54,6 +52,14 @@ export function causesOf({
     .sort((one, other) => Math.abs(other.seconds) - Math.abs(one.seconds))
   const greatest = Math.max(Math.abs(mean.difference!), Math.abs(causes[0]?.seconds ?? 0))
   return causes.slice(0, CAUSES_MAX).filter(({ seconds }) => Math.abs(seconds) > greatest * CAUSE_SHARE_MIN)
+}
+
+function causeOf(step: StepCompared, mean: Difference) {
+  const text = newsOf(step)
+  if (text || !isTold(mean)) return { seconds: step.slower_s + step.mix_s, text }
+  // It is as before, and one beside it is not.
+  const how = step.mix_s > 0 ? "more" : "less"
+  return { seconds: step.mix_s, text: `${step.step}: executions wait ${how} for it` }
 }
 
 function newsOf(step: StepCompared): string {

@@ -15,6 +15,10 @@ export const NO_PERIOD = { last: undefined, since: undefined, until: undefined }
 
 export const hasPeriod = ({ last, since, until }: Scope) => !!(last || since || until)
 
+/** For anomalies, which are of 31 days at most. */
+export const withinAMonth = (scope: Scope): Scope =>
+  Number(scope.last?.match(/^(\d+)d$/)?.[1]) > 31 ? { ...scope, last: "30d" } : scope
+
 /** A time of the address as a field takes it: in UTC, which it is unless it says. Empty: it is none. */
 export function clockOf(time: string | undefined): string {
   const at = Date.parse(time && /T[\d:.]+$/.test(time) ? `${time}Z` : (time ?? ""))
