@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import msgspec
@@ -25,9 +26,8 @@ def store(tmp_path: Path) -> Iterator[HistoryStore]:
 
 
 def flush(store: HistoryStore, record: bytes, at: float = 0.0, number: int = 1) -> None:
-    job = FlushJob(
-        State(), index=1, term=1, ended=[Finished(cast(Any, None), cast(Any, None), at)], accepted_before=0
-    )
+    ended = Finished(cast(Any, SimpleNamespace(finished_at=2.0)), cast(Any, None), at)
+    job = FlushJob(State(), index=1, term=1, ended=[ended], accepted_before=0)
     job.finished = [FinishedRow(number, "x", "failed", "w", 1.0, 1.0, 2.0, {}, None, 1, 1, b"plan", record)]
     store.write(job)
 
