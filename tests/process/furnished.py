@@ -197,7 +197,10 @@ class Story:
         self.do("cancelExecution", None, "not_found", id="0" * 26)
 
     def analytics(self) -> None:
-        do = self.do
+        do, now = self.do, datetime.now(UTC)
+        self.until(  # on a busy machine the tables take longer than a goal waits for them
+            "/v1/analytics/workflows", lambda found: datetime.fromisoformat(found["complete_until"]) >= now
+        )
         for name in ("a", "b", "c", "gone"):
             do("putSavedQuery", name=name, sql="select count(*) from steps", about="how many")
             do("putDashboard", name=name, panels=[{"title": "Steps", "query": name, "show": "number"}])

@@ -12,6 +12,7 @@ from typing import Final
 
 import pytest
 
+from tests.features.analytics.hands import wait_fresh
 from tests.node_process import ROOT, NodeProcess, node
 
 PAGE: Final = (ROOT / "docs" / "client.md").read_text()
@@ -32,6 +33,8 @@ def test_the_programs_print_what_the_page_says(running: NodeProcess, tmp_path: P
     """In their order: the second runs what the first has registered."""
     for name, program, printed in EXAMPLES:
         (tmp_path / name).write_text(program.replace("127.0.0.1:7410", running.address))
+        if ".analytics." in program:
+            wait_fresh(running)
         ran = subprocess.run(
             [sys.executable, name], cwd=tmp_path, env={**os.environ, "PYTHONPATH": str(ROOT)},
             capture_output=True, text=True, timeout=60,

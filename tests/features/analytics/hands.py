@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+from datetime import UTC, datetime
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 from benchmarks.report import children_of
+from tests.cluster_process import eventually
 
 QUICK = {"language": 2, "nodes": [{"id": "one", "type": "expression", "data": {"expression": "1"}}]}
 
@@ -28,6 +30,16 @@ def ask(node, sql, *, token=None, **more):
 def rows(node, sql, **more):
     """None: it was refused."""
     return ask(node, sql, **more).get("rows")
+
+
+def wait_fresh(node):
+    """Until the tables have all that has ended: on a busy machine that takes longer than a query waits."""
+    now = datetime.now(UTC)
+    eventually(
+        lambda: datetime.fromisoformat(ask(node, "SELECT 1")["complete_until"]) >= now,
+        timeout_s=60,
+        what="tables that are complete",
+    )
 
 
 def processes(node, kind):
