@@ -24,6 +24,14 @@ def try_of(attempt: int) -> int:
     return attempt & ((1 << TRY_BITS) - 1)
 
 
+class Size(Struct, frozen=True, array_like=True, gc=False):
+    """What an attempt reserves, or a node has: see workflow/resources.py."""
+
+    millicpu: Used  # thousandths of a processor
+    memory: Used  # bytes
+    counts: tuple[tuple[str, Used], ...] = ()  # (name, how many), sorted
+
+
 class Task(Struct, frozen=True, array_like=True):
     """A segment handed out: everything a runner needs beside the plan."""
 
@@ -150,6 +158,15 @@ class Spawn(Struct, frozen=True, array_like=True):
     )
 
 
+class Occupied(Struct, frozen=True, array_like=True, gc=False):
+    """What an attempt kept from others. The coordinator says so, and no runner."""
+
+    kind: str  # the label `class` of its node
+    held_us: Used  # without `size`: a slot's time; of a step that awaits beside others, its processor time
+    size: Size | None = None
+    is_lost: bool = False  # it ended without a result
+
+
 class Usage(Struct, frozen=True, array_like=True, gc=False):
     """What an attempt used, as its runner measured it."""
 
@@ -159,6 +176,8 @@ class Usage(Struct, frozen=True, array_like=True, gc=False):
     bytes_in: Used = 0  # of the values that it was given, encoded
     bytes_out: Used = 0  # of its results
     calls: Used = 0  # requests of `http` steps
+    meters: tuple[tuple[str, float], ...] = ()  # what it bought elsewhere; from level 14 on, as the next
+    occupied: tuple[Occupied, ...] = ()  # in the journal; several where it is a sum
 
 
 class SegmentResult(Struct, frozen=True, array_like=True):
@@ -226,6 +245,13 @@ class RateLimit(Struct, frozen=True, array_like=True):
     burst: int = 1
 
 
+class Resources(Struct, frozen=True, array_like=True):
+    """What a step asks for. It has a runner to itself."""
+
+    size: Size
+    memory_max: int  # up to which its memory is doubled after `out_of_memory`; at least that of `size`
+
+
 class StepPolicy(Struct, frozen=True, array_like=True):
     """The `policy` object of a step: how it is dispatched and what follows a failure."""
 
@@ -244,6 +270,7 @@ class StepPolicy(Struct, frozen=True, array_like=True):
     concurrency: Concurrency | None = None
     rate: RateLimit | None = None
     hedge: bool = False  # a second worker may get it when it takes unusually long; never for a write
+    resources: Resources | None = None  # from feature level 14 on
 
 
 class SegmentPlan(Struct, frozen=True, array_like=True):

@@ -16,7 +16,7 @@ from node.values.sealing import TenantKeys
 from node.values.signal_links import SignalLinks
 from node.worker.proxies import NO_PROXIES, Proxies
 from node.worker.running_as import RunnerUser
-from workflow.messages import SegmentResult, StepError, Task
+from workflow.messages import SegmentResult, Size, StepError, Task
 from workflow.packages.described import Package
 from workflow.steps.base import NamedClient
 
@@ -59,6 +59,7 @@ class TaskFrame(Struct, frozen=True, array_like=True):
     tenant: str = "default"
     workflow: str = ""  # the id under which it is registered; "": it was sent along
     keys: TaskKeys | None = None
+    size: Size | None = None  # reserved for it: it gets a runner of its own, which is held to that
 
 
 LostCode = Literal[

@@ -24,6 +24,7 @@ from msgspec import Struct
 from node.identity.node_roles import NodeRole, may_send
 from node.worker.means import Means
 from node.worker.messages import TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
+from node.worker.offer import Offer
 
 log = logging.getLogger(__name__)
 
@@ -45,6 +46,7 @@ class WorkerInfo(Struct, frozen=True, array_like=True, kw_only=True):
     labels: dict[str, str] = {}
     level: int = 1  # the highest feature level that it speaks
     means: Means | None = None  # no part of its record; earlier releases tell none
+    offer: Offer | None = None  # None: it takes no step with `resources`
 
 
 class Lead(Struct, frozen=True, array_like=True, tag=1):

@@ -20,7 +20,7 @@ from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Ready
-from node.coordinator.state.state import AttemptKey, Stage
+from node.coordinator.state.state import AttemptKey, Stage, size_of
 from node.errors import (
     ThaiyyalError,
 )
@@ -295,4 +295,5 @@ class Dispatching:
             workflow = workflow_for_steps(x)
         state = self._replica.state
         keys = None if x.key_rows is None else keys_for(state, x, ready.attempt)
-        return TaskFrame(task_for(ready, deadline, state.level), effect, x.tenant, workflow, keys)
+        size = None if program.resources[segment] is None else size_of(program, ready.attempt)
+        return TaskFrame(task_for(ready, deadline, state.level), effect, x.tenant, workflow, keys, size)

@@ -29,9 +29,11 @@ from node.coordinator.leader.sink import Sink
 from node.coordinator.leader.takeover import TakeOver
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import Answer, Refused
+from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.members import Member, Role
 from node.errors import RequestInvalid, ThaiyyalError
 from node.worker.messages import TaskOutcome
+from node.worker.offer import Offer
 from node.worker.session import (
     CancelAttempts,
     Heartbeat,
@@ -169,6 +171,7 @@ class RemoteWorkers:
         self._taken: dict[str, list[int]] = {}
         self._tick: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
+        self._has_told_offers = False
         self._was_calm = False  # at the last look
         self._background: set[asyncio.Task[None]] = set()
         self.stale_total = 0
@@ -194,6 +197,7 @@ class RemoteWorkers:
         self._since = self._asked_at = self._loop.time()
         self._decided = asyncio.Event()
         self._leader.demand.is_known = False
+        self._has_told_offers = self._leader.cluster_level >= COST_LEVEL
         self._schedule_tick()
         for peer in (self._node_id, *self._port.peers_up()):
             self._say_lead(peer)
@@ -338,7 +342,7 @@ class RemoteWorkers:
         )
         worker = self._leader.scheduler.workers[remote.peer]
         worker.slots, worker.votes = info.slots, info.role == "voter"
-        worker.means = info.means
+        worker.means, worker.offer = info.means, info.offer
         worker.is_near = remote.peer == self._node_id
         remote.is_attached = True
         self.adopted_sessions_total += bool(remote.report.running or remote.report.ended)
@@ -375,7 +379,7 @@ class RemoteWorkers:
             await self._decided.wait()  # what its earlier sessions may have had
         while self._is_current(remote, report):
             member = self._leader.membership.members.get(peer)
-            if member is not None and member.up and report.accepted and _describes(member, report.info):
+            if member is not None and member.up and report.accepted and self._is_told(member, report.info):
                 break
             info = report.info
             up = c.MemberUp(
@@ -388,6 +392,7 @@ class RemoteWorkers:
                 info.queues,
                 info.labels,
                 info.level,
+                self._offer_in_log(info),
             )
             try:
                 answer = await self._propose(up)
@@ -419,6 +424,20 @@ class RemoteWorkers:
         remote.is_admitted = True
         self._port.send(peer, Welcome(self._term, report.epoch))
         self._set_capacity(remote)
+
+    def _offer_in_log(self, info: WorkerInfo) -> Offer | None:
+        return info.offer if self._leader.cluster_level >= COST_LEVEL else None
+
+    def _is_told(self, member: Member, info: WorkerInfo) -> bool:
+        return _describes(member, info) and member.offer == self._offer_in_log(info)
+
+    def _tell_offers(self) -> None:
+        """The cluster has reached the level from which on the state has them."""
+        self._has_told_offers = True
+        for remote in self._remotes.values():
+            if remote.report.info.offer is not None:
+                remote.report = msgspec.structs.replace(remote.report)  # so an admission under way gives way
+                self._spawn(self._admit(remote, remote.report), f"describe {remote.peer}")
 
     async def _propose(self, command: c.Command) -> Answer:
         reply = _Reply()
@@ -568,6 +587,8 @@ class RemoteWorkers:
             else:
                 self._set_capacity(remote)
         self._decide_if_ripe()
+        if not self._has_told_offers and self._leader.cluster_level >= COST_LEVEL:
+            self._tell_offers()
         self._leader.demand.look(now)
         if not self._leader.demand.is_known:
             self._leader.demand.is_known = self._have_all_told() or now - self._since > 2 * settings.lease_s

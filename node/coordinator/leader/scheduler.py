@@ -25,6 +25,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from msgspec import Struct
 
+from node.coordinator.leader.lacks import Lack
 from node.coordinator.leader.lanes import (
     IDLE_LANES_MAX,
     PACKAGE,
@@ -78,6 +79,7 @@ class Standing(Struct, frozen=True, kw_only=True):
     without_walls: dict[str, str] = {}  # workers that would take it otherwise, and what each one lacks
     package: str = ""  # that it needs
     without_package: dict[str, str] = {}  # as `without_walls`
+    lack: Lack | None = None  # what keeps it waiting beside those that are ahead
 
 
 def labels_of(labels: Mapping[str, str]) -> tuple[Labels, Labels]:

@@ -397,7 +397,7 @@ def _of_ready(
             to_change=_command("queues resume", queue),
             detail={"queue": queue, "by": paused.by},
         )
-    found = _no_taker(state, program, attempt, standing)
+    found = standing.lack or _no_taker(state, program, attempt, standing)
     if found is not None:
         code, text, to_change, detail = found
         return reason(

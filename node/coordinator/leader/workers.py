@@ -22,6 +22,7 @@ from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import Attempt, AttemptKey
 from node.worker.means import Means
 from node.worker.messages import TaskFrame
+from node.worker.offer import Offer
 
 UNTOLD: Final = "it has not told this leader yet"
 UNPACKING: Final = "it is being unpacked"
@@ -60,6 +61,7 @@ class Worker:
         "labels",
         "left",
         "means",
+        "offer",
         "packages",
         "queues",
         "reserved",
@@ -88,6 +90,7 @@ class Worker:
         self.queues = queues  # None: all
         self.labels = dict(labels or {})
         self.means: Means | None = None
+        self.offer: Offer | None = None
         self.packages: Mapping[str, str] = {}
         """By pin: why it lacks that; "": it has it. Empty for a moment after it has reported."""
         self.running: dict[AttemptKey, Ready] = {}

@@ -11,7 +11,7 @@ from node.coordinator.run.marking import note_lost
 from node.coordinator.run.values import RECEIVED, bounded, item_text, noted
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.program import Program
-from node.coordinator.state.state import Attempt, Execution, Phase, Scope, Stage
+from node.coordinator.state.state import Attempt, Execution, Phase, Scope, Stage, size_of
 from workflow import codec
 from workflow.level2.control import error_value
 from workflow.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError
@@ -148,6 +148,27 @@ def lose(
         text = f"the task {what}: {error.message}"
         t.fail_for_good(x, program, scope, attempt, StepError(error.code, text, node, retryable=False), None)
         return
+    _again_at_once(t, x, program, scope, attempt, error)
+
+
+def give_more_memory(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError
+) -> bool:
+    """A pure or read step that had too little goes again with twice as much, up to its `memory_max`. That uses up no
+    retry. False: this failure is none of these."""
+    asked, size = program.resources[attempt.segment], size_of(program, attempt)
+    if asked is None or size is None or error.code != "out_of_memory":
+        return False
+    if program.writes[attempt.segment] or size.memory >= asked.memory_max:
+        return False
+    attempt.memory = min(2 * size.memory, asked.memory_max)
+    _again_at_once(t, x, program, scope, attempt, error)
+    return True
+
+
+def _again_at_once(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError
+) -> None:
     t.note(
         x,
         program,

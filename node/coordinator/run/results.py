@@ -4,23 +4,29 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.coordinator.run.accounting import account
 from node.coordinator.run.marking import take_marked
 from node.coordinator.run.resolving import note_chosen
 from node.coordinator.run.values import WAIT_MAX_S, noted
 from node.coordinator.state.journal import Entry, Kind, encode_timings
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import LIVE, Attempt, Execution, Phase, Scope, steps_left
-from node.coordinator.state.usage import decode_usage, encode_usage, together
 from node.values.references import MARK
 from workflow.level2.questions import REMIND_S_MIN
-from workflow.messages import SegmentResult, StepError, Usage
+from workflow.messages import SegmentResult, StepError
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
 
 def report(
-    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, result: SegmentResult
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    result: SegmentResult,
+    held_us: int = 0,
 ) -> None:
     """The active attempt has a result."""
     problem = _problem(program, attempt, result) or _unknown_payload(t, x.tenant, result)
@@ -29,8 +35,7 @@ def report(
     if problem:
         error = StepError("result_invalid", problem, program.last_steps[attempt.segment], retryable=False)
         result = SegmentResult({}, (), None, {}, error, usage=result.usage)
-    if result.usage is not None:
-        _account(t, x, attempt, result.usage)
+    account(t, x, program, attempt, result.usage, held_us)
     t.leave_active(x, program, attempt)
     _keep(t, x, scope, result)
     if not x.started_at:
@@ -40,7 +45,8 @@ def report(
             t.note_doubt(x, program, scope, attempt, result.error)
         t.report_late(x, program, scope, attempt, result)
     elif result.error is not None:
-        t.fail_attempt(x, program, scope, attempt, result.error, result)
+        if not t.give_more_memory(x, program, scope, attempt, result.error):
+            t.fail_attempt(x, program, scope, attempt, result.error, result)
     elif result.wait is not None:
         t.wait(x, program, scope, attempt, result.wait)
     elif result.spawn is not None:
@@ -49,14 +55,6 @@ def report(
         _done(t, x, program, scope, attempt, result)
     if len(x.journal) > t.state.limits.journal_max:
         t.bound_journal(x, program)
-
-
-def _account(t: Transition, x: Execution, attempt: Attempt, usage: Usage) -> None:
-    limits = t.state.limits.usage
-    t.state.usage.add(t.now, x.tenant, x.workflow_id, usage, limits, is_first=not x.started_at)
-    if attempt.used is not None:
-        usage = together((decode_usage(attempt.used), usage))
-    attempt.used = encode_usage(usage)
 
 
 def _keep(t: Transition, x: Execution, scope: Scope, result: SegmentResult) -> None:

@@ -281,6 +281,7 @@ class Transition(Moment):
     # failures.py
     fail_attempt = failures.fail_attempt
     lose = failures.lose
+    give_more_memory = failures.give_more_memory
     fail_for_good = failures.fail_for_good
     fail_scope = failures.fail_scope
 

@@ -32,6 +32,11 @@ class Quota(Struct, array_like=True, frozen=True):
     tasks_queued_max: int | None = None
     state_bytes_max: int | None = None
     payload_bytes_max: int | None = None  # None: as much as all together
+    millicpu_max: int | None = (
+        None  # of what runs at once; None: no bound. From feature level 14 on, as the next
+    )
+    memory_bytes_max: int | None = None
+    share: float | None = None  # its weight among those who wait; None: 1
 
 
 NO_QUOTA: Final = Quota()
@@ -40,11 +45,12 @@ NO_QUOTA: Final = Quota()
 class Access:
     """Owner of both tables."""
 
-    __slots__ = ("quotas", "tokens")
+    __slots__ = ("quota_changes", "quotas", "tokens")
 
     def __init__(self) -> None:
         self.tokens: Rows[str, ApiToken] = Rows()  # by id
         self.quotas: Rows[str, Quota] = Rows()  # by tenant
+        self.quota_changes = 0  # in this process; not replicated
 
     def create(self, token: ApiToken, now: float, limits: AccessLimits) -> ApiToken:
         """Let somebody in from now on; the same token again changes nothing."""
@@ -84,6 +90,7 @@ class Access:
             raise Refusal("overloaded", text, limit="quotas_max")
         else:
             self.quotas[tenant] = quota
+        self.quota_changes += 1
 
     def check_invariants(self) -> None:
         """Raise AssertionError where the tables contradict themselves."""

@@ -18,21 +18,23 @@ from typing import Final, NamedTuple
 from node.coordinator.state.members import Member
 from node.errors import Conflict, ThaiyyalError, Unavailable
 
-LEVEL: Final = 13
+LEVEL: Final = 14
 """The highest level that fields and rules need. 1: everything that release 0.1.0 knows. 2: new fields of commands and
 rows, which say so where they are; until the cluster has it they keep their defaults. Values of new kinds, too: until
 then they are written as 0.1.0 knows them (codec.for_older). 3: rules for loops that fail and go on, and for loops that
 are longer than the history (run/loops.py, run/rounds.py, run/doubts.py). 4: executions that a row has started
-(run/starters.py). 5: approvals that several decide, and calls that wait for somebody's agreement. 6:
-approvals that ask with a form, remind and are handed on (run/asking.py), drafts and trials. 7: rules about steps, their
-names, linked secrets and signed workflows; variables behind an error port (run/results.py). 8: classes of data and the
-rows of their keys (key_rows.py); the failure of a loop is not that of the step behind it (run/failures.py). 9: segments
-of the audit log and their readers. 10: labels of workflows, releases, executions that move to another version.
-11: step packages, connections and triggers. 12: GraphQL: many reads in one call, the feed of changes, trusted
-documents and tokens that may run nothing else. 13: analytics: the journal says which node ran an attempt and how long
-it waited; goals, saved queries, imported logs."""
+(run/starters.py). 5: approvals that several decide, and calls that wait for somebody's agreement. 6: approvals that ask
+with a form, remind and are handed on (run/asking.py), drafts and trials. 7: rules about steps, their names, linked
+secrets and signed workflows; variables behind an error port (run/results.py). 8: classes of data and the rows of their
+keys (key_rows.py); the failure of a loop is not that of the step behind it (run/failures.py). 9: segments of the audit
+log and their readers. 10: labels of workflows, releases, executions that move to another version. 11: step packages,
+connections and triggers. 12: GraphQL: many reads in one call, the feed of changes, trusted documents and tokens that
+may run nothing else. 13: analytics: the journal says which node ran an attempt and how long it waited; goals, saved
+queries, imported logs. 14: steps with `resources`; what attempts occupy and meter, how long nodes are up; quotas of
+processors and memory, shares, prices and budgets."""
 GRAPHQL_LEVEL: Final = 12
 ANALYTICS_LEVEL: Final = 13
+COST_LEVEL: Final = 14
 
 
 class LevelUnknown(ThaiyyalError):

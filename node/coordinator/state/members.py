@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Single, Table
 from node.coordinator.state.trust import Trust, removed_one
+from node.worker.offer import Offer
 
 Role = Literal["voter", "worker"]
 TokenRole = Literal["voter", "worker", "any"]
@@ -64,6 +65,7 @@ class Member(Struct, array_like=True, frozen=True):
     token: bytes = b""  # hash of the token that let it in
     level: int = 1  # the highest feature level that it speaks (levels.py)
     paused: Paused | None = None  # it gets no new work, and stays
+    offer: Offer | None = None  # for steps with `resources`; from feature level 14 on
 
 
 def token_id(hash: bytes) -> str:

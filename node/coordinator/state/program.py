@@ -94,6 +94,7 @@ class Program:
         "queues",
         "rates",
         "reminders",
+        "resources",
         "retries",
         "roots",
         "runs_python",
@@ -129,6 +130,7 @@ class Program:
         self.queue_names: Final = frozenset(self.queues)
         self.priorities: Final = tuple(p.priority if p else None for p in self.policies)
         self.timeouts: Final = tuple(p.timeout_s if p else None for p in self.policies)
+        self.resources: Final = tuple(p.resources if p else None for p in self.policies)
         self.hedged: Final = tuple(
             bool(segment.policy and segment.policy.hedge and segment.effect in ("pure", "read"))
             for segment in plan.segments

@@ -19,6 +19,7 @@ from node.coordinator.state.key_rows import KEY_ROWS, SUBJECTS
 from node.coordinator.state.keyed import CACHE, RATES
 from node.coordinator.state.levels import LEVEL as LEVEL_OF_CORE
 from node.coordinator.state.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TRUST
+from node.coordinator.state.node_time import COUNTED_AT, NODE_TIME
 from node.coordinator.state.packages import PACKAGES
 from node.coordinator.state.payloads import PAYLOADS
 from node.coordinator.state.releases import COUNTS
@@ -49,6 +50,8 @@ CORE: Final[Tables] = (
     BREAKERS,
     VAULT,
     USAGE,
+    NODE_TIME,
+    COUNTED_AT,
     API_TOKENS,
     QUOTAS,
     LETTERS,

@@ -31,6 +31,7 @@ from node.coordinator.state.keyed import Keyed
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.members import Membership
 from node.coordinator.state.members import Paused as Paused
+from node.coordinator.state.node_time import NodeTime
 from node.coordinator.state.packages import KeptPackages
 from node.coordinator.state.payloads import Payloads
 from node.coordinator.state.program import Program
@@ -43,7 +44,7 @@ from node.coordinator.state.tables import Columns, Rows, Single, Stored, Table, 
 from node.coordinator.state.usage import UsageTable
 from node.coordinator.state.vault import Vault
 from node.coordinator.state.workflows import NO_DRAW, Deleted, Workflows
-from workflow.messages import ControlPlan, Marks, StepError
+from workflow.messages import ControlPlan, Marks, Size, StepError
 
 ScopeKey = tuple[int, tuple[int, ...]]  # (body, loop path)
 AttemptKey = tuple[str, int, tuple[int, ...], int]  # (execution, segment, loop path, attempt)
@@ -173,6 +174,9 @@ class Attempt(Struct, array_like=True):
     asked: Asked | None = None  # while an approval waits that has more to it than yes or no
     node: str | None = None  # that has reported last; from feature level 13 on, as the next
     waits: Waits | None = None  # both until an entry of the journal takes them
+    memory: int = (
+        0  # that it gets after `out_of_memory`; 0: what its policy asks for. From feature level 14 on
+    )
 
     def take_used(self) -> bytes | None:
         """For an entry of the journal that tells of its end."""
@@ -374,6 +378,7 @@ class State:
         "marks",
         "membership",
         "more",
+        "node_time",
         "now",
         "packages",
         "paused_queues",
@@ -431,6 +436,7 @@ class State:
         self.audit = AuditChain()
         self.audit_segments = Segments()
         self.usage = UsageTable()
+        self.node_time = NodeTime()
         self.access = Access()
         self.rights = Rights()
         self.requests = Requests()
@@ -639,6 +645,16 @@ def steps_left(execution: Execution, program: Program, segment: int) -> Steps | 
         return None
     ids = program.plan.step_ids
     return tuple([(step, ids[step]) for step in program.segments[segment].steps if step not in given])
+
+
+def size_of(program: Program, attempt: Attempt) -> Size | None:
+    """What is reserved for an attempt; None: it takes a slot."""
+    asked = program.resources[attempt.segment]
+    if asked is None:
+        return None
+    if attempt.memory <= asked.size.memory:
+        return asked.size
+    return msgspec.structs.replace(asked.size, memory=min(attempt.memory, asked.memory_max))
 
 
 def has_next_step(execution: Execution) -> bool:

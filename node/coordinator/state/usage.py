@@ -7,18 +7,26 @@ here: its journal has it, attempt by attempt.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import msgspec
 from msgspec import Struct
 
 from node.coordinator.state.tables import Rows, Table
-from workflow.messages import USED_MAX, Usage
+from workflow.messages import USED_MAX, Occupied, Size, Usage
+from workflow.resources import CPU, GIB, KIND_LABEL, MEMORY, SLOTS
 
 DAY_S: Final = 86_400.0
 UsageKey = tuple[int, str, str]
 """(days since 1970 in cluster time, tenant, workflow id)."""
+Quantities = dict[str, float]
+"""Amount times seconds, by name: `slots`, `cpu` in processors, `memory` in GiB, and what is counted."""
+
+KIND_CHARS_MAX: Final = 100
+NAMES_MAX: Final = 64
+"""Kinds of nodes in a row or in a sum, and meters. These three decide inside `apply`: other numbers are other rules."""
+OTHER_METERS: Final = "(others)"
 
 encode_usage: Final = msgspec.msgpack.Encoder().encode
 decode_usage: Final = msgspec.msgpack.Decoder(Usage).decode
@@ -34,7 +42,9 @@ class UsageLimits(Struct, array_like=True, frozen=True, kw_only=True):
 
 
 class UsageRow(Struct, array_like=True):
-    """Sums of one day; of memory the highest. What runners say is summed as floats: these cannot overflow."""
+    """Sums of one day; of memory the highest. What runners say is summed as floats: these cannot overflow.
+
+    They belong to the slice of the executions that they count, and are summed by tenant."""
 
     executions: int = 0  # that have begun to run
     attempts: int = 0
@@ -44,20 +54,63 @@ class UsageRow(Struct, array_like=True):
     bytes_in: float = 0.0
     bytes_out: float = 0.0
     calls: float = 0.0
+    occupied: dict[str, Quantities] = {}  # by kind of node; from feature level 14 on, as the next
+    lost: dict[str, Quantities] = {}  # the part of it that attempts without a result had
+    meters: dict[str, float] = {}
+
+
+def kind_of(labels: Mapping[str, str]) -> str:
+    """Of a node with these labels; "": it has no `class`."""
+    return labels.get(KIND_LABEL, "")[:KIND_CHARS_MAX]
+
+
+def per_second(size: Size | None) -> Quantities:
+    """What a second of so much counts; None: of a slot."""
+    if size is None:
+        return {SLOTS: 1.0}
+    return {**dict(size.counts), CPU: size.millicpu / 1000, MEMORY: size.memory / GIB}
+
+
+def add_to(sums: Quantities, more: Mapping[str, float], times: float = 1.0) -> None:
+    """Name by name."""
+    for name, amount in more.items():
+        sums[name] = sums.get(name, 0.0) + amount * times
+
+
+def by_day(since: float, until: float) -> list[tuple[int, float]]:
+    """(day, seconds) of the parts of a time."""
+    days = range(int(since // DAY_S), int(until // DAY_S) + 1)
+    parts = [(day, min(until, (day + 1) * DAY_S) - max(since, day * DAY_S)) for day in days]
+    return [part for part in parts if part[1] > 0]
+
+
+def _add_meters(sums: dict[str, float], meters: Iterable[tuple[str, float]]) -> None:
+    for name, amount in meters:
+        kept = name if name in sums or len(sums) < NAMES_MAX else OTHER_METERS
+        sums[kept] = sums.get(kept, 0.0) + amount
 
 
 def together(usages: Iterable[Usage]) -> Usage:
     """The sum; of memory the highest."""
     wall = cpu = memory = bytes_in = bytes_out = calls = 0
+    meters: dict[str, float] = {}
+    held: dict[tuple[str, Size | None, bool], int] = {}
     for usage in usages:
+        _add_meters(meters, usage.meters)
+        for each in usage.occupied:
+            key = each.kind, each.size, each.is_lost
+            if key in held or len(held) < NAMES_MAX:
+                held[key] = min(held.get(key, 0) + each.held_us, USED_MAX)
         wall += usage.wall_us
         cpu += usage.cpu_us
         memory = max(memory, usage.memory_peak_bytes)
         bytes_in += usage.bytes_in
         bytes_out += usage.bytes_out
         calls += usage.calls
-    sums = (wall, cpu, memory, bytes_in, bytes_out, calls)
-    return Usage(*[min(each, USED_MAX) for each in sums])
+    sums = [min(each, USED_MAX) for each in (wall, cpu, memory, bytes_in, bytes_out, calls)]
+    wall, cpu, memory, bytes_in, bytes_out, calls = sums
+    occupied = tuple([Occupied(kind, us, size, is_lost) for (kind, size, is_lost), us in held.items()])
+    return Usage(wall, cpu, memory, bytes_in, bytes_out, calls, tuple(meters.items()), occupied)
 
 
 class UsageTable:
@@ -86,7 +139,31 @@ class UsageTable:
         row.bytes_in += usage.bytes_in
         row.bytes_out += usage.bytes_out
         row.calls += usage.calls
+        if usage.meters:
+            _add_meters(row.meters, usage.meters)
         self.rows.changed[key] = None
+
+    def occupy(self, now: float, tenant: str, workflow_id: str, held: Occupied, limits: UsageLimits) -> None:
+        """An attempt has let go of this. Each day gets its part: the nodes were paid for on that day."""
+        seconds, today = held.held_us / 1e6, int(now // DAY_S)
+        since = max(now - seconds, (today - limits.keep_days + 1) * DAY_S)
+        for day, part_s in ((today, seconds),) if since >= today * DAY_S else by_day(since, now):
+            key = (day, tenant, workflow_id)
+            row = self.rows.get(key)
+            if row is None:
+                key, row = self._open(key, limits)
+            if held.kind not in row.occupied:
+                if len(row.occupied) >= NAMES_MAX:
+                    continue  # it is left to be idle
+                row.occupied[held.kind] = {}
+            sums = row.occupied[held.kind]
+            if held.size is None:  # the usual case, without a call
+                sums[SLOTS] = sums.get(SLOTS, 0.0) + part_s
+            else:
+                add_to(sums, per_second(held.size), part_s)
+            if held.is_lost:
+                add_to(row.lost.setdefault(held.kind, {}), per_second(held.size), part_s)
+            self.rows.changed[key] = None
 
     def _open(self, key: UsageKey, limits: UsageLimits) -> tuple[UsageKey, UsageRow]:
         day, tenant, _ = key
@@ -117,6 +194,6 @@ USAGE: Final = Table(
     "usage",
     "day INTEGER, tenant TEXT, workflow_id TEXT, row BLOB",
     Rows[UsageKey, UsageRow],
-    home="tenant",
+    home="slice",
     at="usage.rows",
 )

@@ -112,6 +112,15 @@ class StepRow(Struct, gc=False):
     bytes_in: Annotated[Whole, "Of the values that it was given."] = 0
     bytes_out: Annotated[Whole, "Of its results."] = 0
     calls: Annotated[Whole, "Requests of `http` steps."] = 0
+    node_class: Annotated[TextOrNull, "The label `class` of that node; empty where it has none."] = None
+    occupied: Annotated[
+        NamedNumbers, "Times seconds: `slots`; with `resources`, `cpu`, `memory` in GiB, and what is counted."
+    ] = {}
+    reserved: Annotated[
+        NamedNumbers, "Of a step with `resources`: `cpu`, `memory` in GiB, and what is counted."
+    ] = {}
+    meters: Annotated[NamedNumbers, "What it told `ctx.meter`."] = {}
+    lost: Annotated[Truth, "It ended without a result, as its runner or its node was lost."] = False
 
 
 class WaitRow(Struct, gc=False):

@@ -167,20 +167,11 @@ def _line(group: tuple[int | None, str | None, str | None], rows: list[UsageRow]
         workflow_id=workflow_id,
         executions=sum(row.executions for row in rows),
         attempts=sum(row.attempts for row in rows),
-        usage=together(
-            Usage(
-                *[
-                    min(int(each), USED_MAX)
-                    for each in (
-                        row.wall_us,
-                        row.cpu_us,
-                        row.memory_peak_bytes,
-                        row.bytes_in,
-                        row.bytes_out,
-                        row.calls,
-                    )
-                ]
-            )
-            for row in rows
-        ),
+        usage=together(map(_usage, rows)),
     )
+
+
+def _usage(row: UsageRow) -> Usage:
+    sums = (row.wall_us, row.cpu_us, row.memory_peak_bytes, row.bytes_in, row.bytes_out, row.calls)
+    wall, cpu, memory, bytes_in, bytes_out, calls = [min(int(each), USED_MAX) for each in sums]
+    return Usage(wall, cpu, memory, bytes_in, bytes_out, calls)

@@ -22,6 +22,7 @@ from node.coordinator.run.commands.executions import (
 from node.coordinator.run.commands.letters import PurgeLetters, RedriveLetters, ResolveLetter
 from node.coordinator.run.commands.members import (
     Admit,
+    CountNodeTime,
     CreateToken,
     DeleteNamedClient,
     DrainMember,
@@ -95,6 +96,7 @@ __all__ = [
     "Command",
     "Completed",
     "Configure",
+    "CountNodeTime",
     "CountRefused",
     "CreateApiToken",
     "CreateToken",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from node.coordinator.run.accounting import account
 from node.coordinator.run.counting import decided_bytes, does_not_count, is_spare, needs_more
 from node.coordinator.run.decisions import may_come, place_of, waiting_for
 from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
@@ -19,7 +20,7 @@ from node.coordinator.state.program import Program
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, times_migrated
 from node.coordinator.state.workflows import NO_DRAW
-from workflow.messages import NewKey, SegmentResult, StepError
+from workflow.messages import NewKey, SegmentResult, StepError, Used
 
 MESSAGE_REFUSED: Final = "message_refused"
 
@@ -138,6 +139,7 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
     result: SegmentResult
     heartbeat: bytes | None = None  # details of its last one, for the attempt that follows a failure
     node: str | None = None  # that ran it; from feature level 13 on
+    held_us: Used = 0  # as `Occupied` has it; from feature level 14 on
 
     def apply(self, t: Transition) -> Answer:
         found = t.find(self.id, self.segment, self.path, self.attempt)
@@ -150,7 +152,7 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
         if self.heartbeat is not None:
             attempt.heartbeat = self.heartbeat
         attempt.node = self.node
-        t.report(x, program, scope, attempt, self.result)
+        t.report(x, program, scope, attempt, self.result, self.held_us)
         return None
 
 
@@ -162,6 +164,7 @@ class Lost(_OfAttempt, frozen=True, tag=3):
     at_fault: bool
     heartbeat: bytes | None = None
     node: str | None = None  # that had it, where that is known; from feature level 13 on
+    held_us: Used = 0  # from its hand-out on; from feature level 14 on
 
     def apply(self, t: Transition) -> Answer:
         found = self.active(t)
@@ -170,6 +173,7 @@ class Lost(_OfAttempt, frozen=True, tag=3):
             if self.heartbeat is not None:
                 found[3].heartbeat = self.heartbeat
             found[3].node = self.node
+            account(t, found[0], found[1], found[3], None, self.held_us, is_lost=True)
             t.lose(*found, error, at_fault=self.at_fault)
         return None
 

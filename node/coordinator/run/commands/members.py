@@ -5,10 +5,12 @@ from __future__ import annotations
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Answer, Refused
+from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.members import Member, Paused, Role, Token, TokenRole, token_id
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.trust import Trust
 from node.tenants import name_of
+from node.worker.offer import Offer
 
 
 class CreateToken(Command, frozen=True, tag=14):
@@ -67,6 +69,7 @@ class MemberUp(Own, frozen=True, tag=17):
     queues: list[str] | None
     labels: dict[str, str]
     level: int = 1  # the highest feature level that it speaks
+    offer: Offer | None = None  # from feature level 14 on
 
     def apply(self, t: Transition) -> Answer:
         member = Member(
@@ -79,8 +82,10 @@ class MemberUp(Own, frozen=True, tag=17):
             self.queues,
             self.labels,
             level=self.level,
+            offer=self.offer,
         )
         _check_level(t, member)
+        _count_node_time(t)
         return t.state.membership.up(member, t.now, t.state.limits.members)
 
 
@@ -90,7 +95,24 @@ class MemberDown(Own, frozen=True, tag=18):
     id: str
 
     def apply(self, t: Transition) -> Answer:
+        _count_node_time(t)
         return t.state.membership.down(self.id)
+
+
+class CountNodeTime(Own, frozen=True, tag=380):
+    """The members that are up have been so since the last count (state/node_time.py)."""
+
+    feature_level = COST_LEVEL
+
+    def apply(self, t: Transition) -> Answer:
+        _count_node_time(t)
+        return None
+
+
+def _count_node_time(t: Transition) -> None:
+    state = t.state
+    if state.level >= COST_LEVEL:
+        state.node_time.count(state.membership.members.values(), t.now, state.limits.usage)
 
 
 class DrainMember(Command, frozen=True, tag=19):
@@ -131,6 +153,7 @@ class RemoveMember(Command, frozen=True, tag=20):
 
     def apply(self, t: Transition) -> Answer:
         member = t.state.membership.members.get(self.id)
+        _count_node_time(t)
         t.state.membership.remove(self.id, t.now, t.state.limits.members, revoked=self.revoked)
         if self.revoked and member is not None and member.role == "voter":
             for rows in t.state.more.values():
@@ -166,6 +189,7 @@ class RaiseLevel(Own, frozen=True, tag=23):
             text = f"level {self.level} is not spoken by {', '.join(behind[:5])}"
             return Refused("level_held_back", text)
         state.level = max(state.level, self.level)
+        _count_node_time(t)
         return None
 
 

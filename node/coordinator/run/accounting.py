@@ -1,0 +1,47 @@
+"""What an attempt has used and occupied goes into the sums of its day, and into the journal."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from node.coordinator.state.levels import COST_LEVEL
+from node.coordinator.state.program import Program
+from node.coordinator.state.state import Attempt, Execution, size_of
+from node.coordinator.state.usage import decode_usage, encode_usage, kind_of, together
+from workflow.messages import Occupied, Usage
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+_NOTHING: Final = Usage()
+
+
+def account(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    attempt: Attempt,
+    usage: Usage | None,
+    held_us: int,
+    *,
+    is_lost: bool = False,
+) -> None:
+    """The active attempt has ended on `attempt.node`, where it had its slot, or its size, for so long."""
+    state = t.state
+    limits = state.limits.usage
+    if usage is not None:
+        state.usage.add(t.now, x.tenant, x.workflow_id, usage, limits, is_first=not x.started_at)
+    if held_us and state.level >= COST_LEVEL:
+        member = state.membership.members.get(attempt.node or "")
+        kind = kind_of(member.labels) if member is not None and member.labels else ""
+        size = size_of(program, attempt) if program.resources[attempt.segment] is not None else None
+        held = Occupied(kind, held_us, size, is_lost)
+        state.usage.occupy(t.now, x.tenant, x.workflow_id, held, limits)
+        usage = replace(usage or _NOTHING, occupied=(held,))
+    if usage is None:
+        return
+    if attempt.used is not None:
+        usage = together((decode_usage(attempt.used), usage))
+    attempt.used = encode_usage(usage)
