@@ -274,14 +274,16 @@ def _chain(
 def _cut(definition: Definition, steps: Sequence[StepPlan]) -> list[list[int]]:
     """Steps in groups, cut behind effects, before waits, and between a wait and an effect.
 
-    A pure step with a policy of its own stands alone: the policy is about it.
+    A pure step with a policy of its own stands alone: the policy is about it. So does any step with `resources`:
+    they are reserved and paid for while it runs, and the steps before it are not run again with more memory.
     """
     groups: list[list[int]] = []
     is_open = False
     waits = False
     for step in steps:
         effect = effect_to_cut_by(definition, step.step, step.effect)
-        alone = effect == "pure" and step.step.policy is not None
+        policy = step.step.policy
+        alone = policy is not None and (effect == "pure" or policy.resources is not None)
         if not is_open or alone or effect == "wait" or (waits and effect != "pure"):
             groups.append([])
             waits = effect == "wait"

@@ -1,12 +1,14 @@
-"""The `policy` object next to a node's `data`: retries, timeouts, queue, priority, effect class."""
+"""The `policy` object next to a node's `data`: retries, timeouts, queue, priority, effect class, resources."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final, NamedTuple
 
+from workflow import resources
 from workflow.durations import DurationInvalid, parse_duration_or_days
-from workflow.messages import Concurrency, Fairness, RateLimit, RetryPolicy, StepPolicy
+from workflow.messages import Concurrency, Fairness, RateLimit, Resources, RetryPolicy, Size, StepPolicy
 
 attempts_max: Final = 1_000_000
 seconds_max: Final = 366 * 86_400.0
@@ -43,6 +45,7 @@ _FIELDS = frozenset(
         "concurrency",
         "rate",
         "hedge",
+        "resources",
     }
 )
 
@@ -73,6 +76,9 @@ def parse_policy(data: Any) -> StepPolicy:
         raise PolicyInvalid(
             "hedge", "goes with neither concurrency nor rate: a second worker would pass the limit"
         )
+    if hedge and data.get("resources") is not None:
+        text = "does not go with hedge: a second worker would reserve all of it again; leave one out"
+        raise PolicyInvalid("resources", text)
     queue = data.get("queue")
     if queue is not None and (type(queue) is not str or not queue or len(queue) > 200):
         raise PolicyInvalid("queue", "must be a text of 1 to 200 characters")
@@ -90,6 +96,7 @@ def parse_policy(data: Any) -> StepPolicy:
         concurrency=_parse_concurrency(data["concurrency"]) if data.get("concurrency") is not None else None,
         rate=_parse_rate(data["rate"]) if data.get("rate") is not None else None,
         hedge=hedge,
+        resources=_parse_resources(data["resources"]) if data.get("resources") is not None else None,
     )
 
 
@@ -157,6 +164,34 @@ def _parse_rate(data: Any) -> RateLimit:
     if per_second is None:
         raise PolicyInvalid("rate.per_second", "is missing: how many attempts may begin in a second")
     return RateLimit(per_second, data.get("key"), _integer(data, "rate.burst", 1, burst_max) or 1)
+
+
+def _parse_resources(data: Any) -> Resources:
+    if not isinstance(data, dict):
+        raise PolicyInvalid("resources", 'must be an object, such as {"cpu": 2, "memory": "3GiB"}')
+
+    def amount(name: str, parse: Callable[[object], int]) -> int:
+        """0: it is left out."""
+        try:
+            return 0 if data.get(name) is None else parse(data[name])
+        except resources.SizeInvalid as error:
+            raise PolicyInvalid(f"resources.{name[:80]}", str(error)) from None
+
+    names = sorted(data.keys() - {resources.CPU, resources.MEMORY, resources.MEMORY_MAX})
+    if len(names) > resources.names_max:
+        text = f"too many countable things: {len(names)} (limit: {resources.names_max})"
+        raise PolicyInvalid("resources", text)
+    counts = [(name, amount(name, partial(resources.parse_count, name))) for name in names]
+    millicpu = amount(resources.CPU, resources.parse_cpu) or resources.millicpu_default
+    memory, most = (amount(name, resources.parse_memory) for name in (resources.MEMORY, resources.MEMORY_MAX))
+    memory = memory or min(resources.memory_default, most or resources.memory_default)
+    if most and most < memory:
+        raise PolicyInvalid(
+            "resources.memory_max",
+            f"{data['memory_max']} is below memory, {data['memory']}: it is how far memory is doubled after "
+            "out_of_memory; raise it or leave it out",
+        )
+    return Resources(Size(millicpu, memory, tuple(each for each in counts if each[1])), most or memory)
 
 
 def _parse_retry(data: Any) -> RetryPolicy:

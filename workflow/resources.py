@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import difflib
 import re
 from decimal import Decimal
 from typing import Final
@@ -16,6 +17,9 @@ millicpu_max: Final = 1_000_000_000
 memory_min: Final = 64 * MIB
 """A runner needs about so much before it runs anything."""
 memory_max: Final = 1024**5
+millicpu_default: Final = 1000
+memory_default: Final = 2 * GIB
+"""Both of a step whose `resources` leave them out: what a step without `resources` may use."""
 count_max: Final = 1_000_000_000
 names_max: Final = 16
 """Countable things of one step, or of one node."""
@@ -25,9 +29,10 @@ meter_amount_max: Final = 1e15
 
 CPU: Final = "cpu"
 MEMORY: Final = "memory"
+MEMORY_MAX: Final = "memory_max"
 SLOTS: Final = "slots"
 NODES: Final = "nodes"
-TAKEN_NAMES: Final = frozenset({CPU, MEMORY, "memory_max", SLOTS, NODES})
+TAKEN_NAMES: Final = frozenset({CPU, MEMORY, MEMORY_MAX, SLOTS, NODES})
 NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,39}")
 """Of a countable thing, and of a meter."""
 
@@ -40,6 +45,14 @@ _UNITS: Final = {
     **{f"{letter}b": 1000**power for power, letter in enumerate("kmgtp", 1)},
     **{f"{letter}{end}": 1024**power for power, letter in enumerate("kmgtp", 1) for end in ("i", "ib")},
 }
+_OTHER_WORDS: Final = {
+    **dict.fromkeys(
+        ("cpu", "cpus", "cup", "vcpu", "vcpus", "millicpu", "core", "cores", "processor", "processors"), CPU
+    ),
+    **dict.fromkeys(("memory", "mem", "ram"), MEMORY),
+}
+"""Likeness cannot tell for `cpu`: `gpu` and `tpu` are as near to it as any slip."""
+_BOUNDS: Final = frozenset({"max", "limit"})
 _AMOUNT: Final = re.compile(r"\s*(-?[0-9]{1,20}(?:\.[0-9]{1,9})?)\s*([A-Za-z]{0,10})\s*")
 
 
@@ -71,7 +84,11 @@ def parse_cpu(written: object) -> int:
 
 
 def parse_count(name: str, written: object) -> int:
-    """How many of a countable thing."""
+    """How many of a countable thing. A slip of `cpu` or `memory` is none: no node would ever have it."""
+    if name not in TAKEN_NAMES and (meant := _meant_by(name)):
+        raise SizeInvalid(
+            f"is unknown, and too like {meant} to name something countable; did you mean {meant!r}?"
+        )
     if name in TAKEN_NAMES or not NAME.fullmatch(name):
         raise SizeInvalid(
             "is no name for something countable: write up to 40 small letters, digits and _, such as gpu, "
@@ -82,6 +99,17 @@ def parse_count(name: str, written: object) -> int:
     if unit or amount != int(amount) or not 1 <= amount <= count_max:
         raise SizeInvalid(f"must be {what}")
     return int(amount)
+
+
+def _meant_by(name: str) -> str:
+    """`cpu`, `memory` or `memory_max`; "": none of them."""
+    text = name[:40].lower()
+    words = re.split(r"[^a-z]+", text)
+    first = next((word for word in words if word not in _BOUNDS | {"min", "num", "n"}), "")
+    if first in _OTHER_WORDS:
+        is_bound = _OTHER_WORDS[first] == MEMORY and not _BOUNDS.isdisjoint(words)
+        return MEMORY_MAX if is_bound else _OTHER_WORDS[first]
+    return next(iter(difflib.get_close_matches(text, (MEMORY, MEMORY_MAX), 1, 0.8)), "")
 
 
 def _amount(written: object, what: str) -> tuple[Decimal, str]:
