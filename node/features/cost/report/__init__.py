@@ -1,0 +1,1 @@
+"""What was spent, summed up for people and written out as FOCUS."""
