@@ -23,7 +23,6 @@ import msgspec
 
 from benchmarks.report import machine, print_table, write_json
 from node.failure import error_of
-from node.features.analytics.inquiry import Inquiry
 from node.features.analytics.insights.inquiries import CompareSides, FindAnomalies, FindPaths, SplitTime
 from node.features.analytics.insights.scope import Scope
 from node.features.analytics.process.children import Child, work_folder
@@ -33,6 +32,7 @@ from node.features.analytics.schema import DAY_S, EXECUTIONS, STEPS, WAITS, Tabl
 from node.features.analytics.store.catalog import KeptCatalog
 from node.features.analytics.store.parts import CATALOG, WORK
 from node.features.analytics.store.writing import put_in_place, write_selected
+from node.inquiry import Inquiry
 
 TENANT: Final = "default"
 WORKFLOW: Final = "order"

@@ -15,7 +15,8 @@ Each folder has one job, and imports only what is below it here:
     values/       big and sealed values inside others
 
 Here are the words that all of them share: `errors.py`, `caller.py` (who asks), `tenants.py` (what is there for them),
-`clocks.py`, and what the machine has to be asked for. They import nothing of ours.
+`clocks.py`, `inquiry.py` (what is asked of the tables of analytics), and what the machine has to be asked for. They
+import nothing of ours.
 
 Follow a request: `features/executions/` -> `cluster/` (any node answers, the leader decides) -> `coordinator/` ->
 `links/` -> `worker/`. docs/architecture.md has the pictures.

@@ -20,12 +20,12 @@ from node.coordinator.coordinator import Coordinator
 from node.errors import Forbidden, ThaiyyalError, Unavailable
 from node.failure import error_of
 from node.features.analytics.copying import Copying
-from node.features.analytics.inquiry import Freshness, Gap, Inquiry, Whose
 from node.features.analytics.keeping import Upkeep
 from node.features.analytics.process.children import Readers, work_folder
 from node.features.analytics.process.messages import Ended, Read, Reading
 from node.features.analytics.store import chores
 from node.features.analytics.store.catalog import Damage
+from node.inquiry import Freshness, Gap, Inquiry, Whose
 
 PLACE: Final = "analytics.place"
 STANDING: Final = "analytics.standing"

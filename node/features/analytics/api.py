@@ -13,9 +13,10 @@ from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
+from node.api.tables import FRESH, PROBLEMS, asked, freshness_object, whose
 from node.errors import ThaiyyalError
 from node.features.analytics import asking, limits
-from node.features.analytics.asking import FRESH, GAP, PROBLEMS, asked, freshness_object, tables_of, whose
+from node.features.analytics.asking import GAP, tables_of
 from node.features.analytics.exchange import api as exchange
 from node.features.analytics.exchange.api import delete_log, export, get_file, get_files, get_logs, put_log  # noqa: F401
 from node.features.analytics.goals import api as goals

@@ -5,18 +5,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
+from node.api.tables import HasTables
 from node.beat import until_beat
-from node.cluster.background import Around, Part
+from node.cluster.background import Around
 from node.features.analytics.exchange.logs import Logs
 from node.features.analytics.goals.watching import Watching
 from node.features.analytics.process.children import IDLE_S
 from node.features.analytics.step import StepAnswers
 from node.features.analytics.tables_of_cluster import TablesOfCluster
+from node.inquiry import Answered, Inquiry, Whose
+
+A = TypeVar("A")
 
 
-class Analytics(Part):
+class Analytics(HasTables):
     """Puts together what works in the background."""
 
     @classmethod
@@ -29,6 +33,10 @@ class Analytics(Part):
         self.goals = Watching(self.tables)
         self.logs = Logs(self.tables)
         self.steps = StepAnswers(self.tables)
+
+    async def ask(self, inquiry: Inquiry[A], whose: Whose) -> Answered[A]:
+        """See HasTables."""
+        return await self.tables.ask(inquiry, whose)
 
     async def run(self) -> None:
         """See Part."""

@@ -22,7 +22,6 @@ from node.beat import until_beat
 from node.cluster.background import Around
 from node.coordinator.coordinator import Coordinator
 from node.errors import NotFound, StorageFull, ThaiyyalError, Unavailable
-from node.features.analytics.inquiry import Gap
 from node.features.analytics.keeping import Upkeep
 from node.features.analytics.process.children import work_folder
 from node.features.analytics.schema import DAY_S
@@ -30,6 +29,7 @@ from node.features.analytics.store import chores
 from node.features.analytics.store.catalog import Catalog
 from node.features.analytics.store.coverage import Coverage, together
 from node.features.analytics.store.parts import Name, Part
+from node.inquiry import Gap
 from node.links import Calls
 
 log = logging.getLogger(__name__)

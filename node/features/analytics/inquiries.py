@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import pkgutil
 from functools import cache, reduce
 from importlib import import_module
-from importlib.util import find_spec
 from operator import or_
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -13,9 +11,10 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import Struct
 
+from node import features
 from node.errors import Unavailable
 from node.features.analytics import limits
-from node.features.analytics.inquiry import Inquiry
+from node.inquiry import Inquiry
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import Tables
@@ -71,9 +70,9 @@ class ListWorkflows(Inquiry[list[Size]], frozen=True):
 
 @cache
 def _decoder() -> msgspec.msgpack.Decoder[Any]:
-    for found in pkgutil.iter_modules([str(Path(__file__).parent)]):
-        if found.ispkg and find_spec(name := f"{__package__}.{found.name}.inquiries"):
-            import_module(name)
+    folder = Path(features.__file__).parent
+    for path in sorted([*folder.glob("*/inquiries.py"), *folder.glob("*/*/inquiries.py")]):
+        import_module(".".join([features.__name__, *path.relative_to(folder).with_suffix("").parts]))
     kinds, stack = [], Inquiry.__subclasses__()
     while stack:
         kinds.append(stack.pop())

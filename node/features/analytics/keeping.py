@@ -24,13 +24,13 @@ from node.coordinator.state.store.sqlite import StoreDamaged
 from node.errors import ThaiyyalError, Unavailable
 from node.failure import error_of
 from node.features.analytics import limits
-from node.features.analytics.inquiry import Gap
 from node.features.analytics.process.children import IDLE_S, Child, work_folder
 from node.features.analytics.process.messages import KEEPER, Keeping
 from node.features.analytics.store import chores
 from node.features.analytics.store.catalog import Catalog
 from node.features.analytics.store.chores import Bounds, Chore, Done
 from node.features.analytics.store.parts import CATALOG, WORK
+from node.inquiry import Gap
 
 log = logging.getLogger(__name__)
 

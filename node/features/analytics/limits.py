@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
+from node import inquiry
+
 MIB: Final = 1024 * 1024
 ASK_FOR_LESS: Final = (
     "narrow it to a workflow or to fewer days, or use approx_quantile and approx_count_distinct"
 )
 
-query_s_max: Final = 30.0
-"""Then its process is killed."""
+query_s_max: Final = inquiry.query_s_max
 query_memory_bytes_max: Final = 512 * MIB
 """Of its process; sorting and grouping go on on disk above some two thirds of it."""
 query_disk_bytes_max: Final = 2048 * MIB

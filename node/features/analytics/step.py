@@ -19,15 +19,16 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta, Struct
 
+from node.api.tables import freshness_object
 from node.caller import acting_as
 from node.cluster.asking import Asker
 from node.coordinator.state.rights import ALL
 from node.errors import NotFound, NotLeader, OutcomeUnknown, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.analytics import limits
 from node.features.analytics.inquiries import Params, Select
-from node.features.analytics.inquiry import Whose
 from node.features.analytics.saved.state import QUERIES, no_query
 from node.features.analytics.tables_of_cluster import TablesOfCluster
+from node.inquiry import Whose
 from node.rights.permissions import Permission
 from node.rights.rules import rules_of
 from node.rights.step_schema import actions_of
@@ -73,8 +74,6 @@ class StepAnswers:
 
     async def _rows(self, visit: Visit, step: str, thing: str) -> bytes:
         """JSON, as `POST /v1/analytics/sql` answers."""
-        from node.features.analytics.asking import freshness_object  # that imports whoever makes this
-
         try:
             asked = msgspec.json.decode(thing, type=_Asked)
         except (msgspec.MsgspecError, UnicodeError) as error:

@@ -26,10 +26,10 @@ from node.features.analytics.answering import (
 )
 from node.features.analytics.copying import Copying, chunks_of
 from node.features.analytics.inquiries import read_inquiry
-from node.features.analytics.inquiry import Answered, Freshness, Inquiry, Whose, answer_of
 from node.features.analytics.keeping import Upkeep
 from node.features.analytics.process.children import START_S_MAX, Readers
 from node.features.analytics.store.parts import FOLDER
+from node.inquiry import Answered, Freshness, Inquiry, Whose, answer_of
 
 A = TypeVar("A")
 

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from node.coordinator.state.store.spared import Spared
 from node.coordinator.state.store.sqlite import StoreDamaged
-from node.features.analytics.inquiry import Gap
 from node.features.analytics.process.engine import rows_in
 from node.features.analytics.schema import EXECUTIONS
 from node.features.analytics.store import catalog, chores, taking, tidying
@@ -17,6 +16,7 @@ from node.features.analytics.store.catalog import Catalog
 from node.features.analytics.store.coverage import Coverage, together
 from node.features.analytics.store.numbers import Numbers
 from node.features.analytics.store.parts import File, Part, tenant_folder
+from node.inquiry import Gap
 from tests.features.analytics.keeper_rig import DAY_S, voter
 from tests.unit.coordinator.test_history_copy import copy_all, known
 

@@ -3,8 +3,8 @@
 import re
 
 from node.features.analytics.inquiries import Select
-from node.features.analytics.inquiry import WHY_MISSING
 from node.features.analytics.schema import TABLES, Rows
+from node.inquiry import WHY_MISSING
 from tests.features.analytics.rig import tables_with
 from tests.unit.docs.analytics import DOCUMENT, renewed
 

@@ -31,6 +31,7 @@ from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, StreamReply, as_json, header_lines
 from node.api.router import Route
 from node.api.server import Call, Query
+from node.api.tables import FRESH, PROBLEMS, freshness_object, whose
 from node.coordinator.state.levels import ANALYTICS_LEVEL
 from node.errors import (
     NotFound,
@@ -41,15 +42,7 @@ from node.errors import (
     ThaiyyalError,
     TooLarge,
 )
-from node.features.analytics.asking import (
-    FRESH,
-    PERIOD,
-    PROBLEMS,
-    freshness_object,
-    period_of,
-    tables_of,
-    whose,
-)
+from node.features.analytics.asking import PERIOD, period_of, tables_of
 from node.features.analytics.background import Analytics
 from node.features.analytics.exchange import limits
 from node.features.analytics.exchange.cases import NOTES
@@ -65,10 +58,10 @@ from node.features.analytics.exchange.inquiries import (
 from node.features.analytics.exchange.logs import is_majority
 from node.features.analytics.exchange.questions import DeleteImportedLog, ListImportedLogs, PutImportedLog
 from node.features.analytics.exchange.state import Converted, ImportedLog
-from node.features.analytics.inquiry import Answered, Inquiry, Whose
 from node.features.analytics.process.children import work_folder
 from node.features.analytics.schema import LOG_PREFIX, TABLES
 from node.features.analytics.store.parts import day_text
+from node.inquiry import Answered, Inquiry, Whose
 from node.rights.judge import Thing
 from node.rights.permissions import Permission
 from thaiyyal.analytics_files import EXPORT_HEADER

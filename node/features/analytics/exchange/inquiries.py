@@ -11,9 +11,9 @@ from msgspec import Struct
 from node.errors import Forbidden, NotFound, TooLarge, Unavailable
 from node.features.analytics.exchange import limits
 from node.features.analytics.exchange.state import Converted
-from node.features.analytics.inquiry import Inquiry
 from node.features.analytics.schema import DAY_S, LOG_PREFIX, TABLES
 from node.features.analytics.store.parts import WORK, Name, Part, is_sound
+from node.inquiry import Inquiry
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import Tables

@@ -29,18 +29,19 @@ from node.api.render import time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
+from node.api.tables import FRESH, PROBLEMS, freshness_object, whose
 from node.caller import acting_as
 from node.coordinator.state.levels import ANALYTICS_LEVEL
 from node.errors import ThaiyyalError
-from node.features.analytics.asking import FRESH, PROBLEMS, freshness_object, tables_of, whose
+from node.features.analytics.asking import tables_of
 from node.features.analytics.goals.burning import PAIRS, Standing, Terms
 from node.features.analytics.goals.counting import standing_of, wanted_for
 from node.features.analytics.goals.inquiries import CountGoals
 from node.features.analytics.goals.questions import CountLate, DeleteGoal, Found, GetGoal, ListGoals, PutGoal
 from node.features.analytics.goals.state import Breach, Goal
-from node.features.analytics.inquiry import Freshness, Whose
 from node.features.analytics.saved.named import Key
 from node.features.analytics.schema import DAY_S
+from node.inquiry import Freshness, Whose
 from node.rights.permissions import Permission
 from thaiyyal.names import name_with, split_name
 

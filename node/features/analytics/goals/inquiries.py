@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.features.analytics.goals.burning import Count
-from node.features.analytics.inquiry import Inquiry
+from node.inquiry import Inquiry
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import Tables

@@ -27,9 +27,9 @@ from node.features.analytics.goals.inquiries import CountGoals
 from node.features.analytics.goals.questions import GetGoal, NoteBurn, NoteQuiet, NoteStart
 from node.features.analytics.goals.state import GOALS, Breach, Goal
 from node.features.analytics.goals.telling import inputs_of
-from node.features.analytics.inquiry import Whose
 from node.features.analytics.saved.named import Key
 from node.features.analytics.tables_of_cluster import TablesOfCluster
+from node.inquiry import Whose
 from node.telemetry.metrics import SERIES_MAX
 from thaiyyal.names import split_name
 from workflow import codec

@@ -12,8 +12,8 @@ from node.api.problems import invalid_query
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call, Query
-from node.features.analytics.asking import PERIOD, PROBLEMS, asked, freshness_object, period_of
-from node.features.analytics.inquiry import Freshness
+from node.api.tables import PROBLEMS, asked, freshness_object
+from node.features.analytics.asking import PERIOD, period_of
 from node.features.analytics.insights import shown
 from node.features.analytics.insights.anomalies import anomalies_max, period_s_max
 from node.features.analytics.insights.inquiries import CompareSides, FindAnomalies, FindPaths, SplitTime
@@ -21,6 +21,7 @@ from node.features.analytics.insights.paths import variants_max
 from node.features.analytics.insights.periods import FORMS, period_named
 from node.features.analytics.insights.scope import Scope
 from node.features.analytics.schema import DAY_S, LOG_PREFIX
+from node.inquiry import Freshness
 from node.rights.permissions import Permission
 
 __all__ = ["get_anomalies", "get_comparison", "get_paths", "get_time"]

@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from node.features.analytics.inquiry import Inquiry
 from node.features.analytics.insights.anomalies import Among, Anomalies, anomalies, hours_of
 from node.features.analytics.insights.comparison import Comparison, comparison
 from node.features.analytics.insights.paths import Paths, paths
 from node.features.analytics.insights.scope import Scope
 from node.features.analytics.insights.time_spent import TimeSpent, time_spent
 from node.features.analytics.insights.unusual import HOUR_S, WEEK_HOURS, WEEKS
+from node.inquiry import Inquiry
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import Tables

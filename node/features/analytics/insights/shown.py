@@ -21,7 +21,7 @@ from node.api.openapi.schema import (
     ref,
 )
 from node.api.render import time_text
-from node.features.analytics.asking import FRESH
+from node.api.tables import FRESH
 from node.features.analytics.insights.anomalies import Anomalies, Anomaly
 from node.features.analytics.insights.comparison import Comparison
 from node.features.analytics.insights.intervals import CONFIDENCE, Difference, Verdict, executions_min

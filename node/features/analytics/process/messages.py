@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec import Raw, Struct
 
 from node.failure import Failure
-from node.features.analytics.inquiry import Gap
 from node.features.analytics.store.chores import AnyChore, Bounds
+from node.inquiry import Gap
 
 KEEPER = "keeper"
 READER = "reader"

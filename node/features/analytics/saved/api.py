@@ -27,10 +27,11 @@ from node.api.render import page_json, time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
+from node.api.tables import whose
 from node.coordinator.state.levels import ANALYTICS_LEVEL
 from node.errors import Problem, RequestInvalid
 from node.features.analytics import limits
-from node.features.analytics.asking import tables_of, whose
+from node.features.analytics.asking import tables_of
 from node.features.analytics.saved import questions
 from node.features.analytics.saved.inquiries import CheckQueries
 from node.features.analytics.saved.state import Dashboard, Panel, Query

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from node.errors import RequestInvalid
-from node.features.analytics.inquiry import Inquiry
+from node.inquiry import Inquiry
 
 if TYPE_CHECKING:
     from node.features.analytics.process.tables import Tables

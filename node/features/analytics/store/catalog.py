@@ -16,11 +16,11 @@ from typing import Final, Self
 import msgspec
 
 from node.coordinator.state.store.sqlite import open_database, open_reader
-from node.features.analytics.inquiry import Gap
 from node.features.analytics.schema import DAY_S, day_of
 from node.features.analytics.store.coverage import Coverage
 from node.features.analytics.store.numbers import Numbers
 from node.features.analytics.store.parts import CATALOG, Part
+from node.inquiry import Gap
 
 _FORMAT: Final = 1
 _SCHEMA: Final = """

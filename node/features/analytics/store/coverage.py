@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from node.features.analytics.inquiry import Gap
+from node.inquiry import Gap
 
 FILLED = ("not_taken",)
 """The gaps that another voter's parts close; a damage is mended when its rows are counted again."""

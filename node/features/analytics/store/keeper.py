@@ -13,7 +13,6 @@ import duckdb
 from msgspec.structs import astuple
 
 from node.coordinator.state.store.sqlite import StoreDamaged
-from node.features.analytics.inquiry import Gap
 from node.features.analytics.process.engine import connect, spill_into
 from node.features.analytics.schema import TABLES, day_of
 from node.features.analytics.store import chores
@@ -25,6 +24,7 @@ from node.features.analytics.store.shelf import Shelf
 from node.features.analytics.store.taking import adopt, take_over
 from node.features.analytics.store.tidying import delete_retired, delete_strays, tidy
 from node.features.analytics.store.writing import described, write_again
+from node.inquiry import Gap
 
 _FOUND = Path("found")
 """Where the files of a catalog that was lost wait to be taken again."""

@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 from node.coordinator.state.state import Execution, decode_control, decode_execution
 from node.coordinator.state.store.sqlite import StoreDamaged, open_reader
 from node.coordinator.state.store.untaken import Taken, oldest_notes
-from node.features.analytics.inquiry import Gap
 from node.features.analytics.making.facts import Facts, fact_reader
 from node.features.analytics.making.rows import add_rows
 from node.features.analytics.making.timeline import Layout
@@ -25,6 +24,7 @@ from node.features.analytics.store.numbers import Numbers
 from node.features.analytics.store.parts import Part, is_sound
 from node.features.analytics.store.shelf import Shelf, without_facts
 from node.features.analytics.store.writing import Written, described, write_again, write_rows
+from node.inquiry import Gap
 
 EXECUTIONS_AT_ONCE: Final = 20_000
 ROWS_AT_ONCE: Final = 120_000

@@ -8,13 +8,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from node.features.analytics.inquiry import Gap
 from node.features.analytics.schema import DAY_S, day_of
 from node.features.analytics.store.catalog import DROPPED_BEFORE
 from node.features.analytics.store.chores import Said
 from node.features.analytics.store.parts import DAMAGED, TABLES_FOLDER, Part, day_text
 from node.features.analytics.store.shelf import Shelf
 from node.features.analytics.store.writing import write_again
+from node.inquiry import Gap
 
 PART_ROWS_MAX: Final = 1_000_000
 """Of a table in a merged part: some seconds to write it again."""

@@ -1,4 +1,5 @@
-"""What may be asked of the tables. An inquiry is written once, in an `inquiries.py` of this feature:
+"""What any feature may ask of the tables of analytics, whose columns are in its manual. An inquiry is written once, in
+the `inquiries.py` of a feature or of a folder in it:
 
     class CountFailed(Inquiry[int], frozen=True):
         workflow: str
@@ -6,7 +7,7 @@
         def answer(self, tables: Tables) -> int:
             return tables.rows("SELECT count(*) FROM executions WHERE workflow = ? AND …", self.workflow)[0][0]
 
-and asked by `await analytics.ask(CountFailed("order"), Whose(tenant))`, on any node. It is answered on a voter, in a
+and asked by `await asked(call, CountFailed("order"))` (api/tables.py), on any node. It is answered on a voter, in a
 process that sees nothing but the rows that the caller may read. Inquiries and answers travel between nodes of different
 versions: names are never reused, new fields have defaults. A node imports these modules too, and so they import DuckDB
 within `answer`, or not at all.
@@ -16,22 +17,30 @@ from __future__ import annotations
 
 import math
 from functools import cache
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, get_args
+from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar, get_args
 
 from msgspec import Struct
 
-from node.features.analytics import limits
-
-if TYPE_CHECKING:
-    from node.features.analytics.process.tables import Tables
-
 A = TypeVar("A")
+
+query_s_max: Final = 30.0
+"""Then its process is killed."""
+
+
+class Tables(Protocol):
+    """The views `executions`, `steps` and `waits`, of the rows that the caller may read."""
+
+    now: float
+    """Cluster time."""
+
+    def rows(self, sql: str, *values: Any) -> list[tuple[Any, ...]]:
+        """Of a statement of our own. A time is to be selected as a number, by `epoch`, and given by `to_timestamp`."""
 
 
 class Inquiry(Struct, Generic[A], frozen=True, tag=True, tag_field="inquiry"):
     """It changes nothing, and may be asked again."""
 
-    s_max: ClassVar[float] = limits.query_s_max
+    s_max: ClassVar[float] = query_s_max
     needs_tables: ClassVar[bool] = True
     """False: it only wants a process with DuckDB and a folder, and is answered on the node that is asked."""
 
@@ -40,8 +49,9 @@ class Inquiry(Struct, Generic[A], frozen=True, tag=True, tag_field="inquiry"):
         named."""
         return -math.inf, math.inf
 
-    def answer(self, tables: Tables) -> A:
-        """What it raises of `node.errors` the asker gets."""
+    def answer(self, tables: Any) -> A:
+        """`tables`: a `Tables`, of which analytics itself knows more. What it raises of `node.errors` the asker
+        gets."""
         raise NotImplementedError
 
 
