@@ -21,6 +21,7 @@ Texts = Annotated[list[str], "VARCHAR[]"]
 Wholes = Annotated[list[int] | tuple[int, ...], "BIGINT[]"]
 NamedTexts = Annotated[dict[str, str], "MAP(VARCHAR, VARCHAR)"]
 NamedNumbers = Annotated[dict[str, float], "MAP(VARCHAR, DOUBLE)"]
+NumbersByName = Annotated[dict[str, dict[str, float]], "MAP(VARCHAR, MAP(VARCHAR, DOUBLE))"]
 
 RUN: Final = "run"
 TRIAL: Final = "trial"
@@ -121,6 +122,10 @@ class StepRow(Struct, gc=False):
     ] = {}
     meters: Annotated[NamedNumbers, "What it told `ctx.meter`."] = {}
     lost: Annotated[Truth, "It ended without a result, as its runner or its node was lost."] = False
+    occupied_by_class: Annotated[
+        NumbersByName,
+        "`occupied` by `class`, where it was on nodes of several, as the items of a loop; else empty.",
+    ] = {}
 
 
 class WaitRow(Struct, gc=False):

@@ -7,10 +7,11 @@ from typing import Final
 from node.coordinator.engine import is_trial
 from node.coordinator.state.journal import Kind, timings_of
 from node.coordinator.state.state import Execution
-from node.coordinator.state.usage import decode_usage
+from node.coordinator.state.usage import add_to, decode_usage, per_second
 from node.features.analytics.making.timeline import AGAIN, LIMITS, Layout, Span, Timeline, Wait
 from node.features.analytics.schema import RUN, TRIAL, ExecutionRow, Rows, StepRow, WaitRow
-from workflow.messages import USED_MAX, Usage
+from workflow.messages import USED_MAX, Occupied, Usage
+from workflow.resources import SLOTS
 
 CODE_CHARS_MAX: Final = 200
 """Of an error's code, which a step may choose."""
@@ -126,6 +127,10 @@ def _add_span(
             usage.bytes_in,
             usage.bytes_out,
         )
+        if usage.meters:
+            last.meters = dict(usage.meters)
+        if usage.occupied:
+            _note_occupied(last, usage.occupied, is_loop=span.items is not None)
     own_s = (ended - ready) / 1e6
     if span.items is not None:
         own_s = _of_loop(span, made, own_s)
@@ -136,6 +141,24 @@ def _add_span(
         for at, row in enumerate(made):
             place = span.end_place if at and span.items is not None else span.place
             began.setdefault(row.step, ((place, at), set()))[1].add(entry.path)
+
+
+def _note_occupied(row: StepRow, occupied: tuple[Occupied, ...], *, is_loop: bool) -> None:
+    """There are several where a task went to workers more than once: around a wait, around a loop's items, and with
+    the items of a loop that is summed up."""
+    last = occupied[-1]
+    row.node_class, row.lost = last.kind, last.is_lost and not is_loop
+    if len(occupied) == 1 and last.size is None:  # the usual case
+        row.occupied = {SLOTS: last.held_us / 1e6}
+        return
+    if last.size is not None and not is_loop:
+        row.reserved = per_second(last.size)
+    by_class: dict[str, dict[str, float]] = {}
+    for each in occupied:
+        add_to(row.occupied, per_second(each.size), each.held_us / 1e6)
+        add_to(by_class.setdefault(each.kind, {}), per_second(each.size), each.held_us / 1e6)
+    if len(by_class) > 1:
+        row.occupied_by_class = by_class
 
 
 def _ran(span: Span, usage: Usage) -> _Ran:
