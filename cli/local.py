@@ -15,7 +15,7 @@ from msgspec import json as msgspec_json
 
 from cli import exits
 from cli.options import how_to_give
-from cli.output import note
+from cli.output import meters_text, note
 from node.api.ids import new_execution_id
 from node.api.render import execution_json, plain, time_text
 from node.coordinator.clock import SystemClock
@@ -31,6 +31,7 @@ from node.worker.proxies import Proxies
 from node.worker.user_steps import StepTypesInvalid, current_attempt, load_step_types
 from thaiyyal import files
 from thaiyyal.answers import Execution, ExecutionError, execution_of
+from thaiyyal.meters import add_metered
 from thaiyyal.step_types import StepFailed
 from workflow import codec, payload
 from workflow.definition import Definition, LoadError
@@ -111,8 +112,10 @@ async def _run_level2(
     """Loops, guards and parallel branches: decided by the coordinator's own rules, in this process."""
     services = Services(settings=settings, now=lambda: datetime.now(UTC), http=client, step_types=user_types)
 
+    metered: list[dict[str, float]] = []
+
     async def run_task(task: Task) -> SegmentResult:
-        current_attempt.set(_LocalAttempt(task))
+        current_attempt.set(_LocalAttempt(task, metered))
         if plan.segments[task.segment].effect in ("pure", "wait") or task.segment in plan.async_segments:
             return await run_segment(plan, task, services)
         return await asyncio.to_thread(run_segment_now, plan, task, services)  # a plain function may block
@@ -121,6 +124,7 @@ async def _run_level2(
         x = await InProcess(compiled, run_task, SystemClock()).run(new_execution_id(), inputs)
     finally:
         await client.close()
+    _tell_metered(metered)
     raw = files.from_json(execution_json(view_of(x, compiled.control, nobody_runs, steps=True)))
     shown = {name: value for name, value in raw.items() if name not in ("steps", "usage")}
     return replace(execution_of(raw), usage=None, raw=shown)
@@ -135,7 +139,8 @@ async def _run(
 ) -> Execution:
     execution_id = new_execution_id()
     services = Services(settings=settings, now=lambda: datetime.now(UTC), http=client, step_types=user_types)
-    current_attempt.set(_LocalAttempt(_whole_task(execution_id)))
+    metered: list[dict[str, float]] = []
+    current_attempt.set(_LocalAttempt(_whole_task(execution_id), metered))
     started = datetime.now(UTC).timestamp()
     try:
         values = None if inputs is None else {name: from_json(value) for name, value in inputs.items()}
@@ -144,7 +149,14 @@ async def _run(
         await client.close()
     if result.stage == "load" and result.error is not None:
         raise _refused(result.error.message, [])
+    _tell_metered(metered)
     return _execution(result, started, steps_total=len(definition.steps))
+
+
+def _tell_metered(metered: Sequence[Mapping[str, float]]) -> None:
+    names = sorted({name for each in metered for name in each})
+    if names:
+        note(f"metered   {meters_text({name: sum(each.get(name, 0) for each in metered) for name in names})}")
 
 
 def _refused(text: str, problems: list[tuple[str, str]], hint: str = "") -> exits.Stop:
@@ -205,8 +217,11 @@ class _LocalAttempt:
     cancelled = False
     step = ""
 
-    def __init__(self, task: Task) -> None:
+    def __init__(self, task: Task, metered: list[dict[str, float]]) -> None:
+        """`metered`: of the whole run; the sums of each step that meters are added to it."""
         self.task = task
+        self._metered = metered
+        self._by_step: dict[str, dict[str, float]] = {}  # at level 1 this stands for many attempts
 
     def ask(self, step: str, what: str, thing: str) -> Any:
         asked = "" if what == "certificate" else repr(thing)
@@ -233,6 +248,13 @@ class _LocalAttempt:
 
     def report_heartbeat(self, details: bytes) -> None:
         """Nobody waits for it here."""
+
+    def report_metered(self, name: str, amount: float) -> None:
+        new: dict[str, float] = {}
+        sums = self._by_step.setdefault(self.step, new)
+        if sums is new:
+            self._metered.append(sums)
+        add_metered(sums, name, amount)
 
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
         """Show it."""

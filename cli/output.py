@@ -12,7 +12,7 @@ import json
 import re
 import sys
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -394,7 +394,14 @@ def usage_text(usage: Usage) -> str:
     parts.append(f"in {size_text(usage.bytes_in)}, out {size_text(usage.bytes_out)}")
     if usage.calls:
         parts.append(f"{usage.calls} calls")
+    if usage.meters:
+        parts.append(meters_text(usage.meters))
     return "  ".join(parts)
+
+
+def meters_text(meters: Mapping[str, float]) -> str:
+    """`1834 llm_tokens, 0.5 pages`."""
+    return ", ".join(f"{amount:.15g} {name}" for name, amount in meters.items())
 
 
 def size_text(size: float) -> str:

@@ -42,6 +42,7 @@ class Usage:
     bytes_in: int
     bytes_out: int
     calls: int
+    meters: Mapping[str, float] = field(default_factory=dict, hash=False)  # what steps have told `ctx.meter`
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +173,7 @@ class Workflow:
     applied_version: int | None = field(default=None, compare=False)
     compatibility: Compatibility | None = field(default=None, compare=False)  # of a registration
     packages: Mapping[str, str] = field(default_factory=dict, compare=False)  # their versions; not in lists
+    warnings: tuple[str, ...] = field(default=(), compare=False)  # of a registration
 
 
 class ExecutionFailed(ClientError):
@@ -226,6 +228,7 @@ def workflow_of(item: Mapping[str, Any]) -> Workflow:
         "payload": item.get("workflow"),
         "signers": tuple(item.get("signers", ())),
         "labels": tuple(item.get("labels", ())),
+        "warnings": tuple(item.get("warnings", ())),
         "compatibility": found and compatibility_of(found),
     }
     return known(Workflow, changed)

@@ -13,7 +13,7 @@ with `--load my_module`. **What the function receives**, by its parameters:
 - the first positional parameter: the step's first input; `*others` after it: the further inputs. Named `inputs`, it
   receives the list of all inputs instead. Where no edge leads to the step it is a field of `data` as the others are:
   the one with its name, else its default, else None (for `inputs` an empty list);
-- `ctx`: a `StepContext` (ids, idempotency key, heartbeat, log);
+- `ctx`: a `StepContext` (ids, idempotency key, heartbeat, log, meter);
 - every other parameter: the field of the node's `data` with that name; without a default the field must be there;
   `**fields`: all fields of `data` that no parameter names.
 
@@ -119,6 +119,15 @@ class StepContext(Protocol):
 
     def log(self, message: str, /, **fields: Any) -> None:
         """A log line with the ids of this attempt. `print` works too."""
+        ...
+
+    def meter(self, name: str, amount: float) -> None:
+        """Tell what the step has bought elsewhere: `ctx.meter("llm_tokens", 1834)`. The price list says what that
+        costs.
+
+        Amounts are summed by name, also when the step then fails. Raises StepFailed for a ninth name in one attempt, a
+        name that is not up to 40 small letters, digits and _, and an amount below 0 or a sum above 10^15.
+        """
         ...
 
     def secret(self, name: str, /) -> Any:

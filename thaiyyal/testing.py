@@ -24,6 +24,7 @@ from thaiyyal.contract.connections import Connection, ConnectionFailed, open_gua
 from thaiyyal.contract.describing import check_for_package, describe_step
 from thaiyyal.contract.plain import pack, unpack
 from thaiyyal.contract.triggers import Event, TriggerContext
+from thaiyyal.meters import add_metered
 from thaiyyal.step_types import StepFailed, describe
 
 _C = TypeVar("_C", bound=Connection)
@@ -31,7 +32,7 @@ _C = TypeVar("_C", bound=Connection)
 
 @dataclass(kw_only=True)
 class Context:
-    """A `StepContext` that gives what it is made with, and keeps `lines` and `heartbeats`."""
+    """A `StepContext` that gives what it is made with, and keeps `lines`, `heartbeats` and `meters`."""
 
     execution_id: str = "test"
     step_id: str = "step"
@@ -47,12 +48,16 @@ class Context:
     tokens: Mapping[str, str] = field(default_factory=dict, repr=False)  # by audience
     lines: list[tuple[str, dict[str, Any]]] = field(default_factory=list)
     heartbeats: list[Any] = field(default_factory=list)
+    meters: dict[str, float] = field(default_factory=dict)
 
     def heartbeat(self, details: Any = None) -> None:
         self.heartbeats.append(_carried(details))
 
     def log(self, message: str, /, **fields: Any) -> None:
         self.lines.append((message, fields))
+
+    def meter(self, name: str, amount: float) -> None:
+        add_metered(self.meters, name, amount)
 
     def secret(self, name: str, /) -> Any:
         return self.secrets[name] if name in self.secrets else _lacks(f"secret {name}")

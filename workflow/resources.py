@@ -7,6 +7,7 @@ import re
 from decimal import Decimal
 from typing import Final
 
+from thaiyyal import meters
 from workflow.messages import Size
 
 MIB: Final = 1024**2
@@ -23,9 +24,8 @@ memory_default: Final = 2 * GIB
 count_max: Final = 1_000_000_000
 names_max: Final = 16
 """Countable things of one step, or of one node."""
-meters_max: Final = 8
-"""Names that one attempt may meter."""
-meter_amount_max: Final = 1e15
+meters_max: Final = meters.meters_max
+meter_amount_max: Final = meters.amount_max
 
 CPU: Final = "cpu"
 MEMORY: Final = "memory"
@@ -33,7 +33,7 @@ MEMORY_MAX: Final = "memory_max"
 SLOTS: Final = "slots"
 NODES: Final = "nodes"
 TAKEN_NAMES: Final = frozenset({CPU, MEMORY, MEMORY_MAX, SLOTS, NODES})
-NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,39}")
+NAME: Final = meters.NAME
 """Of a countable thing, and of a meter."""
 
 KIND_LABEL: Final = "class"

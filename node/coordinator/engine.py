@@ -95,9 +95,9 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     refused: str = ""  # see `commands.Start`
 
 
-def usage_object(usage: Usage) -> dict[str, float | int]:
+def usage_object(usage: Usage) -> dict[str, Any]:
     """As the API shows it."""
-    return {
+    shown: dict[str, Any] = {
         "wall_s": usage.wall_us / 1e6,
         "cpu_s": usage.cpu_us / 1e6,
         "memory_peak_bytes": usage.memory_peak_bytes,
@@ -105,6 +105,9 @@ def usage_object(usage: Usage) -> dict[str, float | int]:
         "bytes_out": usage.bytes_out,
         "calls": usage.calls,
     }
+    if usage.meters:
+        shown["meters"] = {name: int(each) if each % 1 == 0 else each for name, each in sorted(usage.meters)}
+    return shown
 
 
 class StepView(Struct, frozen=True, kw_only=True, array_like=True):
@@ -256,6 +259,7 @@ class WorkflowView(Struct, frozen=True, kw_only=True, array_like=True):
     signers: tuple[str, ...] = ()
     standing: Standing | None = None  # None: the leader knows no labels
     compatibility: Compatibility | None = None  # in the answer to a registration
+    warnings: tuple[str, ...] = ()  # there too
 
     @property
     def newest(self) -> int:

@@ -41,6 +41,7 @@ from node.worker.messages import (
 )
 from node.worker.segments import LoadedPlan
 from node.worker.user_steps import Attempt, current_attempt
+from thaiyyal.meters import add_metered
 from thaiyyal.step_types import StepFailed
 from workflow.steps.base import HttpRequest, HttpResponse
 
@@ -92,6 +93,7 @@ class RunningAttempt:
         "is_ruled",
         "kind",
         "loaded",
+        "meters",
         "sockets",
         "start_by",
         "step",
@@ -125,6 +127,7 @@ class RunningAttempt:
         self.is_over = False
         self.sockets: dict[int, str] = {}  # behind a wall: descriptors that it has connected, and their marks
         self.calls = 0  # requests that it has made
+        self.meters: dict[str, float] = {}
         self.stop: ToStop | None = None  # once the node asked for its end
         self.interrupted: ToStop | None = None  # … and it waited for a secret then
         self.is_put_off = False  # a step that may be repeated has not got a secret in time
@@ -221,6 +224,10 @@ class RunningAttempt:
         if self._heartbeat_merged is not None:
             self._outbox.send(FromHeartbeat(self.ticket, self._heartbeat_merged))
             self._heartbeat_merged = None
+
+    def report_metered(self, name: str, amount: float) -> None:
+        """It leaves with the result. Raises StepFailed (of thaiyyal)."""
+        add_metered(self.meters, name, amount)
 
     def report_request(self, request: HttpRequest, answer: HttpResponse | None) -> None:
         """For the span of the present step, if it is told. None: there was no answer."""

@@ -359,6 +359,7 @@ class Runner:
             bytes_given(attempt.task),
             sum([full_size(value) for value in outcome.outputs.values()]),
             attempt.calls,
+            tuple(attempt.meters.copy().items()) if attempt.meters else (),  # a thread of the step may go on
         )
         outcome = msgspec.structs.replace(outcome, error=error, usage=usage)
         encoded = _encode(outcome)

@@ -89,6 +89,8 @@ class Attempt(Protocol):
 
     def report_heartbeat(self, details: bytes) -> None: ...
 
+    def report_metered(self, name: str, amount: float) -> None: ...
+
     def report_log(self, stream: Stream, text: str, fields: Mapping[str, Any], step: str = "") -> None: ...
 
 
@@ -328,6 +330,9 @@ class Context:
 
     def log(self, message: str, /, **fields: Any) -> None:
         self._attempt.report_log("log", str(message), fields)
+
+    def meter(self, name: str, amount: float) -> None:
+        self._attempt.report_metered(name, amount)
 
     def secret(self, name: str, /) -> Any:
         return self._attempt.secret(self._step_id, str(name))

@@ -19,6 +19,7 @@ from thaiyyal.contract.plain import unpack
 from thaiyyal.host.kept import Kept
 from thaiyyal.host.line import Line, Questions, failure_of, packed, traceback_of
 from thaiyyal.host.wire import FAILED, LATE, RESULT, SAY, StepFacts
+from thaiyyal.meters import add_metered
 from thaiyyal.step_types import StepFailed, UserStepType, registered
 
 if TYPE_CHECKING:
@@ -29,10 +30,13 @@ plain_steps_max: Final = 16
 
 _LOGGED_CHARS_MAX: Final = 256 * 1024  # of an attempt: more than its runner keeps
 _HEARTBEAT_S: Final = 0.05  # those that come faster are merged
+_METERED_AT_ONCE_MAX: Final = 32  # calls of an attempt that its runner hears of one by one
+_METERED_S: Final = 0.05  # further ones are summed for so long
 _STEP_TYPES: Final = registered()
 _PID: Final = os.getpid()
 
 _threads: Final = ThreadPoolExecutor(plain_steps_max, thread_name_prefix="step")
+_metering: Final = threading.RLock()
 current_call: Final[ContextVar[Call]] = ContextVar("current_call")
 
 
@@ -57,10 +61,13 @@ class Call:
     _heartbeat_merged = b""
     _certificates: tuple[StepCertificate, ...] = ()
     _has_asked = False
+    _times_metered = 0
 
     def __init__(self, line: Line, number: int) -> None:
         self._line = line
         self._number = number
+        self._meters: dict[str, float] = {}
+        self._meters_untold: dict[str, float] = {}
 
     async def run(
         self, body: bytes, kept: Kept | None, start_by: float, is_marked: bool
@@ -123,6 +130,8 @@ class Call:
         for stream, rest in self.printed.items() if self.printed else ():
             self.report_log(stream, rest, {})
         self.is_over = True
+        if self._times_metered:
+            self._tell_meters()
         if self._has_asked:
             self.questions.give_up(_over())
             for each in self._certificates:
@@ -150,6 +159,26 @@ class Call:
         if time.monotonic() - self._heartbeat_at >= _HEARTBEAT_S:
             self._heartbeat_at, self._heartbeat_merged = time.monotonic(), b""
             self._line.send_now(SAY, self._number, said)
+
+    def meter(self, name: str, amount: float) -> None:
+        with _metering:
+            added, untold = add_metered(self._meters, name, amount), self._meters_untold
+            if self.is_over:
+                return
+            is_first = not untold
+            untold[name] = untold.get(name, 0.0) + added
+            self._times_metered += 1
+            if self._times_metered <= _METERED_AT_ONCE_MAX:
+                self._tell_meters()
+            elif is_first:
+                loop = self._line.loop
+                loop.call_soon_threadsafe(loop.call_later, _METERED_S, self._tell_meters)
+
+    def _tell_meters(self) -> None:
+        with _metering:
+            untold, self._meters_untold = self._meters_untold, {}
+            if untold:
+                self._say("meter", {str.__str__(name): amount for name, amount in untold.items()})
 
     def secret(self, name: str, /) -> Any:
         return self._wait_for("secret", name)

@@ -15,7 +15,7 @@ from node.coordinator.engine import (
 )
 from node.coordinator.run.rounds import PROGRESS
 from node.coordinator.state.deadletters import letter_id
-from node.coordinator.state.journal import MIGRATED, Entry, Kind, operation_of, timings_of, told
+from node.coordinator.state.journal import MIGRATED, Entry, Kind, measured, operation_of, timings_of, told
 from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of
 from node.coordinator.state.usage import decode_usage, together
 from node.tenants import name_of
@@ -199,8 +199,8 @@ def _read_journal(x: Execution, plan: ControlPlan, found: dict[tuple[int, tuple[
                 tuple(now.values()),
                 {now[then]: timings[then] for then in now if then in timings},
             )
-        if entry.usage is not None:
-            found.setdefault((steps[-1], entry.path), _Step()).usages.append(decode_usage(entry.usage))
+        if (usage := measured(entry.usage)) is not None:
+            found.setdefault((steps[-1], entry.path), _Step()).usages.append(usage)
         for step in steps:
             state = found.setdefault((step, entry.path), _Step())
             if step in timings and entry.kind in (Kind.DONE, Kind.FAILED, Kind.DEAD):
@@ -268,8 +268,8 @@ def _read_attempts(
             state = found.setdefault((step, scope.path), _Step())
             state.attempt = attempt.failures + 1
             state.waits_for = None
-            if attempt.used is not None:
-                found.setdefault((steps[-1], scope.path), _Step()).usages.append(decode_usage(attempt.used))
+            if (usage := measured(attempt.used)) is not None:
+                found.setdefault((steps[-1], scope.path), _Step()).usages.append(usage)
             if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
                 running = is_running((x.id, attempt.segment, scope.path, attempt.number))
                 state.status = "running" if running else "queued"

@@ -16,7 +16,7 @@ from msgspec import Struct
 from node.coordinator.engine import ExecutionEvent, usage_object
 from node.coordinator.state.usage import decode_usage
 from node.values.sealed import TEXT_MARK
-from workflow.messages import ControlPlan, StepError
+from workflow.messages import ControlPlan, StepError, Usage
 
 
 class Kind(IntEnum):
@@ -261,8 +261,16 @@ class Expansion:
         )
 
 
+def measured(encoded: bytes | None) -> Usage | None:
+    """The usage of an entry or an attempt. None where no runner has told any: of a lost attempt the coordinator knows
+    only what it occupied."""
+    usage = None if encoded is None else decode_usage(encoded)
+    return None if usage is None or (usage.occupied and usage == Usage(occupied=usage.occupied)) else usage
+
+
 def _usage_detail(entry: Entry) -> dict[str, Any]:
-    return {} if entry.usage is None else {"usage": usage_object(decode_usage(entry.usage))}
+    usage = measured(entry.usage)
+    return {} if usage is None else {"usage": usage_object(usage)}
 
 
 def _error_detail(error: StepError | None) -> dict[str, Any]:

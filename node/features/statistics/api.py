@@ -206,7 +206,17 @@ SCHEMAS: Final[dict[str, Json]] = {
             },
         }
     ),
-    "Usage": object_of(_USED),
+    "Usage": object_of(
+        {
+            **_USED,
+            "meters": {
+                "type": "object",
+                "additionalProperties": {"type": "number"},
+                "description": "What steps have told `ctx.meter`, summed by name; left out where there is none.",
+            },
+        },
+        optional=("meters",),
+    ),
     "UsageReport": object_of(
         {
             "since": {"type": "string", "format": "date"},

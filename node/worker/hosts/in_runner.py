@@ -97,6 +97,14 @@ class PackageCalls:
                 attempt.report_log(*msgspec.convert(line, tuple[Stream, str, dict[str, Any]]))
             case ["heartbeat", details]:
                 context.heartbeat(details)
+            case ["meter", dict(amounts)]:
+                try:
+                    for name, amount in amounts.items():
+                        context.meter(name, amount)
+                except (
+                    UserStepFailed
+                ) as error:  # the host knows nothing of the steps before it in the attempt
+                    raise StepFailed(error.message, code=error.code, retryable=False) from None
             case ["hide", *strays]:  # of the node: see strays.py
                 for name, text in strays:
                     attempt.hide(name, text)
