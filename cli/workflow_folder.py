@@ -352,6 +352,8 @@ class _Work:
         self._results[item.id] = {"result": result, "registered_version": version.version}
         if item.action != "adopt" or seen is None or seen.version != version.version:
             self._say(f"{item.id}@{version.version} is {result.replace('_', ' ')}")
+        for text in version.warnings:
+            note(one_line(f"warning: {item.id}: {text}"))
 
     async def _delete(self, item: Item) -> None:
         try:

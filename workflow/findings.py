@@ -73,6 +73,7 @@ def findings(plan: Plan) -> list[Problem]:
         *islice(mistyped_fields(definition), findings_max),
         *islice(unknown_results(definition), findings_max),
         *_no_time(definition),
+        *_odd_resources(plan),
         *odd_marks(plan),
         *odd_facts(plan),
     ]
@@ -104,6 +105,21 @@ def _no_time(definition: Definition) -> Iterable[Problem]:
             if step.policy is not None and getattr(step.policy, name) == 0:
                 text = f"0 leaves {step.id!r} no time, and it fails; leave {name} out to set no bound"
                 yield Problem(f"nodes[{step.index}].policy.{name}", text)
+
+
+def _odd_resources(plan: Plan) -> Iterable[Problem]:
+    for each in plan.steps:
+        step, path = each.step, f"nodes[{each.step.index}].policy.resources"
+        if step.policy is None or (asked := step.policy.resources) is None:
+            continue
+        if asked.memory_max > asked.size.memory and each.effect == "write" and each.step_type is not None:
+            text = f"{step.id!r} may write, so it is not run again with more memory; put what it needs into memory"
+            yield Problem(f"{path}.memory_max", text)
+        if plan.definition.package_of(step):
+            text = (
+                f"{step.id!r} runs in the process of its package: they are reserved and counted, but not held"
+            )
+            yield Problem(path, text)
 
 
 # --- what never runs ------------------------------------------------------------------------------------------

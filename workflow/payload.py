@@ -38,7 +38,14 @@ from workflow.node_labels import contradictions, labels_in, stand_ins
 from workflow.packages.data import faults_of
 from workflow.packages.pins import HEAD, NO_PACKAGES, Packages, chosen_for, pins_in, with_pins
 from workflow.packages.steps import step_types_of
-from workflow.policy import LEVEL2_FIELDS, PolicyInvalid, WorkflowPolicy, parse_policy, required_labels
+from workflow.policy import (
+    LEVEL2_FIELDS,
+    PolicyInvalid,
+    WorkflowPolicy,
+    only_waits,
+    parse_policy,
+    required_labels,
+)
 from workflow.steps.base import Step, StepType
 from workflow.steps.json_text import error_text
 from workflow.steps.registry import LEVEL1
@@ -421,6 +428,8 @@ class _Loader:
                 for name in LEVEL2_FIELDS:
                     if isinstance(plain_policy, dict) and plain_policy.get(name) not in (None, False):
                         raise PolicyInvalid(name, 'is of language level 2 ("language": 2)')
+                if step_policy.resources is not None and own is not None and own.effect == "wait":
+                    raise PolicyInvalid("resources", only_waits(type_name))
             except PolicyInvalid as error:
                 self._problems.append(Problem(f"nodes[{index}].policy", str(error)))
         return Step(step_id, type_name, decoded, raw, step_policy, index)

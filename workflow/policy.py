@@ -194,6 +194,11 @@ def _parse_resources(data: Any) -> Resources:
     return Resources(Size(millicpu, memory, tuple(each for each in counts if each[1])), most or memory)
 
 
+def only_waits(step_type: str) -> str:
+    """Why a step of the effect class `wait` takes no `resources`."""
+    return f"{step_type} steps only wait, and occupy no node meanwhile; give resources to the steps that do the work"
+
+
 def _parse_retry(data: Any) -> RetryPolicy:
     if not isinstance(data, dict):
         raise PolicyInvalid("retry", "must be an object")

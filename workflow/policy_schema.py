@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from workflow import policy
+from workflow import policy, resources
 from workflow.catalogue.entry import Note
 from workflow.catalogue.policies import POLICY, WORKFLOW_POLICY
 from workflow.messages import RetryPolicy
@@ -53,6 +53,7 @@ def policy_schema() -> Json:
             "effect": {"enum": ["pure", "read", "write", None]},
             "on_exhausted": {"enum": ["fail", "pause", "dead_letter"], "default": "fail"},
             **_flow(),
+            "resources": _resources(),
         },
         "additionalProperties": False,
     }
@@ -78,6 +79,35 @@ def limits_schema() -> Json:
         "additionalProperties": False,
     }
     return _described(schema, WORKFLOW_POLICY)
+
+
+def _resources() -> Json:
+    """The bounds of what is written as a text are the loader's alone."""
+    number = r"[0-9]+(\.[0-9]+)?\s*"
+    memory = {"type": ["string", "null"], "pattern": rf"^\s*{number}[KMGTPkmgtp]([Ii][Bb]?|[Bb])\s*$"}
+    own = {
+        resources.CPU: {
+            "type": ["number", "string", "null"],
+            "minimum": resources.millicpu_min / 1000,
+            "maximum": resources.millicpu_max // 1000,
+            "pattern": rf"^\s*{number}m?\s*$",
+        },
+        resources.MEMORY: memory,
+        resources.MEMORY_MAX: memory,
+    }
+    return {
+        "type": ["object", "null"],
+        "properties": own,
+        "propertyNames": {"pattern": f"^{resources.NAME.pattern}$"},
+        "additionalProperties": {
+            "type": ["integer", "string", "null"],
+            "minimum": 1,
+            "maximum": resources.count_max,
+            "pattern": rf"^\s*{number}$",
+            "description": "How many of something that nodes have by `--resources`, such as `gpu`.",
+        },
+        "maxProperties": len(own) + resources.names_max,
+    }
 
 
 def _labels() -> Json:

@@ -121,6 +121,8 @@ def register_command(
         note(one_line("packages: " + ", ".join(f"{package}=={version}" for package, version in pins.items())))
     for line in compatibility_lines(workflow.compatibility) if workflow.compatibility is not None else ():
         note(line)
+    for text in workflow.warnings:
+        note(one_line(f"warning: {text}"))
     if on and workflow.live_version == workflow.version and ask(addresses, partial(_lacks_nodes, workflow)):
         labels = ",".join([f"{label}={value}" for label, value in on.items()])
         note(f"warning: no node can run it, so its executions wait: start one with --labels {labels}")
@@ -285,4 +287,6 @@ def _print_way(way: Way, *, as_json: bool) -> None:
 def _workflow_object(workflow: Workflow) -> dict[str, Any]:
     document = asdict(workflow)
     del document["payload"]
+    if not workflow.warnings:
+        del document["warnings"]
     return document

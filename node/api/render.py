@@ -246,6 +246,8 @@ def workflow_object(view: WorkflowView, *, payload: bool = False) -> dict[str, A
         }
     if view.compatibility is not None:
         data["compatibility"] = compatibility_object(view.compatibility)
+    if view.warnings:
+        data["warnings"] = view.warnings
     if pins := pins_in(view.payload or b""):
         data["packages"] = versions_of(pins)
     if payload and view.payload is not None:

@@ -10,7 +10,7 @@ import msgspec
 
 from node.coordinator.definitions import Compile, Compiled, Need
 from node.coordinator.other_code import python_steps
-from node.coordinator.state.levels import ANALYTICS_LEVEL
+from node.coordinator.state.levels import ANALYTICS_LEVEL, COST_LEVEL
 from node.coordinator.state.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
 from node.values.binding import Bind
@@ -118,6 +118,11 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         Need(ANALYTICS_LEVEL, places[step.id], ASKS_TABLES)
         for step in definition.steps
         if asks_tables(step, definition.level)
+    ]
+    needs += [
+        Need(COST_LEVEL, f"{places[step.id]}.policy.resources", "a step has `resources`")
+        for step in definition.steps
+        if step.policy is not None and step.policy.resources is not None
     ]
     return tuple(needs)
 

@@ -50,6 +50,15 @@ POLICY: Final[Mapping[str, Note]] = {
     "concurrency.on_full": _ON_FULL,
     "rate": Note("Bounds how often attempts begin. Level 2.", rare=True),
     **_RATE,
+    "resources": Note(
+        "What is reserved for the step, which gets a runner to itself. Other names count things such as `gpu`.",
+        rare=True,
+    ),
+    "resources.cpu": Note("Processors, from 0.1.", default=1),
+    "resources.memory": Note("With more than this, an attempt ends as `out_of_memory`.", default="2GiB"),
+    "resources.memory_max": Note(
+        "After `out_of_memory` a pure or read step gets twice as much, up to this.", example="8GiB"
+    ),
 }
 
 WORKFLOW_POLICY: Final[Mapping[str, Note]] = {

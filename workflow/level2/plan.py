@@ -32,6 +32,7 @@ from workflow.level2.templates import Data
 from workflow.level2.types import SHAPES, shape_of, with_templates
 from workflow.messages import BodyPlan, Edge, RetryPolicy, SegmentPlan, StepPolicy
 from workflow.node_labels import effect_to_cut_by
+from workflow.policy import only_waits
 from workflow.state_uses import StateUse
 from workflow.steps.base import Step, StepType
 from workflow.values import Value
@@ -132,6 +133,7 @@ class _Compiler:
     def compile(self) -> Layout:
         self._check_ports()
         self._check_hedges()
+        self._check_resources()
         self._find_scopes()
         self.fail_if_problems()
         self.guarded = self._find_guards()
@@ -272,6 +274,18 @@ class _Compiler:
                 self.problem(
                     f"{self.at(step.id)}.policy.hedge",
                     f'{text}: only what computes or reads may run twice (`"effect": "read"` says that it does)',
+                )
+
+    def _check_resources(self) -> None:
+        for step in self.steps.values():
+            if step.policy is None or step.policy.resources is None:
+                continue
+            path, shape = f"{self.at(step.id)}.policy.resources", shape_of(step)
+            if self._effect(step, self._step_type(step)) == "wait":
+                self.problem(path, only_waits(step.type))
+            elif shape is not None and shape.guard:
+                self.problem(
+                    path, f"{step.type} steps only watch the step that feeds them; give resources to that"
                 )
 
     def _loops_around(self, step_id: str) -> list[str]:

@@ -22,6 +22,7 @@ from node.coordinator.state.releases import DRAWS
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import encode
 from node.coordinator.state.workflows import LABELS_LEVEL, Mover, Version, Workflow, resolve, versions_max
+from node.coordinator.too_big import rooms_of, too_big
 from node.errors import Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError, Unavailable
 from node.rights.judge import SENT_ALONG
 from node.rights.permissions import Permission
@@ -105,7 +106,10 @@ async def register_workflow(
     view = _view(coordinator.state, workflow_id, workflow, version, payload=True)
     if len(workflow.versions) > versions_max and how is not None:
         await _drop_oldest(coordinator, row, workflow, version)
-    return replace(view, compatibility=found)
+    stored = coordinator.state.definitions.get(compiled.plan)  # it has the effects that other nodes declare
+    rooms = rooms_of(coordinator.state.membership.members.values())
+    warnings = [text for _, _, text in too_big(stored.plan if stored else compiled.control, rooms)]
+    return replace(view, compatibility=found, warnings=tuple(warnings))
 
 
 def _awaited(compiled: Compiled) -> list[str]:

@@ -65,7 +65,9 @@ async def validate(call: Call) -> AnyReply:
 
 
 def _outlook_object(outlook: Outlook) -> dict[str, Any]:
-    return report_object(outlook.report) | {
+    report = report_object(outlook.report)
+    report["warnings"] += [{"path": found.path, "message": found.message} for found in outlook.warnings]
+    return report | {
         "runs": outlook.report.valid and not outlook.obstacles,
         "problems": [_finding_object(found) for found in outlook.faults],
         "obstacles": [_finding_object(found) for found in outlook.obstacles],

@@ -14,6 +14,8 @@ from node.coordinator.leader.scheduler import labels_of
 from node.coordinator.leader.walled import is_python
 from node.coordinator.other_code import PythonStep, python_steps
 from node.coordinator.state.connections import HTTP
+from node.coordinator.state.levels import COST_LEVEL
+from node.coordinator.too_big import too_big
 from node.features.checks.places import Finding, at_name
 from node.features.checks.questions import Situation, Taker
 from node.worker.means import Means
@@ -43,7 +45,8 @@ Lack = Callable[[Means], Iterator[Finding]]
 
 
 class Obstacles:
-    """Of one plan. `unchecked`: what cannot be told. `names_nodes`: the caller may know them."""
+    """Of one plan. `unchecked`: what cannot be told. `warnings`: what may still come. `names_nodes`: the caller may
+    know them."""
 
     def __init__(self, plan: Plan, situation: Situation, *, names_nodes: bool) -> None:
         self._plan = plan
@@ -52,6 +55,7 @@ class Obstacles:
         self._takers: dict[object, list[Taker]] = {}
         self.found: list[Finding] = []
         self.unchecked: list[Finding] = []
+        self.warnings: list[Finding] = []
         self._check_level()
         of_steps = [
             (plan.steps[index].step, takers)
@@ -65,6 +69,13 @@ class Obstacles:
             self._check_step(step, takers, everybody)
         for python in python_steps(plan):
             self._ask(everybody, partial(_of_fields, python))
+        if situation.level >= COST_LEVEL:
+            self._check_sizes()
+
+    def _check_sizes(self) -> None:
+        places = {step.id: f"nodes[{step.index}].policy" for step in self._plan.definition.steps}
+        for step, place, text in too_big(self._plan.control(), self._situation.rooms):
+            self.warnings.append(Finding(f"{places[step]}.{place}", text, "too_big"))
 
     def _check_level(self) -> None:
         for need in needs_of(self._plan.definition, self._plan.control()):

@@ -9,6 +9,7 @@ from msgspec import Struct
 from node.cluster.questions import Question
 from node.coordinator.state.connections import types_in
 from node.coordinator.state.vault import links_in
+from node.coordinator.too_big import Room, rooms_of
 from node.identity.master_keys import ID_BYTES
 from node.tenants import own_tenant
 from node.worker.means import Means
@@ -44,6 +45,7 @@ class Situation(Struct, frozen=True, array_like=True, kw_only=True):
     links: dict[str, str] = {}  # secrets that live outside, each with the name of its store
     tenant: str = ""
     connections: dict[str, str] = {}  # each with its type
+    rooms: list[Room] = []  # for steps with `resources`
 
 
 class GetSituation(Question[Situation], frozen=True):
@@ -88,4 +90,5 @@ class GetSituation(Question[Situation], frozen=True):
             links={name: place.partition(":")[0] for name, place in links_in(kept).items()},
             tenant=own_tenant(),
             connections=types_in(kept),
+            rooms=rooms_of(members.values()),
         )

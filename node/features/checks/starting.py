@@ -48,6 +48,7 @@ class Outlook:
     faults: list[Finding]
     obstacles: list[Finding] = field(default_factory=list)
     unchecked: list[Finding] = field(default_factory=list)
+    warnings: list[Finding] = field(default_factory=list)  # beside those of `report`
 
 
 async def outlook_of(call: Call, payload: bytes) -> Outlook:
@@ -103,7 +104,11 @@ class _Check:
         outlook, plan = _by_itself(self._call, payload, self._elsewhere)
         if plan is not None:
             found = Obstacles(plan, self._situation, names_nodes=self._names_nodes)
-            outlook.obstacles, outlook.unchecked = found.found, found.unchecked
+            outlook.obstacles, outlook.unchecked, outlook.warnings = (
+                found.found,
+                found.unchecked,
+                found.warnings,
+            )
             for step in plan.definition.steps:
                 name = str((step.raw or {}).get("step")) if step.type == "task" else step.type
                 if name in self._elsewhere and plan.definition.step_types.get(name) is self._elsewhere[name]:
@@ -153,6 +158,9 @@ class _Check:
             for first in (*inner.faults, *inner.obstacles)[:1]:
                 text = f"{name} would not run{_step_at(first.path, plan)}: {first.message}"
                 outlook.obstacles.append(Finding(place, text, first.code, first.advice))
+            outlook.warnings += [
+                Finding(place, f"in {name}, {first.message}", first.code) for first in inner.warnings[:1]
+            ]
             if plan is not None and called is not None:
                 outlook.obstacles += _of_inputs(f"{path}.inputs", data.get("inputs"), name, plan.definition)
 

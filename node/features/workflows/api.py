@@ -384,8 +384,13 @@ SCHEMAS: Final[dict[str, Json]] = {
             },
             **_STANDING,
             "compatibility": ref("Compatibility"),
+            "warnings": {
+                "type": "array",
+                "items": TEXT,
+                "description": "Of a registration: steps whose `resources` no member has.",
+            },
         },
-        optional=("workflow", "packages", "signers", "compatibility", *_STANDING),
+        optional=("workflow", "packages", "signers", "compatibility", "warnings", *_STANDING),
     ),
     "Compatibility": object_of(
         {
