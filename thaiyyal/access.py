@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
+from types import EllipsisType
 from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
@@ -126,18 +127,29 @@ class AccessCalls:
         self,
         tenant: str,
         *,
-        executions_live_max: int | None = None,
-        tasks_queued_max: int | None = None,
-        state_bytes_max: int | None = None,
-        payload_bytes_max: int | None = None,
+        executions_live_max: int | EllipsisType | None = ...,
+        tasks_queued_max: int | EllipsisType | None = ...,
+        state_bytes_max: int | EllipsisType | None = ...,
+        payload_bytes_max: int | EllipsisType | None = ...,
+        millicpu_max: int | EllipsisType | None = ...,
+        memory_bytes_max: int | EllipsisType | None = ...,
+        share: float | EllipsisType | None = ...,
     ) -> Mapping[str, Any]:
-        """What a tenant may have at once; None: as every tenant."""
-        body = {
+        """What a tenant may have at once; None: as every tenant.
+
+        Each of the last three stays as it is unless it is given. The first four are set together: what is not given of
+        them is None, unless the call gives only some of the last three.
+        """
+        limits = {
             "executions_live_max": executions_live_max,
             "tasks_queued_max": tasks_queued_max,
             "state_bytes_max": state_bytes_max,
             "payload_bytes_max": payload_bytes_max,
+            "millicpu_max": millicpu_max,
+            "memory_bytes_max": memory_bytes_max,
+            "share": share,
         }
+        body = {name: limit for name, limit in limits.items() if limit is not ...}
         path = f"/v1/access/quotas/{quote(tenant, safe='')}"
         return cast(Mapping[str, Any], await self._connection.call("PUT", path, body=body))
 
@@ -334,7 +346,7 @@ class SyncAccess:
         """See AccessCalls.quotas."""
         return cast(tuple[Mapping[str, Any], ...], self._wait(self._calls.quotas()))
 
-    def set_quota(self, tenant: str, **limits: int | None) -> Mapping[str, Any]:
+    def set_quota(self, tenant: str, **limits: Any) -> Mapping[str, Any]:
         """See AccessCalls.set_quota."""
         return cast(Mapping[str, Any], self._wait(self._calls.set_quota(tenant, **limits)))
 

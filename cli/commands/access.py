@@ -11,6 +11,7 @@ import click
 from cli import exits
 from cli.access_documents import documents
 from cli.access_identity import identity
+from cli.access_quota import quota
 from cli.access_review import review
 from cli.access_rules import ROLES, ask_role, grants, rules, why
 from cli.held import held_options
@@ -38,6 +39,7 @@ command.add_command(identity, "identity")
 command.add_command(keys, "keys")
 command.add_command(documents, "documents")
 command.add_command(review, "review")
+command.add_command(quota, "quota")
 
 
 @command.command("create")
@@ -228,65 +230,3 @@ def recover_command(data_dir: Path, quiet: bool, as_json: bool) -> None:
         return await client.access.recover()
 
     _print_new(ask([access.url], question, token=access.token), quiet=quiet, as_json=as_json)
-
-
-@command.command("quota")
-@click.argument("tenant", required=False)
-@click.option("--executions", type=click.IntRange(0), help="Live executions at once.")
-@click.option("--tasks", type=click.IntRange(0), help="Tasks that wait for a worker at once.")
-@click.option("--bytes", "size", type=click.IntRange(0), help="Bytes that live executions hold.")
-@click.option("--payload-bytes", "payloads", type=click.IntRange(0), help="Bytes of uploads and big results.")
-@click.option("--none", "nothing", is_flag=True, help="Take the tenant's own limits away.")
-@held_options
-@node_option
-@json_option
-def quota_command(
-    tenant: str | None,
-    executions: int | None,
-    tasks: int | None,
-    size: int | None,
-    payloads: int | None,
-    nothing: bool,
-    addresses: list[str],
-    as_json: bool,
-) -> None:
-    """Show what tenants may have at once, or set it for one. What is not given is as for every tenant."""
-    given = any(limit is not None for limit in (executions, tasks, size, payloads))
-    if given and nothing:
-        raise click.UsageError("choose one: limits, or --none")
-    if (given or nothing) and tenant is None:
-        raise click.UsageError("say whose limits these are: thaiyyal-node access quota TENANT …")
-    if given or nothing:
-        assert tenant is not None
-        name = tenant
-        quotas: tuple[Any, ...] = (
-            ask(
-                addresses,
-                lambda client: client.access.set_quota(
-                    name,
-                    executions_live_max=executions,
-                    tasks_queued_max=tasks,
-                    state_bytes_max=size,
-                    payload_bytes_max=payloads,
-                ),
-            ),
-        )
-    else:
-        found = ask(addresses, lambda client: client.access.quotas())
-        quotas = tuple(quota for quota in found if tenant in (None, quota["tenant"]))
-    if as_json:
-        print_json(list(quotas))
-        return
-    if not quotas:
-        note(
-            "no tenant has limits of its own; set some with: thaiyyal-node access quota TENANT --executions 1000"
-        )
-        return
-    names = ("executions_live_max", "tasks_queued_max", "state_bytes_max", "payload_bytes_max")
-    print_table(
-        ("TENANT", "EXECUTIONS", "TASKS", "BYTES", "PAYLOAD BYTES"),
-        [
-            (quota["tenant"], *("" if quota[name] is None else quota[name] for name in names))
-            for quota in quotas
-        ],
-    )

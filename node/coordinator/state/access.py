@@ -32,14 +32,16 @@ class Quota(Struct, array_like=True, frozen=True):
     tasks_queued_max: int | None = None
     state_bytes_max: int | None = None
     payload_bytes_max: int | None = None  # None: as much as all together
-    millicpu_max: int | None = (
-        None  # of what runs at once; None: no bound. From feature level 14 on, as the next
-    )
+    # From feature level 14 on:
+    millicpu_max: int | None = None  # of what runs at once, as the next; None: no bound
     memory_bytes_max: int | None = None
     share: float | None = None  # its weight among those who wait; None: 1
 
 
 NO_QUOTA: Final = Quota()
+QUOTA_ADMITS: Final = ("executions_live_max", "tasks_queued_max", "state_bytes_max", "payload_bytes_max")
+QUOTA_RUNS: Final = ("millicpu_max", "memory_bytes_max", "share")
+"""The fields that say how much is taken in, and those that say how much of it runs."""
 
 
 class Access:

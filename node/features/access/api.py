@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from node.api.authentication import TENANT_NAME
 from node.api.openapi.schema import CHANGES, COUNT_OR_NULL, TEXT, TIME, TIME_OR_NULL, Json, object_of, ref
@@ -18,12 +18,14 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.caller import person_of
-from node.coordinator.state.access import Quota
+from node.coordinator.state.access import QUOTA_ADMITS, QUOTA_RUNS, Quota
 from node.coordinator.state.api_tokens import ALL_TENANTS, ApiToken
-from node.coordinator.state.levels import GRAPHQL_LEVEL
+from node.coordinator.state.levels import COST_LEVEL, GRAPHQL_LEVEL
 from node.errors import NotFound, Problem
 from node.features.access.background import ApiAccess
+from node.features.access.leader import needs_cost_level
 from node.rights.permissions import ROLES, Permission, permitted
+from workflow import policy, resources
 
 TAG: Final = "access"
 TAG_ABOUT: Final = "Who is let in: tokens of the API, quotas of tenants"
@@ -31,6 +33,9 @@ TAG_ABOUT: Final = "Who is let in: tokens of the API, quotas of tenants"
 RECOVERY_S: Final = 3600.0
 ttl_s_max: Final = 3650 * 86400.0
 _Count = Annotated[int, Meta(ge=0, le=1 << 50)]
+_Millicpu = Annotated[int, Meta(ge=resources.millicpu_min, le=resources.millicpu_max)]
+_Memory = Annotated[int, Meta(ge=resources.memory_min, le=resources.memory_max)]
+_Share = Annotated[float, Meta(ge=policy.weight_min, le=policy.weight_max)]
 
 
 class ApiTokenBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -46,12 +51,17 @@ class ApiTokenBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`PUT /v1/access/quotas/{tenant}`. What is left out is as for every tenant."""
+    """`PUT /v1/access/quotas/{tenant}`. Null is as for every tenant. Each of `millicpu_max`, `memory_bytes_max` and
+    `share` stays as it is when it is left out. The other four are set together: what is left out of them is null,
+    unless the body has only those three."""
 
-    executions_live_max: _Count | None = None
-    tasks_queued_max: _Count | None = None
-    state_bytes_max: _Count | None = None
-    payload_bytes_max: _Count | None = None
+    executions_live_max: _Count | UnsetType | None = UNSET
+    tasks_queued_max: _Count | UnsetType | None = UNSET
+    state_bytes_max: _Count | UnsetType | None = UNSET
+    payload_bytes_max: _Count | UnsetType | None = UNSET
+    millicpu_max: _Millicpu | UnsetType | None = UNSET
+    memory_bytes_max: _Memory | UnsetType | None = UNSET
+    share: _Share | UnsetType | None = UNSET
 
 
 @Route("GET /v1/whoami", "whoAmI", Permission.LOOK, {200: "WhoAmI"})
@@ -203,18 +213,22 @@ async def _quota_before(call: Call) -> object:
 async def set_quota(call: Call) -> AnyReply:
     """Limit what a tenant may have at once.
 
-    An empty object takes the tenant's own limits away.
+    An empty object takes the tenant's own limits away, but for processors, memory and share: null does that.
     """
     tenant = call.parameters["tenant"]
     if not TENANT_NAME.fullmatch(tenant):
         text = "a tenant's name has letters, digits, '.', '_' and '-', at most 63"
         raise ApiError("invalid_value", text, problems=[Problem(path="tenant", message=text)])
     fields = await call.read(QuotaBody)
-    quota = Quota(
-        fields.executions_live_max, fields.tasks_queued_max, fields.state_bytes_max, fields.payload_bytes_max
-    )
-    await call.node.part(ApiAccess).set_quota(tenant, quota)
-    return Reply(as_json(_quota(tenant, quota)))
+    given = {
+        name: value for name in fields.__struct_fields__ if (value := getattr(fields, name)) is not UNSET
+    }
+    quota, keep = Quota(**given), tuple(name for name in QUOTA_RUNS if name not in given)
+    if given and given.keys().isdisjoint(QUOTA_ADMITS):
+        keep += QUOTA_ADMITS
+    if needs_cost_level(quota, keep):
+        call.check_level(COST_LEVEL, "quotas of processors and memory, and shares,")
+    return Reply(as_json(_quota(tenant, await call.node.part(ApiAccess).set_quota(tenant, quota, keep))))
 
 
 def _token(token: ApiToken) -> dict[str, Any]:
@@ -275,6 +289,16 @@ SCHEMAS: Final[dict[str, Json]] = {
             "tasks_queued_max": COUNT_OR_NULL,
             "state_bytes_max": COUNT_OR_NULL,
             "payload_bytes_max": COUNT_OR_NULL,
+            "millicpu_max": {
+                **COUNT_OR_NULL,
+                "description": "Thousandths of processors that its running steps have at once: what those with "
+                "`resources` reserve, and one processor for each computing step without.",
+            },
+            "memory_bytes_max": {**COUNT_OR_NULL, "description": "That its running steps reserve at once."},
+            "share": {
+                "type": ["number", "null"],
+                "description": "Its weight among tenants that wait; null: 1.",
+            },
         }
     ),
     "Quotas": object_of({"quotas": {"type": "array", "items": ref("Quota")}}),

@@ -26,7 +26,7 @@ from node.cluster.asking import Asker
 from node.cluster.background import Around, Part
 from node.cluster.facts import CallFace
 from node.cluster.leader_watch import LeaderWatch
-from node.coordinator.state.access import Quota
+from node.coordinator.state.access import QUOTA_RUNS, Quota
 from node.coordinator.state.api_tokens import ALL_TENANTS, ApiToken, new_secret
 from node.errors import Forbidden, NotFound, NotLeader, RequestInvalid, ThaiyyalError, Unavailable
 from node.features.access.leader import Admitting
@@ -66,6 +66,7 @@ class _Used(Struct, frozen=True):
 class _SetQuota(Struct, frozen=True):
     tenant: str
     quota: Quota
+    keep: tuple[str, ...] = QUOTA_RUNS
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -212,10 +213,11 @@ class ApiAccess(Part):
         found: dict[str, Quota] = await self._ask("quotas", _Find(""), dict[str, Quota])
         return found
 
-    async def set_quota(self, tenant: str, quota: Quota) -> None:
-        """Durable when it returns."""
+    async def set_quota(self, tenant: str, quota: Quota, keep: tuple[str, ...] = QUOTA_RUNS) -> Quota:
+        """The fields of `keep` stay as they are. Durable when it returns what holds."""
         check_tenant(tenant)
-        await self._ask("set_quota", _SetQuota(tenant, quota), None)
+        found: Quota | None = await self._ask("set_quota", _SetQuota(tenant, quota, keep), Quota | None)
+        return quota if found is None else found
 
     async def _ask(self, method: str, question: Struct, answer: Any, patience_s: float = 20.0) -> Any:
         raw = await self._asker.ask(
@@ -249,8 +251,8 @@ class ApiAccess(Part):
         async def quotas(_: _Find) -> dict[str, Quota]:
             return await admitting.quotas()
 
-        async def set_quota(asked: _SetQuota) -> None:
-            await admitting.set_quota(asked.tenant, asked.quota)
+        async def set_quota(asked: _SetQuota) -> Quota | None:
+            return await admitting.set_quota(asked.tenant, asked.quota, asked.keep)
 
         def answer(method: str, kind: type[T], handler: Callable[[T], Awaitable[Any]]) -> None:
             decode = msgspec.msgpack.Decoder(kind).decode

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from node.caller import Caller, current_caller
 from node.coordinator.run import commands as c
-from node.coordinator.state.access import Quota
+from node.coordinator.state.access import NO_QUOTA, QUOTA_ADMITS, QUOTA_RUNS, Quota
 from node.coordinator.state.api_tokens import ApiToken
-from node.coordinator.state.levels import GRAPHQL_LEVEL
+from node.coordinator.state.levels import COST_LEVEL, GRAPHQL_LEVEL
 from node.errors import Forbidden
 from node.rights.permissions import ROLES, height
 
@@ -85,6 +85,20 @@ class Admitting:
         await self._c.read_barrier()
         return dict(sorted(self._c.replica.state.access.quotas.items()))
 
-    async def set_quota(self, tenant: str, quota: Quota) -> None:
-        """An empty one takes the tenant's own limits away."""
-        await self._c.propose(c.SetQuota(tenant, quota))
+    async def set_quota(self, tenant: str, quota: Quota, keep: tuple[str, ...]) -> Quota | None:
+        """An empty one takes the tenant's own limits away, but for the fields of `keep`. Returns what holds then; None
+        below feature level 14, where that is `quota`, and nodes of earlier releases expect no answer."""
+        if needs_cost_level(quota, keep):
+            self._c.check_level(COST_LEVEL)
+        if self._c.cluster_level() < COST_LEVEL:
+            await self._c.propose(c.SetQuota(tenant, quota))
+            return None
+        await self._c.propose(c.SetQuota(tenant, quota, keep))
+        return self._c.replica.state.access.quotas.get(tenant, NO_QUOTA)
+
+
+def needs_cost_level(quota: Quota, keep: tuple[str, ...]) -> bool:
+    """Would a member of an earlier release get this change wrong?"""
+    return any(getattr(quota, name) is not None for name in QUOTA_RUNS) or not set(keep).isdisjoint(
+        QUOTA_ADMITS
+    )

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.access import Quota
+from node.coordinator.state.access import NO_QUOTA, Quota
 from node.coordinator.state.api_tokens import ApiToken
 from node.coordinator.state.audit_records import Reported
 from node.coordinator.state.commands import Command, Own, Told
@@ -85,9 +87,12 @@ class SetQuota(Command, frozen=True, tag=103):
 
     tenant: str
     quota: Quota
+    keep: tuple[str, ...] = ()  # fields that stay as they are; from feature level 14 on
 
     def apply(self, t: Transition) -> Answer:
-        t.state.access.set_quota(self.tenant, self.quota, t.state.limits.access)
+        before = t.state.access.quotas.get(self.tenant, NO_QUOTA)
+        kept = {name: getattr(before, name) for name in Quota.__struct_fields__ if name in self.keep}
+        t.state.access.set_quota(self.tenant, replace(self.quota, **kept), t.state.limits.access)
         return None
 
     def told(self) -> Told:
