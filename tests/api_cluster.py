@@ -170,10 +170,11 @@ class SeenFrom:
         if self._cluster.made.pop(token_id, None) is None:
             raise NotFound(f"no token has the id {token_id!r}")
 
-    async def drain(self, node: str, *, on: bool) -> MemberView:
+    async def drain(self, node: str, *, on: bool, within_s: float | None = None) -> MemberView:
         self._check("drain")
         found = self._cluster.find(node)
-        return self._cluster.change(found.id, draining=on, drained=on and not found.running)
+        gone_by = None if within_s is None else NOW + within_s
+        return self._cluster.change(found.id, draining=on, drained=on and not found.running, gone_by=gone_by)
 
     async def pause(self, node: str, *, on: bool, by: str, reason: str) -> MemberView:
         self._check("pause")

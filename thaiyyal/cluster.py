@@ -91,6 +91,7 @@ class Member:
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     has_walls: bool | None = None
     why_no_walls: str = ""
+    gone_by: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,10 +143,14 @@ class ClusterCalls:
             "DELETE", f"/v1/cluster/tokens/{quote(token_id, safe='')}", repeatable=False
         )
 
-    async def drain(self, node: str, *, on: bool = True) -> Member:
-        """The node gets no new tasks (`on=False`: gets tasks again); `drained` of a member says when it has none."""
+    async def drain(self, node: str, *, on: bool = True, within_s: float | None = None) -> Member:
+        """The node gets no new tasks (`on=False`: gets tasks again); `drained` of a member says when it has none.
+
+        `within_s`: it will be gone then, and what will not end there in time goes to others at once.
+        """
         path = f"/v1/cluster/members/{quote(node, safe='')}/drain"
-        return _member(await self._connection.call("POST", path, body={"on": on}))
+        body = {"on": on} if within_s is None else {"on": on, "within_s": within_s}
+        return _member(await self._connection.call("POST", path, body=body))
 
     async def pause(self, node: str, *, on: bool = True, reason: str = "", by: str = "") -> Member:
         """The node gets no new tasks and stays (`on=False`: gets tasks again)."""
@@ -270,9 +275,9 @@ class SyncCluster:
         """See ClusterCalls.pause."""
         return cast(Member, self._wait(self._calls.pause(node, on=on, reason=reason, by=by)))
 
-    def drain(self, node: str, *, on: bool = True) -> Member:
+    def drain(self, node: str, *, on: bool = True, within_s: float | None = None) -> Member:
         """See ClusterCalls.drain."""
-        return cast(Member, self._wait(self._calls.drain(node, on=on)))
+        return cast(Member, self._wait(self._calls.drain(node, on=on, within_s=within_s)))
 
     def encryption(self) -> Mapping[str, Any]:
         """See ClusterCalls.encryption."""

@@ -1,6 +1,9 @@
 """Give a node no new tasks. What runs there ends or is handed over; leadership and vote move.
 
 NODE is an id, the beginning of one, or an address (`members` shows them).
+
+With --within the node will be taken away. What it has not begun goes back, and pure and read steps that will not end in
+time go to others at once, which uses up no retry. A write that runs is never stopped.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from cli import exits
 from cli.addresses import host_and_port, is_loopback
 from cli.held import held_options_with, when_held
 from cli.members import vote_text
-from cli.options import json_option, node_option
+from cli.options import Duration, json_option, node_option
 from cli.output import note, print_json
 from cli.questions import ask
 from thaiyyal.client import Client
@@ -26,11 +29,15 @@ ORDER = 130
 
 # How often a command that waits looks again.
 _poll_s: Final = 0.5
+_within_s_max: Final = 86_400.0
 
 
 @click.command()
 @click.argument("name", metavar="NODE")
 @click.option("--off", is_flag=True, help="Take the drain back: the node gets tasks again.")
+@click.option(
+    "--within", "within_s", type=Duration(), help="The node will be gone after so long, such as 25s."
+)
 @held_options_with(
     "Return when nothing runs there, and it neither leads nor votes; where others have to agree, wait for that first."
 )
@@ -40,11 +47,19 @@ _poll_s: Final = 0.5
 )  # fmt: skip
 @node_option
 @json_option
-def command(name: str, off: bool, timeout_s: float, addresses: list[str], as_json: bool) -> None:
+def command(
+    name: str, off: bool, within_s: float | None, timeout_s: float, addresses: list[str], as_json: bool
+) -> None:
+    if within_s is not None and off:
+        raise click.UsageError("--within begins a drain, and --off takes one back: give one of them")
+    if within_s is not None and within_s > _within_s_max:
+        raise click.BadParameter("that is more than a day; drain without it", param_hint="--within")
     wait = when_held().wait and not off
 
     async def question(client: Client) -> Member:
-        member = await client.cluster.drain(name, on=not off)
+        member = await client.cluster.drain(name, on=not off, within_s=within_s)
+        if within_s is not None and member.gone_by is None:
+            note("--within has no effect until all nodes are upgraded: what runs there stays there")
         return await _wait_drained(client, member, timeout_s) if wait else member
 
     member = ask(addresses, question)
@@ -54,6 +69,9 @@ def command(name: str, off: bool, timeout_s: float, addresses: list[str], as_jso
         note(f"{member.id} at {member.address} gets tasks again")
     elif member.drained:
         note(f"{member.id} at {member.address} is drained; stop it, or let it go with{how_to_leave(member)}")
+    elif member.gone_by is not None:
+        note(f"{member.id} at {member.address} drains until {member.gone_by}: {member.running} tasks run, and what "
+             "will not end by then goes to others, but for writes that have begun")  # fmt: skip
     else:
         note(f"{member.id} at {member.address} drains: {member.running} tasks run; take it back with: "
              f"thaiyyal-node drain {member.id} --off")  # fmt: skip

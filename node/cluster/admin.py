@@ -44,6 +44,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     clock_ahead_s: float | None = None  # of the voters' clocks together; None: it has not told the leader
     has_walls: bool | None = None  # it can put steps behind them; None: it has not told the leader
     why_no_walls: str = ""
+    gone_by: float | None = None  # it drains, and will be taken away then
 
 
 class ClusterView(Struct, frozen=True, kw_only=True):
@@ -99,8 +100,9 @@ class ClusterAdmin(Protocol):
 
     async def revoke_token(self, token_id: str) -> None: ...
 
-    async def drain(self, node: str, *, on: bool) -> MemberView:
-        """`node`: an id, a unique prefix of one, or an address. NotFound, Conflict (it would stop the cluster)."""
+    async def drain(self, node: str, *, on: bool, within_s: float | None = None) -> MemberView:
+        """`node`: an id, a unique prefix of one, or an address. NotFound, Conflict (it would stop the cluster).
+        `within_s`: it will be gone then."""
         ...
 
     async def pause(self, node: str, *, on: bool, by: str, reason: str) -> MemberView:

@@ -61,6 +61,7 @@ class _Node(Struct, frozen=True):
     on: bool = True
     force: bool = False
     revoke: bool = False
+    within_s: float | None = None  # of a drain
 
 
 class _Replace(Struct, frozen=True):
@@ -247,9 +248,9 @@ class ClusterControl:
         """See ClusterAdmin. Raises NotFound."""
         await self._ask_once_done("revoke_token", _Node(token_id))
 
-    async def drain(self, node: str, *, on: bool) -> MemberView:
+    async def drain(self, node: str, *, on: bool, within_s: float | None = None) -> MemberView:
         """See ClusterAdmin."""
-        return await self._ask("drain", _Node(node, on=on), MemberView)
+        return await self._ask("drain", _Node(node, on=on, within_s=within_s), MemberView)
 
     async def pause(self, node: str, *, on: bool, by: str, reason: str) -> MemberView:
         """See ClusterAdmin."""
@@ -484,7 +485,7 @@ class ClusterControl:
         member = self._find(asked.node)
         if asked.on and not member.draining:
             self._refuse_last(member, "drain")
-        await coordinator.drain_member(member.id, asked.on)
+        await coordinator.drain_member(member.id, asked.on, within_s=asked.within_s)
         self.steering.poke()
         return self._member_view(member.id)
 

@@ -300,6 +300,7 @@ class ClusterLens:
             status=standing,
             gossip="alive" if member.id == self._node_id else self._gossip.state_of(member.id),
             draining=member.draining,
+            gone_by=member.gone_by,
             drained=member.draining and running == 0 and vote not in ("leader", "voter"),
             version=facts.version if facts is not None and facts.version else member.version,
             slots=member.slots,

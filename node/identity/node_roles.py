@@ -30,6 +30,8 @@ MAY_SEND: Final[dict[str, frozenset[NodeRole]]] = {
     "task.Refusal": _VOTER,
     "task.Tasks": _VOTER,
     "task.CancelAttempts": _VOTER,
+    "task.GiveBack": _VOTER,
+    "task.GiveUp": _VOTER,
     "task.OutcomesTaken": _VOTER,
     "task.HeartbeatTaken": _VOTER,
     "call.triggers.hold": _VOTER,

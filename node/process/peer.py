@@ -3,7 +3,7 @@
 Start                                              Stop (graceful)
  1. the data directory is locked                    1. the API takes no new connections; streams end
  2. the user's step types are loaded                2. triggers end; leadership goes to another voter
- 3. the node knows who it is: founds, or joins      3. no more tasks are taken; running ones get their time
+ 3. the node knows who it is: founds, or joins      3. no more tasks are taken; others end in time, or go elsewhere
  4. the stores are opened (live state)              4. requests under way get their answers
  5. the API listens: alive, not ready (503)         5. runners end; what they had is reported
  6. gossip and the links: the others are found      6. the stores are flushed: a restart has nothing to replay
@@ -286,7 +286,7 @@ class Peer:
             await part.let_go()
         if node.voter is not None:
             await node.control.steering.step_down(STEP_DOWN_S)
-        runners.agent.drain()
+        runners.agent.drain(self._settings.drain_s)
         await up.api.close()
         await runners.pool.close(drain_s=self._settings.drain_s)
         await runners.payloads.drain(REPORTS_S)

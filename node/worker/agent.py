@@ -33,6 +33,8 @@ from node.worker.session import (
     FRAME_BYTES_MAX,
     SINGLE_BYTES_MAX,
     CancelAttempts,
+    GiveBack,
+    GiveUp,
     Heartbeat,
     HeartbeatTaken,
     Lead,
@@ -96,6 +98,14 @@ class Pool(Protocol):
         """Stop all that may write."""
         ...
 
+    def give_back(self, keys: Sequence[TaskKey]) -> None:
+        """Those of these that have not begun end as Lost, not started."""
+        ...
+
+    def give_up(self, keys: Sequence[TaskKey]) -> None:
+        """Stop these, and harm no other task for it."""
+        ...
+
     def running(self) -> list[TaskKey]:
         """What it has."""
         ...
@@ -142,6 +152,7 @@ class WorkerAgent:
         self._pool: Pool | None = None
         self._busy: Callable[[], float] | None = None
         self._draining = False
+        self._gone_at: float | None = None
         rng = rng or random.SystemRandom()
         self.session: Final = f"{rng.getrandbits(64):016x}"
         self.term = 0
@@ -192,10 +203,17 @@ class WorkerAgent:
         """Before gossip runs: leaders are told with the first report."""
         self._info = replace(self._info, api_address=address)
 
-    def drain(self) -> None:
-        """Take no more tasks; what runs may end. There is no way back but a restart."""
+    def drain(self, within_s: float | None = None) -> None:
+        """Take no more tasks; what runs may end, `within_s` if that is given: leaders see to what will not. There is no
+        way back but a restart."""
         self._draining = True
+        if within_s is not None:
+            self._gone_at = self._clock() + within_s
         self._send_heartbeat()
+
+    @property
+    def _left_s(self) -> float | None:
+        return None if self._gone_at is None else max(self._gone_at - self._clock(), 0.0)
 
     @property
     def capacity(self) -> int:
@@ -247,6 +265,10 @@ class WorkerAgent:
                 if self._pool is not None:
                     for key in message.attempts:
                         self._pool.cancel(*key, gently=message.gently)
+            case GiveBack() if self._pool is not None:
+                self._pool.give_back(message.attempts)
+            case GiveUp() if self._pool is not None:
+                self._pool.give_up(message.attempts)
             case Welcome():
                 if message.epoch == self._epoch:
                     self._welcomed = self._accepted = True
@@ -308,6 +330,7 @@ class WorkerAgent:
             self._info,
             running,
             ended,
+            self._left_s,
         )
         self._reported = self._port.send(self.leader_id, report)
         if self._reported:
@@ -402,7 +425,9 @@ class WorkerAgent:
         running = len(self._pool.running()) if self._pool is not None else 0
         busy = self._busy() if self._busy is not None else None
         slots = self._info.slots
-        beat = Heartbeat(self.term, self._epoch, self._clock(), self.capacity, running, slots, busy)
+        beat = Heartbeat(
+            self.term, self._epoch, self._clock(), self.capacity, running, slots, busy, self._left_s
+        )
         self._port.send(self.leader_id, beat)
 
     def _tick(self) -> None:

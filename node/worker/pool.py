@@ -6,6 +6,7 @@
 
 Rules (handing.py has which runner gets a task, stopping.py how one is ended):
 - a task that needs a wall waits for a runner of its own rights instead (walls/runners.py), and never goes to another;
+- a task with a size gets a runner of its own, behind a wall if need be, and ends no sooner than that (held/runners.py);
 - a task with the step of a package waits for its host first, and ends no sooner than its call there (hosts/tasks.py);
 - what a task is (CPU or I/O) is known from its plan: a runner answers every plan with the kinds of its segments;
 - a task that certainly did not start is handed out again, silently; one that did ends as `Lost`, unless the runner
@@ -36,6 +37,8 @@ from node.worker.dispatch import Dispatch
 from node.worker.door import Door, Visit
 from node.worker.frames import encode_frame
 from node.worker.handing import Backlog, Handing, Links, Opens, release
+from node.worker.held.holding import Holding
+from node.worker.held.runners import HeldRunners
 from node.worker.hints import hear
 from node.worker.hosts.hosts import Hosts
 from node.worker.hosts.tasks import HostedTasks
@@ -67,6 +70,7 @@ from node.worker.messages import (
     ToReturn,
     ToStop,
 )
+from node.worker.parting import LEAVES, Parting
 from node.worker.plans import FetchPlan, Plans
 from node.worker.pool_stats import PoolStats
 from node.worker.settings import WorkerSettings
@@ -99,6 +103,7 @@ class WorkerPool:
         links: Links | None = None,
         door: Door | None = None,
         hosts: Hosts | None = None,
+        holding: Holding | None = None,
         is_unruled: Callable[[], bool] = lambda: False,
         on_traced: OnTraced | None = None,
         may_write_until: Callable[[], float] = lambda: math.inf,
@@ -134,6 +139,7 @@ class WorkerPool:
             finish=self._finish,
         )
         self._stopping = Stopping(settings, self._all_runners)
+        self._parting = Parting(self._tasks, self._stopping, self._stop)
         self.walls: Final = Walls(
             settings,
             door,
@@ -141,6 +147,15 @@ class WorkerPool:
             slots=lambda: self._supervisor.count,
             hand_to=self._hand_to,
             again=self._sort_again,
+            finish=self._finish,
+        )
+        self._held = HeldRunners(
+            settings,
+            holding or Holding(settings, slots),
+            self.walls,
+            self,
+            shared=self._shared_runners,
+            hand_to=self._hand_to,
             finish=self._finish,
         )
         self._hosted: HostedTasks | None = None
@@ -179,6 +194,7 @@ class WorkerPool:
                     await self._is_empty.wait()
         await self._plans.close()
         await self._supervisor.close()
+        await self._held.close()
         await self.walls.close()
         if self._hosted is not None:
             await self._hosted.hosts.close()
@@ -223,15 +239,18 @@ class WorkerPool:
             self._supervisor.let_go(runner)
 
     def busy(self) -> float:
-        """How many runners are busy (load.py)."""
-        return self._load.busy(clocks.awake(), self._all_runners())
+        """How many runners are busy (load.py). Those of tasks with a size are no slots, and do not count."""
+        return self._load.busy(clocks.awake(), self._shared_runners())
 
     def wanted(self) -> float:
         """How many would be busy if there were enough of them."""
         waiting = [each for backlog in (self._backlog, *self.walls.backlogs()) for each in backlog.cpu]
-        return self._load.wanted(clocks.awake(), self._all_runners(), waiting)
+        return self._load.wanted(clocks.awake(), self._shared_runners(), waiting)
 
     def _all_runners(self) -> list[Runner]:
+        return self._shared_runners() + self._held.runners() if self._held.stays else self._shared_runners()
+
+    def _shared_runners(self) -> list[Runner]:
         return self._runners + self.walls.runners() if self.walls.runners_started else self._runners
 
     @property
@@ -272,7 +291,9 @@ class WorkerPool:
         A step that does not end takes its runner with it, and what else runs there; not if asked `gently`.
         """
         dispatch = self._tasks.get((execution_id, segment, path, attempt))
-        if dispatch is not None and (dispatch.stop is None or (dispatch.gently and not gently)):
+        if dispatch is None or self._parting.has_given_up(dispatch):
+            return
+        if dispatch.stop is None or (dispatch.gently and not gently):
             dispatch.gently = gently
             self._stop(dispatch, "cancelled", "the execution was cancelled")
 
@@ -285,6 +306,8 @@ class WorkerPool:
         count = 0
         for dispatch in list(self._tasks.values()):
             if dispatch.frame.effect == "write" and dispatch.key not in self._stopping.losing:
+                if self._held.has_ended(dispatch):
+                    continue
                 count += 1
                 is_in_host = dispatch.hosted is not None and dispatch.hosted.is_running
                 if dispatch.hosted is not None:
@@ -297,6 +320,14 @@ class WorkerPool:
                 if dispatch.stop is None:  # else its stop is being enforced, and has no patience any more
                     self._stop(dispatch, "cancelled", reason)
         return count
+
+    def give_back(self, keys: Sequence[TaskKey]) -> None:
+        """The node leaves: those of these that have not begun end as Lost with `started=False`."""
+        self._parting.give_back(keys)
+
+    def give_up(self, keys: Sequence[TaskKey]) -> None:
+        """The node leaves, and others run these anew: they stop, and no other task is harmed for it."""
+        self._parting.give_up(keys)
 
     def running(self) -> list[TaskKey]:
         """The attempts that are with this pool: what a worker reports to a new leader.
@@ -312,26 +343,27 @@ class WorkerPool:
 
     def stats(self) -> PoolStats:
         """A snapshot; cheap."""
-        supervisor, walls, everyone = self._supervisor, self.walls, self._all_runners()
+        supervisor, walls, held, everyone = self._supervisor, self.walls, self._held, self._all_runners()
         processes = [runner.process for runner in self._runners]
         return PoolStats(
             slots=self.slots,
             runners_ready=sum(runner.is_ready for runner in self._runners),
             runner_pids=tuple(process.pid for process in processes if process is not None),
-            backlog=len(self._backlog) + sum(map(len, walls.backlogs())),
+            backlog=len(self._backlog) + sum(map(len, walls.backlogs())) + len(held.waiting),
             waiting_for_plan=self._plans.waiting,
             running_cpu=sum(runner.cpu for runner in everyone),
             running_io=sum(runner.io for runner in everyone),
             finished=self._finished,
             lost=self._lost,
             handed_again=self._handed_again,
-            runners_started=supervisor.runners_started + walls.runners_started,
-            runners_lost=supervisor.runners_lost + walls.runners_lost,
+            runners_started=supervisor.runners_started + walls.runners_started + held.runners_started,
+            runners_lost=supervisor.runners_lost + walls.runners_lost + held.runners_lost,
             garbage=self._garbage,
             outstanding_peak=self._outstanding_peak,
             start_error=supervisor.start_error,
             busy_s=self._busy_us / 1e6,
-            walled=len(everyone) - len(self._runners),
+            walled=len(walls.runners()),
+            held=len(held.stays),
             hosts=0 if self._hosted is None else len(self._hosted.hosts.pids()),
         )
 
@@ -341,6 +373,9 @@ class WorkerPool:
         """Where a task goes that is with no runner: to its end, to its plan, or to a backlog."""
         if dispatch.stop is not None:
             self._finish(dispatch, dispatch.failed(dispatch.stop_error(dispatch.stop)))
+            return
+        if dispatch.goes_back:
+            self._finish(dispatch, dispatch.lost("not_taken", LEAVES, started=False))
             return
         task = dispatch.frame.task
         if dispatch.profile is None:
@@ -359,9 +394,13 @@ class WorkerPool:
             if kind.python_steps or kind.http_step or kind.analytics_steps:
                 dispatch.visit = Visit(dispatch.frame, dispatch.key, kind)
                 dispatch.visit.on_wait = None if self._lobby is None else self._lobby.wait_has_changed
-                if kind.hosted is not None and self._hosted is not None and self._hosted.keeps(dispatch):
+                is_hosted = kind.hosted is not None and dispatch.frame.size is None
+                if is_hosted and self._hosted is not None and self._hosted.keeps(dispatch):
                     return
-        if (
+        if dispatch.frame.size is not None:
+            if self._lobby is None or not self._lobby.keeps(dispatch):
+                self._held.take(dispatch)
+        elif (
             dispatch.visit is None
             or self._lobby is None
             or (not dispatch.visit.kind.secret_reads and self._is_unruled())
@@ -381,7 +420,9 @@ class WorkerPool:
         if error is not None:
             self._finish(dispatch, dispatch.failed(error))
             return
-        if not self.walls.take(dispatch):
+        if dispatch.frame.size is not None:
+            self._held.take(dispatch)
+        elif not self.walls.take(dispatch):
             self._backlog.add(dispatch)
         self._hand_out()
 
@@ -418,6 +459,8 @@ class WorkerPool:
     # ---- stopping
 
     def _stop(self, dispatch: Dispatch, code: Literal["cancelled", "timeout"], message: str) -> None:
+        if self._held.has_ended(dispatch):
+            return
         dispatch.stop = stop = ToStop(dispatch.ticket, code, message)
         if dispatch.runner is not None:
             self._stopping.ask(dispatch)
@@ -428,7 +471,7 @@ class WorkerPool:
         is_kept = (hosted is not None and hosted.is_waiting) or (
             self._lobby is not None and self._lobby.forget(dispatch)
         )
-        if not is_kept and not self._plans.forget(dispatch):
+        if not is_kept and not self._plans.forget(dispatch) and not self._held.forget(dispatch):
             assert dispatch.backlog is not None
             dispatch.backlog.remove(dispatch)
         self._finish(dispatch, dispatch.failed(dispatch.stop_error(stop)))
@@ -510,7 +553,7 @@ class WorkerPool:
             profile = dispatch.profile
             assert profile is not None
             is_io = profile.kind.is_io
-            if not is_io:
+            if not is_io and dispatch.frame.size is None:
                 runner.is_slow = False
                 ran_us += wall_us
                 profile.learn_cost(wall_us)
@@ -549,6 +592,8 @@ class WorkerPool:
             if (ending := dispatch.hosted.ending(outcome)) is None:
                 return
             outcome = ending
+        if dispatch.frame.size is not None and self._held.keeps(dispatch, outcome):
+            return
         del self._tasks[dispatch.key]
         self._finished += 1
         if dispatch.visit is not None:

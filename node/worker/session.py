@@ -1,6 +1,6 @@
 """What leader and workers say to each other on task links, and the port through which one node says it.
 
-    leader ──► worker   Lead, Welcome, Refusal, Tasks, CancelAttempts, OutcomesTaken, HeartbeatTaken
+    leader ──► worker   Lead, Welcome, Refusal, Tasks, CancelAttempts, OutcomesTaken, HeartbeatTaken, GiveBack, GiveUp
     worker ──► leader   Report, Outcomes, Heartbeat, TaskHeartbeats
 
 Every message carries the term of the leader that it is from or for: a worker follows the highest term that it has heard
@@ -108,6 +108,20 @@ class HeartbeatTaken(Struct, frozen=True, array_like=True, tag=7):
     rests: bool = False  # nothing goes on in the cluster: a worker without tasks may take `rest_heartbeat_s`
 
 
+class GiveBack(Struct, frozen=True, array_like=True, tag=8):
+    """You leave: those of these that have not begun must not. From feature level 14 on."""
+
+    term: int
+    attempts: list[TaskKey]
+
+
+class GiveUp(Struct, frozen=True, array_like=True, tag=9):
+    """You leave, and these are not yours any more: stop them, at no cost to others. From feature level 14 on."""
+
+    term: int
+    attempts: list[TaskKey]
+
+
 class Report(Struct, frozen=True, array_like=True, tag=20):
     """Everything that a worker has. `accepted`: a leader has welcomed this session before."""
 
@@ -119,6 +133,7 @@ class Report(Struct, frozen=True, array_like=True, tag=20):
     info: WorkerInfo
     running: list[TaskKey]
     ended: list[TaskKey]  # outcomes that no leader has taken; they follow
+    left_s: float | None = None  # it is stopping, and what runs has so long
 
 
 class Outcomes(Struct, frozen=True, array_like=True, tag=21):
@@ -139,6 +154,7 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=22):
     running: int
     slots: int = 0  # runners, as they are now; 0: not told, those of the report count
     busy: float | None = None  # how many of them, in the mean (node/worker/load.py)
+    left_s: float | None = None  # as of Report
 
 
 class TaskHeartbeats(Struct, frozen=True, array_like=True, tag=23):
@@ -148,7 +164,9 @@ class TaskHeartbeats(Struct, frozen=True, array_like=True, tag=23):
     heartbeats: list[TaskHeartbeat]
 
 
-FromLeader = Lead | Welcome | Refusal | Tasks | CancelAttempts | OutcomesTaken | HeartbeatTaken
+FromLeader = (
+    Lead | Welcome | Refusal | Tasks | CancelAttempts | OutcomesTaken | HeartbeatTaken | GiveBack | GiveUp
+)
 FromWorker = Report | Outcomes | Heartbeat | TaskHeartbeats
 TaskMessage = FromLeader | FromWorker
 

@@ -21,6 +21,7 @@ from node.errors import Overloaded, StorageFull, ThaiyyalError, Unavailable
 from node.values.in_runner import payloads_named
 from node.values.references import MARK, Reference, ReferenceInvalid, find
 from node.worker.messages import Lost, LostCode, TaskFrame, TaskKey, TaskOutcome
+from node.worker.parting import LEAVES
 from workflow.messages import SegmentResult, StepError
 
 log = logging.getLogger("thaiyyal.worker")
@@ -46,6 +47,10 @@ class Pool(Protocol):
     ) -> None: ...
 
     def lose_writes(self, code: LostCode, reason: str) -> int: ...
+
+    def give_back(self, keys: Sequence[TaskKey]) -> None: ...
+
+    def give_up(self, keys: Sequence[TaskKey]) -> None: ...
 
     def running(self) -> list[TaskKey]: ...
 
@@ -175,6 +180,27 @@ class PayloadPool:
         if lost:
             self._on_results(lost)
         return len(lost) + self._pool.lose_writes(code, reason)
+
+    def give_back(self, keys: Sequence[TaskKey]) -> None:
+        """See Pool."""
+        assert self._pool is not None
+        self._fetch_no_more(keys)
+        self._pool.give_back(keys)
+
+    def give_up(self, keys: Sequence[TaskKey]) -> None:
+        """See Pool."""
+        assert self._pool is not None
+        self._fetch_no_more(keys)
+        self._pool.give_up(keys)
+
+    def _fetch_no_more(self, keys: Sequence[TaskKey]) -> None:
+        lost = []
+        for key in keys:
+            if (fetching := self._fetching.pop(key, None)) is not None:
+                fetching[1].cancel()
+                lost.append(TaskOutcome(*key, None, Lost("not_taken", LEAVES, False, False)))
+        if lost:
+            self._on_results(lost)
 
     # ---- before -----------------------------------------------------------------------------------------------
 

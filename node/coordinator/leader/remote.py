@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, cast
@@ -23,6 +24,7 @@ from typing import Any, cast
 import msgspec
 
 from node.beat import BEAT_S, next_beat
+from node.coordinator.leader.departures import Departures
 from node.coordinator.leader.leader import Leader
 from node.coordinator.leader.proposals import Receipt
 from node.coordinator.leader.sink import Sink
@@ -32,10 +34,12 @@ from node.coordinator.state.effects import Answer, Refused
 from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.members import Member, Role
 from node.errors import RequestInvalid, ThaiyyalError
-from node.worker.messages import TaskOutcome
+from node.worker.messages import TaskKey, TaskOutcome
 from node.worker.offer import Offer
 from node.worker.session import (
     CancelAttempts,
+    GiveBack,
+    GiveUp,
     Heartbeat,
     HeartbeatTaken,
     Lead,
@@ -117,6 +121,7 @@ class _Remote:
         self.is_confirmed = False  # it had an answer to a heartbeat in the newest epoch
         self.rests = False  # as its last answer said: then little is left of its lease
         self.under_way: set[int] = set()  # batches of outcomes that have not taken effect
+        self.stops_at: float | None = None  # it has said that it is stopping
 
     @property
     def epoch(self) -> int:
@@ -174,6 +179,7 @@ class RemoteWorkers:
         self._has_told_offers = False
         self._was_calm = False  # at the last look
         self._background: set[asyncio.Task[None]] = set()
+        self._departures = Departures(leader, give_back=self._give_back, give_up=self._give_up)
         self.stale_total = 0
         self.lost_total = 0
         self.adopted_sessions_total = 0
@@ -209,6 +215,7 @@ class RemoteWorkers:
         for remote in self._remotes.values():
             if remote.is_attached:
                 self._leader.forget(remote.peer)
+                self._departures.forget(remote.peer)
         self._remotes.clear()
         self._lost_heard_at.clear()
         self._losing.clear()
@@ -301,6 +308,7 @@ class RemoteWorkers:
             remote.report, remote.ended = report, report.ended
             remote.capacity, remote.heard_at, remote.down_at = report.capacity, now, None
             remote.is_admitted = remote.is_confirmed = False
+        self._note_stop(remote, report.left_s, now)
         if remote.is_attached:
             self._leader.scheduler.workers[peer].means = report.info.means
             self._leader.missing(peer, {*report.running, *report.ended})
@@ -351,6 +359,9 @@ class RemoteWorkers:
     def _adopt(self, remote: _Remote) -> None:
         """What it says to have is its own from now on, unless the state has moved on: then it must stop."""
         strangers = self._leader.adopt(remote.peer, remote.report.running, remote.ended)
+        if strangers and self._left_s(remote) is not None:  # it may have missed that they were handed over
+            self._give_up(remote.peer, strangers)
+            return
         twice = [key for key in strangers if self._leader.scheduler.is_running(key)]  # hedged
         if twice:
             self._port.send(remote.peer, CancelAttempts(self._term, twice, True))
@@ -471,6 +482,9 @@ class RemoteWorkers:
                 remote.told_at = now
                 self._leader.scheduler.stop_again(peer)
         self._set_capacity(remote)
+        if beat.left_s is not None:
+            self._note_stop(remote, beat.left_s, now)
+            self._see_off(remote)
         self._unconfirmed[peer] = (remote, beat.epoch, beat.sent_at)
         if is_awaited or (rests and len(self._unconfirmed) == len(self._remotes)):
             self._start_confirming()
@@ -586,6 +600,7 @@ class RemoteWorkers:
                 self._lose(remote, reason)
             else:
                 self._set_capacity(remote)
+                self._see_off(remote)
         self._decide_if_ripe()
         if not self._has_told_offers and self._leader.cluster_level >= COST_LEVEL:
             self._tell_offers()
@@ -647,6 +662,9 @@ class RemoteWorkers:
         settled = asyncio.Event()
         receipt = Receipt(settled.set)
         if remote.is_attached:
+            if self._left_s(remote) is not None:
+                self._departures.gone(self._leader.scheduler.workers[peer], receipt)
+            self._departures.forget(peer)
             self._leader.detach(peer, reason, receipt)
         receipt.settle()
         self._spawn(self._after_losses(peer, event, settled, reason if is_down else ""), f"lose {peer}")
@@ -692,6 +710,38 @@ class RemoteWorkers:
         while node_id in self._losing:
             await self._losing[node_id].wait()
 
+    # ---- nodes that leave (departures.py) ---------------------------------------------------------------------
+
+    def _note_stop(self, remote: _Remote, left_s: float | None, now: float) -> None:
+        """Not of this node itself: if it stops and still leads, no other can, and what is moved would have no
+        leader."""
+        if left_s is not None and left_s >= 0 and remote.peer != self._node_id:
+            remote.stops_at = now + left_s
+
+    def _left_s(self, remote: _Remote) -> float | None:
+        """Until it is gone, by its own word or an operator's; None: nobody has said that it will be."""
+        member = self._leader.membership.members.get(remote.peer)
+        gone_by = None if member is None else member.gone_by
+        if (gone_by is None and remote.stops_at is None) or self._leader.cluster_level < COST_LEVEL:
+            return None
+        return min(
+            math.inf if gone_by is None else gone_by - self._leader.cluster_time,
+            math.inf if remote.stops_at is None else remote.stops_at - self._loop.time(),
+        )
+
+    def _see_off(self, remote: _Remote) -> None:
+        left_s = self._left_s(remote)
+        if left_s is None:
+            self._departures.forget(remote.peer)
+        elif remote.is_attached:
+            self._departures.look(self._leader.scheduler.workers[remote.peer], left_s, self._loop.time())
+
+    def _give_back(self, peer: str, keys: list[TaskKey]) -> None:
+        self._port.send(peer, GiveBack(self._term, keys))
+
+    def _give_up(self, peer: str, keys: list[TaskKey]) -> None:
+        self._port.send(peer, GiveUp(self._term, keys))
+
     # ---- outcomes ---------------------------------------------------------------------------------------------
 
     def _take_outcomes(self, peer: str, message: Outcomes) -> None:
@@ -715,6 +765,8 @@ class RemoteWorkers:
                 self._taken.setdefault(peer, []).append(number)
 
         receipt = Receipt(taken)
+        if remote is not None and remote.is_attached and self._left_s(remote) is not None:
+            self._departures.take_outcomes(self._leader.scheduler.workers[peer], message.outcomes, receipt)
         self._leader.reporting.outcomes(peer, message.outcomes, receipt)
         receipt.settle()
 
@@ -764,6 +816,7 @@ class RemoteWorkers:
             "term": self._term,
             "held": len(takeover) if takeover is not None else 0,
             "lost_total": self.lost_total,
+            "handed_over_total": self._departures.handed_over_total,
             "stale_total": self.stale_total,
             "waiting_reasons": [msgspec.structs.asdict(r) for r in self._leader.scheduler.waiting_reasons()],
             "workers": {

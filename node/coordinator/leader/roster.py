@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from node.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.state.audit_records import CLUSTER
-from node.coordinator.state.levels import outlook
+from node.coordinator.state.levels import COST_LEVEL, outlook
 from node.coordinator.state.members import Member, Role, Token, TokenRole, secret_hash, token_id
 from node.coordinator.state.trust import Trust
 from node.errors import RequestInvalid
@@ -95,9 +95,18 @@ async def member_down(coordinator: Coordinator, id: str) -> Member:
     return member
 
 
-async def drain_member(coordinator: Coordinator, id: str, on: bool = True) -> Member:
-    """A member gets no new work, or does again. Raises NotFound."""
-    member: Member = await coordinator.propose(c.DrainMember(id, on))
+async def drain_member(
+    coordinator: Coordinator, id: str, on: bool = True, *, within_s: float | None = None
+) -> Member:
+    """A member gets no new work, or does again. Raises NotFound.
+
+    `within_s`: it will be gone then. Below the feature level for that it drains all the same, without a `gone_by`: the
+    node goes whether or not this is refused.
+    """
+    command: c.Command = c.DrainMember(id, on)
+    if on and within_s is not None and cluster_level(coordinator) >= COST_LEVEL:
+        command = c.DrainMemberWithin(id, within_s)
+    member: Member = await coordinator.propose(command)
     return member
 
 

@@ -19,6 +19,8 @@ from workflow.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
 
+HANDED_OVER: Final = "handed_over"
+"""The code of a loss that was planned, as its node leaves: it counts against no limit. From feature level 14 on."""
 _UNKNOWN: Final = "it is not known whether the step took effect"
 _ITEM_CHARS_MAX: Final = 1000
 """Of the item in an error that a runner reports; sealed, its beginning takes some 400."""
@@ -140,7 +142,7 @@ def lose(
         t.bound_journal(x, program)
         return
     attempt.losses += at_fault
-    attempt.lost += 1
+    attempt.lost += error.code != HANDED_OVER
     limits = t.state.limits
     if attempt.losses >= limits.runner_kills_max or attempt.lost >= limits.losses_max:
         ended = attempt.losses >= limits.runner_kills_max

@@ -66,6 +66,7 @@ class Member(Struct, array_like=True, frozen=True):
     level: int = 1  # the highest feature level that it speaks (levels.py)
     paused: Paused | None = None  # it gets no new work, and stays
     offer: Offer | None = None  # for steps with `resources`; from feature level 14 on
+    gone_by: float | None = None  # it drains, and will be taken away then; from feature level 14 on
 
 
 def token_id(hash: bytes) -> str:
@@ -155,7 +156,9 @@ class Membership:
             again = replace(_described(member, known), role=known.role)
             return self._put_member(known, again, limits)
         token = self._usable_token(token_hash, member.role, now)
-        joined = replace(member, joined_at=now, up=False, draining=False, paused=None, token=token_hash)
+        joined = replace(
+            member, joined_at=now, up=False, draining=False, gone_by=None, paused=None, token=token_hash
+        )
         self._put_member(None, joined, limits)
         self.tokens[token_hash] = replace(token, uses_left=token.uses_left - 1)
         return joined
@@ -201,7 +204,14 @@ class Membership:
     def drain(self, id: str, *, on: bool) -> Member:
         """It gets no new work, or again."""
         known = self._known(id)
-        return self._set(known, replace(known, draining=on))
+        return self._set(known, replace(known, draining=on, gone_by=known.gone_by if on else None))
+
+    def drain_by(self, id: str, gone_by: float, now: float) -> Member:
+        """It drains, and will be gone then. An earlier time that is still to come holds: notices are repeated."""
+        known = self._known(id)
+        if known.gone_by is not None and known.gone_by > now:
+            gone_by = min(gone_by, known.gone_by)
+        return self._set(known, replace(known, draining=True, gone_by=gone_by))
 
     def pause(self, id: str, paused: Paused | None) -> Member:
         """It gets no new work, and stays; None: it does again. Paused twice is paused since the first time."""
@@ -315,6 +325,7 @@ def _described(report: Member, known: Member) -> Member:
         joined_at=known.joined_at,
         up=known.up,
         draining=known.draining,
+        gone_by=known.gone_by,
         paused=known.paused,
         key=known.key,
         token=known.token,

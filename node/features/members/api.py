@@ -34,13 +34,16 @@ log = logging.getLogger(__name__)
 # Whoever scales workers keeps one for a year, and uses it up day by day; the default is an hour and one node.
 token_ttl_s_max: Final = 366 * 86400.0
 token_uses_max: Final = 100_000
+within_s_max: Final = 86_400.0  # as `--drain-time`
 node_name_chars_max: Final = 300  # an id, a prefix of one, or host:port
 
 
 class DrainBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/cluster/members/{id}/drain`; `on` false takes a drain back."""
+    """`POST /v1/cluster/members/{id}/drain`; `on` false takes a drain back. `within_s`: the node will be gone in so
+    many seconds, and what will not end there by then goes to others at once."""
 
     on: bool = True
+    within_s: Annotated[float, Meta(ge=0, le=within_s_max)] | None = None
 
 
 class PauseBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -110,8 +113,12 @@ async def list_members(call: Call) -> AnyReply:
 async def drain(call: Call) -> AnyReply:
     """Give a node no new tasks (or give it tasks again); a node is an id, a prefix of one, or an address."""
     fields = await call.read(DrainBody)
+    if fields.within_s is not None and not fields.on:
+        message = "within_s begins a drain, and on=false takes one back: give one of them"
+        raise ApiError("invalid_value", message, problems=[Problem("within_s", message)])
     with _advised(_MEMBERS_LIST):
-        return Reply(as_json(_member(await call.node.admin.drain(_node(call), on=fields.on))), status=202)
+        view = await call.node.admin.drain(_node(call), on=fields.on, within_s=fields.within_s)
+    return Reply(as_json(_member(view)), status=202)
 
 
 @Route(
@@ -296,6 +303,8 @@ def _order(member: MemberView) -> tuple[int, str]:
 def _member(member: MemberView) -> dict[str, Any]:
     document: dict[str, Any] = msgspec.to_builtins(member)
     document["joined_at"] = time_text(member.joined_at)
+    if member.gone_by is not None:
+        document["gone_by"] = time_text(member.gone_by)
     if member.paused_since is not None:
         document["paused_since"] = time_text(member.paused_since)
     if member.certificate_expires_at is not None:

@@ -97,6 +97,7 @@ SCHEMAS: Final[dict[str, Json]] = {
             },
             "why_no_walls": {"type": "string", "description": "What it lacks for that."},
             "drained": {"type": "boolean"},
+            "gone_by": {**TIME_OR_NULL, "description": "Of a drain with `within_s`."},
             "version": TEXT,
             "slots": COUNT,
             "running": {**COUNT_OR_NULL, "description": "null: not known while nobody leads."},

@@ -162,6 +162,7 @@ class FakePool:
         self.frames: dict[Any, TaskFrame] = {}
         self.started: list[Any] = []
         self.cancelled: list[Any] = []
+        self.unbegun: set[Any] = set()  # of `frames`: those that wait for a runner
         self.agent: WorkerAgent | None = None
         self.peak = 0
         self.full = False
@@ -205,6 +206,16 @@ class FakePool:
         for key in keys:
             self.finish(key, Lost(code, reason, True, False))
         return len(keys)
+
+    def give_back(self, keys: Any) -> None:
+        for key in keys:
+            if key in self.frames and key in self.unbegun:
+                self.started.remove(key)
+                self.finish(key, Lost("not_taken", "the node leaves", False, False))
+
+    def give_up(self, keys: Any) -> None:
+        for key in keys:
+            self.cancel(*key, gently=True)
 
     def running(self) -> list[Any]:
         return list(self.frames)

@@ -128,6 +128,20 @@ class DrainMember(Command, frozen=True, tag=19):
         return Told("drainMember", self.id, _switch(self.on), True)
 
 
+class DrainMemberWithin(Command, frozen=True, tag=395):
+    """A member gets no new work, and will be gone in so many seconds (leader/departures.py)."""
+
+    feature_level = COST_LEVEL
+    id: str
+    within_s: float
+
+    def apply(self, t: Transition) -> Answer:
+        return t.state.membership.drain_by(self.id, t.now + self.within_s, t.now)
+
+    def told(self) -> Told:
+        return Told("drainMember", self.id, f"within {self.within_s:g} s", True)
+
+
 class PauseMember(Command, frozen=True, tag=38):
     """A member gets no new work, and stays; off: it does again."""
 

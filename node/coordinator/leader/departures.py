@@ -1,0 +1,179 @@
+"""Nodes that will be gone at a known time (`drain --within`, a stop): what of their work goes to others, and when.
+
+    not begun                           given back, writes too: the same attempt, handed out anew
+    pure or read, will end in time      stays; at the last call it goes in any case
+    pure or read, will not              lost as `handed_over`, which counts against no limit; then the node is told
+    pure or read, nobody else takes it  stays as long as the node does, and is `handed_over` when that is gone
+    a write that has begun              stays, whatever happens
+
+The loss is committed before another node gets the next attempt, so a late result of the first is fenced. Nothing here
+is durable: a new leader has the time from the state or from the node's report, and knows of no step how long it takes.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from node.coordinator.leader.proposals import Receipt
+from node.coordinator.leader.scheduler import key_of
+from node.coordinator.leader.workers import Worker
+from node.coordinator.run import commands as c
+from node.coordinator.run.failures import HANDED_OVER
+from node.coordinator.state.effects import Ready
+from node.coordinator.state.program import UNKNOWN_COST_S
+from node.coordinator.state.state import AttemptKey, size_of
+from node.worker.messages import TaskOutcome
+from workflow.resources import fits
+
+if TYPE_CHECKING:
+    from node.coordinator.leader.leader import Leader
+
+log = logging.getLogger(__name__)
+
+LAST_CALL_S: Final = 1.0
+"""Before the node is gone: room for a look, a commit, and the way of the notice itself."""
+ANSWER_S: Final = 0.15
+"""What has not come back so long after it was asked for has begun."""
+ASK_AGAIN_S: Final = 1.0
+"""Words get lost with a link."""
+_TOO_LONG: Final = "its node leaves before the step would end; another one runs it, and no retry is used up"
+_GONE: Final = "its node has left, as announced; the step runs again, and no retry is used up"
+
+Tell = Callable[[str, list[AttemptKey]], None]
+
+
+def ends_in_time(*, usual_s: float | None, ran_s: float, left_s: float) -> bool:
+    """Is a task likely to end before the last call of a node that has `left_s`?
+
+    One that has outlasted what is usual, or of which nothing is known, is expected to take as long again.
+    """
+    return abs((usual_s or 0.0) - ran_s) < left_s - LAST_CALL_S
+
+
+@dataclass(slots=True)
+class _Asked:
+    """What one node was asked to give back."""
+
+    last_at: float = float("-inf")
+    first_at: dict[AttemptKey, float] = field(default_factory=dict)
+
+
+class Departures:
+    """Of one leader. Times are those of the event loop, as in `Worker.handed`."""
+
+    def __init__(self, leader: Leader, *, give_back: Tell, give_up: Tell) -> None:
+        """The two tell a worker so: see node/worker/parting.py."""
+        self._leader = leader
+        self._scheduler = leader.scheduler
+        self._give_back = give_back
+        self._give_up = give_up
+        self._asked: dict[str, _Asked] = {}
+        self.handed_over_total = 0
+
+    def forget(self, worker_id: str) -> None:
+        """It stays after all, or is none of this leader's any more."""
+        self._asked.pop(worker_id, None)
+
+    def look(self, worker: Worker, left_s: float, now: float) -> None:
+        """Called often, as a task may turn out slower, and somebody may come who can take it."""
+        movable = {
+            key: ready
+            for key, ready in worker.running.items()
+            if key not in worker.stopping and (_writes(ready) or self._has_taker(ready, worker))
+        }
+        asked = self._asked.setdefault(worker.id, _Asked())
+        if movable and (now - asked.last_at >= ASK_AGAIN_S or not asked.first_at.keys() >= movable.keys()):
+            asked.last_at = now
+            self._give_back(worker.id, list(movable))
+        asked.first_at = {key: asked.first_at.get(key, now) for key in movable}
+        late = [
+            key
+            for key, ready in movable.items()
+            if not _writes(ready)
+            and (now - asked.first_at[key] >= ANSWER_S or left_s <= LAST_CALL_S)
+            and not ends_in_time(
+                usual_s=_usual_s(ready), ran_s=self._ran_s(worker, ready, now), left_s=left_s
+            )
+        ]
+        if late:
+            receipt = Receipt(lambda: self._give_up(worker.id, late))
+            self._hand_over(worker, late, _TOO_LONG, receipt)
+            receipt.settle()
+
+    def take_outcomes(self, worker: Worker, outcomes: Iterable[TaskOutcome], receipt: Receipt) -> None:
+        """Before they are reported: what comes back from a node that leaves is no failure of anybody's."""
+        closed = []
+        for outcome in outcomes:
+            key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
+            if outcome.lost is None or (ready := worker.running.get(key)) is None:
+                continue
+            if not outcome.lost.started:
+                if self._release(worker, key):
+                    self._leader.dispatching.heartbeats.ended(key)
+                    self._leader.hand_out_again(ready)
+            elif outcome.lost.code == "pool_closed" and not _writes(ready):
+                closed.append(key)
+        self._hand_over(worker, closed, _GONE, receipt)
+
+    def gone(self, worker: Worker, receipt: Receipt) -> None:
+        """Before it is detached, which leaves its writes in doubt."""
+        keys = [key for key, ready in worker.running.items() if not _writes(ready)]
+        self._hand_over(worker, keys, _GONE, receipt)
+
+    def _has_taker(self, ready: Ready, leaving: Worker) -> bool:
+        """Would another node run it, at once or when it has room?"""
+        x, program, segment = ready.execution, ready.program, ready.attempt.segment
+        queue = program.queues[segment]
+        if x.paused is not None or queue in self._scheduler.paused_queues:
+            return False
+        required, _ = self._leader.dispatching.labels_for(ready)
+        size = None if program.resources[segment] is None else size_of(program, ready.attempt)
+        return any(
+            other is not leaving
+            and other.capacity
+            and other.accepts(queue, required)
+            and (size is None or (other.offer is not None and fits(size, other.offer.size)))
+            for other in self._scheduler.workers.values()
+        )
+
+    def _ran_s(self, worker: Worker, ready: Ready, now: float) -> float:
+        """At most. Of what another leader has handed out it is only known since when it is ready."""
+        handed = worker.handed.get(key_of(ready))
+        return now - handed[0] if handed is not None else self._leader.cluster_time - ready.attempt.since
+
+    def _hand_over(self, worker: Worker, keys: list[AttemptKey], reason: str, receipt: Receipt) -> None:
+        leader = self._leader
+        for key in keys:
+            held_us = leader.reporting.held_us(worker, key)
+            if self._release(worker, key):
+                details, _ = leader.dispatching.heartbeats.ended(key)
+                lost = c.Lost(*key, HANDED_OVER, reason, False, details, worker.id, held_us)
+                leader.proposing.submit(lost, size=len(details or b""), receipt=receipt)
+                self.handed_over_total += 1
+        if keys:
+            log.info(
+                "tasks of a node that leaves go to others",
+                extra={"event": "coordinator.handed_over", "worker_id": worker.id, "tasks": len(keys)},
+            )
+
+    def _release(self, worker: Worker, key: AttemptKey) -> bool:
+        """The worker has it no more. False: another one has it too (hedges.py), and nothing is missed."""
+        ready = self._scheduler.release(worker.id, key)
+        assert ready is not None, "it was the worker's"
+        if self._scheduler.is_running(key):
+            return False
+        self._leader.guard.ended(key)
+        self._leader.hedging.ended(ready, well=False)
+        return True
+
+
+def _writes(ready: Ready) -> bool:
+    return ready.program.writes[ready.attempt.segment]
+
+
+def _usual_s(ready: Ready) -> float | None:
+    cost_s = ready.program.costs_s[ready.attempt.segment]
+    return None if cost_s == UNKNOWN_COST_S else cost_s

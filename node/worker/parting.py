@@ -1,0 +1,87 @@
+"""How a pool parts with tasks when its node leaves. The leader says which (node/coordinator/leader/departures.py).
+
+given back   it has certainly not begun, and never will here; one that has begun goes on
+given up     another node runs it anew: it is asked to stop, and if it does not, it ends with its runner, but only
+             when that has nothing else that counts
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final, Literal
+
+from node.worker.dispatch import Dispatch
+from node.worker.frames import encode_frame
+from node.worker.messages import TaskKey, ToReturn
+from node.worker.stopping import Stopping
+from node.worker.supervisor import Sentence
+
+LEAVES: Final = "the node leaves"
+LOOK_S: Final = 0.2
+"""Between two looks at what was given up and goes on: so long a step has to stop by itself, too."""
+
+
+class Parting:
+    """Of one pool, whose tasks it reads and ends by `stop`."""
+
+    def __init__(
+        self,
+        tasks: Mapping[TaskKey, Dispatch],
+        stopping: Stopping,
+        stop: Callable[[Dispatch, Literal["cancelled"], str], None],
+    ) -> None:
+        self._tasks = tasks
+        self._stopping = stopping
+        self._stop = stop
+        self._given_up: set[Dispatch] = set()
+
+    def give_back(self, keys: Iterable[TaskKey]) -> None:
+        """Those that have not begun end as Lost with `started=False`; whether one has, its runner knows best."""
+        runners = []
+        for dispatch in self._known(keys):
+            if dispatch.stop is not None or (dispatch.hosted is not None and dispatch.hosted.is_running):
+                continue
+            if dispatch.runner is None:
+                self._stopping.losing[dispatch.key] = ("not_taken", LEAVES, False)
+                self._stop(dispatch, "cancelled", LEAVES)
+                continue
+            dispatch.goes_back = True
+            if not dispatch.is_io and dispatch.runner not in runners:
+                runners.append(dispatch.runner)
+        for runner in runners:
+            if runner.process is not None:
+                runner.process.send(encode_frame(ToReturn()))
+
+    def give_up(self, keys: Iterable[TaskKey]) -> None:
+        """Nobody waits for these any more. A write among them is stopped as by a cancel: it must not go on."""
+        was_looking = bool(self._given_up)
+        for dispatch in self._known(keys):
+            if dispatch.stop is None:
+                dispatch.gently = dispatch.frame.effect != "write"
+                self._stop(dispatch, "cancelled", LEAVES)
+            if dispatch.gently:
+                self._given_up.add(dispatch)
+        if self._given_up and not was_looking:
+            asyncio.get_running_loop().call_later(LOOK_S, self._look)
+
+    def has_given_up(self, dispatch: Dispatch) -> bool:
+        """Then its end is seen to here, whoever else asks for it."""
+        return dispatch in self._given_up
+
+    def _known(self, keys: Iterable[TaskKey]) -> Iterable[Dispatch]:
+        return (dispatch for key in keys if (dispatch := self._tasks.get(key)) is not None)
+
+    def _look(self) -> None:
+        """A step that computes hears no stop. It would keep its node from ending until the time is over."""
+        self._given_up = {each for each in self._given_up if self._tasks.get(each.key) is each}
+        for dispatch in self._given_up:
+            runner = dispatch.runner
+            if (
+                runner is not None
+                and runner.sentence is None
+                and self._given_up.issuperset(runner.tasks.values())
+            ):
+                runner.kill(Sentence("runner_replaced", "other nodes have taken over all that it ran"))
+        if self._given_up:
+            asyncio.get_running_loop().call_later(LOOK_S, self._look)
