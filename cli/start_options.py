@@ -90,6 +90,26 @@ def _slots_between(slots: int | None, least: int | None, most: int | None) -> tu
     return least, most
 
 
+def _resources(context: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> dict[str, int]:
+    from workflow import resources
+
+    parsers = {resources.CPU: resources.parse_cpu, resources.MEMORY: resources.parse_memory}
+    stated: dict[str, int] = {}
+    for pair in filter(None, (each.strip() for value in values for each in value.split(","))):
+        name, equals, amount = (part.strip() for part in pair.partition("="))
+        if not equals:
+            raise click.BadParameter(f"{pair!r} is not NAME=AMOUNT, for example gpu=1 or memory=12GiB")
+        if name in stated:
+            raise click.BadParameter(f"{name} is given twice")
+        try:
+            stated[name] = parsers[name](amount) if name in parsers else resources.parse_count(name, amount)
+        except resources.SizeInvalid as error:
+            raise click.BadParameter(f"{pair!r}: {name} {error}") from None
+    if len(stated.keys() - parsers.keys()) > resources.names_max:
+        raise click.BadParameter(f"a node has at most {resources.names_max} countable things")
+    return stated
+
+
 def _language_settings(
     context: click.Context, parameter: click.Parameter, values: tuple[str, ...]
 ) -> dict[str, Any]:
@@ -263,6 +283,14 @@ class Start(ConfiguredCommand):
     help="Instead of --slots: runners follow the load, up to so many.",
 )
 @click.option(
+    "--resources",
+    metavar="NAME=AMOUNT,…",
+    multiple=True,
+    callback=_resources,
+    help="What steps with `resources` may reserve here: things to count, such as gpu=1; cpu=8 and memory=24GiB in "
+    "place of what the node finds (docs/cost.md).",
+)
+@click.option(
     "--load", "modules", metavar="MODULE", multiple=True, help="A Python module with step types of your own."
 )
 @click.option(
@@ -381,6 +409,7 @@ def node_settings(
     slots: int | None,
     slots_min: int | None,
     slots_max: int | None,
+    resources: dict[str, int],
     modules: tuple[str, ...],
     allow_http: bool,
     allow_localhost: bool,
@@ -419,6 +448,7 @@ def node_settings(
         public_urls=public_urls,
         slots=slots,
         slots_max=slots_max,
+        resources=resources,
         load=modules,
         allow_http=allow_http,
         allow_localhost=allow_localhost,

@@ -28,6 +28,7 @@ from node.telemetry.tracing import Tracer
 from node.worker.agent import WorkerAgent
 from node.worker.connections.gate import Gate
 from node.worker.door import Door
+from node.worker.held.holding import Holding
 from node.worker.hosts.hosts import Hosts
 from node.worker.means import means_of
 from node.worker.messages import LogLine
@@ -73,6 +74,7 @@ class Runners:
         self._means = partial(
             means_of, settings.worker, user_types, masters.ids() if masters is not None else ()
         )
+        holding = Holding(settings.worker, max(settings.slots, settings.slots_max))
         self.agent = agent = WorkerAgent(
             links.tasks,
             WorkerInfo(
@@ -85,6 +87,7 @@ class Runners:
                 labels=dict(settings.cluster.labels),
                 level=schema().level,
                 means=self._means(NOT_MEASURED),
+                offer=holding.offer,
             ),
             on_leader=links.watch.set,
             on_time=coordinator.leader.observe_time if coordinator is not None else None,
@@ -116,6 +119,7 @@ class Runners:
             opens=vault,
             door=door,
             hosts=hosts,
+            holding=holding,
             is_unruled=vault.holds_nothing,
             links=self._signal_links,
             may_write_until=lambda: agent.may_write_until,

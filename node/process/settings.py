@@ -121,6 +121,7 @@ class NodeSettings:
         public_urls: tuple[str, ...] = (),
         slots: int | None = None,
         slots_max: int = 0,
+        resources: Mapping[str, int] | None = None,
         load: tuple[str, ...] = (),
         allow_http: bool = False,
         allow_localhost: bool = False,
@@ -185,6 +186,7 @@ class NodeSettings:
                 secret_stores=secret_stores or {},
                 proxies=proxies,
                 user=runner_user,
+                resources=resources or {},
             ),
             coordinator=with_limits(
                 CoordinatorSettings(

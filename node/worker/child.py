@@ -20,10 +20,12 @@ LAST_BREATH_S: Final = 1.0
 
 
 class Launch(NamedTuple):
-    """What puts a runner behind a wall: the words before its own command, and the descriptors that they name."""
+    """What puts a runner behind a wall or below a keeper: the words before its own command, and the descriptors that
+    they name."""
 
     command: Sequence[str] = ()
     descriptors: tuple[int, ...] = ()
+    is_kept: bool = False  # the child is held/keeper.py
 
 
 class ChildProcess:
@@ -38,6 +40,7 @@ class ChildProcess:
         self._unsent = bytearray()
         self._is_readable = True
         self._is_walled = is_walled
+        self._is_kept = launch.is_kept
         self._burial: asyncio.TimerHandle | None = None
         self.is_dead = False
         self._inbox, their_inbox = socket.socketpair()
@@ -108,7 +111,11 @@ class ChildProcess:
         """SIGKILL to it and to what its steps have started; `_died` follows."""
         if not self.is_dead:
             with contextlib.suppress(ProcessLookupError):
-                os.killpg(self.pid, signal.SIGKILL)
+                if self._is_kept:  # it kills them, and ends last
+                    os.kill(self.pid, signal.SIGTERM)
+                    os.kill(self.pid, signal.SIGCONT)
+                else:
+                    os.killpg(self.pid, signal.SIGKILL)
 
     def _write(self) -> None:
         try:

@@ -161,7 +161,7 @@ class Lobby:
         for key, visit in self._waiting.items():
             self._tell(visit)
             dispatch = self._tasks.get(key)
-            if dispatch is not None and dispatch.runner is not None:
+            if dispatch is not None and dispatch.runner is not None and dispatch.frame.size is None:
                 awaiting += dispatch.is_io
                 blocking += not dispatch.is_io
         wanted = min(blocking + awaiting // self._io_share, stand_ins_max)

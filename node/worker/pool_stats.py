@@ -27,3 +27,4 @@ class PoolStats:
     busy_s: float = 0.0  # that runners spent on CPU tasks, all together
     walled: int = 0  # runners behind walls, without those in reserve
     hosts: int = 0  # of step packages
+    held: int = 0  # runners of steps with `resources`

@@ -64,13 +64,15 @@ class RunnerProcess(ChildProcess):
             self.page = SharedPage(page_descriptor)
             command = [*launch.command, sys.executable, "-m", "node.worker.runner"]
             super().__init__(
-                Launch(command, (page_descriptor, *launch.descriptors)),
+                Launch(command, (page_descriptor, *launch.descriptors), launch.is_kept),
                 [str(page_descriptor), str(settings.frame_bytes_max)],
                 environment,
                 is_walled=settings.is_walled,
             )
         finally:
             os.close(page_descriptor)
+        if launch.is_kept and not settings.is_walled:
+            settings = msgspec.structs.replace(settings, parent_pid=self.pid)
         self.send(encode_frame_of_settings(settings))
 
     def frames_for_plan(

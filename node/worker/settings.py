@@ -50,6 +50,7 @@ class WorkerSettings:
     hidden: tuple[str, ...] = ()  # files and folders of the node, absolute: never behind a wall
     wall_read: tuple[str, ...] = ()  # --wall-read: what else is there, absolute
     wall_write: tuple[str, ...] = ()  # --wall-write: folders below which rules may let steps write, absolute
+    resources: Mapping[str, int] = field(default_factory=dict)  # --resources, as `amounts_of` has them
 
     address_space_bytes_max: int = 2048 * MIB  # RLIMIT_AS: one workflow cannot take the host's memory
     open_files_max: int = 1024  # RLIMIT_NOFILE: room for io_tasks_max connections and their files
@@ -72,6 +73,10 @@ class WorkerSettings:
     walled_reserve_s: float = 3600.0  # without any walled runner; then the reserve ends too
     wall_tmp_bytes_max: int = 512 * MIB  # of /tmp, and of /dev/shm, of each: they are in memory
     wall_processes_max: int = 1024  # with their threads, behind each wall: a fork loop ends there
+
+    held_processes_max: int = (
+        4096  # with their threads, of a step with `resources`, where the kernel holds it
+    )
 
     hosts_max: int = 32  # processes of step packages on a node; then steps wait
     host_idle_s: float = 300.0  # then a host ends, and a connection that nobody has used is closed

@@ -85,5 +85,5 @@ def _prctl(option: int, value: int) -> None:
 def _lower_limit(kind: int, wanted: int) -> None:
     hard = resource.getrlimit(kind)[1]
     if hard != resource.RLIM_INFINITY:
-        wanted = min(wanted, hard)
+        wanted = hard if wanted == resource.RLIM_INFINITY else min(wanted, hard)
     resource.setrlimit(kind, (wanted, wanted))

@@ -4,6 +4,7 @@ It makes a network of nothing but a loopback, and becomes COMMAND, which is bubb
 namespace, so nothing behind the wall ever has a capability over this network. bubblewrap can make such a network too,
 but none in which every address is local and every port may be bound. PROCESSES: how many there may be; 0: no bound.
 PACKAGE, unless it is empty, is a folder that COMMAND finds at STAGE, even if its user cannot enter the way to it.
+PARENT is 0 below a keeper, which sees to the end of what it has started.
 
 Run by its path, with little of the standard library and nothing of ours: its start is part of every wall's.
 """
@@ -51,7 +52,7 @@ def main() -> None:
             _checked(_libc.mount(b".", STAGE.encode(), None, ctypes.c_ulong(_MS_BIND), None))
             os.chdir("/")
         _checked(_libc.prctl(_PR_SET_PDEATHSIG, _SIGKILL, 0, 0, 0))
-        if os.getppid() != parent:
+        if parent and os.getppid() != parent:
             sys.exit(1)
         _spare_the_machine(processes_max)
         if uid == 0:

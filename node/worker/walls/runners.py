@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from node import clocks
+from node.worker.child import Launch
 from node.worker.dispatch import Dispatch, SegmentProfile
 from node.worker.door import Door
 from node.worker.frames import encode_frame
@@ -130,6 +131,44 @@ class Walls:
         """Must the task run behind one, by the rules as they are at this moment?"""
         return self._ruling_for(dispatch) is not None
 
+    def cell_for(self, dispatch: Dispatch) -> Cell | None:
+        """By the rules as they are at this moment; None: it needs no wall."""
+        ruling = self._ruling_for(dispatch)
+        return None if ruling is None or dispatch.visit is None else cell_of(ruling, work_of(dispatch.visit))
+
+    def refuses(self, dispatch: Dispatch, cell: Cell) -> bool:
+        """True: there can be no such wall here, and the task has its outcome."""
+        ports = len(cell.rights.ports)
+        if self.why_not:
+            self._give_back(
+                dispatch, f"the step must run behind a wall, and this node has none: {self.why_not}"
+            )
+        elif ports > ports_max:
+            text = f"the rules name {ports} ports for the step (limit: ports_max={ports_max})"
+            self._finish(dispatch, dispatch.failed(dispatch.error("limit_exceeded", text, retryable=False)))
+        return bool(self.why_not) or ports > ports_max
+
+    def start_apart(
+        self,
+        cell: Cell,
+        settings: WorkerSettings,
+        keep: Callable[[Launch], Launch],
+        events: SupervisorEvents,
+        on_gone: Callable[[Walled, LostRunner, str], None],
+    ) -> Walled:
+        """A runner that belongs to the caller, and takes no place here. Raises OSError."""
+        assert self._door is not None
+        return Walled(
+            self._wall,
+            cell,
+            settings=settings,
+            door=self._door,
+            events=events,
+            on_change=lambda: None,
+            on_gone=on_gone,
+            keep=keep,
+        )
+
     def take(self, dispatch: Dispatch, *, in_front: bool = False) -> bool:
         """False: it needs no wall. Else it waits here, or has its outcome."""
         frame = dispatch.frame
@@ -172,19 +211,10 @@ class Walls:
 
     def _lane_for(self, dispatch: Dispatch, ruling: Ruling) -> Lane | None:
         """None: the task has its outcome."""
-        if self.why_not:
-            self._give_back(
-                dispatch, f"the step must run behind a wall, and this node has none: {self.why_not}"
-            )
-            return None
         assert dispatch.visit is not None
         work = work_of(dispatch.visit)
         cell = cell_of(ruling, work)
-        if len(cell.rights.ports) > ports_max:
-            text = (
-                f"the rules name {len(cell.rights.ports)} ports for the step (limit: ports_max={ports_max})"
-            )
-            self._finish(dispatch, dispatch.failed(dispatch.error("limit_exceeded", text, retryable=False)))
+        if self.refuses(dispatch, cell):
             return None
         lane = self._lanes.get(cell)
         if lane is None:

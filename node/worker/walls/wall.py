@@ -74,11 +74,11 @@ class Wall:
         )
 
     def launch(
-        self, folders: Mapping[str, int], package: str = ""
+        self, folders: Mapping[str, int], package: str = "", *, is_kept: bool = False
     ) -> contextlib.AbstractContextManager[Launch]:
         """To start one runner within. `folders`: descriptors, by where they are to be; `package`: the folder of a
-        host. Raises OSError."""
-        return self._launch(self._view, folders, package)
+        host; `is_kept`: a keeper starts it, and not this process. Raises OSError."""
+        return self._launch(self._view, folders, package, is_kept=is_kept)
 
     async def measure(self) -> str:
         """Start Python behind a wall. Why that fails, and what to do; "" if it works."""
@@ -116,7 +116,9 @@ class Wall:
         return words if process.returncode else ""
 
     @contextlib.contextmanager
-    def _launch(self, seen: View, folders: Mapping[str, int], package: str = "") -> Iterator[Launch]:
+    def _launch(
+        self, seen: View, folders: Mapping[str, int], package: str = "", *, is_kept: bool = False
+    ) -> Iterator[Launch]:
         descriptors: list[int] = []
 
         def holding(content: bytes) -> str:
@@ -128,7 +130,7 @@ class Wall:
             size = str(self._settings.wall_tmp_bytes_max)
             processes = self._settings.wall_processes_max if counts_processes_apart(os.uname().release) else 0
             command = [sys.executable, "-I", "-S", _LAUNCH]
-            command += map(str, (os.getpid(), self._uid, self._gid, processes, package))
+            command += map(str, (0 if is_kept else os.getpid(), self._uid, self._gid, processes, package))
             command += [self._program or "bwrap", *_APART.split(), "--hostname", HOST_NAME]
             command += ["--seccomp", holding(filter_for(os.uname().machine))]
             command += ["--proc", "/proc", "--dev", "/dev"]

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from node import clocks
 from node.rights.judge import Verdict
-from node.worker.child import exit_text
+from node.worker.child import Launch, exit_text
 from node.worker.door import BY_THE_NODE, Door, Use, Visit
 from node.worker.messages import (
     FromAsk,
@@ -68,9 +68,10 @@ class Walled:
         events: SupervisorEvents,
         on_change: Callable[[], None],
         on_gone: Callable[[Walled, LostRunner, str], None],
+        keep: Callable[[Launch], Launch] | None = None,
     ) -> None:
-        """Starts it. `on_change`: it has become blank or fitted; `on_gone` is told why if it never was fitted. Raises
-        OSError."""
+        """Starts it. `on_change`: it has become blank or fitted; `on_gone` is told why if it never was fitted; `keep`
+        puts it below a keeper. Raises OSError."""
         self.cell = cell
         self.runner: Final = Runner(-1, is_walled=True)
         self.is_loaded = False
@@ -88,7 +89,10 @@ class Walled:
         self._last_words = ""
         self._first_cpu_task = (0, 0.0)  # its ticket, and since when it is the first
         with contextlib.ExitStack() as stack:
-            launch = stack.enter_context(wall.launch(self._open_folders(wall, stack)))
+            launch = stack.enter_context(
+                wall.launch(self._open_folders(wall, stack), is_kept=keep is not None)
+            )
+            launch = launch if keep is None else keep(launch)
             self._hatch, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
             stack.enter_context(theirs)
             blank = replace(

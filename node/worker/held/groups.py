@@ -1,0 +1,212 @@
+"""Control groups (version 2) below the one that a node was given.
+
+    the given one
+    ├── thaiyyal-nodes      what was in the given one: the kernel shares out only groups without processes
+    ├── thaiyyal-slots      shared runners, from the first step with `resources` on
+    └── thaiyyal-steps
+        └── PID-START-N     one runner of the node with that process id and time of start
+
+Several nodes may be in one group. Nothing is written to a group that is only writable, as all are for root: see
+`_is_given`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from node.worker.held.keeper import kill
+from node.worker.held.machine import SELF, VERSION_2, Place, place_of, text_of
+from workflow.messages import Size
+
+NODES: Final = "thaiyyal-nodes"
+SLOTS: Final = "thaiyyal-slots"
+STEPS: Final = "thaiyyal-steps"
+_WEIGHTS: Final = {NODES: 10_000, STEPS: 5_000, SLOTS: 100}
+"""Who goes first when processors are short. A node that is late loses its lease, and all steps with it."""
+_CONTROLLERS: Final = ("cpu", "memory", "pids")
+_PERIOD_US: Final = 100_000
+_MOVES_MAX: Final = 20  # rounds of moving processes that start others meanwhile
+_SYSTEMD: Final = Path("/run/systemd/system")
+_HOW: Final = (
+    "a service needs Delegate=yes (deploy/systemd), a terminal `systemd-run --user --scope -p Delegate=yes`, "
+    "a container a control group of its own that it may write (docs/cost.md)"
+)
+
+
+class NoGroups(Exception):
+    """The kernel cannot hold limits for this node; the text says why, and what would change it."""
+
+
+class Counted(NamedTuple):
+    """What the kernel has counted in a group."""
+
+    cpu_us: int
+    peak_bytes: int  # 0: a kernel before 5.19 does not tell
+    is_exceeded: bool  # its processes were killed at its own limit
+    is_victim: bool  # they were killed within their limit, as memory was short above
+
+
+class Group:
+    """Of one runner and what it starts."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder: Final = folder
+
+    def allow(self, millicpu: int) -> None:
+        """So much processor time. Raises OSError."""
+        _write(self.folder / "cpu.max", f"{millicpu * _PERIOD_US // 1000} {_PERIOD_US}")
+
+    def counted(self) -> Counted:
+        """So far."""
+        events, peak = self._numbers("memory.events"), text_of(self.folder / "memory.peak")
+        is_killed, is_full = bool(events.get("oom_kill")), bool(events.get("oom"))
+        cpu_us = self._numbers("cpu.stat").get("usage_usec", 0)
+        return Counted(cpu_us, int(peak or 0), is_killed and is_full, is_killed and not is_full)
+
+    def remove(self) -> bool:
+        """False: it still has processes. They are killed, and it can be tried again."""
+        if self._numbers("cgroup.events").get("populated"):
+            try:
+                _write(self.folder / "cgroup.kill", "1")
+            except OSError:  # before Linux 5.14
+                kill(_members(self.folder))
+            return False
+        for folder, _, _ in os.walk(self.folder, topdown=False):  # a step may have made some
+            with contextlib.suppress(OSError):
+                os.rmdir(folder)
+        return True
+
+    def _numbers(self, name: str) -> dict[str, int]:
+        return {key: int(value) for key, value in map(str.split, text_of(self.folder / name).splitlines())}
+
+
+class Groups:
+    """Of one node."""
+
+    def __init__(self, process: Path = SELF) -> None:
+        """Moves this process into NODES, and removes what dead nodes have left. Raises NoGroups."""
+        self._given = _given_group(process)
+        self._name = _name_of(os.getpid())
+        self._made = 0
+        self._in_slots: set[int] = set()
+        try:
+            self._divide()
+        except OSError as error:
+            raise NoGroups(
+                f"the control group {self._given} cannot be divided ({error.strerror}): {_HOW}"
+            ) from None
+        self.sweep()
+
+    def make(self, size: Size, processes_max: int) -> Group:
+        """An empty one with these limits. Raises OSError."""
+        while (folder := self._given / STEPS / f"{self._name}-{self._made}").exists():
+            self._made += 1
+        self._made += 1
+        folder.mkdir()
+        group = Group(folder)
+        try:
+            _write(folder / "memory.max", size.memory)
+            _write(folder / "memory.oom.group", 1)
+            if (folder / "memory.swap.max").exists():
+                _write(folder / "memory.swap.max", 0)
+            _write(folder / "pids.max", processes_max)
+            _write(folder / "cpu.weight", min(max(size.millicpu // 100, 1), 10_000))
+            group.allow(max(size.millicpu, 1000))  # a tenth of a processor would take seconds to start
+        except OSError:
+            group.remove()
+            raise
+        return group
+
+    def put_behind(self, pids: Iterable[int]) -> None:
+        """These are all shared runners: reserved processors go before them."""
+        present = set(pids)
+        for pid in present - self._in_slots:
+            with contextlib.suppress(OSError):  # it has ended
+                _write(self._given / SLOTS / "cgroup.procs", pid)
+        self._in_slots = present
+
+    def sweep(self) -> None:
+        """End and remove the groups of nodes that are gone."""
+        for folder in (self._given / STEPS).glob("*-*-*"):
+            pid = folder.name.partition("-")[0]
+            if pid.isdigit() and not folder.name.startswith(f"{_name_of(int(pid))}-"):
+                Group(folder).remove()
+
+    def _divide(self) -> None:
+        given, controllers = self._given, " ".join(f"+{name}" for name in _CONTROLLERS)
+        for name in _WEIGHTS:
+            (given / name).mkdir(exist_ok=True)
+        for left in reversed(range(_MOVES_MAX)):
+            for pid in _members(given):
+                with contextlib.suppress(ProcessLookupError):
+                    _write(given / NODES / "cgroup.procs", pid)
+            try:
+                _write(given / "cgroup.subtree_control", controllers)
+                break
+            except OSError as error:
+                if error.errno != errno.EBUSY or not left:
+                    raise
+        _write(given / STEPS / "cgroup.subtree_control", controllers)
+        for name, weight in _WEIGHTS.items():
+            _write(given / name / "cpu.weight", weight)
+
+
+def _given_group(process: Path) -> Path:
+    place = place_of(VERSION_2, process)
+    if place_of("memory", process) is not None:
+        raise NoGroups(
+            "this machine has control groups of version 1: boot it with systemd.unified_cgroup_hierarchy=1"
+        )
+    if place is None:
+        raise NoGroups("no control groups of version 2 are mounted here: mount them at /sys/fs/cgroup")
+    is_divided = place.folder.name == NODES and place.folder != place.top
+    folder = place.folder.parent if is_divided else place.folder
+    if not all(os.access(folder / name, os.W_OK) for name in ("", "cgroup.procs", "cgroup.subtree_control")):
+        raise NoGroups(f"the node may not write its control group: {_HOW}")
+    if not is_divided and not _is_given(place):
+        raise NoGroups(f"the node's control group is not its own: {_HOW}")
+    has = text_of(folder / "cgroup.controllers").split()
+    if lacking := [name for name in _CONTROLLERS if name not in has]:
+        raise NoGroups(
+            f"the node's control group lacks the controllers {', '.join(lacking)}: "
+            "enable them in the groups above it, as Delegate=yes of systemd does"
+        )
+    return folder
+
+
+def _is_given(place: Place) -> bool:
+    """systemd says so; or it is a container's; or the node is alone in it, and nobody else looks after it."""
+    folder = place.folder
+    if not (folder / "cgroup.type").exists():  # that of the whole machine
+        return False
+    for mark in ("user.delegate", "trusted.delegate"):
+        with contextlib.suppress(OSError):
+            if os.getxattr(folder, mark) == b"1":
+                return True
+    if folder == place.top:
+        return True
+    return _members(folder) == [os.getpid()] and (os.geteuid() != 0 or not _SYSTEMD.exists())
+
+
+def _name_of(pid: int) -> str:
+    """Never that of a later process with the same id."""
+    fields = text_of(Path(f"/proc/{pid}/stat")).rpartition(")")[2].split()
+    return f"{pid}-{fields[19]}" if fields else "gone"
+
+
+def _members(folder: Path) -> list[int]:
+    """Those of another process namespace are listed as 0."""
+    return [pid for pid in map(int, text_of(folder / "cgroup.procs").split()) if pid]
+
+
+def _write(file: Path, value: object) -> None:
+    descriptor = os.open(file, os.O_WRONLY)
+    try:
+        os.write(descriptor, str(value).encode())
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,159 @@
+"""What a node offers to steps with `resources`, what of it is taken, and the limits of one runner."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import math
+import os
+import sys
+from collections import Counter
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from node.worker.child import Launch
+from node.worker.held import keeper
+from node.worker.held.groups import Group, Groups, NoGroups
+from node.worker.held.machine import memory_here, millicpu_here
+from node.worker.offer import Offer
+from node.worker.settings import WorkerSettings
+from workflow.messages import Size
+from workflow.resources import CPU, MEMORY, MIB, amounts_of, memory_text, size_text
+
+log = logging.getLogger("thaiyyal.worker")
+
+NODE_BYTES: Final = 256 * MIB
+SLOT_BYTES: Final = 64 * MIB
+SPARE_PART: Final = 20
+"""A node keeps NODE_BYTES, SLOT_BYTES for each slot, and one part in so many of all memory, for the system and for what
+grows with the load. It keeps no processor: it needs a part of one, and a step may ask for all."""
+
+
+class Measured(NamedTuple):
+    """Of all processes of a runner, from its start to their end."""
+
+    cpu_us: int = 0
+    peak_bytes: int = 0
+    is_exceeded: bool = False  # they were killed for having more memory than their size
+    is_victim: bool = False  # they were killed within it, as others left the machine none
+
+
+def size_offered(stated: Mapping[str, int], *, millicpu: int, memory: int, slots: int) -> Size:
+    """`stated`: by `--resources`, as `amounts_of` has them; it is offered as it is."""
+    left = max(memory - NODE_BYTES - slots * SLOT_BYTES - memory // SPARE_PART, 0)
+    counts = tuple(sorted((name, count) for name, count in stated.items() if name not in (CPU, MEMORY)))
+    return Size(stated.get(CPU, millicpu), stated.get(MEMORY, left // MIB * MIB), counts)
+
+
+class Hold:
+    """The limits of one runner, and its part of the offer."""
+
+    def __init__(self, size: Size, group: Group | None, processors: list[int]) -> None:
+        """Raises OSError."""
+        self.size: Final = size
+        self.processors: Final = processors
+        self._group = group
+        self._report, self._their_report = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+        self._measured: Measured | None = None
+        self._is_orphaned = False  # its keeper was killed
+
+    def around(self, launch: Launch) -> Launch:
+        """The same below a keeper."""
+        words = (
+            os.getpid(),
+            self._their_report,
+            "" if self._group is None else self._group.folder,
+            self.size.memory,
+            ",".join(map(str, self.processors)),
+        )
+        command = [
+            sys.executable,
+            "-I",
+            "-S",
+            os.path.abspath(keeper.__file__),
+            *map(str, words),
+            *launch.command,
+        ]
+        return Launch(command, (*launch.descriptors, self._their_report), is_kept=True)
+
+    def tighten(self) -> None:
+        """The runner has started. Raises OSError."""
+        if self._group is not None and self.size.millicpu < 1000:
+            self._group.allow(self.size.millicpu)
+
+    def end(self, keeper_pid: int) -> Measured | None:
+        """The keeper has ended; 0: it never started. None: some processes are left and were killed; ask again."""
+        if self._measured is None:
+            self._measured = self._measure()
+        if self._group is not None:
+            return self._measured if self._group.remove() else None
+        left = keeper.processes_by(3).get(keeper_pid, []) if self._is_orphaned and keeper_pid else []
+        keeper.kill(left)
+        return None if left else self._measured
+
+    def _measure(self) -> Measured:
+        words: list[bytes] = []
+        with contextlib.suppress(BlockingIOError):
+            words = os.read(self._report, 60).split()
+        os.close(self._report)
+        os.close(self._their_report)
+        self._is_orphaned = len(words) != 3 or not all(word.isdigit() and len(word) < 18 for word in words)
+        cpu_us, peak_bytes, is_exceeded = (0, 0, 0) if self._is_orphaned else map(int, words)
+        if self._group is None:
+            return Measured(cpu_us, peak_bytes, bool(is_exceeded))
+        counted = self._group.counted()
+        return Measured(*counted._replace(peak_bytes=counted.peak_bytes or peak_bytes))
+
+
+class Holding:
+    """Owner of a node's offer, and of what is taken of it."""
+
+    def __init__(self, settings: WorkerSettings, slots: int) -> None:
+        """Divides the node's control group, if it was given one: before any runner starts."""
+        self._settings = settings
+        self.groups: Groups | None = None
+        why_watched = ""
+        try:
+            self.groups = Groups()
+        except NoGroups as error:
+            why_watched = str(error)
+        memory = memory_here()
+        size = size_offered(settings.resources, millicpu=millicpu_here(), memory=memory, slots=slots)
+        self.offer: Final = Offer(size, max(memory, size.memory), why_watched)
+        self._free = Counter(amounts_of(size))
+        self._bound = dict.fromkeys(sorted(os.sched_getaffinity(0)), 0)  # thousandths, by processor
+        if size.memory > memory:
+            log.warning(
+                "this node offers more memory than it has",
+                extra={
+                    "event": "worker.offer_too_large",
+                    "offers": size_text(size),
+                    "has": memory_text(memory),
+                },
+            )
+
+    def has_room(self, size: Size) -> bool:
+        """Now."""
+        return all(amount <= self._free[name] for name, amount in amounts_of(size).items())
+
+    def take(self, size: Size) -> Hold:
+        """There is room for it. Raises OSError."""
+        group = None if self.groups is None else self.groups.make(size, self._settings.held_processes_max)
+        least_used = sorted(self._bound, key=self._bound.__getitem__)
+        try:
+            hold = Hold(size, group, least_used[: math.ceil(size.millicpu / 1000)])
+        except OSError:
+            if group is not None:
+                group.remove()
+            raise
+        self._book(hold, 1)
+        return hold
+
+    def give_back(self, hold: Hold) -> None:
+        """Its processes are gone."""
+        self._book(hold, -1)
+
+    def _book(self, hold: Hold, times: int) -> None:
+        self._free.subtract({name: amount * times for name, amount in amounts_of(hold.size).items()})
+        for processor in hold.processors:
+            self._bound[processor] += hold.size.millicpu // len(hold.processors) * times
