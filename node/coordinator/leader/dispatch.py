@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from node.coordinator.engine import DRAFT_VERSION
 from node.coordinator.leader.figures import TaskFigures
 from node.coordinator.leader.heartbeats import WAIT_TOLD_S, Heartbeats
-from node.coordinator.leader.lanes import PACKAGE, Labels
+from node.coordinator.leader.lanes import PACKAGE, STEADY, Claim, Labels
 from node.coordinator.leader.marking import keys_for
 from node.coordinator.leader.scheduler import is_current, key_of, labels_of, with_walls
 from node.coordinator.leader.tasks import task_for, workflow_for_steps
@@ -19,12 +19,14 @@ from node.coordinator.leader.walled import RuledSteps
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
+from node.coordinator.state.access import NO_QUOTA
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import AttemptKey, Stage, size_of
 from node.errors import (
     ThaiyyalError,
 )
 from node.worker.messages import Effect, TaskFrame, TaskHeartbeat
+from workflow.resources import PREEMPTIBLE
 
 if TYPE_CHECKING:
     from node.coordinator.leader.leader import Leader
@@ -33,6 +35,8 @@ log = logging.getLogger(__name__)
 
 _SORTED_AT_ONCE: Final = 2_000
 """Waiting attempts, after a change of rules: some milliseconds of the loop."""
+_SIZED_EVERY_S: Final = 0.1
+"""Between two looks at attempts with a size while nothing is known to have changed for them: a look takes long."""
 _WAIT_CHARS_MAX: Final = 1000
 _WALLS_ALONE: Final = (with_walls((), True), ())
 
@@ -56,8 +60,13 @@ class Dispatching:
         self._heartbeat_check: asyncio.TimerHandle | None = None
         self._heartbeat_check_at = math.inf
         self.ruled: Final = RuledSteps()
-        self.rule_changes = 0
-        """`Rights.text_changes` when what waits was last looked at."""
+        self._changes: tuple[int, int] | None = (
+            None  # of rules and of quotas, when what waits was last looked at
+        )
+        self._has_preemptible = False
+        self._is_plain = False  # there is nothing of all that
+        self._sized_at = -math.inf  # when those with a size were last looked at
+        self._sized_again: asyncio.TimerHandle | None = None
         self._unsorted: list[AttemptKey] = []  # they waited when the rules changed; the first one last
 
     def clear(self) -> None:
@@ -65,7 +74,9 @@ class Dispatching:
         self.heartbeats.clear()
         self._starts_by.clear()
         self._unsorted = []
-        self.rule_changes = self._replica.state.rights.text_changes
+        self._has_preemptible = any(worker.is_preemptible for worker in self._scheduler.workers.values())
+        self._take_rules()
+        self._sized_again = None
         self._heartbeat_check, self._heartbeat_check_at = None, math.inf
 
     def push(self, ready: Ready, *, again: bool = False) -> None:
@@ -73,58 +84,86 @@ class Dispatching:
         if ready.execution.paused is not None or ready.execution.is_migrating:
             self._submit(c.Held(*key_of(ready)))
             return
-        program, segment = ready.program, ready.attempt.segment
-        priority = program.priorities[segment]
-        if priority is None:
-            priority = ready.execution.priority
-        policy = program.policies[segment]
-        flow, weight = ready.execution.tenant, 1.0
-        share = program.shares[segment]
-        if share is not None:
-            weight = share.weight
-            if share.key >= 0 and ready.execution.keys is not None:
-                flow = f"{flow}/{ready.execution.keys[share.key]}"
-        if policy is None and not self._replica.state.rights.texts and not program.plan.packages:
-            self._scheduler.push(ready, program.queues[segment], priority, flow=flow, in_front=again)
-            return
-        self._scheduler.push(
-            ready,
-            program.queues[segment],
-            priority,
-            labels=self.labels_for(ready),
-            flow=flow,
-            weight=weight,
-            in_front=again,
-        )
+        self._line_up(ready, again=again)
+        policy = ready.program.policies[ready.attempt.segment]
         if policy is not None and policy.schedule_to_start_s is not None:
             waited = self._leader.cluster_time - ready.attempt.since
             self._must_start(key_of(ready), max(policy.schedule_to_start_s - waited, 0.0))
 
+    def _line_up(self, ready: Ready, *, again: bool = False, anew: bool = False) -> None:
+        program, segment, tenant = ready.program, ready.attempt.segment, ready.execution.tenant
+        priority = program.priorities[segment]
+        if priority is None:
+            priority = ready.execution.priority
+        queue, state = program.queues[segment], self._replica.state
+        if self._is_plain and program.policies[segment] is None and not program.plan.packages and not anew:
+            self._scheduler.push(ready, queue, priority, flow=tenant, in_front=again)
+            return
+        flow, weight = tenant, 1.0
+        fairness = program.shares[segment]
+        if fairness is not None:
+            weight = fairness.weight
+            if fairness.key >= 0 and ready.execution.keys is not None:
+                flow = f"{flow}/{ready.execution.keys[fairness.key]}"
+        quota, size = state.access.quotas.get(tenant, NO_QUOTA), size_of(program, ready.attempt)
+        is_bounded = quota.millicpu_max is not None or (
+            quota.memory_bytes_max is not None and size is not None
+        )
+        self._scheduler.push(
+            ready,
+            queue,
+            priority,
+            labels=self.labels_for(ready),
+            flow=flow,
+            weight=weight,
+            share=quota.share,
+            claim=Claim(size, tenant if is_bounded else "") if is_bounded or size is not None else None,
+            in_front=again,
+            anew=anew,
+        )
+
     def labels_for(self, ready: Ready) -> tuple[Labels, Labels]:
         """(required, preferred) of a worker that is to run it."""
-        policy, rights = ready.program.policies[ready.attempt.segment], self._replica.state.rights
+        program, segment, rights = ready.program, ready.attempt.segment, self._replica.state.rights
+        policy, pin = program.policies[segment], program.segments[segment].package
         needs_walls = bool(rights.texts) and self.ruled.needs_walls(rights, ready)
-        pin = ready.program.segments[ready.attempt.segment].package
-        if policy is None and not pin:
+        stays_off = self._has_preemptible and program.writes[segment]
+        if policy is None and not pin and not stays_off:
             return _WALLS_ALONE if needs_walls else ((), ())
         required, preferred = labels_of(policy.labels if policy is not None else {})
+        if stays_off and PREEMPTIBLE not in required:
+            required = (*required, STEADY)
         if pin:
             required = (*required, (PACKAGE, pin))
         return with_walls(required, needs_walls), preferred
 
     def follow_rules(self) -> None:
-        """They have changed: nothing is handed out until all that waits asks for walls as they say."""
-        self.rule_changes = self._replica.state.rights.text_changes
-        self._unsorted = self._scheduler.waiting_keys()[::-1]
-        self.schedule()
+        """If they or the quotas have changed, nothing is handed out until all attempts wait where they belong."""
+        state = self._replica.state
+        if (state.rights.text_changes, state.access.quota_changes) != self._changes:
+            self._take_rules()
+            self._unsorted = self._scheduler.waiting_keys()[::-1]
+            self.schedule()
+
+    def keep_writes_off(self) -> None:
+        """A pre-emptible worker has come. Until the first one does, writes need no lanes of their own."""
+        if not self._has_preemptible:
+            self._has_preemptible, self._changes = True, None
+            self.follow_rules()
+
+    def _take_rules(self) -> None:
+        state = self._replica.state
+        self._changes = state.rights.text_changes, state.access.quota_changes
+        self._scheduler.follow_quotas(state.access.quotas)
+        has_shares = any(quota.share is not None for quota in state.access.quotas.values())
+        is_ruled = state.rights.texts or self._scheduler.bounds.most
+        self._is_plain = not (is_ruled or has_shares or self._has_preemptible)
 
     def _sort_some(self) -> None:
-        rights = self._replica.state.rights
         for _ in range(min(len(self._unsorted), _SORTED_AT_ONCE)):
-            key = self._unsorted.pop()
-            ready = self._scheduler.waiting(key)
+            ready = self._scheduler.waiting(self._unsorted.pop())
             if ready is not None:
-                self._scheduler.require_walls(key, self.ruled.needs_walls(rights, ready))
+                self._line_up(ready, anew=True)
 
     def _must_start(self, key: AttemptKey, within_s: float) -> None:
         """The timer knows the key alone: it may outlive the execution by months."""
@@ -142,9 +181,9 @@ class Dispatching:
         ready = self._scheduler.waiting(key)
         if ready is None or ready.attempt.stage != Stage.ACTIVE or not is_current(ready):
             return  # a write that waits for its grant is looked at again when it has it
-        self._scheduler.withdraw(key)
         required, _ = self.labels_for(ready)
-        why = self._scheduler.why_not_taken(ready.program.queues[key[1]], required)
+        why = self._scheduler.why_not_taken(ready.program.queues[key[1]], required, key)
+        self._scheduler.withdraw(key)
         text = f"no worker took the step within its schedule_to_start_s: {why}"
         self._submit(c.Completed(*key, self._leader.reporting.failure(key, "schedule_to_start", text)))
 
@@ -187,6 +226,10 @@ class Dispatching:
         now, at = self._leader.cluster_time, self._loop.time()
         count_max = self._leader.admission.hand_outs(self._replica.state)
         batches, grants = self._scheduler.assign(now, count_max, at=at)
+        if self._scheduler.has_sized and self._is_turn_of_sized(at):
+            left = count_max and count_max - len(grants) - sum([len(batch) for _, batch in batches])
+            sized, more = self._scheduler.assign_sized(now, left, at=at)
+            batches, grants = batches + sized, grants + more
         batches, refused = self._leader.guard.sift(batches)
         for breaker, keys in refused.items():
             for key in keys:
@@ -210,7 +253,7 @@ class Dispatching:
                     self._scheduler.release(worker.id, key_of(ready))
                     self.push(ready, again=True)
                 continue
-            if worker.window is not None and len(worker.running) == len(batch):
+            if worker.window is not None and len(worker.running) - len(worker.holding) == len(batch):
                 worker.window.idle(at)
             for ready in batch:
                 program, segment = ready.program, ready.attempt.segment
@@ -226,6 +269,20 @@ class Dispatching:
                         self._leader.hedging.handed_out(ready)
         if grants:
             self._ask_for(grants)
+
+    def _is_turn_of_sized(self, at: float) -> bool:
+        """If not, it comes soon."""
+        if self._scheduler.has_sized_news or at >= self._sized_at + _SIZED_EVERY_S:
+            self._sized_at = at
+            return True
+        if self._sized_again is None:
+            self._sized_again = self._leader.later(self._sized_at + _SIZED_EVERY_S - at, self._look_at_sized)
+        return False
+
+    def _look_at_sized(self) -> None:
+        self._sized_again = None
+        self._scheduler.has_sized_news = True
+        self.schedule()
 
     def _ask_for(self, grants: list[AttemptKey]) -> None:
         """Writes above the window are handed out when that is committed."""

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import AttemptKey
+from workflow.messages import Size
 
 PRIORITIES: Final = 10
 WEIGHT_MIN: Final = 0.001
@@ -21,6 +22,10 @@ IDLE_ACCOUNTS_MAX: Final = 1024
 STALE_MAX: Final = 1024  # withdrawn attempts that a list may hold beside as many as wait in it
 AGED: Final = -PRIORITIES  # rank of what has waited long enough; that of priority p is -p
 OWED: Final = AGED - 1  # rank of a write that had its turn
+SURCHARGE_S_MAX: Final = 60.0
+"""Of one attempt that took longer than was thought: others may have come only when it was nearly over."""
+CREDIT_S_MAX: Final = 5.0
+"""By so much a flow that was charged too much may fall behind the others: nobody saves up."""
 
 Labels = tuple[tuple[str, str], ...]
 """Sorted (name, value) pairs."""
@@ -28,30 +33,52 @@ WALLS: Final = ("", "walls")
 """Among required labels: the worker has to have walls (walled.py). No label of a worker stands for that."""
 PACKAGE: Final = "="
 """The name of a required label whose value is a pin: the worker has to have that package."""
-LaneKey = tuple[str, Labels, Labels]
-"""(queue, required labels, preferred labels)."""
-Rank = tuple[int, int, int, float, int]
-"""(-priority, turn of the queue, 0 in front or 1, what the flow has had, number): the least goes first."""
+STEADY: Final = ("", "a node that is not pre-emptible")
+"""Among required labels, as WALLS: of a write that does not ask for such a node."""
+
+
+class Claim(NamedTuple):
+    """What the attempts of a lane take beside their turn."""
+
+    size: Size | None  # None: a slot
+    tenant: str  # whose quota they count against; "": there is none
+
+
+LaneKey = tuple[str, Labels, Labels, Claim | None]
+"""(queue, required labels, preferred labels, claim)."""
+Rank = tuple[int, int, int, float, float, int]
+"""(-priority, turn of the queue, 0 in front or 1, what the flow has had, the same within its tenant, number): the least
+goes first."""
 
 
 class Account:
-    """What a flow has had of a queue's hand-outs at one priority, in all lanes."""
+    """How much time a flow has had of a queue at one priority, in all lanes, divided by its weight."""
 
-    __slots__ = ("had", "key", "share", "turns", "waiting")
+    __slots__ = ("had", "inner", "key", "lines", "share", "turns", "waiting")
 
     def __init__(self, key: str, turns: Turns) -> None:
         self.key = key
         self.turns = turns
-        self.share = 1.0  # what one hand-out counts: 1 / weight
+        self.share = 1.0  # what one second counts: 1 / weight
         self.had = turns.now
         self.waiting = 0
+        self.lines: dict[Level, Line] = {}  # that are listed
+        self.inner: Turns | None = None  # of a tenant with a share: the flows among which that is divided
 
-    def take(self) -> None:
-        """One more hand-out."""
+    def take(self, cost_s: float) -> None:
+        """One more hand-out, which is likely to occupy so much."""
         had = self.had
         if had > self.turns.now:
             self.turns.now = had
-        self.had = had + self.share
+        self.had = had + self.share * cost_s
+
+    def set_right(self, more_s: float) -> None:
+        """An attempt has occupied so much more than it was charged, or less."""
+        least = min(self.had, self.turns.now - CREDIT_S_MAX * self.share)
+        self.had = max(self.had + self.share * min(more_s, SURCHARGE_S_MAX), least)
+        if more_s < 0:
+            for level, line in self.lines.items():
+                level.list_again(line)
 
 
 class Turns:
@@ -124,21 +151,27 @@ class Waiting(Struct, eq=False):
     front: bool
     is_owed: bool  # a write that had its turn: it is granted, so a crash leaves it in doubt while it waits
     granted_for: str = ""  # the worker whose slot was kept for it
+    inner: Account | None = None  # of its flow, where `account` is that of its tenant
+    charged_s: float | None = None  # when it had its turn
 
 
 class Line:
     """What one flow has waiting at one priority in one lane."""
 
-    __slots__ = ("account", "entries", "is_listed")
+    __slots__ = ("account", "entries", "inner", "listing")
 
     def __init__(self, account: Account) -> None:
         self.account = account
         self.entries: deque[Waiting] = deque()
-        self.is_listed = False  # in the heap of its level
+        self.inner = Level() if account.inner is not None else None  # has them instead
+        self.listing: tuple[float, int, Line] | None = (
+            None  # in the heap of its level; others there are stale
+        )
 
 
 class Level:
-    """One priority of a lane. The heap holds lines by what their flow had when they were put there; that only grows."""
+    """One priority of a lane. The heap holds lines by what their flow had when they were put there. That grows,
+    or the line is listed again."""
 
     __slots__ = ("count", "front", "heap", "lines", "stale")
 
@@ -155,14 +188,27 @@ class Level:
         if entry.front:
             self.front.append(entry)
             return
-        account = entry.account
+        self._line_up(entry, entry.account)
+
+    def _line_up(self, entry: Waiting, account: Account) -> None:
         line = self.lines.get(account.key)
         if line is None or line.account is not account:  # an account that is forgotten has nothing waiting
-            line = self.lines[account.key] = Line(account)
-        line.entries.append(entry)
-        if not line.is_listed:
-            line.is_listed = True
-            heapq.heappush(self.heap, (account.had, entry.number, line))
+            line = self.lines[account.key] = account.lines[self] = Line(account)
+            line.listing = (account.had, entry.number, line)
+            heapq.heappush(self.heap, line.listing)
+        if line.inner is None or entry.inner is None:
+            line.entries.append(entry)
+        else:
+            line.inner._line_up(entry, entry.inner)
+
+    def list_again(self, line: Line) -> None:
+        """Its flow has had less than was thought."""
+        if line.listing is not None and line.account.had < line.listing[0]:
+            line.listing = (line.account.had, line.listing[1], line)
+            heapq.heappush(self.heap, line.listing)
+            if len(self.heap) > 2 * len(self.lines) + STALE_MAX:
+                self.heap = [each for each in self.heap if each is each[2].listing]
+                heapq.heapify(self.heap)
 
     def head(self) -> Waiting | None:
         """Who is next here."""
@@ -173,20 +219,39 @@ class Level:
             front.popleft()
         heap = self.heap
         while heap:
-            had, number, line = heap[0]
+            had, number, line = listing = heap[0]
+            if listing is not line.listing:
+                heapq.heappop(heap)
+                continue
             entries = line.entries
             while entries and entries[0].ready is None:
                 entries.popleft()
-            if not entries:
+            first = entries[0] if entries else line.inner.head() if line.inner is not None else None
+            if first is None:
                 heapq.heappop(heap)
-                line.is_listed = False
+                line.listing = None
+                del line.account.lines[self]
                 if self.lines.get(line.account.key) is line:
                     del self.lines[line.account.key]
-            elif line.account.had > had or entries[0].number != number:
-                heapq.heapreplace(heap, (line.account.had, entries[0].number, line))
+            elif line.account.had > had or first.number != number:
+                line.listing = (line.account.had, first.number, line)
+                heapq.heapreplace(heap, line.listing)
             else:
-                return entries[0]
+                return first
         return None
+
+    def before(self, entry: Waiting) -> int:
+        """How many of its own flow are to go before one that waits here."""
+        line = self.lines.get(entry.account.key)
+        if line is not None and line.inner is not None and entry.inner is not None:
+            line = line.inner.lines.get(entry.inner.key)
+        ahead = 0
+        for other in (*self.front, *(line.entries if line is not None else ())):
+            if other is entry:
+                break
+            is_its = other.account is entry.account and other.inner is entry.inner
+            ahead += is_its and other.ready is not None and not other.is_owed
+        return ahead
 
     def compact(self) -> None:
         """Forget what was withdrawn."""
@@ -194,16 +259,23 @@ class Level:
         self.front = deque(entry for entry in self.front if entry.ready is not None)
         for line in self.lines.values():
             line.entries = deque(entry for entry in line.entries if entry.ready is not None)
+            if line.inner is not None:
+                line.inner.compact()
+
+    def close(self) -> None:
+        """Its lane is forgotten."""
+        self.head()  # finds that nothing waits, and takes its lines from their accounts
 
 
 class Lane:
-    """Attempts of one queue that ask for the same labels."""
+    """Attempts of one queue that ask for the same labels, and claim the same."""
 
-    __slots__ = ("ages", "count", "key", "levels", "mask", "older", "owed", "queue")
+    __slots__ = ("ages", "count", "key", "levels", "mask", "older", "owed", "queue", "size", "tenant")
 
     def __init__(self, key: LaneKey, queue: Queue) -> None:
         self.key = key
-        self.queue = queue
+        self.queue = queue  # those with a size have one together: they share the nodes, and no slots
+        self.size, self.tenant = key[3] or Claim(None, "")
         self.levels: list[Level | None] = [None] * PRIORITIES
         self.mask = 0  # bit p: something of priority p waits
         self.count = 0
@@ -232,6 +304,8 @@ class Lane:
         """It is taken, or withdrawn; whoever has it in a list finds out."""
         entry.ready = None
         entry.account.waiting -= 1
+        if entry.inner is not None:
+            entry.inner.waiting -= 1
         self.count -= 1
         level = self.levels[entry.priority]
         assert level is not None, "it was pushed"
@@ -296,14 +370,15 @@ class Lane:
         if entry is None:
             return None
         if entry.is_owed:
-            return (OWED, 0, 0, 0.0, entry.number)
+            return (OWED, 0, 0, 0.0, 0.0, entry.number)
         turn = self.queue.turn
         if entry.since <= horizon and self.queue.since_aged + 1 >= aging_every:
-            return (AGED, turn, 0, entry.since, entry.number)
+            return (AGED, turn, 0, entry.since, 0.0, entry.number)
         return (
             -entry.priority,
             turn,
             1 - entry.front,
             0.0 if entry.front else entry.account.had,
+            0.0 if entry.front or entry.inner is None else entry.inner.had,
             entry.number,
         )

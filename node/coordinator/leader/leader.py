@@ -445,8 +445,7 @@ class Leader:
             self.scheduler.paused_queues is not self._replica.state.paused_queues
         ):  # a snapshot has brought others
             self.scheduler.paused_queues = self._replica.state.paused_queues
-        if self._replica.state.rights.text_changes != self.dispatching.rule_changes:
-            self.dispatching.follow_rules()
+        self.dispatching.follow_rules()
         self.alarms.drop(fx.timers_cleared)
         if fx.timers:
             self.alarms.set(fx.timers)
@@ -489,7 +488,11 @@ class Leader:
         """A worker is there and takes up to `capacity` attempts at once. With `slots` it is given no more ahead than
         keeps these busy (ahead.py)."""
         window = Window(slots, self._settings.ahead_s) if slots is not None else None
-        self.scheduler.add_worker(Worker(worker_id, sink, capacity, queues, labels, window))
+        worker = Worker(worker_id, sink, capacity, queues, labels, window)
+        worker.since = self._loop.time()
+        self.scheduler.add_worker(worker)
+        if worker.is_preemptible:
+            self.dispatching.keep_writes_off()
         self.dispatching.schedule()
 
     def set_capacity(self, worker_id: str, capacity: int) -> None:
@@ -502,12 +505,16 @@ class Leader:
     def detach(self, worker_id: str, reason: str, receipt: Receipt | None = None) -> None:
         """A worker is gone for good (its lease has ended): what it had is lost, and may have run."""
         node = worker_id if self.cluster_level >= ANALYTICS_LEVEL else None
+        worker = self.scheduler.workers.get(worker_id)
         for ready in self.scheduler.remove_worker(worker_id):
             key = key_of(ready)
             self.guard.ended(key)
             self.hedging.ended(ready, well=False)
             details, _ = self.dispatching.heartbeats.ended(key)
-            self.proposing.submit(c.Lost(*key, "worker_lost", reason, False, details, node), receipt=receipt)
+            lost = c.Lost(
+                *key, "worker_lost", reason, False, details, node, self.reporting.held_us(worker, key)
+            )
+            self.proposing.submit(lost, receipt=receipt)
         self.dispatching.schedule()
 
     def forget(self, worker_id: str) -> None:

@@ -8,18 +8,22 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from node.coordinator.leader.believing import believed
+from node.coordinator.leader.lanes import Waiting
 from node.coordinator.leader.proposals import Receipt
+from node.coordinator.leader.workers import Worker
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.run.results import duration_s
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Ready
-from node.coordinator.state.levels import ANALYTICS_LEVEL
-from node.coordinator.state.state import AttemptKey, Stage, scope_at
+from node.coordinator.state.levels import ANALYTICS_LEVEL, COST_LEVEL
+from node.coordinator.state.state import AttemptKey, Stage, scope_at, size_of
+from node.coordinator.state.usage import kind_of
 from node.worker.messages import Lost as LostOutcome
 from node.worker.messages import TaskOutcome
 from node.worker.outside_errors import was_cancelled
-from workflow.messages import SegmentResult, StepError
+from workflow.messages import Occupied, SegmentResult, StepError
 
 if TYPE_CHECKING:
     from node.coordinator.leader.leader import Leader
@@ -48,10 +52,13 @@ class Reporting:
         now = self._loop.time()
         time = self._leader.cluster_time
         node = worker_id if self._leader.cluster_level >= ANALYTICS_LEVEL else None
+        charged = self._scheduler.charged
         for outcome in outcomes:
             key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
-            under_way = len(worker.running) if worker is not None else 0
+            under_way = len(worker.running) - len(worker.holding) if worker is not None else 0
             handed = worker.handed.get(key) if worker is not None else None
+            entry = charged.get(key) if charged else None
+            lost_us = self.held_us(worker, key) if outcome.result is None else 0
             ready = self._scheduler.release(worker_id, key)
             details, silent = None, False
             elsewhere = self._scheduler.is_running(key)  # there it is watched on
@@ -68,13 +75,17 @@ class Reporting:
                     outcome.result,
                     time,
                     details,
+                    worker=worker,
+                    away_s=None if handed is None else now - handed[0],
+                    entry=entry,
                     node=node,
                     is_io=outcome.is_io,
                     silent=silent,
                     receipt=receipt,
                 )
                 window = worker.window if worker is not None else None
-                if window is not None and handed is not None and ran_s is not None:
+                takes_slot = ready is not None and ready.program.resources[key[1]] is None
+                if window is not None and handed is not None and ran_s is not None and takes_slot:
                     handed_at = handed[0]
                     self._leader.dispatching.figures.dispatches.observe(now - handed_at - ran_s)
                     if outcome.is_io:
@@ -83,9 +94,19 @@ class Reporting:
                         window.ended(now - handed_at - ran_s, ran_s, handed_at, under_way, now)
             elif outcome.lost is not None:
                 self._leader.guard.ended(key)
-                self.lost(key, ready, outcome.lost, details, receipt, node=node)
+                self.lost(key, ready, outcome.lost, details, receipt, node=node, held_us=lost_us)
         if len(self._scheduler):
             self._leader.dispatching.schedule()
+
+    def held_us(self, worker: Worker | None, key: AttemptKey) -> int:
+        """What counts of an attempt that this worker has, if it is lost now: the time since it was handed out, as far
+        as this leader knows it. One that awaits beside others has kept nothing from them."""
+        ready = worker.running.get(key) if worker is not None else None
+        if worker is None or ready is None or self._leader.cluster_level < COST_LEVEL:
+            return 0
+        if ready.program.awaits[key[1]] and ready.program.resources[key[1]] is None:
+            return 0
+        return int((self._loop.time() - worker.handed.get(key, (worker.since,))[0]) * 1e6)
 
     def _report(
         self,
@@ -95,13 +116,16 @@ class Reporting:
         time: float,
         details: bytes | None,
         *,
+        worker: Worker | None,
+        away_s: float | None,
+        entry: Waiting | None,
         node: str | None,
         is_io: bool,
         silent: bool,
         receipt: Receipt | None,
     ) -> float | None:
         """Propose the result, which has come at this cluster time. The answer: how long it ran, None where that is not
-        known."""
+        known. `away_s`: since this leader handed it out; `entry`: by which its flow was charged."""
         self._leader.admission.reported(len(encoded))
         if len(encoded) > self._settings.value_bytes_max:
             text = f"result too large: {len(encoded)} bytes (limit: {self._settings.value_bytes_max})"
@@ -112,6 +136,7 @@ class Reporting:
             except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
                 text = f"the worker sent what is no result: {error}"
                 result = self.failure(key, "result_invalid", text, retryable=False)
+        result, held_us = self._counted(result, ready, worker, away_s, time, entry, is_io=is_io)
         if result.error is not None and was_cancelled(result.error) and (silent or self._wants(key)):
             # Not the state asked for it: a leader did, this one or the last, for want of a heartbeat or of an owner.
             if self._scheduler.knows(key):
@@ -119,7 +144,8 @@ class Reporting:
             if not silent and not self._owes_heartbeats(key):
                 reason = "the step was stopped while the coordinator changed"
                 self._submit(
-                    c.Lost(*key, "coordinator_changed", reason, False, details, node), receipt=receipt
+                    c.Lost(*key, "coordinator_changed", reason, False, details, node, held_us),
+                    receipt=receipt,
                 )
                 return None
             result = self.failure(key, "timeout", "no heartbeat came within heartbeat_s")
@@ -144,7 +170,7 @@ class Reporting:
             result = msgspec.structs.replace(result, spawn=msgspec.structs.replace(result.spawn, digest=b""))
         if result.error is not None and result.error.item and self._leader.cluster_level < 2:
             result = msgspec.structs.replace(result, error=msgspec.structs.replace(result.error, item=""))
-        self._submit(c.Completed(*key, result, heartbeat, node), size=size, receipt=receipt)
+        self._submit(c.Completed(*key, result, heartbeat, node, held_us), size=size, receipt=receipt)
         if first is not None:
             first.settle()
         ran_s = duration_s(result) if result.timings else None
@@ -153,6 +179,44 @@ class Reporting:
             ready.program.ran(key[1], took_s if result.error is None else None, is_io=is_io)
             self._leader.dispatching.figures.ended(ready.program, key[1], result.error, took_s)
         return ran_s
+
+    def _counted(
+        self,
+        result: SegmentResult,
+        ready: Ready | None,
+        worker: Worker | None,
+        away_s: float | None,
+        time: float,
+        entry: Waiting | None,
+        *,
+        is_io: bool,
+    ) -> tuple[SegmentResult, int]:
+        """(the result as it is believed, the time that it has occupied), by which its flow's account is set right."""
+        usage, has_level = result.usage, self._leader.cluster_level >= COST_LEVEL
+        since_s = away_s if away_s is not None else time - ready.attempt.since if ready is not None else 0.0
+        away_us = int(since_s * 1e6) if since_s > 0 else 0
+        held_us, worth = 0, 1.0
+        if usage is not None:
+            held_us = min(usage.cpu_us if is_io else usage.wall_us, away_us)
+            cut = believed(usage, worker if ready is not None else None, away_us, has_level=has_level)
+            if cut is not usage:
+                result = msgspec.structs.replace(result, usage=cut)
+        if ready is None or worker is None:
+            return result, 0
+        program, segment = ready.program, ready.attempt.segment
+        if program.resources[segment] is not None and (size := size_of(program, ready.attempt)) is not None:
+            held_us = away_us if away_s is not None else min(usage.wall_us if usage else 0, away_us)
+            worth = worker.slots_worth(size)
+        occupied_s = program.occupied(segment, held_us / 1e6)
+        if entry is not None:
+            self._scheduler.set_right(entry, occupied_s * worth)
+        if not has_level:
+            return result, 0
+        x = ready.execution
+        if held_us and (x.status or ready.scope.attempts.get(segment) is not ready.attempt):
+            held = Occupied(kind_of(worker.labels), held_us, size_of(program, ready.attempt), is_lost=True)
+            self._submit(c.CountDropped(x.tenant, x.workflow_id, held))  # once: no other leader adopts it
+        return result, held_us
 
     def _wants(self, key: AttemptKey) -> bool:
         """Does the state wait for the result of this attempt, and mean to use it?"""
@@ -187,6 +251,7 @@ class Reporting:
         receipt: Receipt | None = None,
         *,
         node: str | None = None,
+        held_us: int = 0,
     ) -> None:
         """It has no result: in doubt if it was started, else somebody else gets it."""
         if ready is not None:
@@ -196,7 +261,9 @@ class Reporting:
         if lost.started:
             if ready is not None:
                 self._leader.dispatching.figures.lost(ready.program, key[1])
-            self._submit(c.Lost(*key, lost.code, lost.reason, lost.at_fault, details, node), receipt=receipt)
+            self._submit(
+                c.Lost(*key, lost.code, lost.reason, lost.at_fault, details, node, held_us), receipt=receipt
+            )
         elif ready is None:
             return  # a repetition, or its loss is on the way: nothing is known of it that is not being acted upon
         elif not self._leader.wants(ready):

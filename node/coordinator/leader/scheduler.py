@@ -2,17 +2,21 @@
 
 Attempts of one queue that ask for the same labels wait in one lane. What a worker gets next, of all that it may take:
 
-1. A write that had its turn: it was granted for a slot, or could not be started. Were the slot given to the next,
-   more and more would be granted that do not run (docs/adr/0005-write-attempts-are-granted-by-a-window.md).
-2. Of each queue one hand-out in `aging_every` goes to what has waited `aging_s`, the longest waiting first.
-3. Else the highest priority, in whatever lane it waits. Queues that have work of it take turns.
-4. Within a queue and priority the *flow* that has had least: hand-outs of a flow, divided by its weight, are counted in
-   an `Account`; a flow that comes back after a pause starts with what the flow served last has (start-time fair
-   queueing, as in stride schedulers), so that nobody saves up. Whoever pushes an attempt names its flow.
-5. Within a flow first in, first out. Others than writes that could not be started come back in front of their priority.
+1. A write that had its turn: it was granted for a slot, or could not be started. Were the slot given to the next, more
+and more would be granted that do not run (docs/adr/0005-write-attempts-are-granted-by-a-window.md). 2. Of each queue
+one hand-out in `aging_every` goes to what has waited `aging_s`, the longest waiting first. 3. Else the highest
+priority, in whatever lane it waits. Queues that have work of it take turns. 4. Within a queue and priority the *flow*
+that has had least: the time that it occupies, divided by its weight, is counted in an `Account`, as expected at the
+hand-out and set right by the report; a flow that comes back after a pause starts with what the flow served last has
+(start-time fair queueing, as in stride schedulers), so that nobody saves up. Whoever pushes an attempt names its flow.
+The flows of a tenant with a share divide that among them. 5. Within a flow first in, first out. Others than writes that
+could not be started come back in front of their priority.
 
 Each hand-out costs the logarithm of the number of lanes and flows, however much waits. docs/adr/0013-flow.md says why.
 workers.py tells who gets it; but while other lanes have work, a granted write goes where a slot was kept for it.
+
+Attempts with a size take no slot: they have the same order among themselves, and room.py tells who gets them. Those of
+a tenant with a quota wait while that is used (bounds.py).
 
 Nothing here is durable, and nothing needs to be: the state says which attempts are ACTIVE, workers say which they run.
 """
@@ -22,25 +26,34 @@ from __future__ import annotations
 import heapq
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from itertools import islice
 
 from msgspec import Struct
 
-from node.coordinator.leader.lacks import Lack
+from node.coordinator.leader.bounds import Bounds
+from node.coordinator.leader.lacks import Lack, lack_of
 from node.coordinator.leader.lanes import (
     IDLE_LANES_MAX,
     PACKAGE,
     PRIORITIES,
+    STEADY,
     WALLS,
+    Account,
+    Claim,
     Labels,
     Lane,
     LaneKey,
     Queue,
     Rank,
+    Turns,
     Waiting,
 )
-from node.coordinator.leader.workers import Candidates, Worker
+from node.coordinator.leader.room import Rooms, could_take
+from node.coordinator.leader.workers import Asked, Candidates, Worker
+from node.coordinator.state.access import Quota
 from node.coordinator.state.effects import Ready
-from node.coordinator.state.state import AttemptKey, Stage
+from node.coordinator.state.state import AttemptKey, Stage, size_of
+from workflow.messages import Size
 from workflow.policy import PREFER
 
 
@@ -56,6 +69,9 @@ class WaitingReason(Struct, frozen=True, kw_only=True):
     waiting_since: float = 0.0  # cluster time since which the one that has waited longest has waited
     needs_walls: bool = False
     package: str = ""  # that they need
+    size: Size | None = None  # of each
+    is_steady: bool = False  # they stay off pre-emptible nodes
+    is_bounded: bool = False  # they wait for their tenant's quota
 
 
 class Standing(Struct, frozen=True, kw_only=True):
@@ -101,7 +117,7 @@ def with_walls(required: Labels, needs_walls: bool) -> Labels:
 
 def _of_nodes(required: Labels) -> dict[str, str]:
     """Those that a node is started with."""
-    return dict(each for each in required if each != WALLS and each[0] != PACKAGE)
+    return dict(each for each in required if each[0] != PACKAGE and each not in (WALLS, STEADY))
 
 
 def key_of(ready: Ready) -> AttemptKey:
@@ -122,6 +138,14 @@ def is_current(ready: Ready) -> bool:
     )
 
 
+def _accounts(turns: Turns, tenant: str, share: float, flow: str, weight: float) -> tuple[Account, Account]:
+    """Of a tenant with a share, and of one of its flows; both have one more waiting."""
+    account = turns.account(f"{tenant}\n", share)  # no flow is called so
+    if account.inner is None:
+        account.inner = Turns()
+    return account, account.inner.account(flow, weight)
+
+
 class Scheduler:
     """Owner of ready queues and workers. All methods are called on the event loop."""
 
@@ -132,6 +156,14 @@ class Scheduler:
         self._lanes: dict[LaneKey, Lane] = {}
         self._busy: dict[LaneKey, Lane] = {}  # those with work
         self._waiting: dict[AttemptKey, Waiting] = {}
+        self._sized = Queue("")  # of all lanes with a size
+        self._busy_sized: dict[Lane, None] = {}
+        self.has_sized_news = False
+        """One with a size has come, or room for one may have, since `assign_sized`."""
+        self.bounds = Bounds()
+        self._rooms = Rooms(self.bounds, aging_s=aging_s, aging_every=aging_every)
+        self.charged: dict[AttemptKey, Waiting] = {}
+        """Of what is out: those whose flow had others beside it."""
         self._asked: dict[AttemptKey, Worker] = {}
         self._where: dict[AttemptKey, Worker] = {}  # who runs it
         self._second: dict[AttemptKey, Worker] = {}  # who runs it too (hedges.py)
@@ -160,6 +192,7 @@ class Scheduler:
             return []
         for key in worker.reserved:
             self._asked.pop(key, None)
+            self.bounds.release(key)
         return [ready for key, ready in worker.running.items() if self._leave(worker, key)]
 
     def release(self, worker_id: str, key: AttemptKey) -> Ready | None:
@@ -171,6 +204,12 @@ class Scheduler:
                 self._leave(worker, key)
             else:
                 del self._where[key]
+                if self.charged:
+                    self.charged.pop(key, None)
+                if self.bounds.claims:
+                    self.bounds.release(key)
+            if worker.holding and worker.holding.pop(key, None) is not None:
+                self.has_sized_news = True
             handed = worker.handed.pop(key, None)
             if handed is not None:
                 worker.work_s = worker.work_s - handed[1] if worker.handed else 0.0
@@ -185,6 +224,8 @@ class Scheduler:
         other = self._second.pop(key, None) if self._second else None
         if other is None:
             self._where.pop(key, None)
+            self.charged.pop(key, None)
+            self.bounds.release(key)
             return True
         if self._where[key] is worker:
             self._where[key] = other
@@ -241,7 +282,26 @@ class Scheduler:
         assert key not in self._where, "an attempt is with one worker"
         worker.running[key] = ready
         self._where[key] = worker
+        self.bounds.claim(key, ready)
+        if (size := size_of(ready.program, ready.attempt)) is not None:
+            worker.holding[key] = size, worker.since
         return worker
+
+    def follow_quotas(self, quotas: Mapping[str, Quota]) -> None:
+        """These bound what is out from here on. What waits has to be pushed `anew`."""
+        out = [(key, ready) for _, key, ready in self.all_running()]
+        out += [
+            (key, asked.ready) for worker in self.workers.values() for key, asked in worker.reserved.items()
+        ]
+        self.bounds.follow(quotas, out)
+
+    @staticmethod
+    def set_right(entry: Waiting, occupied_s: float) -> None:
+        """One of `charged` has ended, and occupied so much."""
+        assert entry.charged_s is not None, "it had its turn"
+        entry.account.set_right(occupied_s - entry.charged_s)
+        if entry.inner is not None:
+            entry.inner.set_right(occupied_s - entry.charged_s)
 
     @property
     def capacity(self) -> int:
@@ -280,32 +340,58 @@ class Scheduler:
         labels: tuple[Labels, Labels] = ((), ()),
         flow: str = "",
         weight: float = 1.0,
+        share: float | None = None,
+        claim: Claim | None = None,
         in_front: bool = False,
+        anew: bool = False,
     ) -> None:
         """Queue an attempt. One that was granted, and with `in_front` one that had its turn, goes before its equals;
-        if it writes, before all."""
+        if it writes, before all. `share`: of its tenant. `anew`: one that waits elsewhere moves here."""
         key = key_of(ready)
-        asked = self._asked.pop(key, None) if self._asked else None
+        asked = self._not_asked(key) if self._asked else None
         if asked is not None:
-            asked.reserved.pop(key, None)
             in_front = True
+        lane_key = (queue, *labels, claim)
         known = self._waiting.get(key)
         if known is not None:
-            known.ready = ready
-            return
-        lane = self._busy.get((queue, *labels)) or self._lane((queue, *labels))
+            has_share = known.inner is not None
+            if not anew or (known.lane.key == lane_key and has_share == (share is not None)):
+                known.ready = ready
+                if share is not None and has_share:
+                    known.account.share = 1.0 / share
+                return
+            in_front = known.front
+            self.withdraw(key)
+        lane = self._busy.get(lane_key) or self._lane(lane_key)
         if not 0 <= priority < PRIORITIES:
             priority = 0 if priority < 0 else PRIORITIES - 1
-        account = lane.queue.turns_of(priority).account(flow, weight)
+        tenant, inner = ready.execution.tenant, None
+        if share is None:
+            account = lane.queue.turns_of(priority).account(flow, weight)
+        else:
+            account, inner = _accounts(lane.queue.turns_of(priority), tenant, share, flow, weight)
         self._number += 1
-        self._by_tenant[ready.execution.tenant] += 1
+        self._by_tenant[tenant] += 1
         since = ready.attempt.since
         is_owed = in_front and ready.program.writes[key[1]]
-        entry = Waiting(key, ready, lane, priority, account, self._number, since, in_front, is_owed)
+        entry = Waiting(
+            key, ready, lane, priority, account, self._number, since, in_front, is_owed, "", inner
+        )
         if asked is not None:
-            entry.granted_for = asked.id
+            entry.granted_for, entry.charged_s = asked
+        if lane.size is not None:
+            self.has_sized_news = True
         self._waiting[key] = entry
         lane.push(entry)
+
+    def _not_asked(self, key: AttemptKey) -> tuple[str, float | None] | None:
+        """No room is kept for its grant any more. (where that was, what it was charged), if any was."""
+        worker = self._asked.pop(key, None)
+        if worker is None:
+            return None
+        worker.holding.pop(key, None)
+        self.bounds.release(key)
+        return worker.id, worker.reserved.pop(key).charged_s
 
     def _lane(self, key: LaneKey) -> Lane:
         """The lane, which gets work now."""
@@ -317,16 +403,26 @@ class Scheduler:
             if queue is None:
                 queue = self._queues[key[0]] = Queue(key[0])
             queue.lanes += 1
-            lane = self._lanes[key] = Lane(key, queue)
+            is_sized = key[3] is not None and key[3].size is not None
+            lane = self._lanes[key] = Lane(key, self._sized if is_sized else queue)
         self._busy[key] = lane
+        if lane.size is not None:
+            self._busy_sized[lane] = None
         return lane
 
     def _forget_lanes(self) -> None:
         for key in [key for key in self._lanes if key not in self._busy]:
-            lane = self._lanes.pop(key)
-            lane.queue.lanes -= 1
-            if not lane.queue.lanes:
-                del self._queues[lane.queue.name]
+            for level in filter(None, self._lanes.pop(key).levels):
+                level.close()
+            queue = self._queues[key[0]]
+            queue.lanes -= 1
+            if not queue.lanes:
+                del self._queues[queue.name]
+
+    @property
+    def has_sized(self) -> bool:
+        """Does an attempt with a size wait?"""
+        return bool(self._busy_sized)
 
     def waiting_of(self, tenant: str) -> int:
         """Waiting attempts of one tenant."""
@@ -342,13 +438,13 @@ class Scheduler:
         lane.remove(entry)
         if not lane.count:
             del self._busy[lane.key]
+            if lane.size is not None:
+                del self._busy_sized[lane]
 
     def withdraw(self, key: AttemptKey) -> Ready | None:
         """Take an attempt out before it is handed out; None if it is not waiting."""
         entry = self._waiting.pop(key, None)
-        asked = self._asked.pop(key, None)
-        if asked is not None:
-            asked.reserved.pop(key, None)
+        self._not_asked(key)
         if entry is None:
             return None
         ready = entry.ready
@@ -359,18 +455,6 @@ class Scheduler:
     def waiting_keys(self) -> list[AttemptKey]:
         """Of all that wait, those that came first before the others."""
         return list(self._waiting)
-
-    def require_walls(self, key: AttemptKey, needs_walls: bool) -> None:
-        """An attempt that waits goes to the lane for that, if it is in another one."""
-        entry = self._waiting[key]
-        (queue, required, preferred), ready = entry.lane.key, entry.ready
-        if (WALLS in required) != needs_walls and ready is not None:
-            flow, weight = entry.account.key, 1.0 / entry.account.share
-            labels = with_walls(required, needs_walls), preferred
-            self.withdraw(key)
-            self.push(
-                ready, queue, entry.priority, labels=labels, flow=flow, weight=weight, in_front=entry.front
-            )
 
     def waiting(self, key: AttemptKey) -> Ready | None:
         """The attempt, if it is ready and not handed out."""
@@ -393,7 +477,7 @@ class Scheduler:
     def assign(
         self, now: float = float("-inf"), count_max: int | None = None, *, at: float = 0.0
     ) -> tuple[list[tuple[Worker, list[Ready]]], list[AttemptKey]]:
-        """Hand out as much as there is room for, up to `count_max`: (worker, attempts) to submit, and grants to be
+        """Hand out as much as there are slots for, up to `count_max`: (worker, attempts) to submit, and grants to be
         proposed. `now`: cluster time; `at`: the same moment as `Worker.handed` will have it."""
         batches: dict[str, list[Ready]] = {}
         grants: list[AttemptKey] = []
@@ -427,6 +511,9 @@ class Scheduler:
                 del self._waiting[key]
                 self._remove(entry)
                 continue
+            if lane.tenant and not self.bounds.admits(entry):
+                heapq.heappop(order)
+                continue
             found = candidates.get(lane.key)
             if found is None:
                 found = candidates[lane.key] = Candidates(free, lane.key)
@@ -437,13 +524,15 @@ class Scheduler:
                 continue
             if entry.granted_for and len(order) > 1:  # the best slot may be the only one for another lane
                 best = self._kept_for(entry) or best
-            if self._take(entry, horizon) and len(order) > 1:
+            if self._take(entry, horizon, ready.program.occupies_s[key[1]]) and len(order) > 1:
                 order = self._in_order([lane for _, _, lane in order], horizon)
             del self._waiting[key]
             best.left -= 1
+            if lane.tenant:
+                self.bounds.claim(key, ready)
             if ready.attempt.stage == Stage.QUEUED:
                 grants.append(key)
-                best.reserved[key] = None
+                best.reserved[key] = Asked(ready, entry.charged_s)
                 self._asked[key] = best
                 continue
             best.running[key] = ready
@@ -453,6 +542,8 @@ class Scheduler:
             self._where[key] = best
             self.dispatched_total += 1
             lane.queue.handed_total += 1
+            if entry.charged_s is not None:
+                self.charged[key] = entry
             batch = batches.get(best.id)
             if batch is None:
                 batches[best.id] = [ready]
@@ -460,17 +551,59 @@ class Scheduler:
                 batch.append(ready)
         return [(self.workers[worker_id], batch) for worker_id, batch in batches.items()], grants
 
+    def assign_sized(
+        self, now: float = float("-inf"), count_max: int | None = None, *, at: float = 0.0
+    ) -> tuple[list[tuple[Worker, list[Ready]]], list[AttemptKey]]:
+        """The same for attempts with a size: as many as there is room for."""
+        self.has_sized_news = False
+        batches: dict[Worker, list[Ready]] = {}
+        grants: list[AttemptKey] = []
+        lanes = [lane for lane in self._busy_sized if lane.key[0] not in self.paused_queues]
+        placed = self._rooms.placed(lanes, self.workers.values(), now, at, self._is_wanted)
+        for entry, worker in islice(placed, count_max):
+            key, ready, size = entry.key, entry.ready, entry.lane.size
+            assert ready is not None and size is not None  # noqa: PT018 - it waits, in such a lane
+            self._take(
+                entry, now - self._aging_s, ready.program.occupies_s[key[1]] * worker.slots_worth(size)
+            )
+            del self._waiting[key]
+            worker.holding[key] = size, at
+            self.bounds.claim(key, ready)
+            if ready.attempt.stage == Stage.QUEUED:
+                grants.append(key)
+                worker.reserved[key] = Asked(ready, entry.charged_s)
+                self._asked[key] = worker
+                continue
+            worker.running[key] = ready
+            worker.handed[key] = at, 0.0
+            self._where[key] = worker
+            self.dispatched_total += 1
+            self._queues[entry.lane.key[0]].handed_total += 1
+            if entry.charged_s is not None:
+                self.charged[key] = entry
+            batches.setdefault(worker, []).append(ready)
+        return list(batches.items()), grants
+
+    def _is_wanted(self, entry: Waiting) -> bool:
+        """One that the state has moved on from is taken out."""
+        if entry.ready is not None and is_current(entry.ready):
+            return True
+        del self._waiting[entry.key]
+        self._remove(entry)
+        return False
+
     def _kept_for(self, entry: Waiting) -> Worker | None:
         """The worker that a write was granted for, while it can still take it."""
         worker = self.workers.get(entry.granted_for)
-        queue, required, _ = entry.lane.key
+        queue, required = entry.lane.key[:2]
         return worker if worker is not None and worker.left > 0 and worker.accepts(queue, required) else None
 
     def _open_lanes(self) -> Iterable[Lane]:
-        """Those with work whose queue is not paused."""
-        if not self.paused_queues:
+        """Those with work for slots whose queue is not paused."""
+        if not self.paused_queues and not self._busy_sized:
             return self._busy.values()
-        return [lane for lane in self._busy.values() if lane.key[0] not in self.paused_queues]
+        lanes = self._busy.values()
+        return [lane for lane in lanes if lane.size is None and lane.key[0] not in self.paused_queues]
 
     def _in_order(self, lanes: Iterable[Lane], horizon: float) -> list[tuple[Rank, int, Lane]]:
         """A heap of lanes by the rank of their next attempt."""
@@ -482,7 +615,7 @@ class Scheduler:
         heapq.heapify(order)
         return order
 
-    def _take(self, entry: Waiting, horizon: float) -> bool:
+    def _take(self, entry: Waiting, horizon: float, cost_s: float) -> bool:
         """It is handed out: count it. True: ranks may have become more urgent, as it is the turn of what has aged."""
         lane = entry.lane
         queue = lane.queue
@@ -499,7 +632,11 @@ class Scheduler:
             queue.since_aged = 0
             self.aged_total += entry is not lane.head()
         if not entry.front:
-            entry.account.take()
+            entry.account.take(cost_s)
+            if entry.inner is not None:
+                entry.inner.take(cost_s)
+            if entry.inner is not None or len(entry.account.turns.accounts) > 1:
+                entry.charged_s = cost_s
         self._remove(entry)
         return not was_due and since_aged + 2 >= self._aging_every
 
@@ -508,7 +645,7 @@ class Scheduler:
     def backlog(self) -> dict[str, int]:
         """Waiting attempts per queue."""
         counts: dict[str, int] = {}
-        for (name, _, _), lane in self._busy.items():
+        for (name, *_), lane in self._busy.items():
             counts[name] = counts.get(name, 0) + lane.count
         return counts
 
@@ -528,7 +665,7 @@ class Scheduler:
     def oldest(self) -> dict[str, float]:
         """Cluster time since which the attempt of each queue waits that has waited longest."""
         found: dict[str, float] = {}
-        for (name, _, _), lane in self._busy.items():
+        for (name, *_), lane in self._busy.items():
             entry = lane.oldest()
             if entry is not None:
                 found[name] = min(found.get(name, entry.since), entry.since)
@@ -537,8 +674,8 @@ class Scheduler:
     def waiting_reasons(self) -> list[WaitingReason]:
         """Who could take what waits, lane by lane."""
         found = []
-        for (name, required, _), lane in self._busy.items():
-            fitting = [worker for worker in self.workers.values() if worker.accepts(name, required)]
+        for (name, required, *_), lane in self._busy.items():
+            fitting = self._fitting(lane)
             oldest = lane.oldest()
             reason = WaitingReason(
                 queue=name,
@@ -554,16 +691,25 @@ class Scheduler:
                 },
                 waiting_since=oldest.since if oldest is not None else 0.0,
                 needs_walls=WALLS in required,
+                size=lane.size,
+                is_steady=STEADY in required,
+                is_bounded=oldest is not None and not self.bounds.admits(oldest),
             )
             found.append(reason)
         return found
+
+    def _fitting(self, lane: Lane) -> list[Worker]:
+        """Who takes attempts of this lane, with room or without."""
+        if lane.size is not None:
+            return [worker for worker in self.workers.values() if could_take(worker, lane)]
+        return [worker for worker in self.workers.values() if worker.accepts(*lane.key[:2])]
 
     def standing(self, key: AttemptKey) -> Standing | None:
         """Where an attempt stands that waits for a worker; None if it does not. Linear in what waits of its flow."""
         entry = self._waiting.get(key)
         if entry is None:
             return None
-        name, required, _ = entry.lane.key
+        name, required = entry.lane.key[:2]
         lanes = [lane for lane in self._busy.values() if lane.queue is entry.lane.queue]
         levels = [
             (priority, level)
@@ -574,17 +720,18 @@ class Scheduler:
         higher = sum(level.count for priority, level in levels if priority > entry.priority)
         owed = [other for lane in lanes for other in lane.owed if other.ready is not None]
         higher -= sum(other.priority > entry.priority for other in owed)
-        fitting = [worker for worker in self.workers.values() if worker.accepts(name, required)]
+        fitting, own = self._fitting(entry.lane), entry.lane.levels[entry.priority]
+        assert own is not None, "it was pushed"
         return Standing(
             queue=name,
             labels=_of_nodes(required),
             package=dict(required).get(PACKAGE, ""),
             priority=entry.priority,
-            flow=entry.account.key,
+            flow=(entry.inner or entry.account).key,
             is_owed=entry.is_owed,
             ahead_granted=sum(not entry.is_owed or other.number < entry.number for other in owed),
             ahead_priority=0 if entry.is_owed else higher,
-            ahead_flow=0 if entry.is_owed else self._ahead_in_flow(entry),
+            ahead_flow=0 if entry.is_owed else own.before(entry),
             waiting_priority=sum(level.count for priority, level in levels if priority == entry.priority),
             since=entry.since,
             ages_at=entry.since + self._aging_s if self._aging_s < float("inf") else None,
@@ -594,7 +741,11 @@ class Scheduler:
             needs_walls=WALLS in required,
             without_walls=self._without_walls(name, required),
             without_package=self._without_package(name, required),
+            lack=self._lack(entry),
         )
+
+    def _lack(self, entry: Waiting) -> Lack | None:
+        return lack_of(entry, self.workers.values(), self._rooms, self.bounds)
 
     def _without_package(self, queue: str, required: Labels) -> dict[str, str]:
         """Who has the queue and the labels of this lane and lacks its package, and why."""
@@ -614,20 +765,10 @@ class Scheduler:
             if worker.slots > 0 and not worker.has_walls and worker.accepts(queue, labels)
         }
 
-    @staticmethod
-    def _ahead_in_flow(entry: Waiting) -> int:
-        level = entry.lane.levels[entry.priority]
-        assert level is not None, "it was pushed"
-        line = level.lines.get(entry.account.key)
-        ahead = 0
-        for other in (*level.front, *(line.entries if line is not None else ())):
-            if other is entry:
-                break
-            ahead += other.ready is not None and other.account is entry.account and not other.is_owed
-        return ahead
-
-    def why_not_taken(self, queue: str, required: Labels) -> str:
+    def why_not_taken(self, queue: str, required: Labels, key: AttemptKey | None = None) -> str:
         """Why nobody has taken an attempt of this lane, for people."""
+        if key is not None and (lack := self._lack(self._waiting[key])) is not None:
+            return lack.text
         asked = f"queue {queue!r}"
         if required:
             asked += " with " + ", ".join(
@@ -648,9 +789,12 @@ class Scheduler:
         self._busy.clear()
         self._waiting.clear()
         self._by_tenant.clear()
-        self._asked.clear()
-        for worker in self.workers.values():
-            worker.reserved.clear()
+        self._sized = Queue("")
+        self._busy_sized.clear()
+        self._rooms.kept.clear()
+        self.charged.clear()
+        for key in list(self._asked):
+            self._not_asked(key)
 
     def all_running(self) -> Iterator[tuple[Worker, AttemptKey, Ready]]:
         """Everything that is out."""

@@ -8,21 +8,25 @@ than its way to another node stays on the leader's own while little is to be don
 from __future__ import annotations
 
 import heapq
+from collections import Counter
 from collections.abc import Mapping
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from node.coordinator.leader.ahead import Window
 from node.coordinator.leader.lanes import (
     PACKAGE,
+    STEADY,
     WALLS,
     Labels,
     LaneKey,
 )
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import Attempt, AttemptKey
+from node.offer import Offer
 from node.worker.means import Means
 from node.worker.messages import TaskFrame
-from node.worker.offer import Offer
+from workflow.messages import Size
+from workflow.resources import CPU, MEMORY, PREEMPTIBLE, amounts_of
 
 UNTOLD: Final = "it has not told this leader yet"
 UNPACKING: Final = "it is being unpacked"
@@ -48,6 +52,13 @@ class Workers(Protocol):
         ...
 
 
+class Asked(NamedTuple):
+    """A write whose grant is on its way, and what its flow was charged, if that is to be set right."""
+
+    ready: Ready
+    charged_s: float | None
+
+
 class Worker:
     """Somebody with runner slots. `capacity`: how many attempts it takes at once (its credits); `window`: how many of
     these it is given, as it orders nothing."""
@@ -56,6 +67,7 @@ class Worker:
         "busy",
         "capacity",
         "handed",
+        "holding",
         "id",
         "is_near",
         "labels",
@@ -66,6 +78,7 @@ class Worker:
         "queues",
         "reserved",
         "running",
+        "since",
         "sink",
         "slots",
         "stopping",
@@ -94,7 +107,10 @@ class Worker:
         self.packages: Mapping[str, str] = {}
         """By pin: why it lacks that; "": it has it. Empty for a moment after it has reported."""
         self.running: dict[AttemptKey, Ready] = {}
-        self.reserved: dict[AttemptKey, None] = {}  # grants asked for: they will need a slot
+        self.reserved: dict[AttemptKey, Asked] = {}  # grants asked for: they will need a slot
+        self.holding: dict[AttemptKey, tuple[Size, float]] = {}
+        """(what, since when), of those among both that have a size: they take no slot."""
+        self.since = 0.0  # when it came to this leader, by the clock of `handed`
         self.window = window  # None: all that it takes
         self.stopping: dict[AttemptKey, bool] = {}  # of these: what is to stop -> whether it was asked gently
         self.handed: dict[AttemptKey, tuple[float, float]] = {}
@@ -123,7 +139,37 @@ class Worker:
             room = int(self.window.size)
             if self.waiting:
                 room = min(room + len(self.waiting), self.capacity)
-        return room - len(self.running) - len(self.reserved)
+        return room - len(self.running) - len(self.reserved) + len(self.holding)
+
+    @property
+    def held(self) -> Size:
+        """What is reserved here."""
+        sums: Counter[str] = Counter()
+        for size, _ in self.holding.values():
+            sums.update(amounts_of(size))
+        return Size(sums.pop(CPU, 0), sums.pop(MEMORY, 0), tuple(sorted(sums.items())))
+
+    @property
+    def room_left(self) -> dict[str, int]:
+        """Of its offer, as `amounts_of`."""
+        left = amounts_of(self.offer.size) if self.offer is not None else {CPU: 0, MEMORY: 0}
+        for size, _ in self.holding.values():
+            left[CPU] -= size.millicpu
+            left[MEMORY] -= size.memory
+            for name, count in size.counts:
+                left[name] = left.get(name, 0) - count
+        return left
+
+    def slots_worth(self, size: Size) -> float:
+        """What a second of so much counts in shares: its greatest part of this node, in processors."""
+        has = amounts_of(self.offer.size if self.offer is not None else size)
+        part = max([amount / max(has.get(name, 0), amount, 1) for name, amount in amounts_of(size).items()])
+        return part * has[CPU] / 1000
+
+    @property
+    def is_preemptible(self) -> bool:
+        """May it be taken away?"""
+        return self.labels.get(PREEMPTIBLE[0]) == PREEMPTIBLE[1]
 
     def accepts(self, queue: str, required: Labels = ()) -> bool:
         """May attempts of this queue that ask for these labels go here?"""
@@ -134,6 +180,8 @@ class Worker:
     def _has(self, label: tuple[str, str]) -> bool:
         if label[0] == PACKAGE:
             return self.packages.get(label[1]) == ""
+        if label == STEADY:
+            return not self.is_preemptible
         return self.has_walls if label == WALLS else self.labels.get(label[0]) == label[1]
 
     def why_lacks(self, pin: str) -> str:
@@ -163,7 +211,7 @@ class Candidates:
     __slots__ = ("_heap", "_near")
 
     def __init__(self, workers: list[Worker], lane: LaneKey) -> None:
-        queue, required, preferred = lane
+        queue, required, preferred, _ = lane
         self._heap = [
             (-worker.liking(preferred), -worker.left, number, worker)
             for number, worker in enumerate(workers)

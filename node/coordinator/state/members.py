@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Single, Table
 from node.coordinator.state.trust import Trust, removed_one
-from node.worker.offer import Offer
+from node.offer import Offer
 
 Role = Literal["voter", "worker"]
 TokenRole = Literal["voter", "worker", "any"]

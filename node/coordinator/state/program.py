@@ -13,6 +13,8 @@ _ONE_ATTEMPT: Final = RetryPolicy(max_attempts=1)
 
 UNKNOWN_COST_S: Final = 60.0
 """Of a segment that has not run yet: it may take long."""
+UNKNOWN_OCCUPIED_S: Final = 0.125
+"""What it is charged meanwhile."""
 OVERHEAD_S: Final = 0.00005
 """Of a task beside its steps."""
 _COST_KEPT: Final = 0.9
@@ -86,6 +88,7 @@ class Program:
         "local",
         "loop_of",
         "needs",
+        "occupies_s",
         "pace",
         "plan",
         "policies",
@@ -153,6 +156,8 @@ class Program:
         """What the leader counts of each segment (figures.py)."""
         self.costs_s: Final = [UNKNOWN_COST_S] * len(plan.segments)
         """What a task of each segment is likely to take a worker, as this leader has seen it."""
+        self.occupies_s: Final = [UNKNOWN_OCCUPIED_S] * len(plan.segments)
+        """The mean of what it keeps from others, as this leader has seen it: what shares are charged."""
         self.runs_python: Final[dict[int, bool]] = {}
         """By segment, as far as the leader has looked: no part of the state."""
         self.awaits: Final = [False] * len(plan.segments)
@@ -222,6 +227,13 @@ class Program:
             cost_s += (known_s - cost_s) * _COST_KEPT
         self.costs_s[segment] = cost_s
         self.awaits[segment] = is_io
+
+    def occupied(self, segment: int, held_s: float) -> float:
+        """A task has kept its slot, or its size, for so long. The answer: what that counts."""
+        held_s += OVERHEAD_S
+        known_s = self.occupies_s[segment]
+        self.occupies_s[segment] = held_s + (known_s - held_s) * _COST_KEPT * (known_s != UNKNOWN_OCCUPIED_S)
+        return held_s
 
     def _following(self, edges: list[OutEdge]) -> int | None:
         """The segment that always runs when this one is done, if nothing else depends on it: as in a chain."""

@@ -54,6 +54,7 @@ from node.coordinator.run.commands.requests import (
 )
 from node.coordinator.run.commands.tenants import (
     ApiTokensUsed,
+    CountDropped,
     CreateApiToken,
     DeleteSecret,
     PutSealed,
@@ -97,6 +98,7 @@ __all__ = [
     "Command",
     "Completed",
     "Configure",
+    "CountDropped",
     "CountNodeTime",
     "CountRefused",
     "CreateApiToken",

@@ -9,8 +9,8 @@ from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.members import Member, Paused, Role, Token, TokenRole, token_id
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.trust import Trust
+from node.offer import Offer
 from node.tenants import name_of
-from node.worker.offer import Offer
 
 
 class CreateToken(Command, frozen=True, tag=14):

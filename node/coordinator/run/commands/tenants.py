@@ -10,7 +10,9 @@ from node.coordinator.state.api_tokens import ApiToken
 from node.coordinator.state.audit_records import Reported
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Answer
+from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.vault import RowKind
+from workflow.messages import Occupied
 
 
 class PutSealed(Command, frozen=True, tag=70):
@@ -79,6 +81,19 @@ class ApiTokensUsed(Own, frozen=True, tag=102):
 
     def apply(self, t: Transition) -> Answer:
         t.state.access.used(self.ids, t.now)
+        return None
+
+
+class CountDropped(Own, frozen=True, tag=379):
+    """An attempt has ended whose report is fenced, as it was terminated or skipped while it ran: its time counts."""
+
+    feature_level = COST_LEVEL
+    tenant: str
+    workflow_id: str
+    held: Occupied
+
+    def apply(self, t: Transition) -> Answer:
+        t.state.usage.occupy(t.now, self.tenant, self.workflow_id, self.held, t.state.limits.usage)
         return None
 
 
