@@ -126,6 +126,9 @@ class StepRow(Struct, gc=False):
         NumbersByName,
         "`occupied` by `class`, where it was on nodes of several, as the items of a loop; else empty.",
     ] = {}
+    in_summed_loop: Annotated[
+        Truth, "Of a loop that the history sums up, in which attempts that go well leave no row."
+    ] = False
 
 
 class WaitRow(Struct, gc=False):

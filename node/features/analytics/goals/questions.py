@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.caller import who_asks
+from node.cluster.notify import check_takes
 from node.cluster.questions import Change, Question
 from node.coordinator.leader.rights import workflow_of
 from node.errors import AgreementNeeded, NotFound, RequestInvalid
@@ -98,7 +99,7 @@ class PutGoal(Change[Found], frozen=True, tag=357):
     notify: str
 
     async def answer(self, leader: Coordinator, in_doubt: bool) -> Found:
-        key, (told, pin) = (self.tenant, self.name), split_name(self.notify)
+        key, told = (self.tenant, self.name), split_name(self.notify)[0]
         workflows = [self.terms.workflow, *filter(None, [told])]
         if key in GOALS.of(leader.state):
             workflows.append(_seen(leader, key).terms.workflow)
@@ -110,13 +111,8 @@ class PutGoal(Change[Found], frozen=True, tag=357):
             leader.rights.check_workflow(workflow)
         if told:
             leader.rights.check_workflow(told, also=Permission.START)
-            try:
-                await leader.check_inputs(
-                    self.tenant, told, pin, codec.encode(specimen_of(self.name, self.terms))
-                )
-            except RequestInvalid as error:
-                text = f"notify: {told} would not start: {error.message}. A breach gives {', '.join(sorted(INPUTS))}"
-                raise RequestInvalid(f"{text}; its other inputs need defaults") from error
+            specimen = specimen_of(self.name, self.terms)
+            await check_takes(leader, self.tenant, self.notify, specimen, giver="A breach")
         goal = await leader.propose(state.PutGoal(*key, self.terms, self.notify, who_asks()[0]))
         return _found(leader, [(key, goal)])
 

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from node.api.ids import new_execution_id
 from node.beat import until_beat
 from node.caller import Caller
+from node.cluster.notify import request_to_tell, tell
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import StartRequest
 from node.errors import NotFound, NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
@@ -46,7 +47,6 @@ _ANY_GOAL_S: Final = 5.0
 _LONGEST_S: Final = max(WINDOWS_S.values())
 _PASSING: Final = frozenset({"taking_over", "copying"})
 """Gaps that this voter is filling; meanwhile the others judge. One that stays must not silence all goals."""
-_PROBLEM_CHARS_MAX: Final = 500
 
 
 class _Seen(NamedTuple):
@@ -177,13 +177,9 @@ class Watching:
         """Raises what tells nothing about the start: then it is sent again."""
         if (breach := goal.untold_breach) is None:
             return
-        [started] = await self._node.start([request_for(key, goal.notify, breach)])
-        if isinstance(started, OutcomeUnknown | NotLeader):
-            raise started
-        if not isinstance(started, ThaiyyalError):
-            await self._node.ask(NoteStart(*key, breach.id, started.id, ""))
-        elif (problem := started.message[:_PROBLEM_CHARS_MAX]) != breach.problem:
-            await self._node.ask(NoteStart(*key, breach.id, "", problem))
+        execution_id, problem = await tell(self._node.start, request_for(key, goal.notify, breach))
+        if execution_id or problem != breach.problem:
+            await self._node.ask(NoteStart(*key, breach.id, execution_id, problem))
 
     def figures(self) -> dict[str, Any]:
         """For the metrics. Of too many goals those that burn, then those with the least budget."""
@@ -205,13 +201,6 @@ class Watching:
 
 def request_for(key: Key, notify: str, breach: Breach) -> StartRequest:
     """The start for a breach: whoever sends it, and however often, it makes one execution."""
-    (tenant, name), (workflow_id, pin) = key, split_name(notify)
-    return StartRequest(
-        execution_id=new_execution_id(),
-        workflow_id=workflow_id,
-        version=pin,
-        inputs=codec.encode(inputs_of(name, breach.since, breach.standing)),
-        idempotency_key=f"goal/{breach.id}/{notify}",
-        tenant=tenant,
-        by=Caller(f"goal:{name}", tenant, "", "goal"),
-    )
+    tenant, name = key
+    inputs = inputs_of(name, breach.since, breach.standing)
+    return request_to_tell(notify, inputs, f"goal/{breach.id}", Caller(f"goal:{name}", tenant, "", "goal"))

@@ -111,6 +111,7 @@ def _add_span(
             critical=span.is_critical,
             node=None if end is None else end.node,
             queue=queue,
+            in_summed_loop=span.is_stray,
         )
         for seq, (step, start, duration) in enumerate(ran, whole.attempts + 1)
     ]
