@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from cli.cost import sizes
 from cli.options import Group
 
 SECTION = "Operate a cluster"
 ORDER = 91
 
-command = Group(commands=[])
+command = Group(commands=[*sizes.COMMANDS])

@@ -1,0 +1,158 @@
+"""`cost sizes`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import click
+
+from cli.analytics.asking import tell_freshness
+from cli.analytics.showing import NOTHING, counted, print_columns, say, share_text
+from cli.options import json_option, node_option
+from cli.output import note, print_json
+from cli.questions import ask
+from thaiyyal.analytics import Answer
+from thaiyyal.client import ApiError, Client
+from workflow.resources import CPU, MEMORY, MEMORY_MAX, cpu_text, memory_text, parse_memory
+
+_ANSWER_S: Final = 60.0  # as of any query of the tables
+_VERDICTS: Final = {
+    "keep": "fits",
+    "change": "change it",
+    "add": "give it resources",
+    "slot": "a slot will do",
+    "too_few": "too few attempts",
+    "not_measured": "not measured",
+}
+
+
+@click.command("sizes")
+@click.argument("workflow", required=False)
+@click.option("--nodes", "only_nodes", is_flag=True, help="Only the nodes; it needs a role for all tenants.")
+@node_option
+@json_option
+def sizes_command(workflow: str | None, only_nodes: bool, addresses: list[str], as_json: bool) -> None:
+    """What steps ask for, what they need, and why; and how many nodes would do.
+
+    A step needs the 99th percentile of its attempts of 14 days, of which it takes 100, and 15 %. With WORKFLOW every
+    step is explained. Without, those that should change are, and the nodes follow; --json has the steps alone.
+    Nothing is changed.
+    """
+    if only_nodes and workflow is not None:
+        raise click.UsageError("nodes are of no workflow: give WORKFLOW or --nodes")
+    query = {} if workflow is None else {"workflow": workflow}
+    found = _asked(addresses, "/nodes" if only_nodes else "", query)
+    if as_json:
+        print_json(found)
+    elif only_nodes:
+        print_nodes(found)
+    else:
+        print_steps(found, explains_all=workflow is not None)
+        if workflow is None:
+            _add_nodes(addresses)
+    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+
+
+def _asked(addresses: list[str], below: str, query: Mapping[str, str]) -> Answer:
+    async def question(client: Client) -> Any:
+        return await client._connection.call("GET", f"/v1/cost/sizes{below}", query=query, answer_s=_ANSWER_S)
+
+    found: Answer = ask(addresses, question)
+    return found
+
+
+def _add_nodes(addresses: list[str]) -> None:
+    try:
+        found = _asked(addresses, "/nodes", {})
+    except ApiError as error:
+        if error.status != 403:
+            raise
+        note("how many nodes would do is shown to a role that holds for all tenants")
+        return
+    say("")
+    print_nodes(found)
+
+
+def print_steps(found: Answer, *, explains_all: bool) -> None:
+    """A table, and below it the reasons with the lines to paste."""
+    steps = found["steps"]
+    if not steps:
+        note(
+            "no registered workflow has a step that runs"
+            if not explains_all
+            else "all of its steps only wait"
+        )
+        return
+    rows = [
+        (s["workflow"], s["step"], _asks(s["asks"]), _needs(s), f"{s['attempts']:,}", _verdict(s))
+        for s in steps
+    ]
+    headings = ("WORKFLOW", "STEP", "ASKS FOR", "99 % NEED", "ATTEMPTS", "ADVICE")
+    print_columns(headings, rows, left=(0, 1, 2, 3, 5), drops=("ATTEMPTS", *headings[:explains_all]))
+    for step in steps:
+        is_to_change = step["verdict"] in ("change", "add")
+        if is_to_change or explains_all:
+            say("")
+            say(f"{step['workflow']}@{step['version']}, {step['step']}: {_verdict(step)}", "bold")
+            for sentence in step["why"]:
+                say(f"  {sentence}")
+            if is_to_change:
+                say(f"  {step['line']}")
+            elif step["verdict"] == "slot" and step["line"]:
+                say(f"  for a runner of its own all the same: {step['line']}")
+    if found["left_out"]:
+        note(f"{counted(found['left_out'], 'more step')} are left out; those with `resources` come first")
+
+
+def _verdict(step: Answer) -> str:
+    if step["attempts_lacking"]:
+        return f"needs {counted(step['attempts_lacking'], 'more attempt')}"
+    return _VERDICTS.get(step["verdict"], str(step["verdict"]))
+
+
+def _asks(resources: Answer | None) -> str:
+    if resources is None:
+        return "a slot"
+    others = [f"{count} {name}" for name, count in resources.items() if name not in (CPU, MEMORY, MEMORY_MAX)]
+    return ", ".join([f"{resources[CPU]} cpu", memory_text(parse_memory(resources[MEMORY])), *others])
+
+
+def _needs(step: Answer) -> str:
+    cpu, memory = step["cpu"], step["memory_bytes"]
+    if cpu is None or memory is None:
+        return NOTHING
+    sign = "> " if memory["is_more"] else "≤ " if step["asks"] is None else ""
+    size = (
+        sign + memory_text(memory["p99"])
+        if memory["p99"]
+        else "more memory"
+        if memory["is_more"]
+        else NOTHING
+    )
+    return f"{'> ' * cpu['is_more']}{cpu_text(round(100 * cpu['p99']) * 10)} cpu, {size}"
+
+
+def print_nodes(found: Answer) -> None:
+    """A sentence for each kind, and its reasons."""
+    for place, kind in enumerate(found["kinds"]):
+        if place:
+            say("")
+        name = f"class {kind['kind']}: " if kind["kind"] else "without a class: " * (len(found["kinds"]) > 1)
+        say(
+            f"{name}{counted(kind['nodes'], 'node')}, {share_text(kind['busy'])} busy; {_would_do(kind)}",
+            "bold",
+        )
+        for sentence in kind["why"]:
+            say(f"  {sentence}")
+
+
+def _would_do(kind: Answer) -> str:
+    if kind["would_do"] is None:
+        return "no advice"
+    if kind["would_do"] == kind["nodes"]:
+        return "none to spare"
+    return f"{kind['would_do']} would do at the same waiting time" if kind["would_do"] else "none is needed"
+
+
+COMMANDS: Final = (sizes_command,)

@@ -1,0 +1,15 @@
+"""/v1/cost: the folders below have the routes."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.api.openapi.schema import Json
+from node.features.cost.sizes import api as sizes
+from node.features.cost.sizes.api import get_node_sizes, get_step_sizes  # noqa: F401
+
+TAG: Final = "cost"
+TAG_ABOUT: Final = "What steps and nodes cost: prices, reports, budgets, sizes."
+SCHEMAS: Final[dict[str, Json]] = {
+    **sizes.SCHEMAS,
+}

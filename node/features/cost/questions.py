@@ -1,0 +1,3 @@
+"""What any node asks the leader: the folders below have it."""
+
+from node.features.cost.sizes.questions import GetPools, ListAskedSizes  # noqa: F401

@@ -1,0 +1,7 @@
+"""What steps need of processors and memory, and how many nodes would do. It only advises, and stores nothing.
+
+inquiries.py   what the tables of analytics are asked
+questions.py   what the leader is asked: what steps ask for, and which nodes there are
+steps.py       from both, the advice for a step; pure
+nodes.py       the same for a kind of node
+"""

@@ -1,0 +1,169 @@
+"""/v1/cost/sizes: what steps ask for and what they need, and how many nodes would do."""
+
+from __future__ import annotations
+
+from typing import Any, Final, get_args
+
+from node.api.openapi.schema import COUNT, COUNT_OR_NULL, TEXT, TEXT_OR_NULL, TIME, Json, object_of, query
+from node.api.render import time_text
+from node.api.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.api.tables import FRESH, PROBLEMS, asked, freshness_object, whose
+from node.coordinator.state.usage import DAY_S
+from node.features.cost.sizes import nodes, steps
+from node.features.cost.sizes.inquiries import Load, MeasureLoad, MeasureSteps, Needs, Spread
+from node.features.cost.sizes.questions import GetPools, ListAskedSizes
+from node.rights.permissions import Permission
+from workflow.resources import NODES
+
+__all__ = ["get_node_sizes", "get_step_sizes"]
+
+
+@Route(
+    "GET /v1/cost/sizes",
+    "getCostSizes",
+    Permission.READ,
+    {200: "CostSizes"},
+    parameters=(query("workflow", TEXT, "Only this one; all that are registered without."),),
+    problems=(*PROBLEMS, 404),
+    thing="Some",
+)
+async def get_step_sizes(call: Call) -> AnyReply:
+    """What each step of the current versions asks for, what its attempts of 14 days have needed, and why."""
+    listed = await call.ask(ListAskedSizes(call.query().get("workflow")))
+    since = listed.now - steps.DAYS * DAY_S
+    found = await asked(call, MeasureSteps([each.wanted for each in listed.steps], since))
+    shown = [_step_object(*each) for each in zip(listed.steps, found.value, strict=True)]
+    answer = {"since": time_text(since), "steps": shown, "left_out": listed.left_out}
+    return Reply(as_json(answer | freshness_object(found.freshness)))
+
+
+@Route(
+    "GET /v1/cost/sizes/nodes",
+    "getCostNodeSizes",
+    Permission.READ,
+    {200: "CostNodeSizes"},
+    problems=PROBLEMS,
+    thing="Some",
+)
+async def get_node_sizes(call: Call) -> AnyReply:
+    """How busy the nodes of each kind were in 14 days, and how many would do at the same waiting time.
+
+    It needs a role that holds for all tenants.
+    """
+    call.query()
+    whose(call, all_tenants=True)
+    there = await call.ask(GetPools())
+    has = {kind: pool.smallest for kind, pool in there.pools.items()}
+    found = await asked(call, MeasureLoad(has, there.since), all_tenants=True)
+    kinds = [_kind_object(kind, there.pools[kind], found.value.get(kind, Load())) for kind in sorted(has)]
+    return Reply(
+        as_json({"since": time_text(there.since), "kinds": kinds} | freshness_object(found.freshness))
+    )
+
+
+def _step_object(step: steps.Asked, needs: Needs) -> dict[str, Any]:
+    advice = steps.advice_for(step, needs)
+    is_advised = advice.verdict not in ("too_few", "not_measured")
+    return {
+        "workflow": step.workflow,
+        "version": step.version,
+        "step": step.step,
+        "asks": step.resources and steps.written(step.resources),
+        "attempts": needs.memory.attempts,
+        "attempts_lacking": steps.ATTEMPTS_MIN - needs.memory.attempts if advice.verdict == "too_few" else 0,
+        "out_of_memory": needs.out_of_memory,
+        "throttled": needs.cpu.at_limit,
+        "cpu": _need_object(needs.cpu, 3) if is_advised else None,
+        "memory_bytes": _need_object(needs.memory, None) if is_advised else None,
+        "verdict": advice.verdict,
+        "resources": advice.resources and steps.written(advice.resources),
+        "line": advice.resources and steps.line_of(advice.resources),
+        "why": advice.why,
+    }
+
+
+def _need_object(spread: Spread, digits: int | None) -> dict[str, Any]:
+    p99, highest = round(spread.percentile, digits), round(spread.highest, digits)
+    return {"p99": p99, "is_more": spread.is_more, "highest": highest}
+
+
+def _kind_object(kind: str, pool: nodes.Pool, load: Load) -> dict[str, Any]:
+    advice = nodes.advice_for(pool, load)
+    return {
+        "kind": kind,
+        "nodes": len(pool.nodes),
+        "voters": sum(node.is_voter for node in pool.nodes),
+        "node_hours": round(pool.offered.get(NODES, 0.0) / 3600, 3),
+        "busy": round(pool.busy, 4),
+        "attempts": load.attempts,
+        "filled": round(load.usual, 3),
+        "filled_peak": round(load.peak, 3),
+        "verdict": advice.verdict,
+        "would_do": advice.nodes,
+        "why": advice.why,
+    }
+
+
+def _or_null(schema: Json, description: str) -> Json:
+    return {**schema, "type": [schema["type"], "null"], "description": description}
+
+
+def _number(description: str) -> Json:
+    return {"type": "number", "minimum": 0, "description": description}
+
+
+_WHY: Final[Json] = {"type": "array", "items": TEXT, "description": "Sentences for people."}
+_RESOURCES: Final[Json] = {"type": "object", "additionalProperties": {"type": ["number", "string"]}}
+_NEED: Final = object_of(
+    {
+        "p99": _number("The 99th percentile. 0 of memory: not measured, or the limit of a shared runner."),
+        "is_more": {"type": "boolean", "description": "`p99` is a limit that attempts met: they need more."},
+        "highest": _number("Of the attempts that met no limit."),
+    }
+)
+_STEP: Final = object_of(
+    {
+        "workflow": TEXT,
+        "version": COUNT,
+        "step": TEXT,
+        "asks": _or_null(_RESOURCES, "Its `resources`; null: it takes a slot."),
+        "attempts": COUNT,
+        "attempts_lacking": COUNT,
+        "out_of_memory": COUNT,
+        "throttled": {**COUNT, "description": "Attempts that used all of their processors."},
+        "cpu": _or_null(_NEED, "In processors."),
+        "memory_bytes": _or_null(_NEED, "Without `resources`: of a runner that it shares."),
+        "verdict": {"enum": list(get_args(steps.Verdict))},
+        "resources": _or_null(_RESOURCES, "What is advised."),
+        "line": {**TEXT_OR_NULL, "description": "The same, to be pasted into its policy."},
+        "why": _WHY,
+    }
+)
+_KIND: Final = object_of(
+    {
+        "kind": {**TEXT, "description": "The label `class`; empty for nodes without."},
+        "nodes": {**COUNT, "description": "That are up."},
+        "voters": COUNT,
+        "node_hours": _number("For which they were up."),
+        "busy": _number("The share that was occupied, from 0 to 1."),
+        "attempts": COUNT,
+        "filled": _number("Nodes: 99.9 % of the work was done while no more were filled."),
+        "filled_peak": _number("Nodes that the busiest second filled."),
+        "verdict": {"enum": list(get_args(nodes.Verdict))},
+        "would_do": COUNT_OR_NULL,
+        "why": _WHY,
+    }
+)
+SCHEMAS: Final[dict[str, Json]] = {
+    "CostSizes": object_of(
+        {
+            "since": TIME,
+            "steps": {"type": "array", "items": _STEP},
+            "left_out": {**COUNT, "description": "Steps above the 2,000 of an answer; ask by workflow."},
+            **FRESH,
+        }
+    ),
+    "CostNodeSizes": object_of({"since": TIME, "kinds": {"type": "array", "items": _KIND}, **FRESH}),
+}

@@ -1,0 +1,137 @@
+"""The advice for one kind of node: as many as its attempts have filled at once, and 15 %.
+
+While the attempts that run would fit on so many nodes, none of them waits for the others. So the mean decides nothing:
+five nodes that are full for ten minutes a day are all needed. No more are ever advised than there are, since what had
+to wait does not show in what ran.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final, Literal
+
+from msgspec import Struct
+
+from node.coordinator.state.usage import Quantities
+from node.features.cost.sizes.inquiries import WORK_COVERED, Load
+from node.features.cost.sizes.steps import ATTEMPTS_MIN, HEADROOM
+from workflow.resources import CPU, SLOTS
+
+_SEEN_MIN: Final = 0.9
+"""Of what the usage rows say was occupied: with less in the tables, peaks may be missing."""
+_WEEK_DAYS: Final = 8
+"""So many days of the calendar have a whole week."""
+
+Verdict = Literal["keep", "fewer", "too_few", "incomplete"]
+
+
+class Node(Struct, array_like=True, frozen=True):
+    """A member that is up. `has`: slots and what it offers, none of it 0. `takes`: its queues and labels, as a text."""
+
+    id: str
+    is_voter: bool
+    has: Quantities
+    takes: str = ""
+
+
+class Pool(Struct, array_like=True):
+    """The nodes of one kind, and over the period what they offered and what of it was occupied."""
+
+    nodes: list[Node] = []
+    days: int = 0  # on which any were up
+    offered: Quantities = {}
+    occupied: Quantities = {}
+
+    @property
+    def smallest(self) -> Quantities:
+        """Name by name, of the nodes that have any."""
+        names = {name for node in self.nodes for name in node.has}
+        return {
+            name: min(node.has[name] for node in self.nodes if name in node.has) for name in sorted(names)
+        }
+
+    @property
+    def busy(self) -> float:
+        """The share of the slots, and that of whatever else was the most reserved."""
+        shares = {name: self.occupied.get(name, 0.0) / there for name, there in self.offered.items() if there}
+        return min(1.0, shares.pop(SLOTS, 0.0) + max(shares.values(), default=0.0))
+
+
+class Advice(Struct, frozen=True):
+    """`nodes`: None where there is none to give. `why`: sentences."""
+
+    verdict: Verdict
+    why: list[str]
+    nodes: int | None = None
+
+
+def advice_for(pool: Pool, load: Load) -> Advice:
+    """`load`: measured in nodes of `pool.smallest`."""
+    if load.attempts < ATTEMPTS_MIN and pool.days < _WEEK_DAYS:
+        lacking = ATTEMPTS_MIN - load.attempts
+        return Advice(
+            "too_few",
+            [f"{load.attempts} of {ATTEMPTS_MIN} attempts in less than a week: {lacking} are lacking"],
+        )
+    if (seen := _seen(pool, load)) < _SEEN_MIN:
+        text = f"the tables show {math.floor(100 * seen)} % of what was occupied, and may lack the peaks"
+        return Advice(
+            "incomplete", [f"{text}: they have only executions that have ended, and that you may read"]
+        )
+    working = [node for node in pool.nodes if node.has]
+    voters = sum(node.is_voter for node in pool.nodes)
+    only_voting = sum(node.is_voter and not node.has for node in pool.nodes)
+    for_work = max(math.ceil(HEADROOM * load.usual), _for_largest(pool, load), 1) if load.attempts else 0
+    count = min(len(pool.nodes), max(min(for_work, len(working)) + only_voting, voters))
+    why = ["nothing has run on them"]
+    if load.attempts:
+        filled = f"{100 * WORK_COVERED:g} % of the work was done while it filled at most {_nodes(load.usual)}"
+        why = [f"{filled}; the busiest second filled {_nodes(load.peak)}"]
+    if count == len(pool.nodes):
+        return Advice("keep", [*why, *_of_voters(voters, for_work)], count)
+    why += _of_voters(voters, for_work)
+    if len({(node.takes, *sorted(node.has.items())) for node in working}) > 1:
+        why.append(_of_unlike(pool, load))
+    if pool.days < _WEEK_DAYS:
+        why.append(
+            f"this is of {pool.days} day{'s' * (pool.days != 1)} at most: other days may have higher peaks"
+        )
+    return Advice("fewer", why, count)
+
+
+def _seen(pool: Pool, load: Load) -> float:
+    shown = ((load.slot_s, pool.occupied.get(SLOTS, 0.0)), (load.cpu_s, pool.occupied.get(CPU, 0.0)))
+    return min((seen / occupied for seen, occupied in shown if occupied >= 1.0), default=1.0)
+
+
+def _for_largest(pool: Pool, load: Load) -> int:
+    """However rarely it runs. One that is larger than the smallest node counts as several of these."""
+    has = pool.smallest
+    return max(
+        (math.ceil(amount / has[name]) for name, amount in load.largest.items() if name in has), default=0
+    )
+
+
+def _of_voters(voters: int, for_work: int) -> list[str]:
+    return (
+        [f"{voters} of them vote, and stay" if voters > 1 else "the voter stays"] if voters > for_work else []
+    )
+
+
+def _of_unlike(pool: Pool, load: Load) -> str:
+    text = (
+        "they differ in size, queues or labels, and all count as the smallest: keep those that steps require"
+    )
+    fitting = [
+        node.id
+        for node in pool.nodes
+        if all(node.has.get(name, 0.0) >= amount for name, amount in load.largest.items())
+    ]
+    if 0 < len(fitting) < sum(bool(node.has) for node in pool.nodes):
+        text += f", and for the largest steps {' or '.join(fitting[:5])}"
+    return text
+
+
+def _nodes(filled: float) -> str:
+    tenths = math.ceil(round(10 * filled, 3)) / 10
+    return f"{tenths:g} node{'s' * (tenths != 1)}"
