@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from cli.cost import sizes
+from cli.cost import budgets, sizes
 from cli.options import Group
 
 SECTION = "Operate a cluster"
 ORDER = 91
 
-command = Group(commands=[*sizes.COMMANDS])
+command = Group(commands=[*budgets.COMMANDS, *sizes.COMMANDS])

@@ -92,7 +92,8 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     slot_of: str = ""  # the expression that has given `slot`
     known_as: tuple[Plain, ...] = ()  # what else its idempotency key may stand for; compared, never stored
     failed_keys: tuple[str, ...] = ()  # of its sealed inputs: see policy_keys.failing_keys
-    refused: str = ""  # see `commands.Start`
+    refused: str = ""  # see `commands.Start`, as the next
+    passes_budgets: bool = False
 
 
 def usage_object(usage: Usage) -> dict[str, Any]:

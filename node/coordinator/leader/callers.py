@@ -133,7 +133,7 @@ async def callers_by_number(
     found = [
         (tenant, Calling(who, "", call))
         for tenant in sorted(tenants)
-        for rows in state.more.values()
+        for rows in (*state.more.values(), state.budgets)
         for who, call in rows.calls(tenant)
     ]
     async for (tenant, plan), (who, id) in slowly(plans.items()):
@@ -156,7 +156,7 @@ async def live_of(state: State, tenant: str, workflow_id: str) -> list[Execution
 
 
 def _of_rows(state: State, tenant: str, workflow_id: str) -> list[Calling]:
-    calls = [each for rows in state.more.values() for each in rows.calls(tenant)]
+    calls = [each for rows in (*state.more.values(), state.budgets) for each in rows.calls(tenant)]
     return [Calling(who, "", call) for who, call in calls if call.workflow_id == workflow_id]
 
 

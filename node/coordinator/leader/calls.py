@@ -97,7 +97,7 @@ def refusal_error(result: Any, by: Caller | None = None) -> ThaiyyalError:
     if not isinstance(result, Refused):
         return Unavailable("the request was not carried out; try again")
     if result.code == "overloaded":
-        return Overloaded(result.message, limit=result.limit)
+        return Overloaded(result.message, limit=result.limit, retry_after_s=result.retry_after_s)
     if result.code == "payload_unknown":
         return RequestInvalid(result.message, code=result.code)
     if result.code == "too_large":

@@ -241,6 +241,7 @@ async def _submit_start(
         label if coordinator.replica.state.level >= LABELS_LEVEL else "",
         draw,
         request.refused,
+        request.passes_budgets,
     )
     coordinator._leader.proposing.submit(
         command, size=size, first=first, waiter=call, slot=slot, caller=request.by

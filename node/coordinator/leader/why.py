@@ -19,6 +19,7 @@ from node.coordinator.run.counting import deciders_of, missing_of
 from node.coordinator.run.decisions import APPROVAL, Awaited, listed
 from node.coordinator.run.starters import starters_of
 from node.coordinator.state.breakers import CLOSED, HALF_OPEN
+from node.coordinator.state.budgets import budget_id, how_to_raise
 from node.coordinator.state.deadletters import letter_id
 from node.coordinator.state.members import Member
 from node.coordinator.state.program import Program
@@ -34,6 +35,7 @@ from node.coordinator.state.state import (
     Scope,
     Stage,
     State,
+    line_of,
     scopes_of,
 )
 from node.worker.messages import NO_PLACE
@@ -120,6 +122,19 @@ def _turn(state: State, x: Execution, program: Program, starter: Starter) -> str
     return f"waits for its turn: {', '.join(held)} of at most {place.most} under way{ahead}"
 
 
+def _budget(state: State, x: Execution, now: float) -> tuple[str, str]:
+    stopping = state.budgets.stopping(line_of(x), now)
+    if not stopping:
+        return "a budget has held it and is free again: it goes on in its turn", ""
+    names = " and ".join(budget_id(key) for key, _ in stopping)
+    which = f"the budget {names} is" if len(stopping) == 1 else f"the budgets {names} are"
+    until = stopping[0][1].until
+    text = f"{which} used up: it is held until {moment(until)}, in {_span(until - now)}"
+    return text, "an admin of the cluster can raise it: " + "; ".join(
+        how_to_raise(key) for key, _ in stopping
+    )
+
+
 def _whole(
     state: State, x: Execution, program: Program, view: LeaderView, found: list[Reason]
 ) -> tuple[str, str]:
@@ -138,6 +153,8 @@ def _whole(
     if x.is_migrating:
         text = "it is to migrate: nothing more is handed out until what runs has ended"
         return text, f"thaiyyal-node workflows migrations {x.workflow_id} --stop"
+    if x.gate == Gate.BUDGET:
+        return _budget(state, x, view.now)
     if x.gate == Gate.RATE:
         text = f"its workflow's rate lets it begin at {moment(x.gate_due)}, in {_span(x.gate_due - view.now)}"
         return text, ""

@@ -4,18 +4,24 @@ It holds a slot from when it is let in until it has ended. limits.py gives these
 
 What a starter has started (run/starters.py) passes another gate first: a slot of the starter's own, and then what the
 starter waits for.
+
+Between the two stand the budgets (state/budgets.py). What they hold has no slot of its workflow and no moment of its
+rate, and its time limit has not begun. Children pass: what is under way goes on to its end.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from node.coordinator.run import judged
 from node.coordinator.run.starters import starters_of
-from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.state.budgets import Line, budget_id, how_to_raise
+from node.coordinator.state.effects import Refused, TimerKey, TimerSet
+from node.coordinator.state.journal import operation_entry
 from node.coordinator.state.keyed import KeyedFull
 from node.coordinator.state.program import Program
 from node.coordinator.state.slots import TURN, WHOLE, SlotKey, gate_key, key_under
-from node.coordinator.state.state import Execution, Gate
+from node.coordinator.state.state import PHASE_MASK, Execution, Gate, Phase, State, line_of
 from node.values.policy_keys import keys_or_shared
 from workflow.messages import StepError
 
@@ -26,6 +32,8 @@ GATE_TIMER = -2
 """Segment of the timer that lets an execution in by its rate."""
 LATE_TIMER = -3
 """The same for the one that tells its starter that it is late."""
+BUDGET_RETRY_S_MAX: Final = 3600.0
+"""Who is refused is told to come back by then, also weeks before the period ends: a budget may be raised."""
 
 
 def why_full(
@@ -70,13 +78,78 @@ def under_way(t: Transition, key: SlotKey, segment: int) -> tuple[int, str]:
     return count, oldest
 
 
-def begin(t: Transition, x: Execution, program: Program) -> None:
+def refusal_by_budget(t: Transition, tenant: str, workflow_id: str, priority: int) -> Refused | None:
+    """For somebody who asks for a new execution. It names no amount: who may start need not see what others spend."""
+    if not t.state.budgets:
+        return None
+    for key, budget in t.state.budgets.stopping(Line(tenant, workflow_id, priority), t.now):
+        if budget.terms.then == "refuse":
+            text = (
+                f"the budget {budget_id(key)} is used up for this {key[2]} (UTC), and refuses new executions (limit "
+                f"budget); an admin of the cluster can raise it: {how_to_raise(key)}"
+            )
+            return Refused("overloaded", text, "budget", min(budget.until - t.now, BUDGET_RETRY_S_MAX))
+    return None
+
+
+def begin(t: Transition, x: Execution, program: Program, *, passes_budgets: bool = False) -> None:
     """An accepted execution goes on: to its first steps, or to wait before them."""
     if x.unresolved == 0:
         t.finish(x, "completed")
     elif x.starter is not None:
         x.gate = Gate.TURN
         x.parked += 1
+    elif passes_budgets or x.parent is not None or not _hold_by_budget(t, x):
+        _begin_own(t, x, program)
+
+
+def begin_fork(t: Transition, x: Execution, program: Program) -> None:
+    """The same for one that goes on from the results of another: only a budget keeps it."""
+    if _hold_by_budget(t, x):
+        x.unresolved = sum([phase & PHASE_MASK == Phase.UNRESOLVED for phase in x.phases])
+    else:
+        t.limit_time(x)
+        t.reopen(x, program, x)
+
+
+def _hold_by_budget(t: Transition, x: Execution) -> bool:
+    """Whether it has to wait: for a budget, or behind those that were held and are being let go."""
+    budgets = t.state.budgets
+    if not budgets and not budgets.held:
+        return False
+    line = line_of(x)
+    stopping = budgets.stopping(line, t.now)
+    if not stopping and line not in budgets.held:
+        return False
+    x.gate = Gate.BUDGET
+    x.parked += 1
+    budgets.hold(line, x.id, x.number)
+    judged.leave(t, x)  # how long it takes says nothing of its version
+    if x.deadline:
+        t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+        x.deadline = 0.0
+    if stopping:
+        x.journal.append(operation_entry(t.now, "execution_held_by_budget", budget=budget_id(stopping[0][0])))
+    return True
+
+
+def may_leave_budget(state: State, x: Execution, now: float) -> bool:
+    """Is it held, and need not be? While its workflow's rate can take no more it stays: there it would fail."""
+    if x.gate != Gate.BUDGET or state.budgets.stopping(line_of(x), now):
+        return False
+    program = state.definitions[x.plan].program
+    if program.pace is None or x.origin is not None:
+        return True
+    key = key_under(program.pace, program, x.tenant, x.workflow_id, x.keys)
+    return not state.keyed.is_crowded((x.tenant, f"policy:{key[1]}"), now, state.limits.keyed)
+
+
+def leave_budget(t: Transition, x: Execution, program: Program) -> None:
+    """It goes on as if it were accepted now."""
+    leave_gate(t, x)
+    t.limit_time(x)
+    if x.origin is not None:
+        t.reopen(x, program, x)
     else:
         _begin_own(t, x, program)
 
@@ -111,8 +184,9 @@ def go_on_after(t: Transition, x: Execution, program: Program) -> None:
         return
     x.gate = Gate.OPEN
     x.parked -= 1
-    t.limit_time(x)
-    _begin_own(t, x, program)
+    if not _hold_by_budget(t, x):
+        t.limit_time(x)
+        _begin_own(t, x, program)
 
 
 def _take_pace(t: Transition, x: Execution, program: Program) -> None:
@@ -146,9 +220,11 @@ def pace_due(t: Transition, x: Execution, program: Program) -> None:
 
 
 def leave_gate(t: Transition, x: Execution) -> None:
-    """It ends before it was let in."""
+    """It waits there no more: as when it ends before it was let in."""
     if x.gate == Gate.OPEN:
         return
+    if x.gate == Gate.BUDGET:
+        t.state.budgets.let_go(line_of(x), x.id)
     if x.gate_due:
         t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, GATE_TIMER, (), 0), x.gate_due))
         x.gate_due = 0.0

@@ -199,7 +199,10 @@ class Transition(Moment):
 
     # gate.py
     why_full = gate.why_full
+    refusal_by_budget = gate.refusal_by_budget
     begin = gate.begin
+    begin_fork = gate.begin_fork
+    leave_budget = gate.leave_budget
     enter = gate.enter
     pace_due = gate.pace_due
     leave_gate = gate.leave_gate

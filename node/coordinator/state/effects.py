@@ -27,6 +27,7 @@ class Refused(Struct, frozen=True):
     code: str
     message: str
     limit: str = ""
+    retry_after_s: float = 1.0  # of an `overloaded`
 
 
 Answer = Accepted | Refused | Execution | object | None

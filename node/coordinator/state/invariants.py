@@ -6,6 +6,7 @@ from itertools import chain
 
 from node.coordinator.state.asked import WAITING
 from node.coordinator.state.breakers import Parked
+from node.coordinator.state.budgets import Line
 from node.coordinator.state.program import Program
 from node.coordinator.state.slots import Slots
 from node.coordinator.state.state import (
@@ -20,6 +21,7 @@ from node.coordinator.state.state import (
     held_bytes,
     index_all_slots,
     is_doomed,
+    line_of,
     parent_scope,
     scopes_of,
 )
@@ -82,6 +84,7 @@ def check_invariants(state: State) -> None:
     state.rights.check_invariants()
     state.requests.check_invariants()
     _check_dead_letters(state)
+    _check_budgets(state)
     for member in state.membership.members.values():
         assert member.level >= state.level, f"{member.id} speaks level {member.level}, not {state.level}"
     for plan, definition in state.definitions.items():
@@ -105,6 +108,17 @@ def _check_children(state: State, execution: Execution) -> None:
                 assert child.parent is not None
                 waiting = (child.parent.id, child.parent.segment, child.parent.path, child.parent.attempt)
                 assert waiting == (execution.id, attempt.segment, scope.path, attempt.number)
+
+
+def _check_budgets(state: State) -> None:
+    state.budgets.check_invariants()
+    held: dict[Line, dict[str, int]] = {}
+    for x in state.executions.values():
+        if x.gate == Gate.BUDGET:
+            held.setdefault(line_of(x), {})[x.id] = x.number
+            assert not x.attempts, "it has not begun"
+            assert not x.deadline, "its time has not begun"
+    assert held == state.budgets.held, "what budgets hold is not what the gates say"
 
 
 def _check_dead_letters(state: State) -> None:

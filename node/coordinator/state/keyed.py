@@ -176,6 +176,13 @@ class Keyed:
         self._set_due(rate.ends, 1, key)
         return slot
 
+    def is_crowded(self, key: Key, now: float, limits: KeyedLimits) -> bool:
+        """Would `reserve` raise now, and not once some time has gone by?"""
+        rate = self.rates.get(key)
+        if rate is None:
+            return self.rate_counts.get(key[0], 0) >= limits.rate_keys_max
+        return len(rate.slots) >= limits.rate_ahead_max and rate.slots[-limits.rate_ahead_max] > now
+
     # ---- time ----------------------------------------------------------------------------------------------
 
     def _set_due(self, ends: float, kind: int, key: Key) -> None:

@@ -11,6 +11,7 @@ from node.coordinator.state.access import API_TOKENS, QUOTAS
 from node.coordinator.state.audit_chain import AUDIT_HEAD
 from node.coordinator.state.audit_segments import SEGMENTS
 from node.coordinator.state.breakers import BREAKERS
+from node.coordinator.state.budgets import BUDGETS
 from node.coordinator.state.commands import Batch, Command, Part
 from node.coordinator.state.data_classes import CLASSES, KEPT_MARKS
 from node.coordinator.state.deadletters import LETTERS, TOTALS
@@ -70,6 +71,7 @@ CORE: Final[Tables] = (
     DELETED,
     COUNTS,
     PACKAGES,
+    BUDGETS,
 )
 
 

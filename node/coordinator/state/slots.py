@@ -33,7 +33,7 @@ Spot = tuple[int, tuple[int, ...]]
 WAITS_AT_GATE: Final = 1
 """`state.Gate.SLOT`."""
 WAITS_FOR_TURN: Final = 3
-"""`state.Gate.TURN`; it has not reached the gate of its workflow."""
+"""`state.Gate.TURN`; there, and at those with higher numbers, it has not reached the gate of its workflow."""
 WHOLE: Final = -1
 """Segment of the execution itself, for a limit of its workflow."""
 TURN: Final = -2

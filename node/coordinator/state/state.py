@@ -22,6 +22,7 @@ from node.coordinator.state.asked import Asked
 from node.coordinator.state.audit_chain import AuditChain
 from node.coordinator.state.audit_segments import Segments
 from node.coordinator.state.breakers import Breakers
+from node.coordinator.state.budgets import Budgets, Line
 from node.coordinator.state.data_classes import DataClasses
 from node.coordinator.state.deadletters import DeadLetters, Failure
 from node.coordinator.state.holds import Holds
@@ -87,14 +88,15 @@ WAITS_MAX: Final = 16
 
 
 class Gate(IntEnum):
-    """What an execution waits for before its first step, by the policy of its whole workflow; before that, by what has
-    started it."""
+    """What an execution waits for before its first step, by the policy of its whole workflow; before that, by a
+    budget; before that, by what has started it."""
 
     OPEN = 0
     SLOT = 1
     RATE = 2
     TURN = 3  # a slot of its starter
     AFTER = 4  # what its starter says
+    BUDGET = 5  # one is used up (budgets.py); from feature level 14 on
 
 
 class Loop(Struct, array_like=True):
@@ -357,6 +359,7 @@ class State:
         "audit",
         "audit_segments",
         "breakers",
+        "budgets",
         "changed",
         "classes",
         "deadletters",
@@ -438,6 +441,7 @@ class State:
         self.usage = UsageTable()
         self.node_time = NodeTime()
         self.access = Access()
+        self.budgets = Budgets()
         self.rights = Rights()
         self.requests = Requests()
         self.paused_queues: Rows[str, Paused] = Rows()  # nothing of them is handed out
@@ -474,6 +478,8 @@ class State:
         self.held += execution.held
         self.count_live(execution.tenant, 1, execution.held)
         self.add_run(execution)
+        if execution.gate == Gate.BUDGET:
+            self.budgets.hold(line_of(execution), execution.id, execution.number)
         execution.label = intern(execution.label)
         if execution.release:
             self.add_unjudged(execution)
@@ -596,6 +602,11 @@ def index_all_slots(slots: Slots, execution: Execution, program: Program) -> Non
     """An execution that the index has not seen."""
     if program.has_slots or execution.starter is not None:
         index_slots(slots, execution, program, spots_of(execution))
+
+
+def line_of(execution: Execution) -> Line:
+    """In which a budget would hold it."""
+    return Line(execution.tenant, execution.workflow_id, execution.priority)
 
 
 def scopes_of(execution: Execution) -> Iterator[Scope]:

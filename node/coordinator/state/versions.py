@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec.structs import asdict
 
+from node.coordinator.state.budgets import budget_key
 from node.coordinator.state.members import Paused
 from node.coordinator.state.requests import Request
 from node.coordinator.state.rights import ALL
@@ -132,6 +133,11 @@ def _quota(state: State, tenant: str, name: str) -> object:
     )
 
 
+def _budget(state: State, tenant: str, id: str) -> object:
+    row = state.budgets.get(budget_key(id))
+    return (row.revision, row.changed_at) if row is not None else None
+
+
 def _hold(state: State, tenant: str, name: str) -> object:
     row = state.holds.get((tenant, name))
     return (row.at, row.why) if row is not None else None
@@ -158,6 +164,7 @@ _ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "marks": _marks,
     "queues": lambda state, tenant, name: _since(state.paused_queues.get(name)),
     "quotas": _quota,
+    "budgets": _budget,
     "data_classes": lambda state, tenant, name: state.classes.get((tenant, name)),
     "data_holds": _hold,
     "audit_streams": _streams,

@@ -246,6 +246,8 @@ class Schedules(PackedRows[Key, Schedule], Starters[Key, Schedule]):
             reason = f"it has not ended by {time_text(starter.late)}"
         else:
             waits = self.waits_for(t.state, x, starter) if x.gate == Gate.AFTER else "it waits for its turn"
+            if x.gate == Gate.BUDGET:
+                waits = "a budget holds it"
             reason = f"it has not begun by {time_text(starter.late)}: {waits}"
         tell(t, (x.tenant, starter.name), starter.time, "late", reason, x.id)
 
@@ -306,14 +308,18 @@ def _in_the_way(t: Transition, start: Start, starter: Starter) -> str:
         due = f", due at {time_text(x.starter.time)}," if x.starter is not None else ""
         return f"execution {x.id}{due} is still under way (concurrency.max: {starter.most})"
     most = t.state.limits.schedules.waiting_max
-    waiting = sum(x.gate in (Gate.TURN, Gate.AFTER) for x in runs.values()) if len(runs) >= most else 0
+    gates = Gate.TURN, Gate.AFTER, Gate.BUDGET
+    waiting = sum(x.gate in gates for x in runs.values()) if len(runs) >= most else 0
     return f"{waiting} runs wait already (limit: schedules.waiting_max)" if waiting >= most else ""
 
 
 def waiting_runs(state: State, key: Key, most: int | None) -> int:
-    """Those that wait for their turn. `most` of all have one at once; None: of each key, so they are counted."""
+    """Those that wait for their turn. `most` of all have one at once; None: of each key, so they are counted, and with
+    them those that a budget holds: else every new key would be taken."""
     runs = state.runs_of(NAME, *key)
-    return sum(x.gate == Gate.TURN for x in runs.values()) if most is None else len(runs) - most
+    if most is not None:
+        return len(runs) - most
+    return sum(x.gate in (Gate.TURN, Gate.BUDGET) for x in runs.values())
 
 
 def _claim_messages(

@@ -48,6 +48,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
     label: str = ""  # see `Execution`; from feature level 10 on, as is `draw`
     draw: int = NO_DRAW
     refused: str = ""  # why it fails before it begins, and only keeps its inputs; from feature level 11 on
+    passes_budgets: bool = False  # it tells of one; from feature level 14 on
 
     def apply(self, t: Transition) -> Answer:
         state = t.state
@@ -76,6 +77,10 @@ class Start(Command, frozen=True, tag=1, gc=False):
             starter = claimed
         elif full:
             return Refused("overloaded", full, limit="concurrency.max")
+        elif state.budgets and not self.passes_budgets:  # a starter's is held: nobody would send it again
+            refused = t.refusal_by_budget(self.tenant, self.workflow_id, self.priority)
+            if refused is not None:
+                return refused
         if self.key is not None:
             remember_key(state, self)
         x = t.accept(
@@ -107,7 +112,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             return Accepted(x.id, x)
         if self.label:
             enrol(t, x, self.label, self.draw)
-        t.begin(x, definition.program)
+        t.begin(x, definition.program, passes_budgets=self.passes_budgets)
         return Accepted(x.id, x)
 
     def told(self) -> Told:

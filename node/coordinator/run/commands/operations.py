@@ -218,6 +218,7 @@ class Fork(Command, frozen=True, tag=36):
             return Refused("payload_unknown", missing)
         answer = repeated(state, self) if self.key is not None else None
         answer = answer or no_room_for_key(state, self)
+        answer = answer or t.refusal_by_budget(x.tenant, x.workflow_id, x.priority)
         if answer is not None:
             return answer
         if closed := why_closed(state, x.key_rows or ()):
@@ -231,8 +232,7 @@ class Fork(Command, frozen=True, tag=36):
         if self.row is not None:
             give_row(t, x, self.row, around=self.row.follows)
         t.note_asker(x)
-        t.limit_time(x)
-        t.reopen(x, definition.program, x)
+        t.begin_fork(x, definition.program)
         return Accepted(x.id, x)
 
     def told(self) -> Told:

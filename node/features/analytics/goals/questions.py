@@ -11,17 +11,16 @@ from node.caller import who_asks
 from node.cluster.notify import check_takes
 from node.cluster.questions import Change, Question
 from node.coordinator.leader.rights import workflow_of
-from node.errors import AgreementNeeded, NotFound, RequestInvalid
+from node.errors import AgreementNeeded, NotFound
 from node.features.analytics.goals import state
 from node.features.analytics.goals.burning import Standing, Terms
 from node.features.analytics.goals.counting import Late, count_late
 from node.features.analytics.goals.inquiries import Wanted
 from node.features.analytics.goals.state import GOALS, Goal
-from node.features.analytics.goals.telling import INPUTS, specimen_of
+from node.features.analytics.goals.telling import specimen_of
 from node.features.analytics.saved.named import Key
 from node.rights.permissions import Permission
 from thaiyyal.names import split_name
-from workflow import codec
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

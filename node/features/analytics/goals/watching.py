@@ -15,13 +15,12 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from node.api.ids import new_execution_id
 from node.beat import until_beat
 from node.caller import Caller
 from node.cluster.notify import request_to_tell, tell
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import StartRequest
-from node.errors import NotFound, NotLeader, OutcomeUnknown, ThaiyyalError, Unavailable
+from node.errors import NotFound, ThaiyyalError, Unavailable
 from node.features.analytics.goals.burning import WINDOWS_S, Standing
 from node.features.analytics.goals.counting import count_late, standing_of, wanted_for
 from node.features.analytics.goals.inquiries import CountGoals
@@ -32,8 +31,6 @@ from node.features.analytics.saved.named import Key
 from node.features.analytics.tables_of_cluster import TablesOfCluster
 from node.inquiry import Whose
 from node.telemetry.metrics import SERIES_MAX
-from thaiyyal.names import split_name
-from workflow import codec
 
 log = logging.getLogger(__name__)
 

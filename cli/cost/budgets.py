@@ -1,0 +1,293 @@
+"""`cost budget` sets, shows and removes one; `cost budgets` lists them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from decimal import Decimal
+from typing import Any, Final
+from urllib.parse import quote
+
+import click
+
+from cli.analytics.showing import NOTHING, counted, minute_text, print_list, say, share_text
+from cli.held import held_options
+from cli.options import json_option, node_option
+from cli.output import age_text, note, one_line, print_json
+from cli.questions import ask
+from thaiyyal.client import Client
+
+Budget = Mapping[str, Any]
+
+_PATH: Final = "/v1/cost/budgets"
+_NONE: Final = "none"
+_AMOUNT: Final = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?")
+_SHARE: Final = re.compile(r"([0-9]{0,3}\.?[0-9]{1,6})\s*(%?)")
+_THEN: Final = {
+    "hold": "new executions are held",
+    "refuse": "new executions are refused",
+    "nothing": "executions go on",
+}
+_UNPRICED: Final = (
+    "there is no price list, so nothing is spent and no budget stops anything; set one with: "
+    "thaiyyal-node cost prices set prices.toml"
+)
+
+
+def _amount(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
+    if text is None:
+        return None
+    if not _AMOUNT.fullmatch(text) or not Decimal(text):
+        raise click.BadParameter(
+            f"{text!r} is no amount; write 1000 or 12.50: above 0, below a billion, and without the currency, which "
+            "is that of the price list"
+        )
+    return f"{Decimal(text):f}"
+
+
+def _warn(context: click.Context, parameter: click.Parameter, text: str | None) -> float | str | None:
+    if text is None or text == _NONE:
+        return text
+    found = _SHARE.fullmatch(text.strip())
+    share = Decimal(found[1]) / (100 if found[2] else 1) if found else Decimal(0)
+    if not Decimal("0.01") <= share < 1:
+        raise click.BadParameter(
+            f"{text!r} is no part of the amount from 1% to below 100%; write 80%, 0.8 or none"
+        )
+    return float(share)
+
+
+def _priority(context: click.Context, parameter: click.Parameter, text: str | None) -> int | str | None:
+    if text is None or text == _NONE:
+        return text
+    if not re.fullmatch("[1-9]", text):
+        raise click.BadParameter(
+            f"{text!r} is no priority from 1 to 9, nor none; executions have 5 unless they say"
+        )
+    return int(text)
+
+
+@click.command("budget")
+@click.argument("tenant")
+@click.option("--workflow", metavar="ID", help="For this registered workflow alone.")
+@click.option("--month", metavar="AMOUNT", callback=_amount, help="So much in a month of the calendar (UTC).")
+@click.option("--day", metavar="AMOUNT", callback=_amount, help="So much in a day (UTC).")
+@click.option("--warn", metavar="SHARE", callback=_warn, help="Warn at this part of it: 80%; or none.")
+@click.option(
+    "--notify", metavar="WORKFLOW", help="Started once at the warning, once when it is used up; or none."
+)
+@click.option(
+    "--then",
+    type=click.Choice(list(_THEN)),
+    help="What is done to new executions when it is used up; hold unless it is said.",
+)
+@click.option(
+    "--except-priority", metavar="N", callback=_priority, help="This and higher ones pass; or none."
+)
+@click.option("--period", type=click.Choice(["day", "month"]), help="Which is meant, where there are both.")
+@click.option("--remove", is_flag=True, help="Take it away; what it holds goes on.")
+@held_options
+@node_option
+@json_option
+def budget_command(
+    tenant: str,
+    workflow: str | None,
+    month: str | None,
+    day: str | None,
+    period: str | None,
+    remove: bool,
+    addresses: list[str],
+    as_json: bool,
+    **terms: Any,
+) -> None:
+    """Set a budget of TENANT, change what is named of it, or show it. What runs always goes on to its end.
+
+    \b
+      thaiyyal-node cost budget shop --month 1000 --warn 80% --notify tell-the-team --then hold
+      thaiyyal-node cost budget shop --month 1500        # raise it: what it holds goes on
+      thaiyyal-node cost budget default --workflow train --day 20 --then refuse
+    """
+    amounts = {name: amount for name, amount in (("day", day), ("month", month)) if amount is not None}
+    named = {name: None if value == _NONE else value for name, value in terms.items() if value is not None}
+    if remove and (amounts or named):
+        raise click.UsageError("choose one: what the budget is to be, or --remove")
+    if period and amounts:
+        raise click.UsageError("--period goes without --day and --month, which say it themselves")
+    if workflow == "" or ":" in tenant:
+        raise click.UsageError(
+            "name a tenant, and a workflow by --workflow: cost budget shop --workflow order"
+        )
+    if amounts:
+        budgets = [
+            _call(
+                addresses,
+                "PUT",
+                ":".join(filter(None, (tenant, name, workflow))),
+                {"amount": amount, **named},
+            )
+            for name, amount in amounts.items()
+        ]
+    else:
+        budgets = _existing(addresses, tenant, workflow, period)
+        if len(budgets) > 1 and (named or remove):
+            raise click.UsageError(
+                "there is a budget by day and one by month: say --period day or --period month"
+            )
+        if remove:
+            _remove(addresses, budgets[0], as_json=as_json)
+            return
+        if named:
+            budgets = [_call(addresses, "PUT", budgets[0]["id"], named)]
+    if as_json:
+        print_json(budgets)
+    else:
+        for place, budget in enumerate(budgets):
+            if place:
+                say("")
+            _print_budget(budget)
+    _tell_troubles(budgets)
+
+
+@click.command("budgets")
+@click.argument("tenant", required=False)
+@node_option
+@json_option
+def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> None:
+    """The budgets that you may see, or those of TENANT: what each has spent, and when it will be used up.
+
+    A month is taken to go on as the last seven days have, a day as it has begun. There is no forecast before something
+    was spent on two of these days; for a day, before 03:00 UTC.
+    """
+    budgets = ask(addresses, lambda client: _listed(client, tenant))
+    if as_json:
+        print_json(budgets)
+    elif not budgets:
+        note("no budgets yet; set one with: thaiyyal-node cost budget TENANT --month 1000")
+    else:
+        headings = ("BUDGET", "STATE", "SPENT", "AMOUNT", "CURRENCY", "PART", "THEN", "HELD", "USED UP (UTC)")
+        print_list(
+            headings, list(map(_cells, budgets)), left=(0, 1, 4, 6, 8), drops=("CURRENCY", "PART", "THEN")
+        )
+    _tell_troubles(budgets)
+
+
+def _call(addresses: list[str], method: str, id: str, body: object = None) -> Any:
+    path = f"{_PATH}/{quote(id, safe=':')}"
+    return ask(addresses, lambda client: client._connection.call(method, path, body=body))
+
+
+async def _listed(client: Client, tenant: str | None) -> list[Budget]:
+    if tenant is not None:
+        query = {"tenant": tenant}
+    else:
+        is_everywhere = (await client._connection.call("GET", "/v1/whoami"))["everywhere"]
+        query = {"all_tenants": "true"} if is_everywhere else {}
+    budgets: list[Budget] = []
+    while True:
+        page = await client._connection.call("GET", _PATH, query={**query, "limit": "500"})
+        budgets += page["items"]
+        if page["cursor"] is None:
+            return budgets
+        query["cursor"] = page["cursor"]
+
+
+def _existing(addresses: list[str], tenant: str, workflow: str | None, period: str | None) -> list[Budget]:
+    every = ask(addresses, lambda client: _listed(client, tenant))
+    found = [each for each in every if each["workflow"] == workflow and period in (None, each["period"])]
+    if found:
+        return found
+    whose = f"tenant {tenant}" if workflow is None else f"workflow {workflow} of tenant {tenant}"
+    hint = "`thaiyyal-node cost budgets` lists the others" if every else "give it one with --month or --day"
+    raise click.ClickException(one_line(f"{whose} has no budget{f' by {period}' * bool(period)}; {hint}"))
+
+
+def _remove(addresses: list[str], budget: Budget, *, as_json: bool) -> None:
+    _call(addresses, "DELETE", budget["id"])
+    if as_json:
+        print_json([budget])
+    held = f"; it held {counted(budget['held'], 'execution')}" if budget["held"] else ""
+    note(f"the budget {budget['id']} is removed{held}")
+
+
+def _money(text: str | None, amount: str) -> str:
+    """With two digits, or as many as the amount has."""
+    if text is None:
+        return NOTHING
+    return f"{Decimal(text):,.{max(len(amount.partition('.')[2]), 2)}f}"
+
+
+def _part(budget: Budget) -> str:
+    return share_text(budget["spent"] and float(Decimal(budget["spent"]) / Decimal(budget["amount"])))
+
+
+def _when(budget: Budget) -> str:
+    forecast = budget["forecast"]
+    if budget["state"] == "used_up":
+        return "already"
+    if forecast is None:
+        return NOTHING
+    if forecast["used_up_at"] is None:
+        return "not today" if budget["period"] == "day" else "not this month"
+    moment = minute_text(forecast["used_up_at"])
+    return moment if budget["period"] == "day" else moment.partition(" ")[0]
+
+
+def _cells(budget: Budget) -> tuple[str, ...]:
+    amount = budget["amount"]
+    return (
+        budget["id"],
+        budget["state"].replace("_", " "),
+        _money(budget["spent"], amount),
+        _money(amount, amount),
+        budget["currency"] or NOTHING,
+        _part(budget),
+        budget["then"],
+        f"{budget['held']:,}",
+        _when(budget),
+    )
+
+
+def _forecast_text(budget: Budget) -> str:
+    forecast, amount = budget["forecast"], budget["amount"]
+    if forecast is None:
+        needs = "three hours of the day" if budget["period"] == "day" else "two of the last seven days"
+        return f"none yet: it needs {needs} with costs"
+    pace = f"at {_money(forecast['per_day'], amount)} a day, as since {forecast['since'][:10]}"
+    if forecast["used_up_at"] is not None:
+        return f"used up on {_when(budget)} (UTC), {pace}"
+    return f"{_money(forecast['at_end'], amount)} by the end of the {budget['period']}, {pace}"
+
+
+def _print_budget(budget: Budget) -> None:
+    amount, state, passes = budget["amount"], budget["state"], budget["except_priority"]
+    say(f"{budget['id']}  {state.replace('_', ' ')}", "bold red" if state == "used_up" else "bold")
+    whole = f"{_money(amount, amount)} {budget['currency'] or ''}".strip()
+    say(f"amount    {whole} a {budget['period']}; the next begins {minute_text(budget['until'])} UTC")
+    if state != "unpriced":
+        say(f"spent     {_money(budget['spent'], amount)} ({_part(budget)})")
+    if state in ("free", "warned"):
+        say(f"forecast  {_forecast_text(budget)}")
+    if budget["warn"] is not None:
+        say(f"warns at  {share_text(budget['warn'])}")
+    but = f", but for those of priority {passes}{' and above' * (passes < 9)}" if passes else ""
+    say(f"then      {_THEN[budget['then']]}{but * (budget['then'] != 'nothing')}")
+    if budget["held"]:
+        say(f"holds     {counted(budget['held'], 'execution')}")
+    say(f"notify    {budget['notify'] or 'nobody'}")
+    for notice in budget["notices"]:
+        if notice["execution_id"]:
+            what = notice["what"].replace("_", " ")
+            say(f"told      {what}, {minute_text(notice['at'])} UTC: execution {notice['execution_id']}")
+    say(f"changed   {age_text(budget['changed_at'])} by {budget['changed_by']}")
+
+
+def _tell_troubles(budgets: Sequence[Budget]) -> None:
+    if any(budget["state"] == "unpriced" for budget in budgets):
+        note(_UNPRICED)
+    for budget in budgets:
+        for notice in budget["notices"]:
+            if notice["problem"] and notice["what"] == budget["state"]:
+                note(one_line(f"{budget['id']}: {budget['notify']} cannot be started: {notice['problem']}"))
+
+
+COMMANDS: Final = (budget_command, budgets_command)

@@ -1,0 +1,289 @@
+"""/v1/cost/budgets: each with what it has spent, priced when it is asked for."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Any, Final, get_args
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import asdict
+
+from node.api.authentication import TENANT_NAME
+from node.api.openapi.schema import (
+    CHANGES,
+    COUNT,
+    COUNT_OR_NULL,
+    CURSOR_QUERY,
+    LIMIT_QUERY,
+    TEXT,
+    TEXT_OR_NULL,
+    TIME,
+    TIME_OR_NULL,
+    Json,
+    object_of,
+    query,
+    ref,
+)
+from node.api.problems import invalid_value
+from node.api.render import time_text
+from node.api.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.coordinator.state.budgets import (
+    PERIODS,
+    BudgetKey,
+    Notice,
+    Status,
+    Terms,
+    Then,
+    budget_id,
+    budget_key,
+)
+from node.coordinator.state.levels import COST_LEVEL
+from node.coordinator.state.usage import DAY_S
+from node.errors import Forbidden, NotFound
+from node.features.cost.budgets.questions import (
+    DeleteBudget,
+    Found,
+    GetBudget,
+    ListBudgets,
+    PutBudget,
+    Standing,
+)
+from node.features.cost.budgets.spending import Forecast, billionths_of, days_of
+from node.features.cost.budgets.state import no_budget
+from node.features.cost.money import text_of
+from node.rights.permissions import Permission
+from thaiyyal.names import name_with, split_name
+
+__all__ = ["delete_budget", "get_budget", "list_budgets", "put_budget"]
+
+_AMOUNT: Final = re.compile(r"(0|[1-9][0-9]{0,8})(\.[0-9]{1,9})?")
+"""In billionths it has less than 63 bits."""
+_WORKFLOW: Final = re.compile(r"[A-Za-z0-9._~:-]{1,200}")
+
+
+class BudgetBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`PUT /v1/cost/budgets/{id}`: what is left out stays as it is, and null takes it away. `amount`: decimal text, in
+    the currency of the price list; a new budget needs it. `then`: what becomes of new executions when it is used up;
+    `hold` at first. `warn`: a part of the amount, as 0.8. `notify`: a workflow of the tenant that is started once at
+    each of the two; it may say a version or a label, as `tell@3`. `except_priority`: this one and higher ones pass."""
+
+    amount: Annotated[str, Meta(max_length=100)] | UnsetType = UNSET
+    then: Then | UnsetType = UNSET
+    warn: Annotated[float, Meta(ge=0.01, lt=1)] | UnsetType | None = UNSET
+    notify: Annotated[str, Meta(min_length=1, max_length=250)] | UnsetType | None = UNSET
+    except_priority: Annotated[int, Meta(ge=1, le=9)] | UnsetType | None = UNSET
+
+
+@Route(
+    "GET /v1/cost/budgets",
+    "listBudgets",
+    Permission.READ,
+    {200: "BudgetPage"},
+    parameters=(
+        query(
+            "all_tenants", {"type": "boolean"}, "Those of all tenants; it needs a role that holds for all."
+        ),
+        query("tenant", TEXT, "Those of this one; another than the caller's needs the same."),
+        LIMIT_QUERY,
+        CURSOR_QUERY,
+    ),
+    problems=(400, 409, 503),
+    thing="Some",
+)
+async def list_budgets(call: Call) -> AnyReply:
+    """The budgets, each with what it has spent and when it will be used up."""
+    values, caller = call.query(), call.caller
+    limit, after = values.whole("limit", 100), budget_key(values.get("cursor", "")[:500])
+    is_of_all = values.flag("all_tenants")
+    tenant = values.get("tenant", "")[:100] or (None if is_of_all else caller.tenant)
+    if tenant != caller.tenant and not caller.everywhere:
+        text = f"{caller.subject} has a role in tenant {caller.tenant} alone"
+        raise Forbidden(f"{text}; the budgets of other tenants need one that holds for all")
+    call.check_level(COST_LEVEL, "budgets")
+    found = await call.ask(ListBudgets(tenant, after, limit + 1))
+    items = [_budget_object(found, each) for each in found.standings[:limit]]
+    cursor = items[-1]["id"] if len(found.standings) > limit else None
+    return Reply(as_json({"items": items, "cursor": cursor}))
+
+
+@Route(
+    "GET /v1/cost/budgets/{id}",
+    "getBudget",
+    Permission.READ,
+    {200: "Budget"},
+    problems=(400, 404, 409, 503),
+    thing="Some",
+)
+async def get_budget(call: Call) -> AnyReply:
+    """One budget: `shop:month`, `shop:day`, or of a workflow `shop:month:order`."""
+    return _reply(call, await call.ask(GetBudget(_key(call))))
+
+
+async def _budget_before(call: Call) -> object:
+    try:
+        found = await call.ask(GetBudget(_key(call)))
+    except NotFound:
+        return None
+    terms = [asdict(each.budget.terms) for each in found.standings]
+    return {name: value for each in terms for name, value in each.items() if value is not None}
+
+
+@Route(
+    "PUT /v1/cost/budgets/{id}",
+    "putBudget",
+    Permission.CLUSTER_ADMIN,
+    {200: "Budget"},
+    body=BudgetBody,
+    problems=tuple(sorted({*CHANGES, 404, 409})),
+    row="budgets id",
+    before=_budget_before,
+)
+async def put_budget(call: Call) -> AnyReply:
+    """Set a budget, or change what is named of it.
+
+    It is judged before the answer; what it need not hold any more goes on from then.
+    """
+    body, key = await call.read(BudgetBody), _key(call)
+    named = {name: value for name, value in asdict(body).items() if value is not UNSET}
+    if body.amount is not UNSET and not (_AMOUNT.fullmatch(body.amount) and billionths_of(body.amount)):
+        raise invalid_value("amount", 'is a decimal text above 0 and below a billion, as "1000" or "12.50"')
+    if named.get("notify"):
+        try:
+            named["notify"] = name_with(*split_name(named["notify"]))
+        except ValueError as error:
+            raise invalid_value("notify", str(error)) from None
+    return _reply(call, await call.ask(PutBudget(key, Terms(**{"amount": "", **named}), list(named))))
+
+
+@Route(
+    "DELETE /v1/cost/budgets/{id}",
+    "deleteBudget",
+    Permission.CLUSTER_ADMIN,
+    {204: None},
+    problems=(400, 404, 409, 429, 503, 507),
+    row="budgets id",
+    before=_budget_before,
+)
+async def delete_budget(call: Call) -> AnyReply:
+    """Remove a budget; what it holds goes on."""
+    await call.ask(DeleteBudget(_key(call)))
+    return Reply(b"", status=204, content_type="")
+
+
+def _key(call: Call) -> BudgetKey:
+    call.query()
+    id = call.parameters["id"]
+    tenant, workflow, period = key = budget_key(id)
+    is_named = TENANT_NAME.fullmatch(tenant) and (not workflow or _WORKFLOW.fullmatch(workflow))
+    if not is_named or period not in PERIODS or budget_id(key) != id:
+        text = "is a tenant, `day` or `month`, and perhaps a workflow, as shop:month or shop:day:order"
+        raise invalid_value("id", f"{text}; names have letters, digits and `._-`")
+    call.check_level(COST_LEVEL, "budgets")
+    return key
+
+
+def _reply(call: Call, found: Found) -> Reply:
+    if not found.standings:  # it was removed while it was priced
+        raise NotFound(no_budget(_key(call)))
+    return Reply(as_json(_budget_object(found, found.standings[0])))
+
+
+def _budget_object(found: Found, standing: Standing) -> dict[str, Any]:
+    (tenant, workflow, period), budget = standing.key, standing.budget
+    days = days_of(period, found.now)
+    return {
+        "id": budget_id(standing.key),
+        "tenant": tenant,
+        "workflow": workflow or None,
+        "period": period,
+        **asdict(budget.terms),
+        "currency": found.currency or None,
+        "revision": budget.revision,
+        "changed_at": time_text(budget.changed_at),
+        "changed_by": budget.changed_by,
+        "since": time_text(days.start * DAY_S),
+        "until": time_text(days.stop * DAY_S),
+        "spent": standing.spent if found.currency else None,
+        "state": budget.status_at(found.now) if found.currency else "unpriced",
+        "held": standing.held,
+        "forecast": standing.forecast and _forecast_object(standing.forecast),
+        "notices": [_notice_object(each) for each in budget.notices if found.now < budget.until],
+    }
+
+
+def _forecast_object(forecast: Forecast) -> dict[str, Any]:
+    return {
+        "since": time_text(forecast.since),
+        "per_day": text_of(int(forecast.per_day)),
+        "at_end": text_of(int(forecast.at_end)),
+        "used_up_at": time_text(forecast.used_up_at) if forecast.used_up_at else None,
+    }
+
+
+def _notice_object(notice: Notice) -> dict[str, Any]:
+    return {
+        "what": notice.what,
+        "at": time_text(notice.at),
+        "execution_id": notice.execution_id or None,
+        "problem": notice.problem or None,
+    }
+
+
+def _told(schema: Json, description: str) -> Json:
+    return {**schema, "description": description}
+
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "BudgetForecast": object_of(
+        {
+            "since": _told(
+                TIME, "It is taken to go on as it has from then on: at most seven days and today."
+            ),
+            "per_day": _told(TEXT, "Decimal text, as the next."),
+            "at_end": _told(TEXT, "What will be spent when the period ends, if nothing stops it."),
+            "used_up_at": _told(TIME_OR_NULL, "Null: not within the period, or it is already."),
+        }
+    ),
+    "BudgetNotice": object_of(
+        {
+            "what": {"enum": ["warned", "used_up"]},
+            "at": TIME,
+            "execution_id": _told(TEXT_OR_NULL, "Of `notify`, once it is started."),
+            "problem": _told(TEXT_OR_NULL, "Why that cannot be started; it is tried every 10 seconds."),
+        }
+    ),
+    "Budget": object_of(
+        {
+            "id": TEXT,
+            "tenant": TEXT,
+            "workflow": _told(TEXT_OR_NULL, "Null: all of the tenant."),
+            "period": {"enum": list(PERIODS)},
+            "amount": _told(TEXT, "Decimal text."),
+            "then": {"enum": list(get_args(Then))},
+            "warn": {"type": ["number", "null"]},
+            "notify": TEXT_OR_NULL,
+            "except_priority": COUNT_OR_NULL,
+            "currency": _told(TEXT_OR_NULL, "Of the price list; null without one."),
+            "revision": COUNT,
+            "changed_at": TIME,
+            "changed_by": TEXT,
+            "since": _told(TIME, "Of the period under way, in UTC, as the next."),
+            "until": TIME,
+            "spent": _told(TEXT_OR_NULL, "Decimal text; null without a price list."),
+            "state": _told(
+                {"enum": [*get_args(Status), "unpriced"]},
+                "As the leader has found it, at most 10 seconds ago. `unpriced`: there is no price list, so nothing "
+                "is spent and nothing is stopped.",
+            ),
+            "held": _told(COUNT, "Executions that it holds."),
+            "forecast": _told(
+                {"anyOf": [ref("BudgetForecast"), {"type": "null"}]},
+                "Null until something was spent on two of the last seven days; of a day, before 03:00 UTC.",
+            ),
+            "notices": _told({"type": "array", "items": ref("BudgetNotice")}, "Of this period."),
+        }
+    ),
+    "BudgetPage": object_of({"items": {"type": "array", "items": ref("Budget")}, "cursor": TEXT_OR_NULL}),
+}

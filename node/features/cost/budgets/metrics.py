@@ -1,0 +1,37 @@
+"""Of budgets; `watching.py` counts them. No label names a tenant: `cost budgets` does."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.telemetry.metrics import Group, Metric
+
+__all__ = ["BUDGET_METRICS"]
+
+BUDGET_METRICS: Final = Group(
+    "Budgets",
+    (
+        Metric(
+            "thaiyyal_budgets",
+            "gauge",
+            "leader",
+            "By how they stand: `free`, `warned`, `used_up`; `unpriced` while there is no price list.",
+            "cost.budgets",
+            ("state",),
+        ),
+        Metric(
+            "thaiyyal_budget_held_executions",
+            "gauge",
+            "leader",
+            "Accepted, and held by a budget before their first step.",
+            "cost.budget_held",
+        ),
+        Metric(
+            "thaiyyal_budgets_untold",
+            "gauge",
+            "leader",
+            "Budgets at a threshold whose `notify` cannot be started.",
+            "cost.budgets_untold",
+        ),
+    ),
+)

@@ -1,0 +1,162 @@
+"""What changes budgets. None of these counts money: a verdict brings what the leader has found."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.run.gate import may_leave_budget
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.budgets import Budget, BudgetKey, Notice, Status, Terms, budget_id
+from node.coordinator.state.commands import Command, Own, Told
+from node.coordinator.state.levels import COST_LEVEL
+from node.coordinator.state.moment import Moment
+from node.coordinator.state.refusal import Refusal
+from node.tenants import key_of
+
+__all__ = ["DeleteBudget", "JudgeBudgets", "LetGoHeld", "NoteBudgetStart", "PutBudget"]
+
+budgets_max: Final = 10_000
+"""Of the cluster; then they are refused. It decides inside `apply`: another number is another rule."""
+
+
+class PutBudget(Command, frozen=True, tag=385):
+    """Set a budget that had this `revision`; 0: there was none. Its status stays until the next verdict."""
+
+    feature_level = COST_LEVEL
+    key: BudgetKey
+    terms: Terms
+    revision: int
+    by: str
+
+    def apply(self, at: Moment) -> Budget:
+        rows, (tenant, workflow, _) = at.state.budgets, self.key
+        known = rows.get(self.key)
+        if known is not None and known.terms == self.terms:
+            return known
+        if self.revision != (known.revision if known is not None else 0):
+            raise Refusal(
+                "conflict", f"the budget {budget_id(self.key)} was changed meanwhile; send it again"
+            )
+        if known is not None:
+            notices = known.notices
+            if known.terms.notify != self.terms.notify:
+                notices = tuple([replace(each, problem="") for each in notices])
+            rows[self.key] = replace(
+                known,
+                terms=self.terms,
+                revision=known.revision + 1,
+                changed_at=at.now,
+                changed_by=self.by,
+                notices=notices,
+            )
+            return rows[self.key]
+        if workflow and key_of(tenant, workflow) not in at.state.workflows:
+            raise Refusal("not_found", f"no workflow {workflow!r} is registered in tenant {tenant}")
+        if len(rows) >= budgets_max:
+            text = f"there are {budgets_max} budgets (limit: budgets_max); remove some"
+            raise Refusal("overloaded", text, limit="budgets_max")
+        rows[self.key] = Budget(self.terms, 1, at.now, self.by)
+        return rows[self.key]
+
+    def told(self) -> Told:
+        return Told("putBudget", budget_id(self.key), of_cluster=True)
+
+
+class DeleteBudget(Command, frozen=True, tag=386):
+    """Forget it. What it holds is let go by `LetGoHeld`."""
+
+    feature_level = COST_LEVEL
+    key: BudgetKey
+
+    def apply(self, at: Moment) -> None:
+        if at.state.budgets.drop(self.key) is None:
+            raise Refusal("not_found", no_budget(self.key))
+
+    def told(self) -> Told:
+        return Told("deleteBudget", budget_id(self.key), of_cluster=True)
+
+
+class Verdict(Struct, array_like=True, frozen=True):
+    """How a budget of this `revision` stands in the period that ends at `until`. `notice`: of a status but `free`."""
+
+    key: BudgetKey
+    revision: int
+    status: Status
+    until: float
+    notice: Notice | None = None
+
+
+def judged(budget: Budget, verdict: Verdict) -> Budget:
+    """With the verdict. A threshold is told once in a period: after it, only a higher one is."""
+    notices, new = budget.notices if budget.until == verdict.until else (), verdict.notice
+    if new is not None and not any(
+        old.what == new.what and old.threshold >= new.threshold for old in notices
+    ):
+        notices = (*[old for old in notices if old.what != new.what], new)
+    return replace(budget, status=verdict.status, until=verdict.until, notices=notices)
+
+
+class JudgeBudgets(Own, frozen=True, tag=387):
+    """What the leader has found in the state of the time `as_of`. Answers the keys of the verdicts that count: not
+    those about other terms or a period that is over, nor one that is older than the last."""
+
+    feature_level = COST_LEVEL
+    as_of: float
+    verdicts: list[Verdict]
+
+    def apply(self, at: Moment) -> list[BudgetKey]:
+        rows, counted = at.state.budgets, []
+        for verdict in self.verdicts:
+            budget = rows.get(verdict.key)
+            if budget is None or budget.revision != verdict.revision or verdict.until <= at.now:
+                continue
+            if self.as_of >= max(budget.as_of, budget.changed_at):
+                rows[verdict.key] = replace(judged(budget, verdict), as_of=self.as_of)
+                counted.append(verdict.key)
+        return counted
+
+
+class NoteBudgetStart(Own, frozen=True, tag=388):
+    """What has become of the start for the notice with this `id`: an execution, which stays, or a problem."""
+
+    feature_level = COST_LEVEL
+    key: BudgetKey
+    id: str
+    execution_id: str
+    problem: str
+
+    def apply(self, at: Moment) -> None:
+        if (budget := at.state.budgets.get(self.key)) is None:
+            return
+        notices = [
+            replace(each, execution_id=self.execution_id, problem=self.problem)
+            if each.id == self.id and not each.execution_id
+            else each
+            for each in budget.notices
+        ]
+        at.state.budgets[self.key] = replace(budget, notices=tuple(notices))
+
+
+class LetGoHeld(Own, frozen=True, tag=389):
+    """These executions go on, in this order, unless something still holds them. Answers how many did."""
+
+    feature_level = COST_LEVEL
+    ids: list[str]
+
+    def apply(self, t: Transition) -> int:
+        count = 0
+        for id in self.ids:
+            x = t.state.executions.get(id)
+            if x is not None and may_leave_budget(t.state, x, t.now):
+                t.touch(x)
+                t.leave_budget(x, t.state.definitions[x.plan].program)
+                count += 1
+        return count
+
+
+def no_budget(key: BudgetKey) -> str:
+    """What is said of one that is not there, or hidden."""
+    return f"there is no budget {budget_id(key)}; `thaiyyal-node cost budgets` lists them"
