@@ -1,11 +1,20 @@
-"""Show what steps cost, and set prices and budgets."""
+"""Show what steps cost, and set prices and budgets.
+
+\b
+  thaiyyal-node cost prices set prices.toml
+  thaiyyal-node cost --by workflow --last 30d
+  thaiyyal-node cost --by tag:team --month 2026-12
+
+With a role for all tenants it shows them all, and what the nodes cost while idle.
+"""
 
 from __future__ import annotations
 
-from cli.cost import budgets, sizes
-from cli.options import Group
+from cli.cost import budgets, export, prices, report, sizes
 
 SECTION = "Operate a cluster"
 ORDER = 91
 
-command = Group(commands=[*budgets.COMMANDS, *sizes.COMMANDS])
+command = report.group
+for _each in (*prices.COMMANDS, *budgets.COMMANDS, *sizes.COMMANDS, *export.COMMANDS):
+    command.add_command(_each)

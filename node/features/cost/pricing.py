@@ -38,7 +38,7 @@ _FINE: Final = 1_000_000_000
 _OF_SLOTS: Final = (CPU, MEMORY)
 
 
-class Line(Struct, gc=False):
+class Line(Struct, array_like=True, gc=False):
     """What a workflow, or nobody, has had of one thing on one day."""
 
     day: int

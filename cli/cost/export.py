@@ -1,0 +1,55 @@
+"""`cost export`."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from cli import exits
+from cli.cost.report import asked, query_of, scope_options
+from cli.options import node_option
+from cli.output import note
+from thaiyyal.client import Client
+
+
+@click.command("export")
+@click.option("--format", type=click.Choice(["focus"]), default="focus", show_default=True, help="FOCUS 1.0.")
+@scope_options
+@click.option(
+    "--output",
+    "-o",
+    metavar="FILE",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Else standard output.",
+)
+@node_option
+def export_command(output: Path | None, addresses: list[str], **options: Any) -> None:
+    """The bill as CSV, for tools that read the bills of clouds.
+
+    \b
+      thaiyyal-node cost export --month 2026-12 --format focus > december.csv
+    """
+
+    async def fetch(client: Client) -> bytes:
+        """All of it first: half a bill looks like a whole one."""
+        pieces = client._connection.parts("/v1/cost/export", query=query_of(options))
+        return b"".join([piece async for piece in pieces])
+
+    content = asked(addresses, fetch)
+    if output is None or output == Path("-"):
+        sys.stdout.buffer.write(content)
+    else:
+        try:
+            output.write_bytes(content)
+        except OSError as error:
+            raise exits.Stop(f"{output}: {error.strerror or error}", exits.NOT_OK) from None
+    if content.count(b"\n") == 1:
+        note("nothing was counted in this period: the file has only its header")
+    elif b",false\r\n" in content:  # the last column
+        note("some rows lack a price (x_Priced is false); `thaiyyal-node cost` names what has none")
+
+
+COMMANDS: Final = (export_command,)

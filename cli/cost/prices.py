@@ -1,0 +1,182 @@
+"""`cost prices`: the price list as a TOML file, which has the names of the API's JSON."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Mapping
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any, Final
+
+import click
+
+from cli import exits
+from cli.analytics.showing import counted
+from cli.files import NoDocument, read_text
+from cli.held import held_options
+from cli.options import Group, json_option, node_option
+from cli.output import age_text, note, one_line, print_json, some, tell
+from cli.questions import ask
+from thaiyyal.client import ApiError
+from workflow.places import Place
+
+_PATH: Final = "/v1/cost/prices"
+_WHERE: Final = re.compile(r" \(at line ([0-9]+), column ([0-9]+)\)$")
+_ROW: Final = re.compile(r"\b(nodes|meters)\[([0-9]+)\]")
+
+prices_command = Group("prices", help="What an hour of a node costs, and a unit of a meter: set, show.")
+
+
+@prices_command.command("set")
+@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
+@held_options
+@node_option
+@json_option
+def set_command(file: str, addresses: list[str], as_json: bool) -> None:
+    """Replace the price list by that of a TOML file; it holds for the past as well.
+
+    \b
+      currency = "EUR"
+      [[nodes]]                    # of rows that fit a node, the one with the most labels counts
+      labels = { class = "spot" }  # without: all nodes
+      per_hour = "0.12"
+      parts = { cpu = "0.6", memory = "0.4" }  # without: half and half
+      valid_from = 2026-12-01                  # without: from the beginning
+      [[meters]]
+      name = "llm_tokens"
+      price = "3.00"
+      per = 1000000
+    """
+    text = read_text(file)
+    body = _as_json(_toml(file, text))
+    try:
+        kept = ask(addresses, lambda client: client._connection.call("PUT", _PATH, body=body))
+    except ApiError as error:
+        if not error.problems:
+            raise
+        lines = [_problem_text(file, text, problem) for problem in error.problems]
+        raise exits.Stop("\n".join(["the price list stays as it was", *lines]), exits.NOT_OK) from None
+    rows = f"{counted(len(kept['nodes']), 'price')} of nodes and {len(kept['meters']):,} of meters"
+    tell(
+        f"revision {kept['revision']} of the price list has {rows}, in {kept['currency']}",
+        kept,
+        as_json=as_json,
+    )
+    _tell_unpriced(kept)
+
+
+@prices_command.command("show")
+@node_option
+@json_option
+def show_command(addresses: list[str], as_json: bool) -> None:
+    """The price list, as a file that `set` reads."""
+    kept = ask(addresses, lambda client: client._connection.call("GET", _PATH))
+    if as_json:
+        print_json(kept)
+    elif kept["currency"] is None:
+        note("there is no price list yet; `thaiyyal-node cost prices set --help` shows how to set one")
+    else:
+        click.echo(_as_toml(kept))
+        by = f" by {kept['changed_by']}" if kept["changed_by"] else ""
+        note(one_line(f"revision {kept['revision']}, set {age_text(kept['changed_at'])}{by}"))
+        _tell_unpriced(kept)
+
+
+def _tell_unpriced(kept: Mapping[str, Any]) -> None:
+    if nodes := kept["unpriced_nodes"]:
+        note(one_line(f"no row fits {some(nodes)} today; one without labels would fit every node"))
+
+
+def _toml(file: str, text: str) -> dict[str, Any]:
+    """A number keeps the digits with which it was written."""
+    try:
+        return tomllib.loads(text, parse_float=Decimal)
+    except tomllib.TOMLDecodeError as error:
+        found = _WHERE.search(str(error))
+        reason = f"this is no TOML: {_WHERE.sub('', str(error))}"
+        if found is not None:
+            reason += _hint(text.split("\n")[int(found[1]) - 1])
+        raise NoDocument(file, one_line(reason), found and Place(int(found[1]), int(found[2]))) from None
+    except (ValueError, ArithmeticError, RecursionError):
+        raise NoDocument(file, "it has a number, or tables in tables, beyond all measure", None) from None
+
+
+def _hint(line: str) -> str:
+    if re.search("[“”„‘’]", line):
+        return '; write straight quotes, as "'
+    if re.search(r"=\s*[0-9]+,[0-9]", line):
+        return "; write a point before the decimals, as 0.12"
+    if "\u00a0" in line:
+        return "; the line has a no-break space: type its spaces anew"
+    return ""
+
+
+def _as_json(value: Any, path: tuple[str, ...] = ()) -> Any:
+    """Every single value is a text, but for `per`. What is wrong with it the node says."""
+    if isinstance(value, dict):
+        return {name: _as_json(each, (*path, name)) for name, each in value.items()}
+    if isinstance(value, list):
+        return [_as_json(each, path) for each in value]
+    if isinstance(value, datetime) and value.time() == time() and not value.utcoffset():
+        value = value.date()
+    if isinstance(value, date | time):
+        return value.isoformat()
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    is_plain = isinstance(value, Decimal) and value.is_finite() and abs(value.adjusted()) < 40
+    text = f"{value:f}" if is_plain else str(value)
+    whole = re.fullmatch(r"([0-9]{1,18})(\.0+)?", text) if path == ("meters", "per") else None
+    return int(whole[1]) if whole else text
+
+
+def _problem_text(file: str, text: str, problem: Mapping[str, Any]) -> str:
+    """Rows are named by the lines on which they begin, where they have a heading."""
+    begins = {
+        rows: [
+            number
+            for number, line in enumerate(text.split("\n"), start=1)
+            if re.match(rf"\s*\[\[\s*{rows}\s*\]\]", line)
+        ]
+        for rows in ("nodes", "meters")
+    }
+
+    def by_line(row: re.Match[str]) -> str:
+        return (
+            f"[[{row[1]}]] of line {begins[row[1]][int(row[2])]}"
+            if int(row[2]) < len(begins[row[1]])
+            else row[0]
+        )
+
+    path = re.sub(r"(?<=of line )([0-9]+)\.", r"\1: ", _ROW.sub(by_line, str(problem.get("path", ""))))
+    return one_line(": ".join(filter(None, (file, path, _ROW.sub(by_line, str(problem.get("message")))))))
+
+
+def _as_toml(kept: Mapping[str, Any]) -> str:
+    lines = [f"currency = {_value(kept['currency'])}"]
+    for rows in ("nodes", "meters"):
+        for row in kept[rows]:
+            lines += ["", f"[[{rows}]]"]
+            lines += [
+                f"{name} = {value if name == 'valid_from' else _value(value)}"
+                for name, value in row.items()
+                if value
+            ]
+    return "\n".join(lines)
+
+
+def _value(value: str | int | Mapping[str, str]) -> str:
+    if isinstance(value, Mapping):
+        keys = {key: key if re.fullmatch(r"[A-Za-z0-9_-]+", key) else _value(key) for key in value}
+        return f"{{ {', '.join(f'{keys[key]} = {_value(each)}' for key, each in value.items())} }}"
+    if isinstance(value, int):
+        return str(value)
+    # In ASCII: it is the same in every encoding, and no terminal takes any of it for a command.
+    return '"' + re.sub(r"[^ !#-\[\]-~]", lambda found: _escape(ord(found[0])), value) + '"'
+
+
+def _escape(point: int) -> str:
+    return f"\\u{point:04X}" if point < 0x10000 else f"\\U{point:08X}"
+
+
+COMMANDS: Final = (prices_command,)

@@ -1,0 +1,198 @@
+"""`cost` by itself: what was spent."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from decimal import Decimal
+from typing import Any, Final, TypeVar
+
+import click
+from click.core import ParameterSource
+
+from cli.analytics.asking import gap_text
+from cli.options import Command, Group, json_option, node_option
+from cli.output import note, one_line, print_json, print_table, some
+from cli.questions import ask
+from thaiyyal.client import ApiError, Client
+
+T = TypeVar("T")
+Json = Mapping[str, Any]
+
+ANSWER_S: Final = 60.0  # the tables may have to split it: a query waits for its turn, and then has 30 s
+_COLUMNS: Final = {
+    "workflow": ("tenant", "workflow_id"),
+    "tenant": ("tenant",),
+    "day,workflow": ("day", "tenant", "workflow_id"),
+    "workflow,day": ("day", "tenant", "workflow_id"),
+    "tag": ("tag",),
+    "step": ("tenant", "workflow_id", "step"),
+    "execution": ("tenant", "workflow_id", "execution_id"),
+}
+_SAYS: Final = {
+    "rest": "({count:,} more)",
+    "untagged": "(without this tag)",
+    "not_in_tables": "(not in the tables)",
+    "idle": "(idle)",
+}
+
+
+def scope_options(command: Command) -> Command:
+    """Which days, and whose lines."""
+    options = (
+        click.option("--last", metavar="DAYS", help="So many days (UTC) with today: 7d.  [default: 30d]"),
+        click.option("--month", metavar="MONTH", help="Or a month: 2026-12."),
+        click.option("--since", metavar="DATE", help="Or the first day: 2026-12-01."),
+        click.option("--until", metavar="DATE", help="The last day.  [default: today]"),
+        click.option("--tenant", metavar="NAME", help="Only this one."),
+        click.option("--workflow", metavar="ID", help="Only this one."),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def query_of(options: Mapping[str, object]) -> dict[str, str]:
+    """Those that were given."""
+    return {name: str(value) for name, value in options.items() if value is not None}
+
+
+def asked(addresses: list[str], question: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    """As `ask`; a refusal names options, not the parameters of a query."""
+    try:
+        return ask(addresses, question)
+    except ApiError as error:
+        if error.code == "invalid_query":
+            said = re.sub(r"^query parameter (\w+):", r"--\1", error.detail)
+            error.detail = one_line(re.sub(r"`(\w+)`", r"--\1", said))
+            error.problems, error.what_to_do = [], ""
+        raise
+
+
+@click.group(cls=Group, invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")
+@click.option(
+    "--by",
+    metavar="WHAT",
+    default="workflow",
+    show_default=True,
+    help="workflow, tenant, day, day,workflow, tag:NAME, step or execution.",
+)
+@scope_options
+@click.option("--limit", type=click.IntRange(1, 1000), help="Lines; one more has the rest.  [default: 100]")
+@click.option("--digits", type=click.IntRange(0, 9), help="Behind the point.  [default: 2; more below 1]")
+@node_option
+@json_option
+@click.pass_context
+def group(context: click.Context, /, addresses: list[str], as_json: bool, **options: Any) -> None:
+    if context.invoked_subcommand is not None:
+        _refuse_options_before(context)
+        return
+    query = query_of(options)
+    found = asked(
+        addresses, lambda client: client._connection.call("GET", "/v1/cost", query=query, answer_s=ANSWER_S)
+    )
+    if as_json:
+        print_json(found)
+    elif found["currency"] is None:
+        note("there is no price list yet; set one with: thaiyyal-node cost prices set prices.toml")
+        note("`thaiyyal-node cost prices set --help` shows such a file")
+    else:
+        (_print_days if found["by"] == "day" else _print_lines)(found)
+        _tell_about(found)
+    _tell_what_lacks(found)
+
+
+def _refuse_options_before(context: click.Context) -> None:
+    for option in context.command.params:
+        if context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE:
+            text = f"{option.opts[0]} before `{context.invoked_subcommand}` would have no effect"
+            raise click.UsageError(f"{text}; write options at the end")
+
+
+def _print_lines(found: Json) -> None:
+    by, _, tag = found["by"].partition(":")
+    names, total = _COLUMNS[by], found["total"]
+    rows = [(*_named(line, names), line["rounded"], _share(line, total)) for line in found["lines"]]
+    rows.append(("total", *[""] * (len(names) - 1), total["rounded"], ""))
+    headings = [one_line(f"TAG {tag}") if tag else name.removesuffix("_id").upper() for name in names]
+    _print_with_amounts(headings, (found["currency"], "SHARE"), rows)
+
+
+def _named(line: Json, names: Sequence[str]) -> list[str]:
+    if line["what"] == "used":
+        return [line[name] or "–" for name in names]
+    return [*(line.get(name, "") for name in names[:-1]), _SAYS[line["what"]].format_map(line)]
+
+
+def _share(line: Json, total: Json) -> str:
+    whole = Decimal(total["amount"])
+    return f"{Decimal(line['amount']) / whole * 100:.1f} %" if whole else ""
+
+
+def _print_days(found: Json) -> None:
+    """Used and idle side by side."""
+    total = found["total"]
+    nothing = Decimal(total["rounded"]) * 0  # with its digits
+    days: dict[str, dict[str, Decimal]] = {}
+    for line in found["lines"]:
+        days.setdefault(line["day"], {"used": nothing, "idle": nothing})[line["what"]] = Decimal(
+            line["rounded"]
+        )
+    days["total"] = {what: sum((day[what] for day in days.values()), nothing) for what in ("used", "idle")}
+    parts = () if total["idle"] is None else ("used", "idle")
+    rows = [
+        (name, *(f"{day[what]:f}" for what in parts), f"{day['used'] + day['idle']:f}")
+        for name, day in days.items()
+    ]
+    _print_with_amounts(["DAY"], (*map(str.upper, parts), found["currency"]), rows)
+
+
+def _print_with_amounts(names: Sequence[str], amounts: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    """On a terminal the amounts stand with their points below each other."""
+    headings = [*names, *amounts]
+    if not sys.stdout.isatty():
+        print_table(headings, rows)
+        return
+    widths = [
+        max(len(row[place]) for row in (headings, *rows)) if place >= len(names) else 0
+        for place in range(len(headings))
+    ]
+    aligned = [
+        [cell.rjust(width) for cell, width in zip(row, widths, strict=True)] for row in (headings, *rows)
+    ]
+    print_table(aligned[0], aligned[1:])
+
+
+def _tell_about(found: Json) -> None:
+    total = found["total"]
+    last_digit = Decimal(total["rounded"]).as_tuple().exponent
+    parts = [
+        f"{Decimal(total[name]):.{-int(last_digit)}f} for {what}"
+        for name, what in (("meters", "meters"), ("lost", "lost attempts"))
+        if Decimal(total[name])
+    ]
+    of_it = f"; of the total {' and '.join(parts)}" if parts else ""
+    note(f"{found['since']} to {found['until']} (UTC), in {found['currency']}{of_it}")
+    if any(line["what"] == "not_in_tables" for line in found["lines"]):
+        note("not in the tables: executions that have not ended, or only just; --by workflow has them")
+
+
+def _tell_what_lacks(found: Json) -> None:
+    """Also beside JSON: a program may not look for it."""
+    if found["since"] < found["kept_since"]:
+        note(f"days before {found['kept_since']} are not kept, and count as nothing")
+    for gap in (found["tables"] or {}).get("gaps", ()):
+        note(gap_text(gap))
+    unpriced = found["unpriced"]
+    nodes = [f"{_labels_text(each['labels'])} ({each['hours']:,.2f} h)" for each in unpriced["nodes"]]
+    classes = [f"class={name}" if name else "no class" for name in unpriced["classes"]]
+    if nodes or classes:
+        note(one_line(f"without a price, and so counted as 0: nodes with {some(nodes or classes)}"))
+    if meters := [f"{each['name']} ({each['units']:,.10g})" for each in unpriced["meters"]]:
+        note(one_line(f"without a price, and so counted as 0: the meter {some(meters)}"))
+
+
+def _labels_text(labels: Mapping[str, str]) -> str:
+    """`class=spot zone=a`."""
+    return " ".join(f"{name}={value}" for name, value in labels.items()) or "no labels"

@@ -1,0 +1,40 @@
+"""Days of UTC, counted since 1970, as people write them."""
+
+from __future__ import annotations
+
+import re
+from datetime import date
+from typing import Final
+
+_1970: Final = date(1970, 1, 1).toordinal()
+
+
+def day_in(text: str) -> int:
+    """Of `2026-12-01`. Raises ValueError, whose text goes on from the name of the place."""
+    try:
+        day = date.fromisoformat(text).toordinal() - _1970
+    except ValueError:
+        day = -1
+    if day < 0:
+        raise ValueError(f"must be a day (UTC) such as 2026-12-01, got {text[:50]!r}")
+    return day
+
+
+def month_in(text: str) -> range:
+    """The days of `2026-12`. Raises as `day_in`."""
+    found = re.fullmatch(r"(19[7-9][0-9]|[2-8][0-9]{3})-(0?[1-9]|1[0-2])", text)
+    if found is None:
+        raise ValueError(f"must be a month such as 2026-12, got {text[:50]!r}")
+    return month_around(date(int(found[1]), int(found[2]), 1).toordinal() - _1970)
+
+
+def month_around(day: int) -> range:
+    """All days of its month."""
+    first = date.fromordinal(_1970 + day).replace(day=1)
+    following = date(first.year + first.month // 12, first.month % 12 + 1, 1)
+    return range(first.toordinal() - _1970, following.toordinal() - _1970)
+
+
+def day_text(day: int) -> str:
+    """`2026-12-01`."""
+    return date.fromordinal(_1970 + day).isoformat()

@@ -1,0 +1,84 @@
+"""/v1/cost/prices."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.api.openapi.schema import ADDITIONS, COUNT, TAGS, TEXT, TEXT_OR_NULL, TIME_OR_NULL, Json, object_of
+from node.api.render import time_text
+from node.api.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.coordinator.state.levels import COST_LEVEL
+from node.features.cost.prices.questions import GetPrices, PricesView, SetPrices
+from node.features.cost.prices.reading import PricesBody, prices_object, read_prices
+from node.rights.permissions import Permission
+
+__all__ = ["get_prices", "set_prices"]
+
+
+@Route("GET /v1/cost/prices", "getPrices", Permission.CLUSTER, {200: "PriceList"}, problems=(400, 409, 503))
+async def get_prices(call: Call) -> AnyReply:
+    """What an hour of a node costs, and a unit of a meter."""
+    call.query()
+    call.check_level(COST_LEVEL, "prices")
+    return _reply(await call.ask(GetPrices()))
+
+
+async def _before(call: Call) -> object:
+    kept = (await call.ask(GetPrices())).kept
+    return prices_object(kept.prices) if kept.revision else None
+
+
+@Route(
+    "PUT /v1/cost/prices",
+    "setPrices",
+    Permission.CLUSTER_ADMIN,
+    {200: "PriceList"},
+    body=PricesBody,
+    problems=ADDITIONS,
+    before=_before,
+)
+async def set_prices(call: Call) -> AnyReply:
+    """Replace the price list. Cost is worked out when it is asked for, so this holds for the past as well."""
+    call.query()
+    prices = read_prices(await call.read(PricesBody))
+    call.check_level(COST_LEVEL, "prices")
+    return _reply(await call.ask(SetPrices(prices)))
+
+
+def _reply(view: PricesView) -> Reply:
+    kept = view.kept
+    about = {
+        "revision": kept.revision,
+        "changed_at": time_text(kept.changed_at) if kept.revision else None,
+        "changed_by": kept.changed_by or None,
+        "unpriced_nodes": view.unpriced,
+    }
+    return Reply(as_json(prices_object(kept.prices) | about))
+
+
+_FROM: Final[Json] = {**TEXT_OR_NULL, "format": "date", "description": "Null: from the beginning."}
+SCHEMAS: Final[dict[str, Json]] = {
+    "PriceList": object_of(
+        {
+            "currency": {**TEXT_OR_NULL, "description": "Null: no list was ever set."},
+            "nodes": {
+                "type": "array",
+                "items": object_of({"labels": TAGS, "per_hour": TEXT, "parts": TAGS, "valid_from": _FROM}),
+            },
+            "meters": {
+                "type": "array",
+                "items": object_of({"name": TEXT, "price": TEXT, "per": COUNT, "valid_from": _FROM}),
+            },
+            "revision": COUNT,
+            "changed_at": TIME_OR_NULL,
+            "changed_by": TEXT_OR_NULL,
+            "unpriced_nodes": {
+                "type": "array",
+                "items": TEXT,
+                "description": "Members that are up, and that no row fits today.",
+            },
+        }
+    )
+}

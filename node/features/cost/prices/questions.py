@@ -1,0 +1,55 @@
+"""What the leader is asked about the price list."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import Struct
+
+from node.caller import who_asks
+from node.cluster.questions import Change, Question
+from node.coordinator.state.usage import DAY_S
+from node.features.cost.prices import state
+from node.features.cost.prices.choosing import Chooser
+from node.features.cost.prices.state import PriceList, Prices, price_list_of
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+__all__ = ["GetPrices", "SetPrices"]
+
+
+class PricesView(Struct, frozen=True, array_like=True):
+    """`unpriced`: the ids of the members that are up, and for which it has no price today."""
+
+    kept: PriceList
+    unpriced: list[str]
+
+
+class GetPrices(Question[PricesView], frozen=True, tag=1):
+    """An empty list where none was set."""
+
+    method = "engine.prices"
+    asked_by = "any node"
+
+    async def answer(self, leader: Coordinator) -> PricesView:
+        return _view(leader, price_list_of(leader.state))
+
+
+class SetPrices(Change[PricesView], frozen=True, tag=381):
+    """The whole list, as `read_prices` has made it."""
+
+    asked_by = "any node"
+    is_remembered = False
+    prices: Prices
+
+    async def answer(self, leader: Coordinator, in_doubt: bool) -> PricesView:
+        size = len(msgspec.msgpack.encode(self.prices))
+        return _view(leader, await leader.propose(state.SetPrices(self.prices, who_asks()[0]), size=size))
+
+
+def _view(leader: Coordinator, kept: PriceList) -> PricesView:
+    chooser, today = Chooser(kept.prices), int(leader.cluster_clock.now() // DAY_S)
+    members = leader.state.membership.members.values()
+    return PricesView(kept, sorted(m.id for m in members if m.up and chooser.node(m.labels, today) is None))
