@@ -115,11 +115,6 @@ def _odd_resources(plan: Plan) -> Iterable[Problem]:
         if asked.memory_max > asked.size.memory and each.effect == "write" and each.step_type is not None:
             text = f"{step.id!r} may write, so it is not run again with more memory; put what it needs into memory"
             yield Problem(f"{path}.memory_max", text)
-        if plan.definition.package_of(step):
-            text = (
-                f"{step.id!r} runs in the process of its package: they are reserved and counted, but not held"
-            )
-            yield Problem(path, text)
 
 
 # --- what never runs ------------------------------------------------------------------------------------------

@@ -39,6 +39,7 @@ from workflow.packages.data import faults_of
 from workflow.packages.pins import HEAD, NO_PACKAGES, Packages, chosen_for, pins_in, with_pins
 from workflow.packages.steps import step_types_of
 from workflow.policy import (
+    IN_A_HOST,
     LEVEL2_FIELDS,
     PolicyInvalid,
     WorkflowPolicy,
@@ -428,8 +429,11 @@ class _Loader:
                 for name in LEVEL2_FIELDS:
                     if isinstance(plain_policy, dict) and plain_policy.get(name) not in (None, False):
                         raise PolicyInvalid(name, 'is of language level 2 ("language": 2)')
-                if step_policy.resources is not None and own is not None and own.effect == "wait":
-                    raise PolicyInvalid("resources", only_waits(type_name))
+                if step_policy.resources is not None and own is not None:
+                    if own.effect == "wait":
+                        raise PolicyInvalid("resources", only_waits(type_name))
+                    if own.package:
+                        raise PolicyInvalid("resources", IN_A_HOST)
             except PolicyInvalid as error:
                 self._problems.append(Problem(f"nodes[{index}].policy", str(error)))
         return Step(step_id, type_name, decoded, raw, step_policy, index)

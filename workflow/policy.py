@@ -24,6 +24,11 @@ PREFER: Final = "prefer:"
 FLOW_FIELDS: Final = ("fairness", "concurrency", "rate")
 """Of language level 2 only: their keys are its expressions."""
 LEVEL2_FIELDS: Final = (*FLOW_FIELDS, "hedge")
+IN_A_HOST: Final = (
+    "steps of packages share the host of their package, where resources cannot be held; "
+    "use concurrency or labels"
+)
+"""Why they take no `resources`."""
 KEY_NAMES: Final = frozenset({"inputs", "tenant", "execution"})
 """What a key sees: it is computed when the execution starts."""
 

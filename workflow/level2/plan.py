@@ -23,6 +23,7 @@ import msgspec
 
 from workflow.definition import Definition, FlowEdge, LoadError, Problem
 from workflow.graph import is_satisfied
+from workflow.level2.analytics import asks_tables
 from workflow.level2.control import caught_error
 from workflow.level2.grammar import Compiled
 from workflow.level2.http import READ_METHODS, method_of
@@ -32,7 +33,7 @@ from workflow.level2.templates import Data
 from workflow.level2.types import SHAPES, shape_of, with_templates
 from workflow.messages import BodyPlan, Edge, RetryPolicy, SegmentPlan, StepPolicy
 from workflow.node_labels import effect_to_cut_by
-from workflow.policy import only_waits
+from workflow.policy import IN_A_HOST, only_waits
 from workflow.state_uses import StateUse
 from workflow.steps.base import Step, StepType
 from workflow.values import Value
@@ -283,6 +284,10 @@ class _Compiler:
             path, shape = f"{self.at(step.id)}.policy.resources", shape_of(step)
             if self._effect(step, self._step_type(step)) == "wait":
                 self.problem(path, only_waits(step.type))
+            elif self.definition.package_of(step):
+                self.problem(path, IN_A_HOST)
+            elif asks_tables(step, 2):
+                self.problem(path, "analytics steps only wait for the tables, which have limits of their own")
             elif shape is not None and shape.guard:
                 self.problem(
                     path, f"{step.type} steps only watch the step that feeds them; give resources to that"
