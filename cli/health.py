@@ -205,6 +205,7 @@ def examine(facts: Facts) -> list[Finding]:
         _python(facts),
         step_health.python_steps(facts.statuses, facts.reach, facts.packages),
         *step_health.walls(facts.members, facts.statuses, facts.reach),
+        *step_health.limits(facts.members),
         *step_health.refusals(facts.reach),
         *step_health.packages(facts.packages),
         _lag(facts),

@@ -7,8 +7,9 @@ from typing import Any, Final
 
 from rich.text import Text
 
-from cli.output import COLOURS
+from cli.output import COLOURS, one_line, some
 from thaiyyal.cluster import Cluster, Member
+from workflow.resources import GIB, MEMORY
 
 MEMBER_COLOURS: Final = {
     "leader": "bold green",
@@ -52,12 +53,14 @@ def member_rows(members: Sequence[Member], here: str = "") -> list[tuple[Any, ..
     ]
 
 
-def with_walls(members: Sequence[Member], here: str, *, at: int) -> tuple[list[str], list[tuple[Any, ...]]]:
-    """(columns, rows) with one more column at that place."""
+def with_means(members: Sequence[Member], here: str, *, at: int) -> tuple[list[str], list[tuple[Any, ...]]]:
+    """(columns, rows) with WALLS and RESERVED at that place."""
     words = {True: "yes", False: "no", None: ""}
     rows = zip(members, member_rows(members, here), strict=True)
-    columns = [*MEMBER_COLUMNS[:at], "WALLS", *MEMBER_COLUMNS[at:]]
-    return columns, [(*row[:at], words[member.has_walls], *row[at:]) for member, row in rows]
+    columns = [*MEMBER_COLUMNS[:at], "WALLS", "RESERVED", *MEMBER_COLUMNS[at:]]
+    return columns, [
+        (*row[:at], words[member.has_walls], reserved_text(member), *row[at:]) for member, row in rows
+    ]
 
 
 def walls_lines(members: Sequence[Member]) -> list[str]:
@@ -70,6 +73,31 @@ def walls_lines(members: Sequence[Member]) -> list[str]:
     return [
         f"no walls on {', '.join(ids[:5])}{f' and {len(ids) - 5} more' if len(ids) > 5 else ''}: {lack}"
         for lack, ids in by_lack.items()
+    ]
+
+
+def reserved_text(member: Member) -> str:
+    """`cpu=1/8,memory=3/29.5GiB,gpu=0/1`: reserved, and offered."""
+    words = []
+    for name, offered in (member.offered or {}).items():
+        unit, step, digits = ("GiB", GIB, 2) if name == MEMORY else ("", 1, 3)
+        taken = (
+            "?" if member.reserved is None else f"{round(member.reserved.get(name, 0) / step, digits):.12g}"
+        )
+        words.append(f"{one_line(name)}={taken}/{round(offered / step, digits):.12g}{unit}")
+    return ",".join(words)
+
+
+def limits_lines(members: Sequence[Member]) -> list[str]:
+    """How nodes hold steps to their `resources`; those that do it alike in one line."""
+    short = short_ids([member.id for member in members])
+    by_why: dict[str, list[str]] = {}
+    for member in members:
+        if member.limits is not None:
+            by_why.setdefault(one_line(member.why_watched), []).append(short[member.id])
+    return [
+        f"watched on {some(ids)}: {why}" if why else f"held by the kernel on {some(ids)}"
+        for why, ids in sorted(by_why.items())
     ]
 
 

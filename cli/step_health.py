@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cli.findings import Finding
+from cli.members import limits_lines, reserved_text
 from cli.output import one_line, some
 from thaiyyal.cluster import Member
 from thaiyyal.packages import Package
@@ -99,6 +100,16 @@ def walls(
             )
         ]
     return [Finding("walls", "fail", f"Python steps of {whose} have no node: walls are {text}", advice)]
+
+
+def limits(members: Sequence[Member]) -> list[Finding]:
+    """How steps with `resources` are held to them, and what there is for such steps. Being watched is no illness."""
+    up = [member for member in members if member.status == "up" and member.offered is not None]
+    if not up:
+        return []
+    room = some(f"{member.id} {reserved_text(member)}" for member in up)
+    text = f"{'; '.join(limits_lines(up))}; reserved: {room}"
+    return [Finding("limits", "ok", text)]
 
 
 def refusals(reach: Reach | None) -> list[Finding]:

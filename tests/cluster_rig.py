@@ -133,6 +133,9 @@ class Tasks:
     def why_no_walls(self, node_id: str) -> str | None:
         return None
 
+    def room_of(self, node_id: str) -> None:
+        return None
+
     def running_of(self, node_id: str) -> int:
         return self.counts.get(node_id, 0)
 

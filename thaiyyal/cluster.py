@@ -92,6 +92,10 @@ class Member:
     has_walls: bool | None = None
     why_no_walls: str = ""
     gone_by: str | None = None
+    limits: str | None = None
+    why_watched: str = ""
+    offered: Mapping[str, float] | None = None
+    reserved: Mapping[str, float] | None = None
 
 
 @dataclass(frozen=True, slots=True)

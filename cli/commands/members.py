@@ -2,6 +2,7 @@
 
 VOTE is leader or voter (they hold the log), learner (catches up), standby (may vote, is not needed) or worker.
 WALLS: it can run the Python steps of tenants that have rules about connections.
+RESERVED: what steps with `resources` have there, of what it offers them.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import sys
 
 import click
 
-from cli.members import MEMBER_COLUMNS, MEMBER_DROPS, survival_line, walls_lines, with_walls
+from cli.members import MEMBER_COLUMNS, MEMBER_DROPS, limits_lines, survival_line, walls_lines, with_means
 from cli.options import json_option, node_option
 from cli.output import note, one_line, print_json, print_table
 from cli.questions import ask
@@ -35,9 +36,11 @@ def command(addresses: list[str], as_json: bool) -> None:
     at = (
         MEMBER_COLUMNS.index("QUEUES") if sys.stdout.isatty() else len(MEMBER_COLUMNS)
     )  # scripts count fields
-    print_table(*with_walls(members, cluster.answered_by, at=at), drops=("WALLS", *MEMBER_DROPS))
+    print_table(*with_means(members, cluster.answered_by, at=at), drops=("WALLS", "RESERVED", *MEMBER_DROPS))
     if cluster.leader_id is None:
         note(f"nobody leads: this is what {cluster.answered_by or 'the node'} sees")
     for line in walls_lines(members):
         note(one_line(line))
+    for line in limits_lines(members):
+        note(f"limits: {line}")
     note(survival_line(cluster))

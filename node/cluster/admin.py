@@ -45,6 +45,14 @@ class MemberView(Struct, frozen=True, kw_only=True):
     has_walls: bool | None = None  # it can put steps behind them; None: it has not told the leader
     why_no_walls: str = ""
     gone_by: float | None = None  # it drains, and will be taken away then
+    limits: Literal["kernel", "watched"] | None = (
+        None  # who holds steps to their `resources`; None: it takes none
+    )
+    why_watched: str = ""
+    offered: dict[str, int | float] | None = None  # to such steps: processors, bytes, and what is counted
+    reserved: dict[str, int | float] | None = (
+        None  # of that; None: nobody leads, or it has not told the leader
+    )
 
 
 class ClusterView(Struct, frozen=True, kw_only=True):

@@ -11,7 +11,9 @@ from node.coordinator.clock import Clock
 from node.coordinator.state.members import Member, Token, TokenRole
 from node.links.settings import LinkClass
 from node.links.status import LinkStatus
+from node.offer import Offer
 from raft.machine import Status
+from workflow.messages import Size
 
 
 class ControlCalls(CallFace, Protocol):
@@ -103,6 +105,10 @@ class WorkersFace(Protocol):
 
     def why_no_walls(self, node_id: str) -> str | None:
         """What it lacks for them; "": it has walls. None: it has not told."""
+        ...
+
+    def room_of(self, node_id: str) -> tuple[Offer, Size] | None:
+        """What it offers to steps with `resources`, and what of that is reserved. None: it has told no offer."""
         ...
 
     async def expel(self, node_id: str) -> None:

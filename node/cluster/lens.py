@@ -26,6 +26,8 @@ from node.coordinator.state.members import Member
 from node.errors import Unavailable
 from node.links.settings import LinkClass
 from raft.machine import Status
+from workflow.messages import Size
+from workflow.resources import CPU, amounts_of
 
 ELECTION_S: Final = 10.0
 """An election takes some seconds; a cluster that sees a majority of its voters and has no leader for longer is ill."""
@@ -291,6 +293,8 @@ class ClusterLens:
             detail = f"{off}; {detail}" if detail else off
         match = status.match.get(member.id)
         lacks = self._workers.why_no_walls(member.id) if self._workers is not None else None
+        room = self._workers.room_of(member.id) if self._workers is not None else None
+        offer, reserved = room or (member.offer, None)
         return MemberView(
             id=member.id,
             address=member.address,
@@ -319,6 +323,10 @@ class ClusterLens:
             clock_ahead_s=round(ahead_s, 3) + 0.0 if ahead_s is not None else None,  # no -0.0
             has_walls=None if lacks is None else not lacks,
             why_no_walls=lacks or "",
+            limits=None if offer is None else "watched" if offer.why_watched else "kernel",
+            why_watched="" if offer is None else offer.why_watched,
+            offered=None if offer is None else _amounts(offer.size),
+            reserved=None if reserved is None else _amounts(reserved),
             certificate_expires_at=self._rotation.expires_at(member.id)
             if self._rotation is not None
             else None,
@@ -362,3 +370,7 @@ _DETAILS_WITHOUT_LEADER: Final[dict[MemberStatus, str]] = {
     "joining": "",
     "unknown": "nothing was heard of it since this node started",
 }
+
+
+def _amounts(size: Size) -> dict[str, int | float]:
+    return {**amounts_of(size), CPU: size.millicpu / 1000}

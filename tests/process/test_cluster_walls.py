@@ -57,7 +57,7 @@ def test_a_node_without_walls_gets_no_python_step_and_all_say_why(cluster: Clust
     worker_of(cluster)
     assert voter.request("GET", f"/v1/executions/{id}?wait_s=25")["final_output"] == 3
     shown = run_cli("members", node=voter)
-    assert [line.split("\t")[-1] for line in shown.stdout.splitlines()] == ["no", "yes"]
+    assert [line.split("\t")[-2] for line in shown.stdout.splitlines()] == ["no", "yes"]
     assert f"no walls on {voter_id[:6]}" in shown.stderr
 
 

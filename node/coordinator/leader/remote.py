@@ -34,8 +34,8 @@ from node.coordinator.state.effects import Answer, Refused
 from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.members import Member, Role
 from node.errors import RequestInvalid, ThaiyyalError
+from node.offer import Offer
 from node.worker.messages import TaskKey, TaskOutcome
-from node.worker.offer import Offer
 from node.worker.session import (
     CancelAttempts,
     GiveBack,
@@ -53,6 +53,7 @@ from node.worker.session import (
     Welcome,
     WorkerInfo,
 )
+from workflow.messages import Size
 
 log = logging.getLogger(__name__)
 
@@ -806,6 +807,11 @@ class RemoteWorkers:
         """What it lacks for them; "": it has walls. None: it has not told this leader."""
         worker = self._leader.scheduler.workers.get(node_id)
         return worker.why_no_walls if worker is not None else None
+
+    def room_of(self, node_id: str) -> tuple[Offer, Size] | None:
+        """What it offers to steps with `resources`, and what of that is reserved. None: it has told no offer."""
+        worker = self._leader.scheduler.workers.get(node_id)
+        return None if worker is None or worker.offer is None else (worker.offer, worker.held)
 
     def stats(self) -> dict[str, Any]:
         """For /v1/stats, on the leader: workers by id, what waits and why, what the last take-over still holds."""

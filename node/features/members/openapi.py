@@ -96,6 +96,24 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "description": "It can put Python steps behind walls. null: not told to this leader.",
             },
             "why_no_walls": {"type": "string", "description": "What it lacks for that."},
+            "limits": {
+                "enum": ["kernel", "watched", None],
+                "description": "How steps with `resources` are held to them there. null: it takes none.",
+            },
+            "why_watched": {
+                "type": "string",
+                "description": "Why not by the kernel, and what would change it.",
+            },
+            "offered": {
+                "type": ["object", "null"],
+                "additionalProperties": {"type": "number"},
+                "description": "To such steps: `cpu` in processors, `memory` in bytes, and what is counted.",
+            },
+            "reserved": {
+                "type": ["object", "null"],
+                "additionalProperties": {"type": "number"},
+                "description": "Of that, by the steps that it has now. null: not told to this leader.",
+            },
             "drained": {"type": "boolean"},
             "gone_by": {**TIME_OR_NULL, "description": "Of a drain with `within_s`."},
             "version": TEXT,
