@@ -7,9 +7,9 @@ import os
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from pathlib import Path, PurePath
 from typing import Any, Final
 
+from node.worker.held.machine import millicpu_here
 from node.worker.proxies import NO_PROXIES, Proxies
 from node.worker.running_as import RunnerUser
 from node.worker.secret_stores import Declared
@@ -109,26 +109,7 @@ def environment_of_ours() -> dict[str, str]:
 
 def slots_auto() -> int:
     """Runners per node when nothing else is said: one per CPU that this process may use."""
-    return max(1, math.ceil(min(len(os.sched_getaffinity(0)), cpu_quota())))
-
-
-def cpu_quota(groups: Path = Path("/sys/fs/cgroup"), own: Path = Path("/proc/self/cgroup")) -> float:
-    """How many CPUs' time the control groups (version 2) of this process allow, as containers and services have them;
-    without a bound inf."""
-    try:
-        path = next(line[3:] for line in own.read_text().splitlines() if line.startswith("0::"))
-    except (OSError, StopIteration):
-        return math.inf
-    least = math.inf
-    group = PurePath(os.path.normpath(path))
-    for each in (group, *group.parents):
-        try:
-            bound = (groups / each.relative_to("/") / "cpu.max").read_text()
-            quota, period = bound.replace("max", "inf").split()
-            least = min(least, float(quota) / float(period))
-        except (OSError, ValueError):
-            continue  # the root has none, and one that cannot be read must not keep a node down
-    return least
+    return max(1, math.ceil(millicpu_here() / 1000))
 
 
 def language_settings_to_plain(settings: Settings) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from node.worker.held.keeper import kill
+from node.worker.held.keeper import descendants, kill
 from node.worker.held.machine import SELF, VERSION_2, Place, place_of, text_of
 from workflow.messages import Size
 
@@ -190,7 +190,9 @@ def _is_given(place: Place) -> bool:
                 return True
     if folder == place.top:
         return True
-    return _members(folder) == [os.getpid()] and (os.geteuid() != 0 or not _SYSTEMD.exists())
+    return set(_members(folder)) <= {os.getpid(), *descendants()} and (
+        os.geteuid() != 0 or not _SYSTEMD.exists()
+    )
 
 
 def _name_of(pid: int) -> str:

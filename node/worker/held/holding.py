@@ -11,11 +11,11 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from node.offer import Offer
 from node.worker.child import Launch
 from node.worker.held import keeper
 from node.worker.held.groups import Group, Groups, NoGroups
 from node.worker.held.machine import memory_here, millicpu_here
-from node.worker.offer import Offer
 from node.worker.settings import WorkerSettings
 from workflow.messages import Size
 from workflow.resources import CPU, MEMORY, MIB, amounts_of, memory_text, size_text
@@ -25,8 +25,9 @@ log = logging.getLogger("thaiyyal.worker")
 NODE_BYTES: Final = 256 * MIB
 SLOT_BYTES: Final = 64 * MIB
 SPARE_PART: Final = 20
-"""A node keeps NODE_BYTES, SLOT_BYTES for each slot, and one part in so many of all memory, for the system and for what
-grows with the load. It keeps no processor: it needs a part of one, and a step may ask for all."""
+"""A node keeps NODE_BYTES, SLOT_BYTES for each slot (a quarter of its memory at most), and one part in so many of all
+memory, for the system and for what grows with the load. It keeps no processor: it needs a part of one, and a
+step may ask for all."""
 
 
 class Measured(NamedTuple):
@@ -40,7 +41,7 @@ class Measured(NamedTuple):
 
 def size_offered(stated: Mapping[str, int], *, millicpu: int, memory: int, slots: int) -> Size:
     """`stated`: by `--resources`, as `amounts_of` has them; it is offered as it is."""
-    left = max(memory - NODE_BYTES - slots * SLOT_BYTES - memory // SPARE_PART, 0)
+    left = max(memory - NODE_BYTES - min(slots * SLOT_BYTES, memory // 4) - memory // SPARE_PART, 0)
     counts = tuple(sorted((name, count) for name, count in stated.items() if name not in (CPU, MEMORY)))
     return Size(stated.get(CPU, millicpu), stated.get(MEMORY, left // MIB * MIB), counts)
 
