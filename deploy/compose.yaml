@@ -13,6 +13,8 @@ x-node: &node
   image: thaiyyal-node # node1 builds it, for all: built by several at once it "already exists"
   restart: on-failure
   stop_grace_period: 30s
+  # Else each node would offer steps with `resources` all memory of the machine. Their limits are watched: docs/cost.md.
+  mem_limit: 4g
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges]

@@ -62,6 +62,7 @@ spec:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: THAIYYAL_SLOTS, valueFrom: {resourceFieldRef: {resource: requests.cpu}}}
+            - {name: THAIYYAL_RESOURCES, value: cpu=$(THAIYYAL_SLOTS)} # else every processor of the machine
             - {name: THAIYYAL_CLUSTER, value: "[::]:7411"}
             # In full, because the pod's own /etc/hosts has it so: the DNS may not know a new pod yet.
             - {name: THAIYYAL_ADVERTISE, value: $(POD_NAME).thaiyyal.$(POD_NAMESPACE).svc.cluster.local}
@@ -84,6 +85,7 @@ spec:
             httpGet: {path: /readyz, port: api, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 5
+          # Steps with `resources` are offered the limit, less what the node needs: request all of it if they run here.
           resources:
             requests: {cpu: "1", memory: 1Gi}
             limits: {memory: 4Gi}

@@ -28,6 +28,8 @@ spec:
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: THAIYYAL_ROLE, value: worker}
             - {name: THAIYYAL_SLOTS, valueFrom: {resourceFieldRef: {resource: requests.cpu}}}
+            # For steps with `resources`; else the node would offer every processor of the machine. Add gpu=1 here.
+            - {name: THAIYYAL_RESOURCES, value: cpu=$(THAIYYAL_SLOTS)}
             - {name: THAIYYAL_CLUSTER, value: "[::]:7411"}
             - {name: THAIYYAL_ADVERTISE, value: $(POD_IP)}
             - {name: THAIYYAL_JOIN, value: "thaiyyal:7411"}
@@ -51,8 +53,10 @@ spec:
             httpGet: {path: /readyz, port: api, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 5
+          # The node offers steps its limit of memory, less what it needs, so all of it is requested. A pod cannot write
+          # its control group: limits are watched (docs/cost.md).
           resources:
-            requests: {cpu: "1", memory: 512Mi}
+            requests: {cpu: "1", memory: 4Gi}
             limits: {memory: 4Gi}
           securityContext:
             allowPrivilegeEscalation: false

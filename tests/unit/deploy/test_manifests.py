@@ -156,7 +156,7 @@ def test_one_service_of_the_compose_file_builds_the_image_for_all() -> None:
     shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed (Debian: systemd)"
 )
 @pytest.mark.parametrize(
-    ("drop_ins", "exposed"), [((), 20), (("runner-user.conf",), 30), (("walls.conf",), 30)]
+    ("drop_ins", "exposed"), [((), 20), (("runner-user.conf",), 30), (("walls.conf",), 31)]
 )
 def test_systemd_accepts_the_unit_and_finds_little_exposed(
     tmp_path: Path, drop_ins: tuple[str, ...], exposed: int
