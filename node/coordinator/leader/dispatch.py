@@ -117,7 +117,9 @@ class Dispatching:
             flow=flow,
             weight=weight,
             share=quota.share,
-            claim=Claim(size, tenant if is_bounded else "") if is_bounded or size is not None else None,
+            claim=Claim(size, tenant if is_bounded else "", size and (program.plan.hash, segment))
+            if is_bounded or size is not None
+            else None,
             in_front=again,
             anew=anew,
         )

@@ -42,6 +42,7 @@ class Claim(NamedTuple):
 
     size: Size | None  # None: a slot
     tenant: str  # whose quota they count against; "": there is none
+    step: tuple[bytes, int] | None = None  # with a size, (plan, segment): a short one may pass a long one
 
 
 LaneKey = tuple[str, Labels, Labels, Claim | None]
@@ -275,7 +276,7 @@ class Lane:
     def __init__(self, key: LaneKey, queue: Queue) -> None:
         self.key = key
         self.queue = queue  # those with a size have one together: they share the nodes, and no slots
-        self.size, self.tenant = key[3] or Claim(None, "")
+        self.size, self.tenant, _ = key[3] or Claim(None, "")
         self.levels: list[Level | None] = [None] * PRIORITIES
         self.mask = 0  # bit p: something of priority p waits
         self.count = 0
