@@ -46,6 +46,7 @@ from node.links.calls import Calls
 from node.links.raft_transport import MeshTransport
 from node.links.settings import LinkClass
 from node.worker.agent import AgentSettings, WorkerAgent
+from node.worker.messages import TaskFrame
 from node.worker.session import TaskPort, WorkerInfo, decode
 from raft import Raft
 from raft import Settings as RaftSettings
@@ -219,13 +220,16 @@ class SimNode:
             coordinator.on_members = self.workers.members_changed
         self.agent = agent = WorkerAgent(
             port,
-            WorkerInfo(
-                address=f"{self.name}:7411",
-                api_address=f"{self.name}:7410",
-                role=self.role,
-                version="1",
-                slots=world.slots,
-                level=LEVEL,
+            world.described(
+                self.name,
+                WorkerInfo(
+                    address=f"{self.name}:7411",
+                    api_address=f"{self.name}:7410",
+                    role=self.role,
+                    version="1",
+                    slots=world.slots,
+                    level=LEVEL,
+                ),
             ),
             settings=AgentSettings(),
             on_leader=watch.set,
@@ -459,6 +463,13 @@ class ClusterWorld:
 
     def add_parts(self, node: SimNode, process: Process, coordinator: Coordinator) -> None:
         """What else runs on a voter."""
+
+    def described(self, name: str, info: WorkerInfo) -> WorkerInfo:
+        """What a node says of itself."""
+        return info
+
+    def given_to(self, node: SimNode, frames: Sequence[TaskFrame]) -> None:
+        """A node was given tasks. These are all that it has, and was not told to stop."""
 
     async def prepare(self) -> None:
         """Before the faults."""

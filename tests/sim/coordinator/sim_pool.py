@@ -64,6 +64,7 @@ class SimPool:
                 continue
             self._runs[key] = run = _Run(frame)
             self._world.later(rng.random() * rng.choice([0.002, 0.1]), lambda k=key, r=run: self._start(k, r))
+        self._world.given_to(self._node, [run.frame for run in self._runs.values() if run.stopping is None])
 
     def cancel(
         self, execution_id: str, segment: int, path: tuple[int, ...], attempt: int, *, gently: bool = False
