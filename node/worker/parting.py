@@ -40,14 +40,16 @@ class Parting:
         """Those that have not begun end as Lost with `started=False`; whether one has, its runner knows best."""
         runners = []
         for dispatch in self._known(keys):
-            if dispatch.stop is not None or (dispatch.hosted is not None and dispatch.hosted.is_running):
+            if dispatch.stop is not None:
                 continue
-            if dispatch.runner is None:
+            if (
+                not dispatch.times_handed
+            ):  # to be without a runner proves nothing: its outcome may be held back
                 self._stopping.losing[dispatch.key] = ("not_taken", LEAVES, False)
                 self._stop(dispatch, "cancelled", LEAVES)
                 continue
             dispatch.goes_back = True
-            if not dispatch.is_io and dispatch.runner not in runners:
+            if dispatch.runner is not None and not dispatch.is_io and dispatch.runner not in runners:
                 runners.append(dispatch.runner)
         for runner in runners:
             if runner.process is not None:
