@@ -47,6 +47,10 @@ class Fleet(Protocol):
         """These have nothing to do any more: end them. False: not now, ask again."""
         ...
 
+    async def withdraw(self, client: Client, members: Sequence[Member], count: int) -> None:
+        """So many of those that have not joined are not wanted any more."""
+        ...
+
     async def close(self, client: Client) -> None:
         """`autoscale` ends."""
         ...
@@ -61,9 +65,11 @@ class Moves:
     drain: tuple[str, ...] = ()
 
 
-def moves(wanted: int, count: int, mine: Sequence[Member], leaving: Collection[str]) -> Moves:
-    """From `count` workers, of which some are leaving, to `wanted`. Who does least goes first, of equals the youngest;
-    who is leaving and still does something comes back first."""
+def moves(
+    wanted: int, count: int, mine: Sequence[Member], leaving: Collection[str], holding: Collection[str] = ()
+) -> Moves:
+    """From `count` workers, of which some are leaving, to `wanted`. Who does least goes first, of equals the youngest,
+    and last who is `holding` steps with `resources`; who is leaving and still does something comes back first."""
     more = wanted - (count - len(leaving))
     if more > 0:
         back = sorted(
@@ -73,9 +79,52 @@ def moves(wanted: int, count: int, mine: Sequence[Member], leaving: Collection[s
         return Moves(back=tuple(worker.id for worker in back), add=more - len(back))
     staying = [worker for worker in mine if worker.id not in leaving]
     staying.sort(key=lambda worker: worker.joined_at, reverse=True)
-    staying.sort(key=lambda worker: (worker.status == "up", worker.running or 0))
+    staying.sort(key=lambda worker: (worker.status == "up", worker.id in holding, worker.running or 0))
     surplus = -more
     return Moves(drain=tuple(worker.id for worker in staying[:surplus]))
+
+
+class Moving:
+    """Does with a fleet what `moves` says. Owner of who is leaving. Its calls raise ClientError."""
+
+    def __init__(self, fleet: Fleet) -> None:
+        self._fleet = fleet
+        self.leaving: set[str] = set()
+
+    def mine(self, client: Client, members: Sequence[Member]) -> list[Member]:
+        """Those of the fleet; whoever has gone by itself is forgotten."""
+        self._fleet.bury(client)
+        mine = self._fleet.mine(members)
+        self.leaving.intersection_update([worker.id for worker in mine])
+        return mine
+
+    async def move(self, client: Client, members: Sequence[Member], todo: Moves) -> None:
+        """Take back, drain, add."""
+        for worker in todo.back:
+            await client.cluster.drain(worker, on=False)
+            self.leaving.discard(worker)
+            tell(f"worker {worker} is wanted again")
+        for worker in todo.drain:
+            self.leaving.add(worker)
+            try:
+                await client.cluster.drain(worker)
+            except ApiError:
+                self.leaving.discard(worker)
+                raise
+        if todo.add:
+            await self._fleet.add(client, members, todo.add)
+
+    async def end_drained(self, client: Client, mine: Sequence[Member]) -> list[str]:
+        """End those that are leaving and have nothing left. The answer: who these are."""
+        done = [
+            worker
+            for worker in mine
+            if worker.id in self.leaving and (worker.drained or worker.status == "down")
+        ]
+        if not done or not await self._fleet.end(client, done):
+            return []
+        self.leaving.difference_update([worker.id for worker in done])
+        return [worker.id for worker in done]
 
 
 class Autoscaler:
@@ -86,7 +135,7 @@ class Autoscaler:
         self._scaler = Scaler(bounds, fleet.count)
         self._queue = queue
         self._slots = slots  # of each worker; None: as many as they have
-        self._leaving: set[str] = set()
+        self._moving = Moving(fleet)
         self._trouble = ""  # as it was told last
 
     async def look(self, client: Client, now: float) -> None:
@@ -98,16 +147,16 @@ class Autoscaler:
             self._tell_trouble(f"no answer, so nothing changes: {error}")
             return
         load = demand["queues"][self._queue] if self._queue is not None else demand["total"]
-        self._fleet.bury(client)
-        mine = self._fleet.mine(members)
-        self._leaving.intersection_update([worker.id for worker in mine])
+        mine = self._moving.mine(client, members)
         before = self._scaler.number
         wanted = self._scaler.look(now, load["load"], self._capacity(load, mine))
         if wanted != before:
             tell(f"load {load['load']:.1f}, {load['backlog']} tasks wait: {before} -> {wanted} workers")
         try:
-            await self._move(client, members, moves(wanted, self._fleet.count, mine, self._leaving))
-            await self._end_drained(client, mine)
+            await self._moving.move(
+                client, members, moves(wanted, self._fleet.count, mine, self._moving.leaving)
+            )
+            await self._moving.end_drained(client, mine)
             self._trouble = ""
         except ClientError as error:
             self._tell_trouble(f"not done, and tried again: {error}")
@@ -125,30 +174,6 @@ class Autoscaler:
         slots = sum(worker.slots for worker in working)
         each = self._slots or slots / max(len(working), 1) or 1.0
         return Capacity(each, max(load["slots"] - slots, 0))
-
-    async def _move(self, client: Client, members: Sequence[Member], todo: Moves) -> None:
-        for worker in todo.back:
-            await client.cluster.drain(worker, on=False)
-            self._leaving.discard(worker)
-            tell(f"worker {worker} is wanted again")
-        for worker in todo.drain:
-            self._leaving.add(worker)
-            try:
-                await client.cluster.drain(worker)
-            except ApiError:
-                self._leaving.discard(worker)
-                raise
-        if todo.add:
-            await self._fleet.add(client, members, todo.add)
-
-    async def _end_drained(self, client: Client, mine: Sequence[Member]) -> None:
-        done = [
-            worker
-            for worker in mine
-            if worker.id in self._leaving and (worker.drained or worker.status == "down")
-        ]
-        if done and await self._fleet.end(client, done):
-            self._leaving.difference_update([worker.id for worker in done])
 
 
 def tell(text: str) -> None:

@@ -20,6 +20,7 @@ from cli.autoscaler import tell
 from cli.processes import ending_with_this_process, log_tail, node_environment
 from thaiyyal.client import Client, ClientError
 from thaiyyal.cluster import Member
+from workflow.resources import KIND_LABEL
 
 AGAIN_S: Final = 5.0
 """After a command that failed, or a worker that ended by itself; doubles up to AGAIN_S_MAX."""
@@ -48,9 +49,13 @@ class _Pause:
 
 
 class CommandFleet:
-    """Workers that somebody else starts and ends: every node without a vote that takes the queue."""
+    """Workers that somebody else starts and ends: every node without a vote that takes the queue; with
+    `pool` those of that kind."""
 
-    def __init__(self, command: str, queue: str | None, members: Sequence[Member]) -> None:
+    def __init__(
+        self, command: str, queue: str | None, members: Sequence[Member], *, pool: str | None = None
+    ) -> None:
+        self._pool = pool
         self._command = command
         self._queue = queue
         self._pause = _Pause()
@@ -68,6 +73,7 @@ class CommandFleet:
             for member in members
             if member.role == "worker"
             and member.status != "down"
+            and (self._pool is None or member.labels.get(KIND_LABEL) == self._pool)
             and (self._queue is None or member.queues is None or self._queue in member.queues)
         ]
 
@@ -79,6 +85,10 @@ class CommandFleet:
         """See Fleet."""
         return await self._tell(self._asked - len(drained), drained)
 
+    async def withdraw(self, client: Client, members: Sequence[Member], count: int) -> None:
+        """See Fleet."""
+        await self._tell(self._asked - count, ())
+
     async def _tell(self, workers: int, drained: Sequence[Member]) -> bool:
         if not self._pause.is_over:
             return False
@@ -88,10 +98,13 @@ class CommandFleet:
             "THAIYYAL_DRAINED": " ".join(member.id for member in drained),
             "THAIYYAL_ADDRESSES": " ".join(member.address for member in drained),
         }
+        if self._pool is not None:
+            environment["THAIYYAL_POOL"] = self._pool
         process = await asyncio.create_subprocess_shell(self._command, env=environment)
         status = await process.wait()
         if status:
-            tell(f"the command ended with status {status} and is run again later")
+            of = "" if self._pool is None else f" for {self._pool}"
+            tell(f"the command{of} ended with status {status} and is run again later")
             self._pause.failed()
             return False
         self._pause.went_well()
@@ -124,7 +137,10 @@ class _Local:
 class LocalFleet:
     """Processes of this machine, each a node with a directory of its own, which goes with it."""
 
-    def __init__(self, data_dir: Path | None, slots: int, options: Sequence[str]) -> None:
+    def __init__(
+        self, data_dir: Path | None, slots: int, options: Sequence[str], *, name: str = "worker"
+    ) -> None:
+        self._name = name
         self._temporary = data_dir is None
         self._directory = data_dir or Path(tempfile.mkdtemp(prefix="thaiyyal-autoscale-"))
         self._directory.mkdir(parents=True, exist_ok=True)
@@ -170,7 +186,7 @@ class LocalFleet:
 
     async def _start(self, join: Sequence[str], token: str) -> None:
         self._number += 1
-        name = f"worker-{self._number}"
+        name = f"{self._name}-{self._number}"
         directory = self._directory / name
         directory.mkdir()
         near = all(is_loopback(host_and_port(address)[0]) for address in join)
@@ -199,6 +215,13 @@ class LocalFleet:
         going = [worker for worker in self._workers if worker.id in ids]
         self._let_go(client, going)
         return True
+
+    async def withdraw(self, client: Client, members: Sequence[Member], count: int) -> None:
+        """See Fleet. The youngest first."""
+        joined = {member.id for member in members}
+        self._let_go(
+            client, [worker for worker in reversed(self._workers) if worker.id not in joined][:count]
+        )
 
     def _let_go(self, client: Client, going: Sequence[_Local]) -> None:
         for worker in going:

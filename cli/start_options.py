@@ -91,6 +91,14 @@ def _slots_between(slots: int | None, least: int | None, most: int | None) -> tu
 
 
 def _resources(context: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> dict[str, int]:
+    try:
+        return read_resources(values)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+def read_resources(values: tuple[str, ...]) -> dict[str, int]:
+    """Of options such as `gpu=1,memory=12GiB`. Raises ValueError."""
     from workflow import resources
 
     parsers = {resources.CPU: resources.parse_cpu, resources.MEMORY: resources.parse_memory}
@@ -98,15 +106,15 @@ def _resources(context: click.Context, parameter: click.Parameter, values: tuple
     for pair in filter(None, (each.strip() for value in values for each in value.split(","))):
         name, equals, amount = (part.strip() for part in pair.partition("="))
         if not equals:
-            raise click.BadParameter(f"{pair!r} is not NAME=AMOUNT, for example gpu=1 or memory=12GiB")
+            raise ValueError(f"{pair!r} is not NAME=AMOUNT, for example gpu=1 or memory=12GiB")
         if name in stated:
-            raise click.BadParameter(f"{name} is given twice")
+            raise ValueError(f"{name} is given twice")
         try:
             stated[name] = parsers[name](amount) if name in parsers else resources.parse_count(name, amount)
         except resources.SizeInvalid as error:
-            raise click.BadParameter(f"{pair!r}: {name} {error}") from None
+            raise ValueError(f"{pair!r}: {name} {error}") from None
     if len(stated.keys() - parsers.keys()) > resources.names_max:
-        raise click.BadParameter(f"a node has at most {resources.names_max} countable things")
+        raise ValueError(f"a node has at most {resources.names_max} countable things")
     return stated
 
 

@@ -357,6 +357,10 @@ class Client:
             query["slots_per_worker"] = str(slots_per_worker)
         return _mapping(await self._connection.call("GET", "/v1/autoscale", query=query))
 
+    async def autoscale_work(self) -> Mapping[str, Any]:
+        """What runs and waits, by what it needs of a node, and what each node has: `{"needs": […], "nodes": […]}`."""
+        return _mapping(await self._connection.call("GET", "/v1/autoscale/work"))
+
     async def pause_queue(
         self, queue: str, *, on: bool = True, reason: str = "", by: str = ""
     ) -> tuple[Mapping[str, Any], ...]:
@@ -792,6 +796,10 @@ class SyncClient:
     ) -> Mapping[str, Any]:
         """See Client.autoscale."""
         return self._wait(self._client.autoscale(queue, slots_per_worker=slots_per_worker))
+
+    def autoscale_work(self) -> Mapping[str, Any]:
+        """See Client.autoscale_work."""
+        return self._wait(self._client.autoscale_work())
 
     def usage(
         self,

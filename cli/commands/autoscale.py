@@ -3,11 +3,15 @@
 Without --exec the workers are processes on this machine; what follows `--` goes to their `start`, such as
 `-- --load mysteps --queues gpu`.
 
+With --pool there are several kinds of node, told apart by their label `class`. The cheapest kind that can take what
+waits is started (`cost prices`; without prices the first given), and the next one when it has not come in time.
+
 \b
 CMD runs with
   THAIYYAL_WORKERS    how many workers there should be now
   THAIYYAL_DRAINED    ids of workers that have nothing left to do: end these
   THAIYYAL_ADDRESSES  their cluster addresses
+  THAIYYAL_POOL       with --pool: the one that all this is about
 and again, later, when it fails. For example
   --exec 'kubectl scale deployment/worker --replicas=$THAIYYAL_WORKERS'
 """
@@ -17,11 +21,13 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
+from click.core import ParameterSource
 
 from cli.autoscaler import LOOK_S, Autoscaler, Fleet
 from cli.first_process import live_as_child_of_process_1
@@ -30,6 +36,13 @@ from cli.output import note
 from cli.questions import IMPATIENT
 from node.worker.scaling import Bounds
 from thaiyyal.client import Client
+from thaiyyal.cluster import Member
+
+if TYPE_CHECKING:
+    from cli.pool_options import PoolOptions
+    from cli.pool_scaler import PoolScaler
+
+    _Scaling = tuple[Autoscaler | PoolScaler, list[Fleet]]
 
 SECTION = "Operate a cluster"
 ORDER = 120
@@ -60,6 +73,32 @@ WORKERS_MAX: Final = 1000
     metavar="CMD",
     help="Run this in a shell for each new number; see below.  [default: processes here]",
 )
+@click.option(
+    "--pool",
+    "pools",
+    metavar="NAME=LEAST-MOST",
+    multiple=True,
+    help="A kind of node, such as spot=0-20, instead of --min and --max; once for each.",
+)
+@click.option(
+    "--pool-labels",
+    metavar="POOL:NAME=VALUE,…",
+    multiple=True,
+    help="The labels of its nodes beside `class`, such as spot:preemptible=true.  [default: as its first node tells]",
+)
+@click.option(
+    "--pool-resources",
+    metavar="POOL:NAME=AMOUNT,…",
+    multiple=True,
+    help="What each of its nodes has, such as big:memory=64GiB,gpu=1.  [default: as its first node tells]",
+)
+@click.option(
+    "--next-after",
+    default="2m",
+    show_default=True,
+    type=Duration(),
+    help="With --pool: nodes that have not come for so long are asked of the next pool.",
+)
 @click.option("--queue", metavar="NAME", help="Go by the load of this queue.  [default: all work]")
 @click.option(
     "--slots",
@@ -83,6 +122,10 @@ def command(
     least: int,
     most: int,
     command: str | None,
+    pools: tuple[str, ...],
+    pool_labels: tuple[str, ...],
+    pool_resources: tuple[str, ...],
+    next_after: float,
     queue: str | None,
     slots: int | None,
     grow_after: float,
@@ -98,33 +141,92 @@ def command(
             "--data-dir and what follows -- are for workers on this machine, not for --exec"
         )
     bounds = Bounds(least=least, most=most, grow_after_s=grow_after, shrink_after_s=shrink_after)
+    source = click.get_current_context().get_parameter_source
+    given = {
+        name
+        for name in ("least", "most", "queue", "next_after")
+        if source(name) is ParameterSource.COMMANDLINE
+    }
+    if pools and given - {"next_after"}:
+        raise click.UsageError(
+            "each --pool has its own bounds and takes all queues that its nodes do: leave out --min, --max and --queue"
+        )
+    if not pools and (pool_labels or pool_resources or "next_after" in given):
+        raise click.UsageError("--pool-labels, --pool-resources and --next-after need a --pool")
+    from cli.pool_options import read_pools
+
+    stated = read_pools(pools, pool_labels, pool_resources, WORKERS_MAX)
+    where = _Where(command, slots if command is not None else slots or 1, data_dir, options)
+
+    def begin(members: Sequence[Member]) -> _Scaling:
+        if stated:
+            return _with_pools(where, members, stated, bounds, next_after)
+        fleet = where.fleet(members, queue)
+        return Autoscaler(fleet, bounds, queue, where.slots), [fleet]
+
     live_as_child_of_process_1()
-    asyncio.run(_run(addresses, bounds, command, queue, slots, data_dir, options))
+    asyncio.run(_run(addresses, begin))
 
 
-async def _run(
-    addresses: list[str],
-    bounds: Bounds,
-    command: str | None,
-    queue: str | None,
-    slots: int | None,
-    data_dir: Path | None,
-    options: Sequence[str],
-) -> None:
-    from cli.fleets import CommandFleet, LocalFleet
+class _Where(NamedTuple):
+    """Where workers come from: the command, or this machine."""
 
+    command: str | None
+    slots: int | None
+    data_dir: Path | None
+    options: Sequence[str]
+
+    def fleet(
+        self, members: Sequence[Member], queue: str | None = None, pool: PoolOptions | None = None
+    ) -> Fleet:
+        from cli.fleets import CommandFleet, LocalFleet
+
+        if self.command is not None:
+            return CommandFleet(self.command, queue, members, pool=pool.name if pool else None)
+        if pool is None:
+            return LocalFleet(self.data_dir, self.slots or 1, self.options)
+        return LocalFleet(
+            self.data_dir, self.slots or 1, [*pool.start_options, *self.options], name=pool.name
+        )
+
+
+def _with_pools(
+    where: _Where,
+    members: Sequence[Member],
+    stated: Sequence[PoolOptions],
+    times: Bounds,
+    next_after_s: float,
+) -> _Scaling:
+    from cli.pool_scaler import Kind, PoolScaler
+    from cli.pools import Pools
+
+    is_plain = where.command is None and not where.options
+    kinds = [
+        Kind(
+            name=pool.name,
+            bounds=replace(times, least=pool.least, most=pool.most),
+            fleet=where.fleet(members, pool=pool),
+            shape=pool.shape(where.slots, has_no_other_labels=is_plain),
+            is_described=bool(pool.labels or pool.resources) or where.command is None,
+        )
+        for pool in stated
+    ]
+    pools = Pools(
+        {kind.name: kind.fleet.count for kind in kinds},
+        grow_after_s=times.grow_after_s,
+        shrink_after_s=times.shrink_after_s,
+        patience_s=next_after_s,
+    )
+    return PoolScaler(kinds, pools), [kind.fleet for kind in kinds]
+
+
+async def _run(addresses: list[str], begin: Callable[[Sequence[Member]], _Scaling]) -> None:
     async with Client(addresses) as client:  # patient once: what is wrong with the address is told at once
         members = await client.cluster.members()
-    fleet: Fleet
-    if command is not None:
-        fleet = CommandFleet(command, queue, members)
-    else:
-        fleet = LocalFleet(data_dir, slots or 1, options)
-        slots = slots or 1
+    scaler, fleets = begin(members)
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    scaler = Autoscaler(fleet, bounds, queue, slots)
     # Whoever is asked may die: every member that has an API can answer.
     known = list(
         dict.fromkeys([*addresses, *(member.api_address for member in members if member.api_address)])
@@ -140,4 +242,4 @@ async def _run(
                     continue
         finally:
             note("ending")
-            await fleet.close(client)
+            await asyncio.gather(*(fleet.close(client) for fleet in fleets))

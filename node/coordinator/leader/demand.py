@@ -8,12 +8,13 @@ missed for long: a new leader has the backlog and its age from the state, the re
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from node.coordinator.leader.scheduler import Scheduler
 from node.coordinator.leader.workers import Worker
 from node.coordinator.operations import QueueDemand
+from workflow.resources import amounts_of
 
 LOOK_S: Final = 1.0
 """Between two counts of what was handed out."""
@@ -94,10 +95,29 @@ class Demand:
         for worker in scheduler.workers.values():
             names.update(worker.queues or ())
         oldest = scheduler.oldest()
-        return [self._view(name, backlog, oldest, cluster_time) for name in ("", *sorted(names))]
+        open_to_nodes = dict(backlog)  # what more of them would help
+        for lane in scheduler.waiting_reasons():
+            if lane.is_bounded or lane.queue in scheduler.paused_queues:
+                open_to_nodes[lane.queue] -= lane.waiting
+        return [
+            self._view(name, backlog, open_to_nodes, oldest, cluster_time) for name in ("", *sorted(names))
+        ]
+
+    def done_per_s(self, workers: Sequence[Worker]) -> float:
+        """Tasks handed out of the queues that these take."""
+        return sum(
+            rate.per_s
+            for queue, rate in self._rates.items()
+            if any(worker.accepts(queue) for worker in workers)
+        )
 
     def _view(
-        self, name: str, backlog: Mapping[str, int], oldest: Mapping[str, float], cluster_time: float
+        self,
+        name: str,
+        backlog: Mapping[str, int],
+        open_to_nodes: Mapping[str, int],
+        oldest: Mapping[str, float],
+        cluster_time: float,
     ) -> QueueDemand:
         takes = [
             worker
@@ -106,12 +126,7 @@ class Demand:
         ]
         here = {queue for queue in backlog if name in ("", queue)}
         slots, busy = sum(worker.slots for worker in takes), sum(map(_busy, takes))
-        wanted = sum(backlog[queue] for queue in here if queue not in self._scheduler.paused_queues)
-        done_per_s = sum(
-            rate.per_s
-            for queue, rate in self._rates.items()
-            if any(worker.accepts(queue) for worker in takes)
-        )
+        wanted = sum(open_to_nodes[queue] for queue in here)
         others = [worker for worker in takes if not worker.votes]
         return QueueDemand(
             name=name,
@@ -120,7 +135,7 @@ class Demand:
                 [cluster_time - oldest[queue] for queue in here if queue in oldest], default=0.0
             ),
             drain_per_s=sum(rate.per_s for queue, rate in self._rates.items() if name in ("", queue)),
-            load=busy + worth(wanted, busy=busy, slots=slots, done_per_s=done_per_s),
+            load=busy + worth(wanted, busy=busy, slots=slots, done_per_s=self.done_per_s(takes)),
             slots=slots,
             slots_busy=busy,
             slots_voters=slots - sum(worker.slots for worker in others),
@@ -139,6 +154,17 @@ def worth(waiting: int, *, busy: float, slots: int, done_per_s: float) -> float:
     return min(float(waiting), waiting * busy / done_per_s / CLEAR_S)
 
 
-def _busy(worker: Worker) -> float:
+def slots_busy(worker: Worker) -> float:
     """Of its runners; one that does not tell is busy with what it has."""
-    return worker.busy if worker.busy is not None else float(min(len(worker.running), worker.slots))
+    if worker.busy is not None:
+        return worker.busy
+    return float(min(len(worker.running) - len(worker.holding), worker.slots))
+
+
+def _busy(worker: Worker) -> float:
+    """The same; but a node of whose processors, memory or things a part is reserved is at least by that part busy."""
+    if not worker.holding or worker.offer is None:
+        return slots_busy(worker)
+    has = amounts_of(worker.offer.size)
+    part = max(amount / max(has.get(name, 0), amount, 1) for name, amount in amounts_of(worker.held).items())
+    return max(slots_busy(worker), part * worker.slots)

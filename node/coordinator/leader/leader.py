@@ -27,6 +27,7 @@ from node.coordinator.leader.demand import Demand
 from node.coordinator.leader.dispatch import Dispatching
 from node.coordinator.leader.guard import Guard
 from node.coordinator.leader.hedges import Hedging
+from node.coordinator.leader.needs import Needs
 from node.coordinator.leader.proposals import Log, Proposing, Receipt
 from node.coordinator.leader.reports import Reporting
 from node.coordinator.leader.scheduler import Scheduler, is_current, key_of
@@ -74,6 +75,7 @@ class Leader:
         self.proposing = Proposing(settings, cluster_clock, rng, self.later, replica.read_ahead)
         self.scheduler = Scheduler(aging_s=settings.aging_s, aging_every=settings.aging_every)
         self.demand = Demand(self.scheduler)
+        self.needs = Needs(self)
         self.admission = Admission(settings, self.proposing, self.scheduler)
         self.waiting_clients = WaitingClients(
             self.scheduler, self.proposing, settings.clients_waiting_min, self.admission.refused

@@ -10,9 +10,20 @@ from __future__ import annotations
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import asdict
 
 from node.api.bodies import Because, By, OperationBody
-from node.api.openapi.schema import CHANGES, CLAIMED_BY, COUNT, TEXT, TIME_OR_NULL, Json, object_of, query
+from node.api.openapi.schema import (
+    CHANGES,
+    CLAIMED_BY,
+    COUNT,
+    TAGS,
+    TEXT,
+    TIME_OR_NULL,
+    Json,
+    object_of,
+    query,
+)
 from node.api.problems import ApiError
 from node.api.render import time_or_null
 from node.api.replies import AnyReply, Reply, as_json
@@ -20,9 +31,18 @@ from node.api.router import Route
 from node.api.server import Call
 from node.coordinator.operations import BreakerView, ForcedState, QueueDemand, QueueView
 from node.errors import Problem
-from node.features.queues.questions import ForceBreaker, GetDemand, ListBreakers, ListQueues, PauseQueue
+from node.features.queues.questions import (
+    ForceBreaker,
+    GetDemand,
+    GetWork,
+    ListBreakers,
+    ListQueues,
+    PauseQueue,
+)
 from node.rights.permissions import Permission
 from node.worker.scaling import Capacity
+from workflow.messages import Size
+from workflow.resources import amounts_of
 
 TAG: Final = "executions"
 
@@ -175,6 +195,30 @@ async def autoscale(call: Call) -> AnyReply:
     return Reply(as_json(answer))
 
 
+@Route(
+    "GET /v1/autoscale/work",
+    "getAutoscaleWork",
+    Permission.CLUSTER,
+    {200: "AutoscaleWork"},
+    problems=(400, 503),
+)
+async def work(call: Call) -> AnyReply:
+    """What runs and waits, by what it needs of a node, and what each node has: to choose among kinds of node."""
+    call.query()
+    found = await call.ask(GetWork())
+    needs = [
+        asdict(need) | {"size": _amounts(need.size), "load": round(need.load, 3)} for need in found.needs
+    ]
+    nodes = [
+        asdict(room) | {"offer": _amounts(room.offer), "held": _amounts(room.held)} for room in found.rooms
+    ]
+    return Reply(as_json({"needs": needs, "nodes": nodes}))
+
+
+def _amounts(size: Size | None) -> dict[str, int] | None:
+    return None if size is None else amounts_of(size)
+
+
 def demand_object(view: QueueDemand, slots_per_worker: int) -> dict[str, Any]:
     """As JSON. `slots_per_worker`: of a worker to come; 0: as many as those have that are there."""
     each = slots_per_worker or (view.slots - view.slots_voters) / max(view.workers, 1) or 1.0
@@ -209,7 +253,43 @@ _DEMAND = object_of(
     }
 )
 
+_AMOUNTS = {
+    "type": ["object", "null"],
+    "additionalProperties": COUNT,
+    "description": "`cpu` in thousandths of a processor, `memory` in bytes, and what is counted.",
+}
+_NEED = object_of(
+    {
+        "queue": TEXT,
+        "labels": TAGS,
+        "size": _AMOUNTS,
+        "is_steady": {"type": "boolean", "description": "They stay off pre-emptible nodes."},
+        "needs_walls": {"type": "boolean"},
+        "running": COUNT,
+        "waiting": {**COUNT, "description": "For a node; not for a quota, or in a paused queue."},
+        "load": {
+            "type": "number",
+            "description": "Runners that they would keep busy; with a size: how many that wait should run at once.",
+        },
+    }
+)
+_ROOM = object_of(
+    {
+        "id": TEXT,
+        "labels": TAGS,
+        "queues": {"type": ["array", "null"], "items": TEXT, "description": "null: every queue."},
+        "slots": COUNT,
+        "offer": _AMOUNTS,
+        "held": _AMOUNTS,
+        "has_walls": {"type": ["boolean", "null"], "description": "null: not told to this leader."},
+        "takes_tasks": {"type": "boolean"},
+    }
+)
+
 SCHEMAS: Final[dict[str, Json]] = {
+    "AutoscaleWork": object_of(
+        {"needs": {"type": "array", "items": _NEED}, "nodes": {"type": "array", "items": _ROOM}}
+    ),
     "Queues": object_of(
         {
             "queues": {

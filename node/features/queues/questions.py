@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.cluster.questions import Change, Question
+from node.coordinator.leader.needs import Work
 from node.coordinator.leader.why import queue_views
 from node.coordinator.operations import BreakerView, ForcedState, QueueDemand, QueueView
 from node.coordinator.run import commands as c
@@ -34,12 +35,24 @@ class GetDemand(Question[list[QueueDemand]], frozen=True):
     queue: str | None = None
 
     async def answer(self, leader: Coordinator) -> list[QueueDemand]:
-        demand = leader.leader.demand
-        if not demand.is_known:
-            raise Unavailable(
-                "this node has just begun to lead: not every worker has told yet how busy it is"
-            )
-        return demand.views(leader.cluster_clock.now(), also=self.queue)
+        _check_known(leader)
+        return leader.leader.demand.views(leader.cluster_clock.now(), also=self.queue)
+
+
+class GetWork(Question[Work], frozen=True):
+    """What runs and waits, by what it needs of a node; and what each node has."""
+
+    method = "engine.work"
+    asked_by = "any node"
+
+    async def answer(self, leader: Coordinator) -> Work:
+        _check_known(leader)
+        return leader.leader.needs.work()
+
+
+def _check_known(leader: Coordinator) -> None:
+    if not leader.leader.demand.is_known:
+        raise Unavailable("this node has just begun to lead: not every worker has told yet how busy it is")
 
 
 class PauseQueue(Change[list[QueueView]], frozen=True, tag=31):
