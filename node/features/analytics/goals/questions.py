@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from node.api.notify import check_takes
 from node.caller import who_asks
-from node.cluster.notify import check_takes
 from node.cluster.questions import Change, Question
 from node.coordinator.leader.rights import workflow_of
 from node.errors import AgreementNeeded, NotFound

@@ -15,9 +15,9 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from node.api.notify import request_to_tell, tell
 from node.beat import until_beat
 from node.caller import Caller
-from node.cluster.notify import request_to_tell, tell
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import StartRequest
 from node.errors import NotFound, ThaiyyalError, Unavailable

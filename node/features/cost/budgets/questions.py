@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from node.api.notify import check_takes
 from node.caller import acting_as, current_caller, who_asks
-from node.cluster.notify import check_takes
 from node.cluster.questions import Change, Question
 from node.coordinator.leader.rights import workflow_of
 from node.coordinator.leader.slowly import slowly

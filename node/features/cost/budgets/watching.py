@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from node.api.notify import request_to_tell, tell
 from node.beat import until_beat
 from node.caller import Caller
 from node.cluster.background import Start
-from node.cluster.notify import request_to_tell, tell
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.leader.slowly import slowly
 from node.coordinator.run.gate import may_leave_budget
