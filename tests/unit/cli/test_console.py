@@ -85,7 +85,7 @@ class MemoryAccess(ApiAccess):
     async def quotas(self) -> dict[str, Quota]:
         raise NotImplementedError
 
-    async def set_quota(self, tenant: str, quota: Quota) -> None:
+    async def set_quota(self, tenant: str, quota: Quota, keep: tuple[str, ...] = ()) -> Quota:
         raise NotImplementedError
 
 

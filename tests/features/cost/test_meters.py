@@ -1,0 +1,96 @@
+"""`ctx.meter`: its rules, in hosts, in a local run, and what is shown of usage."""
+
+from __future__ import annotations
+
+import json
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.coordinator.state.journal import measured
+from node.coordinator.state.usage import encode_usage
+from tests.features.cost import metering_steps
+from tests.node_process import run_cli
+from tests.process import test_hosts
+from tests.walls import needs_walls
+from thaiyyal import StepFailed
+from thaiyyal.testing import Context
+from workflow.messages import Occupied, Usage
+
+
+def test_amounts_are_summed_by_name() -> None:
+    ctx = Context()
+    for name, amount in (("a", 1), ("b", 0), ("a", 0.5), ("a", Decimal("0.25"))):
+        ctx.meter(name, amount)  # type: ignore[arg-type]
+    assert ctx.meters == {"a": 1.75, "b": 0}
+
+
+@pytest.mark.parametrize(
+    ("name", "amount", "said"),
+    [
+        ("LLM tokens", 1, "is no name"),
+        ("a" * 41, 1, "is no name"),
+        ("a\n", 1, "is no name"),
+        (5, 1, "type int is no name"),
+        ("m0", "1", "must be a number"),
+        ("m0", True, "must be a number"),
+        ("m0", None, "must be a number"),
+        ("m0", -1, "from 0 to"),
+        ("m0", float("nan"), "from 0 to"),
+        ("m0", float("inf"), "from 0 to"),
+        ("m0", 10**400, "from 0 to"),
+        ("m0", 1e15, "as its sum"),
+        ("m8", 1, "one name too many"),
+    ],
+    ids=lambda each: str(each)[:20],
+)
+def test_what_is_out_of_bounds_fails_for_good_and_adds_nothing(name: Any, amount: Any, said: str) -> None:
+    ctx, eight = Context(), {f"m{at}": 1.0 for at in range(8)}
+    for each in eight:
+        ctx.meter(each, 1)
+    with pytest.raises(StepFailed, match=said) as raised:
+        ctx.meter(name, amount)
+    assert (raised.value.code, raised.value.retryable, ctx.meters) == ("meter_invalid", False, eight)
+
+
+def test_a_lost_attempt_shows_no_usage() -> None:
+    held = (Occupied("", 5, is_lost=True),)
+    assert measured(encode_usage(Usage(occupied=held))) is None
+    for shown in (Usage(), Usage(wall_us=1, occupied=held)):
+        assert measured(encode_usage(shown)) == shown
+
+
+@pytest.mark.parametrize("has_walls", [False, pytest.param(True, marks=needs_walls)])
+async def test_the_step_of_a_package_meters_however_it_ends(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_walls: bool
+) -> None:
+    source, unpacked = Path(metering_steps.__file__).read_text(), test_hosts.unpacked
+    monkeypatch.setattr(test_hosts, "unpacked", lambda folder, _: unpacked(folder, source))
+    async with test_hosts.running(tmp_path) as rig:
+        if has_walls:
+            await rig.pool.walls.measure()
+            rig.rules = 'permit (principal, action == Action::"connect", resource == Host::"echo.test:7");'
+
+        async def run(step: str, deadline_s: float | None = None, **data: Any) -> tuple[Any, Any]:
+            result = await rig.run(step, data=data, deadline_s=deadline_s)
+            return result.error and result.error.code, dict(result.usage.meters)
+
+        assert await run("t.buy", bought={"a": 1, "b": 0.5}, times=20_000) == (None, {"a": 2e4, "b": 1e4})
+        assert await run("t.buy", bought={"a": 1}, times=50, fails=True) == ("step_failed", {"a": 50})
+        assert await run("t.buy", bought={"a": 1, "b": -1}) == ("meter_invalid", {"a": 1})
+        assert await run("t.buy_and_wait", 1.0, times=50, seconds=60) == ("timeout", {"llm_tokens": 100})
+
+
+@pytest.mark.parametrize("level", [1, 2])
+def test_a_local_run_tells_the_sums(tmp_path: Path, level: int) -> None:
+    nodes = [
+        {"id": id, "type": "t.buy", "data": {"bought": {f"{id}{at}": 1 for at in range(5)} | {"all": 1.5}}}
+        for id in "ab"
+    ]
+    file = tmp_path / "flow.json"
+    file.write_text(json.dumps({"language": level, "nodes": nodes, "edges": []}))
+    done = run_cli("run", "--local", "--load", metering_steps.__name__, str(file))
+    assert done.returncode == 0, done.stderr
+    assert "1 a4, 3 all, 1 b0" in done.stderr

@@ -1,0 +1,213 @@
+"""`policy.resources`: what is read, refused and warned of, and where it ends up in a plan."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import jsonschema
+import pytest
+
+from node.coordinator.state.members import Member
+from node.coordinator.too_big import Room, rooms_of, too_big
+from node.errors import Conflict, Unavailable
+from node.features.migrations.bridge import bridge_of
+from tests.described_packages import acme, querying
+from tests.level2_rig import level2
+from workflow.definition import LoadError
+from workflow.findings import findings
+from workflow.messages import Resources, Size
+from workflow.payload import load
+from workflow.plan import Plan, compile_plan
+from workflow.policy import parse_policy
+from workflow.policy_schema import policy_schema
+from workflow.resources import GIB, MIB
+
+NUMBER = {"type": "number", "data": {"value": 1}}
+SHOW = {"type": "visualization", "data": {"mode": "text"}}
+GET = {"type": "http", "data": {"url": "https://example.com/"}}
+DELAY = {"type": "delay", "data": {"duration": "1s"}}
+
+
+def chain(*steps: dict[str, Any], level: int = 2) -> dict[str, Any]:
+    """Steps s0, s1 … in a row."""
+    return {
+        "language": level,
+        "nodes": [{"id": f"s{at}", **step} for at, step in enumerate(steps)],
+        "edges": [{"source": f"s{at}", "target": f"s{at + 1}"} for at in range(len(steps) - 1)],
+    }
+
+
+def asking(resources: Any, step: dict[str, Any] = NUMBER, **policy: Any) -> dict[str, Any]:
+    return {**step, "policy": {"resources": resources, **policy}}
+
+
+def plan_of(*steps: dict[str, Any], level: int = 2) -> Plan:
+    return compile_plan(load(json.dumps(chain(*steps, level=level))))
+
+
+def refusal(*steps: dict[str, Any], level: int = 2) -> str:
+    with pytest.raises(LoadError) as raised:
+        plan_of(*steps, level=level)
+    return "; ".join(f"{each.path}: {each.message}" for each in raised.value.problems)
+
+
+@pytest.mark.parametrize(
+    ("written", "size", "most"),
+    [
+        ({}, Size(1000, 2 * GIB), 2 * GIB),
+        ({"cpu": None, "gpu": None, "memory_max": "1GiB"}, Size(1000, GIB), GIB),
+        ({"memory_max": "12GiB"}, Size(1000, 2 * GIB), 12 * GIB),
+        ({"cpu": "500m", "memory": "512Mi"}, Size(500, 512 * MIB), 512 * MIB),
+        ({"cpu": 0.1, "memory": "1.5 GB"}, Size(100, 1_500_000_000), 1_500_000_000),
+        (
+            {"tpu": "2", "gpu": 1, "gpu_memory": 24, "memcached": 1},
+            Size(1000, 2 * GIB, (("gpu", 1), ("gpu_memory", 24), ("memcached", 1), ("tpu", 2))),
+            2 * GIB,
+        ),
+    ],
+)
+def test_what_is_left_out_has_its_default_and_the_schema_agrees(written: Any, size: Size, most: int) -> None:
+    assert parse_policy({"resources": written}).resources == Resources(size, most)
+    jsonschema.validate({"resources": written}, policy_schema())
+
+
+@pytest.mark.parametrize("level", [1, 2])
+@pytest.mark.parametrize(
+    ("written", "said"),
+    [
+        ("big", "resources: must be an object"),
+        ({"cpu": 0}, "cpu: must be from 0.1 to"),
+        ({"cpu": -1}, "cpu: must be from 0.1 to"),
+        ({"cpu": True}, "cpu: must be a number of processors"),
+        ({"memory": "0GiB"}, "memory: must be from 64 MiB"),
+        ({"memory": "-3GiB"}, "memory: must be from 64 MiB"),
+        ({"memory": 3}, "memory: needs a unit"),
+        ({"memory": "3 gigs"}, "unknown unit 'gigs'"),
+        ({"memory": "3GiB", "memory_max": "1GiB"}, "memory_max: 1GiB is below memory, 3GiB"),
+        ({"gpu": 0}, "gpu: must be a whole number from 1"),
+        ({"gpu": 0.5}, "gpu: must be a whole number from 1"),
+        ({"GPU": 1}, "GPU: is no name"),
+        ({"slots": 1}, "slots: is no name"),
+        ({f"thing{at}": 1 for at in range(17)}, "too many countable things: 17"),
+        ({"memroy": "3GiB"}, "did you mean 'memory'?"),
+        ({"Memory": "3GiB"}, "did you mean 'memory'?"),
+        ({"memory_gb": 3}, "did you mean 'memory'?"),
+        ({"max_memory": "3GiB"}, "did you mean 'memory_max'?"),
+        ({"memoryMax": "3GiB"}, "did you mean 'memory_max'?"),
+        ({"cpus": 2}, "did you mean 'cpu'?"),
+        ({"num_cores": 2}, "did you mean 'cpu'?"),
+    ],
+)
+def test_bad_sizes_and_slips_are_refused_with_their_place(written: Any, said: str, level: int) -> None:
+    text = refusal(asking(written), level=level)
+    assert text.startswith("nodes[0].policy")
+    assert said in text
+
+
+def test_resources_do_not_go_with_hedge() -> None:
+    assert "does not go with hedge" in refusal(asking({}, hedge=True))
+
+
+@pytest.mark.parametrize(
+    ("step", "level", "said"),
+    [
+        (DELAY, 1, "delay steps only wait"),
+        (DELAY, 2, "delay steps only wait"),
+        ({"type": "for_each"}, 2, "for_each steps only wait"),
+        ({"type": "approval"}, 2, "approval steps only wait"),
+        ({"type": "sub_workflow", "data": {"workflow_id": "w"}}, 2, "sub_workflow steps only wait"),
+        ({"type": "analytics", "data": {"sql": "select 1"}}, 2, "analytics steps only wait"),
+        ({"type": "retry"}, 2, "retry steps only watch"),
+    ],
+)
+def test_steps_that_do_no_work_take_none(step: dict[str, Any], level: int, said: str) -> None:
+    assert said in refusal(NUMBER, asking({}, step, effect="pure"), level=level)
+
+
+@pytest.mark.parametrize("level", [1, 2])
+@pytest.mark.parametrize("before", [SHOW, DELAY])
+@pytest.mark.parametrize("step", [SHOW, GET])
+def test_a_step_with_resources_is_a_segment_to_itself(level: int, before: Any, step: Any) -> None:
+    plan = plan_of(NUMBER, before, asking({"cpu": 2}, step), SHOW, GET, level=level)
+    sized = [each for each in plan.segments if each.policy and each.policy.resources]
+    assert [each.steps for each in sized] == [(2,)]
+
+
+def test_at_level_1_an_effect_with_another_policy_still_goes_with_the_steps_before_it() -> None:
+    plan = plan_of(NUMBER, {**GET, "policy": {"timeout_s": 5}}, level=1)
+    assert [each.steps for each in plan.segments] == [(0, 1)]
+
+
+def test_a_guard_adds_its_retries_to_the_resources() -> None:
+    policy = plan_of(asking({"cpu": 2}, GET), {"type": "retry"}).segments[0].policy
+    assert policy is not None
+    assert policy.retry is not None
+    assert policy.resources == Resources(Size(2000, 2 * GIB), 2 * GIB)
+
+
+def test_other_resources_are_a_change_for_executions_that_move() -> None:
+    old, same, more = (plan_of(asking({"memory": each})) for each in ("1GiB", "1024MiB", "2GiB"))
+    assert (bridge_of(old, same).changed, bridge_of(old, more).changed) == ([], ["s0"])
+
+
+def test_memory_max_of_a_write_is_warned_of() -> None:
+    grows = {"memory_max": "8GiB"}
+    assert findings(plan_of(asking(grows, GET))) == []
+    [found] = findings(plan_of(asking(grows, GET, effect="write")))
+    assert found.path == "nodes[0].policy.resources.memory_max"
+
+
+@pytest.mark.parametrize("level", [1, 2])
+def test_the_step_of_a_package_takes_none(level: int) -> None:
+    flow = querying() | {"language": level}
+    flow["nodes"][0]["policy"] = {"resources": {}}
+    with pytest.raises(LoadError, match="share the host of their package"):
+        compile_plan(load(flow, packages={"acme==1": acme("1")}))
+
+
+@pytest.mark.parametrize("level", [1, 2])
+async def test_below_feature_level_14_it_is_neither_started_nor_registered(level: int) -> None:
+    flow = chain(asking({}), level=level)
+    async with level2(level=13) as it:
+        for attempt in (it.start(flow), it.register("sized", flow)):
+            with pytest.raises((Conflict, Unavailable), match=r"a step has `resources`; .*feature level 14"):
+                await attempt
+        assert not it.engine.state.definitions
+
+
+ROOMS = [
+    Room(None, {}, Size(8000, 8 * GIB)),
+    Room(["default"], {"zone": "a"}, Size(2000, 4 * GIB, (("gpu", 1),))),
+    Room(None, {"preemptible": "true"}, Size(16_000, 6 * GIB)),
+]
+
+
+@pytest.mark.parametrize(
+    ("written", "policy", "place", "said"),
+    [
+        ({"memory": "12GiB"}, {}, "resources.memory", "needs 12 GiB; the largest node has 8 GiB"),
+        ({"cpu": 4}, {"labels": {"zone": "a"}}, "resources.cpu", "with zone=a has 2 processors"),
+        ({"gpu": 1}, {"queue": "big"}, "resources.gpu", "no node of the queue big has any"),
+        ({"gpus": 1}, {}, "resources.gpus", "did you mean 'gpu'?"),
+        ({"gpu": 1, "cpu": 4}, {}, "resources", "no one node has all of it"),
+        ({"gpu": 1, "memory_max": "8GiB"}, {}, "resources.memory_max", "that can take it has 4 GiB"),
+        ({}, {"labels": {"zone": "b"}}, "resources", "finds no node of the queue default with zone=b"),
+        ({"cpu": 16}, {"effect": "write"}, "resources.cpu", "keep off pre-emptible nodes"),
+        ({"cpu": 16}, {"effect": "write", "labels": {"preemptible": "true"}}, "", ""),
+        ({"cpu": 8, "memory": "8GiB"}, {"labels": {"prefer:zone": "a"}}, "", ""),
+    ],
+)
+def test_a_step_that_no_member_could_take_is_told(written: Any, policy: Any, place: str, said: str) -> None:
+    found = list(too_big(plan_of(NUMBER, asking(written, SHOW, **policy)).control(), ROOMS))
+    assert [(step, at, said in text) for step, at, text in found] == ([("s1", place, True)] if place else [])
+
+
+def test_nothing_is_said_while_a_live_member_has_not_told_what_it_has() -> None:
+    plan = plan_of(asking({"memory": "12GiB"})).control()
+
+    def said(*, slots: int, up: bool) -> int:
+        silent = Member("n", "", "", "worker", "", slots, None, {}, up=up)
+        return len(list(too_big(plan, [*ROOMS, *rooms_of([silent])])))
+
+    assert (said(slots=1, up=True), said(slots=1, up=False), said(slots=0, up=True)) == (0, 1, 1)
