@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -130,7 +131,7 @@ def _needs(step: Answer) -> str:
         if memory["is_more"]
         else NOTHING
     )
-    return f"{'> ' * cpu['is_more']}{cpu_text(round(100 * cpu['p99']) * 10)} cpu, {size}"
+    return f"{'> ' * cpu['is_more']}{cpu_text(10 * max(math.ceil(100 * cpu['p99']), 1))} cpu, {size}"
 
 
 def print_nodes(found: Answer) -> None:

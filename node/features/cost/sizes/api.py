@@ -44,7 +44,7 @@ async def get_step_sizes(call: Call) -> AnyReply:
     "getCostNodeSizes",
     Permission.READ,
     {200: "CostNodeSizes"},
-    problems=PROBLEMS,
+    problems=(*PROBLEMS, 403),
     thing="Some",
 )
 async def get_node_sizes(call: Call) -> AnyReply:

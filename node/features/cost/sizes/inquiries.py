@@ -52,7 +52,7 @@ _ATTEMPTS: Final = """
         SELECT unnest($1::VARCHAR[]) AS workflow, unnest($2::VARCHAR[]) AS step, unnest($3::VARCHAR[]) AS type,
             unnest($4::BOOLEAN[]) AS is_own, unnest(range(len($1::VARCHAR[]))) AS place
     ), attempts AS NOT MATERIALIZED (
-        SELECT place, execution_id, loop_path, status, wall_us, cpu_us, memory_peak_bytes,
+        SELECT place, execution_id, loop_path, status, wall_us, cpu_us, memory_peak_bytes, occupied['cpu'] AS cpu_s,
             reserved['cpu'] AS cpu, coalesce(reserved['memory'], 0) * 1024 ** 3 AS memory,
             error_code IS NOT DISTINCT FROM 'out_of_memory' AS had_too_little
         FROM steps s JOIN wanted w
@@ -80,16 +80,18 @@ _MEMORY: Final = """
         FROM short LEFT JOIN later USING (place, execution_id, loop_path)
     )
 """
-# The kernel holds a step to its processors by tenths of a second, so a shorter one may use more and is not slowed
-# down. A node that only watches binds it to whole processors.
+# The processor time of a runner of its own is from its start on, and so is the time for which it was reserved. That
+# start takes all it can get: an attempt below half a second is never the reason for more. The kernel holds a step to
+# its processors by tenths of a second; a node that only watches binds it to whole ones.
 _CPU: Final = """
     , rates AS (
-        SELECT *, cpu_us / greatest(wall_us, 1e5) AS used,
+        SELECT *, cpu_us / greatest(wall_us, 1e6 * cpu_s / cpu, 1e5) AS used, wall_us < 5e5 AS is_short,
             CASE WHEN used > 1.1 * cpu THEN ceil(cpu) ELSE cpu END AS bound
         FROM attempts WHERE wall_us > 0
     ), amounts AS (
-        SELECT place, coalesce(wall_us >= 5e5 AND used BETWEEN 0.9 * bound AND 1.1 * bound, false) AS is_at_limit,
-            CASE WHEN is_at_limit THEN bound ELSE used END AS amount, had_too_little
+        SELECT place, coalesce(NOT is_short AND used BETWEEN 0.9 * bound AND 1.1 * bound, false) AS is_at_limit,
+            CASE WHEN is_at_limit THEN bound WHEN is_short THEN least(used, 0.85 * cpu) ELSE used END AS amount,
+            had_too_little
         FROM rates
     )
 """

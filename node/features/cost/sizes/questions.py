@@ -130,6 +130,8 @@ class GetPools(Question[Pools], frozen=True, tag=2):
 
 
 def _node(member: Member) -> Node:
-    has = {SLOTS: float(member.slots)} | (per_second(member.offer.size) if member.offer is not None else {})
+    has = {SLOTS: float(member.slots)}
+    if member.slots and member.offer is not None:
+        has |= per_second(member.offer.size)
     takes = repr((member.queues and sorted(member.queues), sorted(member.labels.items())))
     return Node(member.id, member.role == "voter", {name: some for name, some in has.items() if some}, takes)
