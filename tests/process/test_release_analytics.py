@@ -15,6 +15,7 @@ pytestmark = pytest.mark.timeout(180)
 
 WITHOUT = WHEELS[VERSIONS.index("0.14.0")]
 NODES = "SELECT count(*), count(node) FROM steps"
+OCCUPIED = "SELECT count(*) - count(lost), sum(occupied['slots']) > 0 FROM steps"
 
 
 def has(node, sql, expected):
@@ -82,5 +83,10 @@ def test_rows_that_only_the_tables_have_and_goals_and_queries_open(tmp_path, rel
         with node.client() as client:
             assert client.analytics.query("q")["sql"] == NODES
             assert client.analytics.goal("quick")["standing"]["met"] == 3
+            eventually(
+                lambda: client.run(workflow_id="quick") and rows(node, OCCUPIED) == [[3, True]],
+                timeout_s=30,
+                what="slots",
+            )
     finally:
         node.kill()
