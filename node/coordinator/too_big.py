@@ -30,7 +30,7 @@ class Room(Struct, frozen=True, array_like=True):
 def rooms_of(members: Iterable[Member]) -> list[Room]:
     """One for each member that takes steps, but for those that went down before they told what they have."""
     return [
-        Room(each.queues, each.labels, each.offer and each.offer.size)
+        Room(each.queues, each.labels, None if each.offer is None else each.offer.size)
         for each in members
         if each.slots > 0 and (each.up or each.offer is not None)
     ]
