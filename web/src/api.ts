@@ -56,6 +56,7 @@ export interface Usage {
   bytes_in: number
   bytes_out: number
   calls: number
+  meters?: Record<string, number>
 }
 
 export interface Step {

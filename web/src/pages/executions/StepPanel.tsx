@@ -164,6 +164,7 @@ function Used({ usage }: { usage: Usage }) {
       CPU {duration(usage.cpu_s * 1000)}, {bytes(usage.bytes_in)} in, {bytes(usage.bytes_out)} out
       {usage.memory_peak_bytes > 0 && <>, up to {bytes(usage.memory_peak_bytes)} of memory</>}
       {usage.calls > 0 && <>, {several(usage.calls, "call")}</>}
+      {Object.entries(usage.meters ?? {}).map(([name, amount]) => `, ${amount} ${name}`)}
     </p>
   )
 }

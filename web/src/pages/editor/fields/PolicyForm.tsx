@@ -57,6 +57,19 @@ const WORDS: Record<string, Schema> = {
       burst: rare("Times in a burst"),
     },
   },
+  resources: {
+    ...rare("Reserve processors and memory", "The step gets a runner to itself, on a node that has room."),
+    "x-begins": {},
+    "x-others": "Countable things",
+    properties: {
+      cpu: { title: "Processors", type: "number" },
+      memory: { title: "Memory", description: "With more, an attempt ends as `out_of_memory`." },
+      memory_max: {
+        title: "Memory at most",
+        description: "After `out_of_memory` a step that does not write gets twice as much, up to this.",
+      },
+    },
+  },
   priority: rare("Priority", "From 0 to 9; 9 goes first."),
   labels: rare("Node labels", "Only nodes that have all of them run the step."),
   effect: rare("Effect", "Whether it may run twice after a crash: pure and read may."),

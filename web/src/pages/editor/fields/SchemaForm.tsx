@@ -52,6 +52,8 @@ export interface Schema {
   "x-connection"?: string
   /** An object that is switched on and off, and what it begins with. */
   "x-begins"?: Record<string, Json>
+  /** What its fields beside `properties` are called, where a form lets one add them. */
+  "x-others"?: string
   /** Declared fields, of a step that has these ports. */
   "x-ports"?: string[]
 }
@@ -102,7 +104,7 @@ export function SchemaForm({ schema, value, onChange, flaws = [], skip = [], wit
   return (
     <>
       {fields.filter((one) => !rare.includes(one)).map(shown)}
-      <Others {...{ schema, value, onChange }} />
+      <Others {...{ schema, value, onChange, flaws }} />
       {rare.length > 0 && (
         <Fold
           title={
@@ -280,7 +282,7 @@ function Field({ name, schema, within, isRequired, value, flaws, onChange }: Fie
     const left = toldFlaws(
       flawsLeft(
         flaws,
-        Object.keys(own.properties).map((key) => [key]),
+        Object.keys({ ...own.properties, ...(own["x-others"] && value) }).map((key) => [key]),
       ),
     )
     const isOn = !begins || !!value
