@@ -1,0 +1,14 @@
+"""Steps that take as long as they are told, and say when that was."""
+
+from __future__ import annotations
+
+import time
+
+from thaiyyal import step_type
+
+
+@step_type("take", effect="read")
+def take(*, seconds: float) -> dict[str, float]:
+    began = time.time()
+    time.sleep(seconds)
+    return {"began": began, "ended": time.time()}
