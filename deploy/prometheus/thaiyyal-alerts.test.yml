@@ -349,3 +349,17 @@ tests:
             exp_annotations:
               summary: "a: segments of the audit log cannot be kept (disk)"
               runbook: docs/runbooks.md#thaiyyalauditsegmentsfail
+
+  - name: a budget holds executions
+    interval: 1m
+    input_series:
+      - {series: 'thaiyyal_budget_held_executions{job="thaiyyal",instance="a"}', values: '0x9 12x30'}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: ThaiyyalBudgetHolds}
+      - eval_time: 25m
+        alertname: ThaiyyalBudgetHolds
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: thaiyyal}
+            exp_annotations:
+              summary: "thaiyyal: executions that a budget holds: 12"
+              runbook: docs/runbooks.md#thaiyyalbudgetholds

@@ -76,6 +76,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: erasures that should have been done a day ago: {{ $value }}"
           runbook: docs/runbooks.md#thaiyyalerasuresoverdue
+      - alert: ThaiyyalBudgetHolds
+        expr: max by (job) (thaiyyal_budget_held_executions) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job }}: executions that a budget holds: {{ $value }}"
+          runbook: docs/runbooks.md#thaiyyalbudgetholds
 
   - name: thaiyyal-node
     rules:
