@@ -25,7 +25,8 @@ class Counting(Part):
     @classmethod
     def of(cls, node: Around) -> Self:
         """See Part."""
-        return cls(node.coordinator, node.coordinator and Watching(node.coordinator, node.start))
+        leader = node.coordinator
+        return cls(leader, None if leader is None else Watching(leader, node.start))
 
     def __init__(self, coordinator: Coordinator | None, budgets: Watching | None = None) -> None:
         self._coordinator = coordinator

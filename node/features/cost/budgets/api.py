@@ -121,13 +121,18 @@ async def get_budget(call: Call) -> AnyReply:
     return _reply(call, await call.ask(GetBudget(_key(call))))
 
 
-async def _budget_before(call: Call) -> object:
-    try:
-        found = await call.ask(GetBudget(_key(call)))
-    except NotFound:
-        return None
+async def _terms_before(call: Call) -> dict[str, Any]:
+    found = await call.ask(GetBudget(_key(call)))
     terms = [asdict(each.budget.terms) for each in found.standings]
     return {name: value for each in terms for name, value in each.items() if value is not None}
+
+
+async def _named_before(call: Call) -> object:
+    """Whoever agrees would take what is left out for removed."""
+    body = await call.read(BudgetBody)
+    return {
+        name: was for name, was in (await _terms_before(call)).items() if getattr(body, name) is not UNSET
+    }
 
 
 @Route(
@@ -138,7 +143,7 @@ async def _budget_before(call: Call) -> object:
     body=BudgetBody,
     problems=tuple(sorted({*CHANGES, 404, 409})),
     row="budgets id",
-    before=_budget_before,
+    before=_named_before,
 )
 async def put_budget(call: Call) -> AnyReply:
     """Set a budget, or change what is named of it.
@@ -164,7 +169,7 @@ async def put_budget(call: Call) -> AnyReply:
     {204: None},
     problems=(400, 404, 409, 429, 503, 507),
     row="budgets id",
-    before=_budget_before,
+    before=_terms_before,
 )
 async def delete_budget(call: Call) -> AnyReply:
     """Remove a budget; what it holds goes on."""

@@ -23,6 +23,11 @@ log: Final = logging.getLogger(__name__)
 
 VERDICTS_AT_ONCE: Final = 200
 """Of one command: about a millisecond of `apply`."""
+_LOGGED: Final = {
+    "free": "a budget is free again",
+    "warned": "a budget is near its end",
+    "used_up": "a budget is used up",
+}
 
 
 async def judge(leader: Coordinator, keys: Sequence[BudgetKey]) -> None:
@@ -69,4 +74,6 @@ def _log(verdict: Verdict) -> None:
         "tenant": verdict.key[0],
         "budget": budget_id(verdict.key),
     }
-    log.log(logging.INFO if verdict.status == "free" else logging.WARNING, "a budget was judged", extra=about)
+    log.log(
+        logging.INFO if verdict.status == "free" else logging.WARNING, _LOGGED[verdict.status], extra=about
+    )

@@ -6,7 +6,6 @@ A budget is charged the lines of its tenant or workflow, lost attempts and meter
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Final
 
@@ -15,6 +14,7 @@ from msgspec import Struct
 from node.coordinator.state.budgets import BudgetKey, Status, Terms
 from node.coordinator.state.state import State
 from node.coordinator.state.usage import DAY_S
+from node.features.cost.calendar_days import month_around
 from node.features.cost.money import ONE
 from node.features.cost.pricing import priced_in_portions
 
@@ -42,11 +42,7 @@ class Forecast(Struct, array_like=True, frozen=True):
 def days_of(period: str, now: float) -> range:
     """Of the period that this moment is in."""
     today = int(now // DAY_S)
-    if period == "day":
-        return range(today, today + 1)
-    at = datetime.fromtimestamp(today * DAY_S, UTC)
-    following = datetime(at.year + at.month // 12, at.month % 12 + 1, 1, tzinfo=UTC)
-    return range(today - at.day + 1, int(following.timestamp() // DAY_S))
+    return range(today, today + 1) if period == "day" else month_around(today)
 
 
 async def spending(

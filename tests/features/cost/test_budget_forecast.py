@@ -1,0 +1,64 @@
+"""Periods, thresholds, and the day on which a budget will be used up."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import pytest
+
+from node.coordinator.state.budgets import Terms
+from node.coordinator.state.usage import DAY_S
+from node.features.cost.budgets.spending import days_of, forecast_of, status_of
+from node.features.cost.money import ONE
+
+
+def at(text: str) -> float:
+    return datetime.fromisoformat(f"{text}+00:00").timestamp()
+
+
+def daily(first: str, *amounts: int) -> dict[int, int]:
+    return {int(at(f"{first}T00:00") // DAY_S) + day: amount * ONE for day, amount in enumerate(amounts)}
+
+
+@pytest.mark.parametrize(
+    ("now", "first", "following"),
+    [
+        ("2026-12-31T23:59:59", "2026-12-01", "2027-01-01"),
+        ("2027-01-01T00:00:00", "2027-01-01", "2027-02-01"),
+        ("2028-02-29T12:00:00", "2028-02-01", "2028-03-01"),
+        ("2027-11-30T12:00:00", "2027-11-01", "2027-12-01"),
+    ],
+)
+def test_a_month_is_one_of_the_calendar(now, first, following):
+    days = days_of("month", at(now))
+    assert (days.start * DAY_S, days.stop * DAY_S) == (at(f"{first}T00:00"), at(f"{following}T00:00"))
+
+
+def test_thresholds_are_reached_to_the_last_digit():
+    terms = Terms("1.10", warn=0.7)
+    found = [status_of(terms, spent)[0] for spent in (769_999_999, 770_000_000, 1_099_999_999, 1_100_000_000)]
+    assert found == ["free", "warned", "warned", "used_up"]
+    assert status_of(Terms("0.000000001", warn=0.5), 0) == ("free", 0)
+
+
+def test_a_month_goes_on_as_the_last_week_has():
+    spent = daily("2027-01-01", 300, 0, *[10] * 7, 5)
+    forecast = forecast_of("month", Terms("425"), spent, at("2027-01-10T12:00"))
+    assert (int(forecast.per_day), int(forecast.at_end)) == (10 * ONE, 590 * ONE)
+    assert forecast.used_up_at == pytest.approx(at("2027-01-15T12:00"), abs=1)
+    for amount in ("375", "591"):
+        assert not forecast_of("month", Terms(amount), spent, at("2027-01-10T12:00")).used_up_at
+
+
+def test_the_days_before_a_month_give_its_pace_and_none_of_its_costs():
+    forecast = forecast_of("month", Terms("100"), daily("2026-12-29", 10, 10, 10), at("2027-01-01T00:00"))
+    assert forecast.used_up_at == pytest.approx(at("2027-01-11T00:00"), abs=1)
+
+
+def test_too_little_gives_no_forecast():
+    spent = daily("2027-01-09", 10, 10)
+    assert forecast_of("month", Terms("100"), spent, at("2027-01-10T23:00")) is None
+    assert forecast_of("day", Terms("100"), spent, at("2027-01-10T02:59")) is None
+    assert forecast_of("day", Terms("100"), spent, at("2027-01-11T12:00")) is None
+    forecast = forecast_of("day", Terms("20"), spent, at("2027-01-10T03:00"))
+    assert forecast.used_up_at == pytest.approx(at("2027-01-10T06:00"), abs=1)

@@ -1,0 +1,282 @@
+"""What `apply` does with budgets: verdicts, and the gate at which they hold executions."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.leader.views import nobody_runs, status_of
+from node.coordinator.run import commands as c
+from node.coordinator.run.apply import outstanding
+from node.coordinator.run.operations import forked
+from node.coordinator.state.budgets import Notice, Terms
+from node.coordinator.state.effects import Accepted, Refused
+from node.coordinator.state.invariants import check_invariants
+from node.coordinator.state.levels import COST_LEVEL
+from node.coordinator.state.state import Gate, encode_execution
+from node.coordinator.state.store.flush import FlushJob
+from node.coordinator.state.store.live import LiveStore
+from node.features.cost.budgets import state as budgets
+from node.features.cost.budgets.state import DeleteBudget, JudgeBudgets, LetGoHeld, PutBudget, Verdict
+from tests.features.migrations.play import ALONE, Play, value
+from tests.features.migrations.test_rule import chain as in_a_row
+from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, make_plan, start, waits
+from tests.unit.coordinator.test_gate import begin, begun, limited
+from tests.unit.coordinator.test_revival import fork, revive
+from workflow import codec
+from workflow.messages import RateLimit
+
+KEY = "default", "", "day"
+MIDNIGHT = 86_400.0
+PLAN = chain(2, level=2)
+
+
+def machine(*plans) -> Machine:
+    m = Machine(*plans or (PLAN,))
+    m.state.level = COST_LEVEL
+    return m
+
+
+def put(m, key=KEY, amount="1", **terms):
+    known = m.state.budgets.get(key)
+    return m.do(PutBudget(key, Terms(amount, **terms), known.revision if known else 0, "ann")).answers[0]
+
+
+def judge(m, status, key=KEY, threshold=1):
+    notice = (
+        None
+        if status == "free"
+        else Notice(f"n{len(m.log)}", status, threshold, m.now, "1", "EUR", Terms("1"))
+    )
+    m.do(JudgeBudgets(m.state.now, [Verdict(key, m.state.budgets[key].revision, status, MIDNIGHT, notice)]))
+
+
+def use_up(m, key=KEY, **terms):
+    put(m, key, **terms)
+    judge(m, "used_up", key)
+
+
+def let_go(m) -> int:
+    return m.do(LetGoHeld(list(m.state.executions))).answers[0]
+
+
+def test_new_executions_are_held_while_those_under_way_end_and_go_on_when_it_is_free():
+    m = machine()
+    old = m.start(PLAN, "old")
+    use_up(m)
+    begin(m, PLAN, "1", "2")
+    assert [status_of(m.state.executions[id], nobody_runs) for id in "12"] == ["queued", "queued"]
+    m.report(old, 0, done(PLAN, 0))
+    m.report(old, 1, done(PLAN, 1))
+    assert (old.status, let_go(m), begun(m)) == ("completed", 0, [])
+    judge(m, "free")
+    begin(m, PLAN, "3")
+    assert begun(m) == [], "it does not pass those that were held"
+    assert let_go(m) == 3
+    assert [ready.execution.id for ready in m.fx.ready] == ["1", "2", "3"]
+    assert m.start(PLAN, "4").gate == Gate.OPEN
+
+
+def test_it_stops_only_its_tenant_or_workflow_and_priorities_below_the_exception():
+    m = machine()
+    m.do(c.RegisterWorkflow("w", PLAN.hash, "", ""))
+    use_up(m, ("default", "w", "month"), except_priority=8)
+    use_up(m, ("watched", "", "day"), then="nothing")
+    others = {
+        "tenant": {"tenant": "other"},
+        "workflow": {"workflow_id": "v"},
+        "watched": {"tenant": "watched"},
+    }
+    for id, fields in {"7": {"priority": 7}, "8": {"priority": 8}, "9": {"priority": 9}, **others}.items():
+        m.start(PLAN, id, **fields)
+    m.start(PLAN, "notice", passes_budgets=True)
+    assert begun(m) == ["8", "9", *others, "notice"]
+
+
+def test_an_execution_under_two_budgets_waits_for_both():
+    m, month = machine(), ("default", "", "month")
+    use_up(m)
+    use_up(m, month)
+    m.start(PLAN)
+    m.do(DeleteBudget(KEY))
+    assert let_go(m) == 0
+    m.do(DeleteBudget(month))
+    assert let_go(m) == 1
+
+
+def test_a_new_period_is_free_without_a_verdict():
+    m = machine()
+    use_up(m, then="refuse")
+    assert isinstance(m.do(start(PLAN), after=MIDNIGHT - m.now - 1).answers[0], Refused)
+    assert isinstance(m.do(start(PLAN), after=1).answers[0], Accepted)
+    assert begun(m) == ["x"]
+
+
+def test_a_refusal_names_the_limit_and_keeps_no_key_and_a_repetition_gets_its_first_answer():
+    m = machine()
+    first = m.start(PLAN, "1", key="k", digest=b"d")
+    use_up(m, then="refuse")
+    assert m.do(start(PLAN, "2", key="k", digest=b"d")).answers == [Accepted("1", first, True)]
+    [refused] = m.do(start(PLAN, "3", key="new")).answers
+    assert (refused.code, refused.limit, refused.retry_after_s) == ("overloaded", "budget", 3600.0)
+    assert "cost budget default --day AMOUNT" in refused.message
+    assert m.do(start(PLAN, "3"), after=MIDNIGHT - m.now - 20).answers[0].retry_after_s == 20
+    assert (list(m.state.executions), len(m.state.dedupe)) == (["1"], 1)
+
+
+def test_the_time_limit_begins_when_it_is_let_go():
+    m = machine()
+    use_up(m)
+    x = m.start(PLAN, timeout_s=60.0)
+    assert outstanding(m.state) == ([], [])
+    m.do(c.TimerFired("x", -1, (), 0), after=600)
+    judge(m, "free")
+    let_go(m)
+    assert (x.status, x.deadline) == ("", m.now + 60)
+
+
+def test_a_held_execution_is_cancelled_terminated_and_paused_as_any():
+    m = machine()
+    use_up(m)
+    begin(m, PLAN, "1", "2", "3")
+    m.do(c.Cancel("1", ""))
+    m.do(c.Terminate("2", "ann", "", "k"))
+    m.do(c.Pause("3", "ann", "", "k"))
+    assert {id: x.status for id, x in m.finished.items()} == {"1": "cancelled", "2": "terminated"}
+    judge(m, "free")
+    assert (let_go(m), m.fx.ready) == (1, [])
+    assert len(m.do(c.Resume("3", "ann", "", "k2")).ready) == 1
+
+
+@pytest.mark.parametrize("then", ["hold", "refuse"])
+def test_children_and_retries_pass(then):
+    parent = make_plan([Seg(effect="wait")], name="parent")
+    m = machine(PLAN, parent)
+    m.do(c.RegisterWorkflow("w", PLAN.hash, "", ""))
+    x, fails = m.start(parent, "p", workflow_id="parent"), m.start(PLAN, "f")
+    m.report(fails, 0, failed(retryable=False))
+    use_up(m, then=then)
+    request = codec.encode({"workflow_id": "w", "version": None, "inputs": {}, "on_cancel": "cancel"})
+    m.report(x, 0, waits(parent, 0, "child", data=request))
+    revive(m, fails)
+    assert len(begun(m)) == 3
+
+
+def test_a_fork_is_a_new_execution_and_goes_on_behind_the_results_that_it_has():
+    m = machine()
+    x = m.start(PLAN)
+    m.report(x, 0, done(PLAN, 0))
+    use_up(m, then="refuse")
+    assert fork(m, x, "s1").limit == "budget"
+    put(m, then="hold")
+    y = fork(m, x, "s1").execution
+    assert (y.gate, y.attempts) == (Gate.BUDGET, {})
+    judge(m, "free")
+    let_go(m)
+    m.report(y, 1, done(PLAN, 1))
+    assert y.status == "completed"
+
+
+@pytest.mark.parametrize("on_full", ["queue", "reject"])
+def test_what_is_held_has_no_slot_of_its_workflow_and_waits_for_one_afterwards(on_full):
+    plan = limited(on_full=on_full)
+    m = machine(plan)
+    use_up(m, except_priority=9)
+    begin(m, plan, "1", "2")
+    urgent = m.start(plan, "urgent", priority=9)
+    judge(m, "free")
+    assert (let_go(m), begun(m)) == (2, ["urgent"])
+    m.report(urgent, 0, done(plan, 0))
+    assert begun(m) == ["1"]
+
+
+def test_what_its_rate_has_no_room_for_stays_held_and_does_not_fail():
+    plan = limited(0, rate=RateLimit(0.1))
+    m = machine(plan)
+    m.state.limits = replace(m.state.limits, keyed=replace(m.state.limits.keyed, rate_ahead_max=2))
+    use_up(m)
+    begin(m, plan, *"1234")
+    judge(m, "free")
+    let_go(m)
+    assert [x.gate for x in m.state.executions.values()] == [Gate.OPEN, Gate.RATE, Gate.RATE, Gate.BUDGET]
+    assert m.do(LetGoHeld(["4"]), after=10).answers == [1]
+    assert not m.finished
+
+
+async def test_held_executions_and_forks_migrate_and_run_the_new_version():
+    play = Play(None)
+    first = value("a", "1", ALONE)
+    play.register(in_a_row(first, value("b", "2")), in_a_row(first, value("b", "3"), value("c", "4")))
+    play.start("origin")
+    await play.run()
+    use_up(play.machine)
+    play.start("x")
+    origin = play.x("origin")
+    made = forked(origin, play.state.definitions[origin.plan].program, "b", id="y", inputs=None, results={})
+    play.do(c.Fork("y", encode_execution(made), "b", "default", "ann", ""))
+    for id in "xy":
+        await play.migrate(id=id)
+    await play.run()
+    assert [(play.x(id).gate, play.x(id).workflow_version) for id in "xy"] == [(Gate.BUDGET, 2)] * 2
+    judge(play.machine, "free")
+    play.do(LetGoHeld(["x", "y"]))
+    await play.run()
+    assert play.results("x") == play.results("y") == {"a": 1, "b": 3, "c": 4}
+    assert sorted(step for id, step, _ in play.ran if id == "y") == ["b", "c"]
+    assert "execution_held_by_budget" in [event.type for event in play.events("x")]
+
+
+def test_budgets_and_what_they_hold_are_known_after_a_restart(tmp_path: Path):
+    m = machine()
+    use_up(m, warn=0.5, notify="tell@2")
+    begin(m, PLAN, "1", "2")
+    before, job = m.state.budgets, FlushJob(m.state, index=1, term=1, ended=[], accepted_before=0)
+    assert job.encode_some(m.state, count_max=100)
+    store = LiveStore(tmp_path / "live.db")
+    store.write(job)
+    m.state = store.load()[0]
+    store.close()
+    check_invariants(m.state)
+    assert (m.state.budgets, m.state.budgets.held, let_go(m)) == (before, before.held, 0)
+    judge(m, "free")
+    assert let_go(m) == 2
+
+
+def test_a_verdict_on_other_terms_of_an_older_state_or_a_past_period_changes_nothing():
+    m = machine()
+    put(m)
+    verdict, found_at = Verdict(KEY, 1, "used_up", MIDNIGHT), m.state.now
+    put(m, amount="2")
+    assert m.do(JudgeBudgets(found_at, [verdict]), after=1).answers == [[]]
+    judge(m, "warned")
+    assert m.do(JudgeBudgets(found_at, [replace(verdict, revision=2)])).answers == [[]]
+    m.do(DeleteBudget(KEY))
+    put(m)
+    assert m.do(JudgeBudgets(found_at, [verdict])).answers == [[]], "its revision is 1 again"
+    assert m.do(JudgeBudgets(m.now, [verdict]), after=MIDNIGHT).answers == [[]]
+    assert m.state.budgets[KEY].status == "free"
+
+
+def test_a_threshold_has_one_notice_in_a_period_and_a_higher_one_another():
+    m = machine()
+    use_up(m, notify="tell")
+    first = m.state.budgets[KEY].untold_at(m.now)
+    m.do(budgets.NoteBudgetStart(KEY, first.id, "e1", ""))
+    judge(m, "free")
+    judge(m, "used_up")
+    assert m.state.budgets[KEY].untold_at(m.now) is None
+    judge(m, "used_up", threshold=2)
+    assert m.state.budgets[KEY].untold_at(m.now).id != first.id
+
+
+def test_a_change_of_older_terms_an_unknown_workflow_and_one_budget_too_many_are_refused(monkeypatch):
+    monkeypatch.setattr(budgets, "budgets_max", 2)
+    m = machine()
+    put(m)
+    assert m.do(PutBudget(KEY, Terms("2"), 0, "bob")).answers[0].code == "conflict"
+    assert put(m, ("default", "typo", "day")).code == "not_found"
+    assert put(m, ("second", "", "day")).revision == 1
+    assert put(m, ("third", "", "day")).limit == "budgets_max"
+    assert put(m, amount="3").revision == 2

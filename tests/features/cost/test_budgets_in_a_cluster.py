@@ -1,0 +1,212 @@
+"""What leaders do about budgets, in virtual time. Each attempt of `work` buys a page, and a page costs 0.40."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from msgspec.structs import replace
+
+from node.coordinator.run.commands import Batch
+from node.coordinator.state.budgets import Terms
+from node.coordinator.state.state import Gate
+from node.coordinator.state.usage import DAY_S
+from node.errors import Overloaded
+from node.features import schema
+from node.features.cost.budgets import watching
+from node.features.cost.budgets.questions import DeleteBudget, GetBudget, PutBudget
+from node.features.cost.budgets.state import LetGoHeld, NoteBudgetStart
+from node.features.cost.budgets.watching import LOOK_S, Watching
+from node.features.cost.prices.state import MeterPrice, Prices, SetPrices
+from tests.features.schedules.rig import TOLD, WORK, scheduled
+from tests.unit.coordinator.dispatch_rig import virtual
+from tests.unit.coordinator.rig import echo
+from workflow.messages import Usage
+
+KEY = "default", "", "day"
+
+
+def buys(task):
+    result = echo({WORK.hash: WORK, TOLD.hash: TOLD})(task)
+    return replace(result, usage=Usage(meters=(("pages", 1.0),))) if task.plan_hash == WORK.hash else result
+
+
+@contextlib.asynccontextmanager
+async def budgeted(directory, price="0.40", **more):
+    async with scheduled(directory, behave=buys, **more) as c:
+        c.watching = {id: Watching(n.coordinator, n.coordinator.start) for id, n in c.cluster.nodes.items()}
+        running = [asyncio.create_task(each.run()) for each in c.watching.values()]
+        try:
+            if price:
+                await set_price(c, price)
+            yield c
+        finally:
+            for task in running:
+                task.cancel()
+                with contextlib.suppress(asyncio.CancelledError):
+                    await task
+
+
+async def set_price(c, price):
+    await c.cluster.coordinator.propose(SetPrices(Prices("EUR", (), (MeterPrice("pages", price),)), ""))
+
+
+async def put(c, **terms):
+    found = await c.ask(PutBudget(KEY, Terms(**{"amount": "", **terms}), list(terms)))
+    return found.standings[0]
+
+
+async def start(c, count=1, **fields):
+    requests = [c.cluster.request(workflow=None, workflow_id="work", **fields) for _ in range(count)]
+    return await c.cluster.coordinator.start(requests)
+
+
+async def spend(c, count):
+    for view in await start(c, count):
+        await c.cluster.ended(view.id)
+    await asyncio.sleep(LOOK_S + 1)
+
+
+async def elect(c, id):
+    c.cluster.elect(id)
+    await c.cluster.until(lambda: c.cluster.coordinator.is_leading)
+
+
+def held(c):
+    return [x.id for x in c.cluster.coordinator.state.executions.values() if x.gate == Gate.BUDGET]
+
+
+def logged(c, kind=object):
+    entries = [schema().decode(entry) for _, entries in c.cluster.entries for entry in entries]
+    return [
+        each
+        for batch in entries
+        if isinstance(batch, Batch)
+        for each in batch.commands
+        if isinstance(each, kind)
+    ]
+
+
+@virtual
+async def test_it_warns_holds_and_is_raised_while_leaders_change_and_each_threshold_is_told_once(tmp_path):
+    async with budgeted(tmp_path, voters=3) as c:
+        await put(c, amount="1.00", warn=0.8, notify="told")
+        await spend(c, 2)
+        await elect(c, "v2")
+        await spend(c, 1)
+        waiting = [view.id for view in await start(c, 3)]
+        await elect(c, "v3")
+        await asyncio.sleep(3 * LOOK_S)
+        assert held(c) == waiting
+        assert [(each["what"], each["spent"]) for each in c.told()] == [
+            ("warned", "0.800000000"),
+            ("used_up", "1.200000000"),
+        ]
+        assert [x.status for x in c.ended if x.workflow_id == "told"] == ["completed"] * 2
+        why = await c.cluster.coordinator.why(waiting[0])
+        assert "the budget default:day is used up: it is held until 2023-11-15 00:00:00 UTC" in why.text
+        assert why.to_change.endswith("thaiyyal-node cost budget default --day AMOUNT")
+        assert c.watching["v3"].figures()["budget_held"] == 3
+        raised = await put(c, amount="10")
+        assert (raised.budget.status, raised.budget.terms) == ("free", Terms("10", "hold", 0.8, "told"))
+        await c.cluster.until(lambda: not held(c), within_s=0.5)
+        assert [(await c.cluster.ended(id)).status for id in waiting] == ["completed"] * 3
+
+
+@virtual
+async def test_a_leader_that_falls_between_the_start_of_notify_and_its_record_leaves_one_execution(tmp_path):
+    async with budgeted(tmp_path, voters=3) as c:
+        first = c.cluster.coordinator
+
+        async def start_and_fall(requests, *, wait_s=0.0):
+            answers = await first.start(requests)
+            c.cluster.elect("v2")
+            return answers
+
+        c.watching["v1"]._start = start_and_fall
+        await put(c, amount="0.40", notify="told")
+        await spend(c, 1)
+        await asyncio.sleep(3 * LOOK_S)
+        [told] = {x.id for x in c.ended if x.workflow_id == "told"}
+        assert (c.cluster.leader, [each.execution_id for each in logged(c, NoteBudgetStart)]) == (
+            "v2",
+            [told],
+        )
+
+
+@virtual
+async def test_a_corrected_price_a_new_day_and_a_removal_each_let_go(tmp_path):
+    async with budgeted(tmp_path) as c:
+        leader = c.cluster.coordinator
+
+        async def next_day():
+            leader.cluster_clock.not_before((leader.cluster_clock.now() // DAY_S + 1) * DAY_S)
+
+        await put(c, amount="1", notify="told")
+        for frees in (lambda: set_price(c, "0.20"), next_day, lambda: c.ask(DeleteBudget(KEY))):
+            await spend(c, 5 if c.ended else 3)
+            [view] = await start(c)
+            assert held(c) == [view.id]
+            await frees()
+            await c.cluster.ended(view.id, within_s=LOOK_S + 1)
+            await asyncio.sleep(LOOK_S + 1)
+        assert [each["until"][:10] for each in c.told()] == ["2023-11-15", "2023-11-16"]
+
+
+@virtual
+async def test_many_go_on_in_portions_the_urgent_and_the_oldest_first(tmp_path, monkeypatch):
+    monkeypatch.setattr(watching, "LET_GO_AT_ONCE", 4)
+    async with budgeted(tmp_path) as c:
+        await put(c, amount="0.40")
+        await spend(c, 1)
+        usual, urgent = await start(c, 9), await start(c, 2, priority=7)
+        await put(c, amount="100")
+        late = await start(c, 1)
+        await c.cluster.until(lambda: not held(c), within_s=0.5)
+        portions = [each.ids for each in logged(c, LetGoHeld)]
+        assert [id for ids in portions for id in ids] == [view.id for view in (*urgent, *usual, *late)]
+        assert max(map(len, portions)) == 4
+
+
+@virtual
+async def test_where_clients_are_refused_the_runs_of_a_schedule_wait_and_none_is_lost(tmp_path):
+    async with budgeted(tmp_path) as c:
+        await put(c, amount="0.40", then="refuse")
+        await spend(c, 1)
+        [refused] = await start(c)
+        assert isinstance(refused, Overloaded)
+        assert (refused.limit, refused.retry_after_s) == ("budget", 3600.0)
+        await c.put(when={"cron": "* * * * *"}, concurrency={"on_full": "queue"})
+        before = len(logged(c))
+        await asyncio.sleep(180.0)
+        gates = [x.gate for x in c.cluster.coordinator.state.executions.values()]
+        assert gates == [Gate.BUDGET, Gate.TURN, Gate.TURN]
+        assert len(logged(c)) - before == 3, "its starts, and nothing that is tried again"
+        await put(c, amount="100")
+        await asyncio.sleep(1.0)
+        assert [line.status for line in await c.lines()] == ["completed"] * 3
+
+
+@virtual
+async def test_nothing_enters_the_log_while_nothing_changes_and_without_prices_nothing_is_stopped(tmp_path):
+    async with budgeted(tmp_path, price="") as c:
+
+        async def rests():
+            await asyncio.sleep(LOOK_S + 1)
+            before = len(logged(c))
+            await asyncio.sleep(3 * LOOK_S)
+            return len(logged(c)) == before
+
+        assert await rests()
+        await put(c, amount="0.01", notify="told")
+        await spend(c, 1)
+        assert await rests()
+        assert ((await c.ask(GetBudget(KEY))).currency, c.told()) == ("", [])
+        assert c.watching["v1"].figures()["budgets"]["unpriced"] == 1
+        await c.cluster.coordinator.delete_workflow("told")
+        await set_price(c, "1")
+        assert await rests()
+        await start(c)
+        assert await rests()
+        figures = c.watching["v1"].figures()
+        assert (figures["budgets"]["used_up"], figures["budget_held"], figures["budgets_untold"]) == (1, 1, 1)

@@ -1,0 +1,196 @@
+"""The routes and commands of budgets on real nodes. Each test has its own tenant; a page costs 0.40."""
+
+from __future__ import annotations
+
+import json
+import os
+from urllib.error import HTTPError
+
+import pytest
+
+from tests.cluster_process import eventually, running_cluster
+from tests.decisions_rig import ask, deciding
+from tests.features.analytics.test_goals_and_saved_on_a_node import Person, workflow
+from tests.node_process import node, run_cli
+
+pytestmark = pytest.mark.timeout(240)
+
+BUDGETS = "/v1/cost/budgets"
+LOAD = "--load", "tests.features.cost.metering_steps"
+PRICES = {"currency": "EUR", "meters": [{"name": "pages", "price": "0.40"}]}
+BUY = {"id": "buy", "type": "t.buy", "data": {"bought": {"pages": 1}}}
+BUYS = {"language": 2, "nodes": [BUY]}
+WAITS_AND_BUYS = {
+    "language": 2,
+    "nodes": [{"id": "go", "type": "wait_signal", "data": {"name": "go"}}, BUY],
+    "edges": [{"source": "go", "target": "buy"}],
+}
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    with node(tmp_path_factory.mktemp("budgets") / "n", "--slots", "1", *LOAD) as running:
+        unpriced = running.request("PUT", f"{BUDGETS}/early:day", {"amount": "1"})
+        assert (unpriced["state"], unpriced["spent"], unpriced["currency"]) == ("unpriced", None, None)
+        running.request("PUT", "/v1/cost/prices", PRICES)
+        yield running
+
+
+def refused(served, *request):
+    with pytest.raises(HTTPError) as raised:
+        served.request(*request)
+    with raised.value as answer:
+        return answer.code, json.loads(answer.read()), answer.headers
+
+
+def cost(served, line, status=0):
+    done = run_cli("cost", *line.split(), node=served)
+    assert done.returncode == status, done.stderr
+    return done.stdout + done.stderr
+
+
+def test_the_commands_set_change_list_and_remove_and_a_raise_lets_go(served):
+    ann = Person(served, "shop")
+    ann.register(order=BUYS, tell=workflow("inputs.text"))
+    ann.do("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 20})
+    said = cost(served, "budget shop --month 0.40 --warn 80% --notify tell --except-priority 9")
+    assert "shop:month  used up" in said
+    held = ann.do("POST", "/v1/executions", {"workflow_id": "order"})["id"]
+    assert "the budget shop:month is used up" in ann.do("GET", f"/v1/executions/{held}/why")["text"]
+    [line] = [each for each in cost(served, "budgets").splitlines() if each.startswith("shop:")]
+    assert line.split() == [
+        "shop:month",
+        "used",
+        "up",
+        "0.40",
+        "0.40",
+        "EUR",
+        "100",
+        "%",
+        "hold",
+        "1",
+        "already",
+    ]
+
+    def told():
+        id = ann.do("GET", f"{BUDGETS}/shop:month")["notices"][0]["execution_id"]
+        return id and ann.do("GET", f"/v1/executions/{id}").get("final_output")
+
+    assert "0.4 of 0.40 EUR are spent" in eventually(told, timeout_s=20, what="its notice")
+    [raised] = json.loads(cost(served, "budget shop --month 5 --except-priority none --json"))
+    assert [raised[name] for name in ("state", "warn", "notify", "except_priority")] == [
+        "free",
+        0.8,
+        "tell",
+        None,
+    ]
+    assert ann.do("GET", f"/v1/executions/{held}?wait_s=20")["status"] == "completed"
+    served.request("PUT", f"{BUDGETS}/shop:day", {"amount": "9"})
+    assert "--period" in cost(served, "budget shop --remove", 2)
+    assert "shop:day is removed" in cost(served, "budget shop --remove --period day")
+    assert [each["id"] for each in ann.do("GET", BUDGETS)["items"]] == ["shop:month"]
+
+
+def test_a_refusal_is_a_429_with_the_limit_and_when_to_come_back(served):
+    served.request("POST", "/v1/workflows", {"id": "order", "workflow": BUYS})
+    served.request("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 20})
+    served.request("PUT", f"{BUDGETS}/default:month:order", {"amount": "0.1", "then": "refuse"})
+    status, problem, headers = refused(served, "POST", "/v1/executions", {"workflow_id": "order"})
+    assert (status, problem["limit"], "default:month:order" in problem["detail"]) == (429, "budget", True)
+    assert int(headers["Retry-After"]) == max(1, round(problem["retry_after_s"]))
+    assert served.request("POST", "/v1/executions", {"workflow": BUYS, "wait_s": 20})["status"] == "completed"
+    assert served.request("GET", f"{BUDGETS}/default:month:order")["spent"] == "0.400000000"
+
+
+def test_a_tenant_sees_its_own_as_far_as_rules_let_it_and_lifts_none(served):
+    admin, stranger = Person(served, "walls", "admin"), Person(served, "others", "admin")
+    admin.register(order=BUYS, wages=BUYS)
+    ids = ["walls:day", "walls:day:order", "walls:day:wages"]
+    for id in ids:
+        served.request("PUT", f"{BUDGETS}/{id}", {"amount": "1"})
+    first = admin.do("GET", f"{BUDGETS}?limit=2")
+    rest = admin.do("GET", f"{BUDGETS}?limit=2&cursor={first['cursor']}")
+    assert ([each["id"] for each in first["items"] + rest["items"]], rest["cursor"]) == (ids, None)
+    assert admin.refused("PUT", f"{BUDGETS}/walls:day", {"amount": "1000"}).startswith("403")
+    assert admin.refused("DELETE", f"{BUDGETS}/walls:day").startswith("403")
+    assert stranger.do("GET", BUDGETS)["items"] == []
+    assert stranger.refused("GET", f"{BUDGETS}/walls:day").startswith("404 there is no budget")
+    for query in ("all_tenants=true", "tenant=walls"):
+        assert stranger.refused("GET", f"{BUDGETS}?{query}").startswith("403")
+    admin.do(
+        "PUT", "/v1/access/rules", {"text": 'forbid (principal, action, resource == Workflow::"wages");'}
+    )
+    assert [each["id"] for each in admin.do("GET", BUDGETS)["items"]] == ["walls:day:order"]
+    assert len(served.request("GET", f"{BUDGETS}?tenant=walls")["items"]) == 3
+
+
+@pytest.mark.parametrize(
+    ("id", "body", "said"),
+    [
+        *[
+            ("bad:day", {"amount": each}, "400 amount")
+            for each in ("0", "-1", "1e3", "NaN", "1" * 10, 5, None)
+        ],
+        ("bad:day", {"warn": 0.5}, "400 amount: there is no budget bad:day yet"),
+        ("bad:day", {"amount": "1", "warn": 80}, "400 warn"),
+        ("bad:day", {"amount": "1", "notify": "nobody"}, "404"),
+        ("bad:day:typo", {"amount": "1"}, "404 no workflow 'typo'"),
+        *[(id, {"amount": "1"}, "400 id") for id in ("bad", "bad:week", "bad:day:", ":day", "*:day")],
+    ],
+)
+def test_bad_input_is_refused_and_named(served, id, body, said):
+    status, problem, _ = refused(served, "PUT", f"{BUDGETS}/{id}", body)
+    assert f"{status} {problem['detail']}".startswith(said)
+
+
+async def test_whoever_agrees_to_a_change_sees_what_it_replaces(tmp_path):
+    path = f"{BUDGETS}/shop:day"
+    rule = '@id("two") @agree("1 of role:admin") forbid (principal, action == Action::"cluster:admin", resource);'
+    async with deciding(tmp_path) as it:
+        assert (await ask(it, "ada admins-everywhere", "PUT", path, {"amount": "1", "warn": 0.5}))[0] == 200
+        assert (await ask(it, "ada admins-everywhere", "PUT", "/v1/cluster/rules", {"text": rule}))[0] == 200
+        status, held = await ask(it, "ada admins-everywhere", "PUT", path, {"amount": "2"})
+        assert status == 202, held
+        request = f"/v1/decisions/{held['request']}"
+        assert (await ask(it, "bob admins-everywhere", "GET", request))[1]["before"] == {"amount": "1"}
+        assert (await ask(it, "bob admins-everywhere", "POST", f"{request}/agree"))[1]["status"] == "done"
+        _, budget = await ask(it, "ada admins-everywhere", "GET", path)
+        assert (budget["amount"], budget["warn"]) == ("2", 0.5)
+
+
+@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="three nodes: `make soak` runs it")
+def test_a_budget_of_one_holds_finishes_and_lets_go_through_a_change_of_leader(tmp_path):
+    with running_cluster(tmp_path, options=("--slots", "1", *LOAD)) as cluster:
+        first = cluster.leader()
+        first.request("PUT", "/v1/cost/prices", PRICES)
+        for id, each in {"order": BUYS, "slow": WAITS_AND_BUYS, "tell": workflow("inputs.text")}.items():
+            first.request("POST", "/v1/workflows", {"id": id, "workflow": each})
+        cost(first, "budget default --month 1.00 --notify tell --then hold")
+
+        def start(via, id, **more):
+            return via.request("POST", "/v1/executions", {"workflow_id": id, **more})["id"]
+
+        def statuses(via, ids, wait_s=0):
+            return [via.request("GET", f"/v1/executions/{id}?wait_s={wait_s}")["status"] for id in ids]
+
+        under_way = start(first, "slow")
+        for _ in range(3):
+            start(first, "order", wait_s=20)
+        eventually(
+            lambda: first.request("GET", f"{BUDGETS}/default:month")["state"] == "used_up",
+            timeout_s=30,
+            what="the verdict",
+        )
+        held = [start(first, "order") for _ in range(3)]
+        first.kill()
+        second = cluster.leader()
+        held.append(start(second, "order"))
+        second.request("POST", f"/v1/executions/{under_way}/signals/go", {})
+        assert statuses(second, [under_way], 25) == ["completed"]
+        assert statuses(second, held, 3) == ["queued"] * 4
+        [follower] = [each for each in cluster.alive() if each is not second]
+        assert "default:month  free" in cost(follower, "budget default --month 10")
+        assert statuses(second, held, 25) == ["completed"] * 4
+        assert second.request("GET", f"{BUDGETS}/default:month")["spent"] == "3.200000000"
+        told = second.request("GET", "/v1/executions?workflow=tell")["executions"]
+        assert [each["status"] for each in told] == ["completed"]
