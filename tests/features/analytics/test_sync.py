@@ -199,14 +199,15 @@ def test_polars_answers_ten_questions_of_the_copy_as_the_node_does(node, tmp_pat
 
 TYPES = {
     "Trino": "varchar|bigint|timestamp(6)|double|boolean|array(varchar)|array(bigint)|map(varchar, varchar)|"
-    "map(varchar, double)",
+    "map(varchar, double)|map(varchar, map(varchar, double))",
     "ClickHouse": "String|Int64|DateTime64(6, 'UTC')|Float64|Bool|Array(String)|Array(Int64)|Map(String, String)|"
-    "Map(String, Float64)",
+    "Map(String, Float64)|Map(String, Map(String, Float64))",
     "Spark": "string|bigint|timestamp|double|boolean|array<string>|array<bigint>|map<string, string>|"
-    "map<string, double>",
+    "map<string, double>|map<string, map<string, double>>",
 }
 OURS = (
-    "VARCHAR|BIGINT|TIMESTAMPTZ|DOUBLE|BOOLEAN|VARCHAR[]|BIGINT[]|MAP(VARCHAR, VARCHAR)|MAP(VARCHAR, DOUBLE)"
+    "VARCHAR|BIGINT|TIMESTAMPTZ|DOUBLE|BOOLEAN|VARCHAR[]|BIGINT[]|MAP(VARCHAR, VARCHAR)|MAP(VARCHAR, DOUBLE)|"
+    "MAP(VARCHAR, MAP(VARCHAR, DOUBLE))"
 )
 
 
