@@ -132,7 +132,7 @@ def _cpu(has: int, cpu: Spread) -> tuple[int, str]:
         text = f"more than {cpu_text(round(1000 * cpu.percentile))}: {_of(cpu.at_limit, cpu)} used all that they had"
         return millicpu, f"processors: {text}, and may have been slowed down; {_then(millicpu > has)}"
     needed = 1000 * HEADROOM * cpu.percentile
-    used = cpu_text(10 * max(math.ceil(100 * cpu.percentile), 1))
+    used = cpu_text(10 * max(math.ceil(100 * round(cpu.percentile, 3)), 1))
     return _unless_near(
         has, needed, round_cpu(needed)
     ), f"processors: {used} are enough for 99 % of the attempts"
