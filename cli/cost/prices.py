@@ -86,6 +86,9 @@ def show_command(addresses: list[str], as_json: bool) -> None:
 def _tell_unpriced(kept: Mapping[str, Any]) -> None:
     if nodes := kept["unpriced_nodes"]:
         note(one_line(f"no row fits {some(nodes)} today; one without labels would fit every node"))
+    if parts := kept["unoffered_parts"]:
+        text = f"a node has a price with the part {some(parts)}, and offers none: that share is idle"
+        note(f"{text}. Parts are cpu, memory, and the names of `start --resources`")
 
 
 def _toml(file: str, text: str) -> dict[str, Any]:

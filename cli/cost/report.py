@@ -175,7 +175,10 @@ def _tell_about(found: Json) -> None:
     of_it = f"; of the total {' and '.join(parts)}" if parts else ""
     note(f"{found['since']} to {found['until']} (UTC), in {found['currency']}{of_it}")
     if any(line["what"] == "not_in_tables" for line in found["lines"]):
-        note("not in the tables: executions that have not ended, or only just; --by workflow has them")
+        until = found["tables"]["complete_until"]
+        note(f"not in the tables: above all executions that had not ended by {until}")
+    if not found["lines"]:
+        note("nothing was counted: look at the days, and at the names of tenant and workflow")
 
 
 def _tell_what_lacks(found: Json) -> None:

@@ -269,7 +269,9 @@ class _Day:
     def _metered(self, key: UsageKey, name: str, units: float) -> Line:
         if name not in self._per_unit:
             price = self._chooser.meter(name, self._day)
-            self._per_unit[name] = price and (Fraction(price.price) * ONE / price.per).as_integer_ratio()
+            self._per_unit[name] = (
+                (Fraction(price.price) * ONE / price.per).as_integer_ratio() if price else None
+            )
         if (per_unit := self._per_unit[name]) is None:
             return Line(*key, "", name, units, 0, name, True, is_priced=False)
         above, below = units.as_integer_ratio()

@@ -54,6 +54,7 @@ def _reply(view: PricesView) -> Reply:
         "changed_at": time_text(kept.changed_at) if kept.revision else None,
         "changed_by": kept.changed_by or None,
         "unpriced_nodes": view.unpriced,
+        "unoffered_parts": view.unoffered,
     }
     return Reply(as_json(prices_object(kept.prices) | about))
 
@@ -78,6 +79,11 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "type": "array",
                 "items": TEXT,
                 "description": "Members that are up, and that no row fits today.",
+            },
+            "unoffered_parts": {
+                "type": "array",
+                "items": TEXT,
+                "description": "Of the price of a member that has no such thing: its share is idle.",
             },
         }
     )

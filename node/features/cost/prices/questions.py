@@ -13,6 +13,7 @@ from node.coordinator.state.usage import DAY_S
 from node.features.cost.prices import state
 from node.features.cost.prices.choosing import Chooser
 from node.features.cost.prices.state import PriceList, Prices, price_list_of
+from workflow.resources import amounts_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -25,6 +26,7 @@ class PricesView(Struct, frozen=True, array_like=True):
 
     kept: PriceList
     unpriced: list[str]
+    unoffered: list[str]  # parts of a price that such a member has nothing of
 
 
 class GetPrices(Question[PricesView], frozen=True, tag=1):
@@ -51,5 +53,12 @@ class SetPrices(Change[PricesView], frozen=True, tag=381):
 
 def _view(leader: Coordinator, kept: PriceList) -> PricesView:
     chooser, today = Chooser(kept.prices), int(leader.cluster_clock.now() // DAY_S)
-    members = leader.state.membership.members.values()
-    return PricesView(kept, sorted(m.id for m in members if m.up and chooser.node(m.labels, today) is None))
+    unpriced, unoffered = [], set()
+    for member in leader.state.membership.members.values():
+        if not member.up:
+            continue
+        if (price := chooser.node(member.labels, today)) is None:
+            unpriced.append(member.id)
+        elif member.offer is not None:
+            unoffered |= price.parts.keys() - amounts_of(member.offer.size).keys()
+    return PricesView(kept, sorted(unpriced), sorted(unoffered))

@@ -84,17 +84,17 @@ async def get_cost(call: Call) -> AnyReply:
     (by, tag), scope, limit = _by(values), _scope(call, values), values.whole("limit", 100)
     digits = values.whole("digits", -1)
     call.check_level(COST_LEVEL, "reports of cost")
-    report = await call.ask(GetCost(scope, by, limit))
-    sums, tables = report.sums, None
+    written = await call.ask(GetCost(scope, by, limit))
+    report = msgspec.json.decode(written, type=Report)
+    period, sums, tables = report.period, report.sums, None
     if report.charges:
-        inquiry = SplitCharges(report.charges, by, tag, limit)
+        inquiry = SplitCharges(report.charges, max(period.since, period.kept_since), by, tag, limit)
         found = await asked(call, inquiry, all_tenants=scope.tenant != call.caller.tenant)
         sums = split(report.totals.whole - report.totals.idle, found.value, by_tag=by == "tag") + sums
         tables = freshness_object(found.freshness)
     sums.sort(key=lambda each: each.day or 0)
     digits = _digits_for(report.totals.whole) if digits < 0 else digits
     shown = rounded([each.billionths for each in sums], digits)
-    period = report.period
     document = {
         "by": values.get("by", by),
         "currency": period.currency or None,
@@ -139,10 +139,10 @@ async def export_cost(call: Call) -> AnyReply:
         raise Conflict(f"{text} are not kept, so the bill would lack them; ask for the days since then")
     days = []  # all of them before the first byte: a file that has begun cannot be refused
     for day in range(period.since, min(period.until, int(period.as_of // DAY_S)) + 1):
-        currency, lines = await call.ask(GetCostLines(replace(scope, since=day, until=day)))
+        currency, arrays = await call.ask(GetCostLines(replace(scope, since=day, until=day)))
         if currency != period.currency:
             raise Conflict("the currency of the price list has changed meanwhile; ask again")
-        days.append(lines)
+        days.append(arrays)
     name = f"cost-{day_text(period.since)}-{day_text(period.until)}.csv"
     return StreamReply(
         _file(days, str(call.node.facts().get("cluster_id", "")), period.currency),
@@ -151,9 +151,13 @@ async def export_cost(call: Call) -> AnyReply:
     )
 
 
-async def _file(days: list[list[Line]], cluster_id: str, currency: str) -> AsyncIterator[bytes]:
+async def _file(days: list[list[str]], cluster_id: str, currency: str) -> AsyncIterator[bytes]:
     yield focus.HEADER
-    for lines in days:
+    for arrays in days:
+        lines: list[Line] = []
+        for array in arrays:
+            lines += msgspec.json.decode(array, type=list[Line])
+            await asyncio.sleep(0)
         lines.sort(key=focus.order)
         for start in range(0, len(lines), _ROWS_AT_ONCE):
             await asyncio.sleep(0)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from typing import Final
 
-import msgspec
 from msgspec import Struct
 
 from node.inquiry import Inquiry, Tables
@@ -22,7 +21,7 @@ class Charge(Struct, array_like=True, gc=False):
     kind: str | None  # of node; None: `counted` is a meter
     counted: str
     quantity: float
-    billionths: int
+    billionths: float
 
 
 class Share(Struct, array_like=True, frozen=True):
@@ -103,16 +102,18 @@ UNION ALL SELECT 'rest', '', '', '', sum(amount), count(*)
 
 
 class SplitCharges(Inquiry[Shares], frozen=True):
-    """`by`: `step`, `execution`, or `tag` with its name. No charge has a quantity of 0, and there is one."""
+    """`by`: `step`, `execution`, or `tag` with its name. `charges`: a JSON array of `Charge`s, none of a quantity
+    of 0 or of a day before `since`."""
 
-    charges: list[Charge]
+    charges: str
+    since: int
     by: str
     tag: str
     limit: int
 
     def period(self) -> tuple[float, float]:
         """An execution may end long after its attempts."""
-        return min(charge.day for charge in self.charges) * float(_DAY_S), math.inf
+        return self.since * float(_DAY_S), math.inf
 
     def answer(self, tables: Tables) -> Shares:
         """See Inquiry."""
@@ -124,7 +125,7 @@ class SplitCharges(Inquiry[Shares], frozen=True):
             since=self.period()[0],
             limit=self.limit,
         )
-        rows = tables.rows(sql, msgspec.json.encode(self.charges).decode(), *([self.tag] if is_tag else []))
+        rows = tables.rows(sql, self.charges, *([self.tag] if is_tag else []))
         found = sorted(
             (Share(*row[1:5]) for row in rows if row[0] == "found"),
             key=lambda share: (-share.billionths, share.tenant, share.workflow, share.name),

@@ -1,4 +1,7 @@
-"""What the leader is asked about what was spent. It answers in portions, and others run in between."""
+"""What the leader is asked about what was spent. It answers in portions, and others run in between.
+
+Answers with amounts are JSON: billionths may have more than the 64 bits of msgpack's numbers.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ import math
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Final
 
+import msgspec
 from msgspec import Struct
 
 from node.cluster.questions import Question
@@ -28,6 +32,7 @@ cost_lines_max: Final = 100_000
 """Of what travels unsummed: the lines of one day of an export, and the charges that the tables split. Some 10 MB."""
 unpriced_max: Final = 100
 """Of each sort that a report names: the largest."""
+_CHARGES_AT_ONCE: Final = 1000
 _METHOD: Final = "engine.prices"
 
 
@@ -59,7 +64,7 @@ class Report(Struct, array_like=True, frozen=True):
     totals: Totals
     has_idle: bool  # the caller may see it, and has asked for the whole cluster
     sums: list[Sum]
-    charges: list[Charge]
+    charges: str  # for `SplitCharges`, unread on the way; "": there is nothing to split
     unpriced_nodes: list[tuple[str, float]]  # labels as JSON, seconds
     unpriced_kinds: list[str]
     unpriced_meters: list[tuple[str, float]]
@@ -76,8 +81,8 @@ class GetCostPeriod(Question[Period], frozen=True, tag=2):
         return _period(leader, self.scope)
 
 
-class GetCost(Question[Report], frozen=True, tag=3):
-    """Raises TooLarge."""
+class GetCost(Question[str], frozen=True, tag=3):
+    """A `Report`. Raises TooLarge."""
 
     method = _METHOD
     asked_by = "any node"
@@ -85,7 +90,7 @@ class GetCost(Question[Report], frozen=True, tag=3):
     by: By
     limit: int
 
-    async def answer(self, leader: Coordinator) -> Report:
+    async def answer(self, leader: Coordinator) -> str:
         period, summing, nodes = _period(leader, self.scope), Summing(self.by), Bill()
         has_idle = _has_idle(leader, self.scope)
         async for portion in _seen(leader, self.scope, period):
@@ -96,31 +101,33 @@ class GetCost(Question[Report], frozen=True, tag=3):
         for some in summing.sums(self.limit):
             sums += some
             await asyncio.sleep(0)
-        return Report(
+        report = Report(
             period,
             summing.totals,
             has_idle,
             sums,
-            [charge for charge in summing.charges.values() if charge.billionths],
+            await _encoded(list(summing.charges.values())),
             _largest(nodes.unpriced_nodes),
             sorted(summing.unpriced_kinds)[:unpriced_max],
             _largest(summing.unpriced_meters),
         )
+        return msgspec.json.encode(report).decode()
 
 
-class GetCostLines(Question[tuple[str, list[Line]]], frozen=True, tag=4):
-    """The currency, and the lines as they are. Raises TooLarge."""
+class GetCostLines(Question[tuple[str, list[str]]], frozen=True, tag=4):
+    """The currency, and arrays of `Line`s. Raises TooLarge."""
 
     method = _METHOD
     asked_by = "any node"
     scope: Scope
 
-    async def answer(self, leader: Coordinator) -> tuple[str, list[Line]]:
-        period, lines = _period(leader, self.scope), []
+    async def answer(self, leader: Coordinator) -> tuple[str, list[str]]:
+        period, arrays, count = _period(leader, self.scope), [], 0
         async for portion in _seen(leader, self.scope, period):
-            lines += portion.lines
-            _check_size(len(lines), "on one day", "export tenant by tenant")
-        return period.currency, lines
+            arrays.append(msgspec.json.encode(portion.lines).decode())
+            count += len(portion.lines)
+            _check_size(count, "on one day", "export tenant by tenant")
+        return period.currency, arrays
 
 
 def _period(leader: Coordinator, scope: Scope) -> Period:
@@ -150,6 +157,15 @@ async def _seen(leader: Coordinator, scope: Scope, period: Period) -> AsyncItera
     async for portion in priced_in_portions(leader.state, period.as_of, days):
         unpriced = portion.unpriced_nodes if has_idle else {}
         yield Bill(list(filter(is_seen, portion.lines)), unpriced_nodes=unpriced)
+
+
+async def _encoded(charges: list[Charge]) -> str:
+    pieces = []
+    for start in range(0, len(charges), _CHARGES_AT_ONCE):
+        if some := [charge for charge in charges[start : start + _CHARGES_AT_ONCE] if charge.billionths]:
+            pieces.append(msgspec.json.encode(some)[1:-1].decode())
+        await asyncio.sleep(0)
+    return f"[{','.join(pieces)}]" if pieces else ""
 
 
 def _check_size(count: int, which: str, what_to_do: str) -> None:

@@ -17,7 +17,7 @@ from workflow.resources import CPU, SLOTS
 By = Literal["workflow", "tenant", "day", "day,workflow", "tag", "step", "execution"]
 What = Literal["used", "rest", "untagged", "not_in_tables", "idle"]
 BY_TABLES: Final = ("tag", "step", "execution")
-_PORTION: Final = 2000
+_PORTION: Final = 1000
 _FINE: Final = 1_000_000
 
 _Who = tuple[str | None, str | None]
@@ -90,7 +90,7 @@ class Summing:
         key = line.day, line.tenant, line.workflow, None if line.is_meter else line.kind, line.counted
         known = self.charges.get(key)
         if known is None:
-            known = self.charges[key] = Charge(*key, 0.0, 0)
+            known = self.charges[key] = Charge(*key, 0.0, 0.0)
         known.billionths += line.billionths
         if line.counted != SLOTS or line.what == CPU or line.is_meter:  # slots are in the lines of two parts
             known.quantity += line.quantity
@@ -126,7 +126,9 @@ class Summing:
 def split(billionths: int, shares: Shares, *, by_tag: bool) -> list[Sum]:
     """So much, to the last digit, in the proportions that the tables have given."""
     sums = [
-        Sum("used", 0, None, *((None, None) if by_tag else (each.tenant, each.workflow)), name=each.name)
+        Sum("used", 0, name=each.name)
+        if by_tag
+        else Sum("used", 0, None, each.tenant, each.workflow, each.name)
         for each in shares.found
     ]
     weights = [each.billionths for each in shares.found]
@@ -141,4 +143,4 @@ def split(billionths: int, shares: Shares, *, by_tag: bool) -> list[Sum]:
             weights.append(weight)
     for each, amount in zip(sums, shared_out(billionths, [round(w * _FINE) for w in weights]), strict=True):
         each.billionths = amount
-    return sums
+    return [each for each in sums if each.billionths or each.what in ("used", "rest")]

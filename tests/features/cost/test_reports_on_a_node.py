@@ -1,0 +1,227 @@
+"""`cost`, `cost prices` and `cost export` on a real node, of executions that it has run."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import subprocess
+from decimal import Decimal
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import jsonschema
+import pytest
+
+from tests.cluster_process import eventually
+from tests.features.cost import metering_steps
+from tests.node_process import node, run_cli
+
+pytestmark = pytest.mark.timeout(120)
+
+ROOT = Path(__file__).resolve().parents[3]
+EXAMPLE = ROOT / "examples/prices.toml"
+VALIDATOR = ROOT / "build/tools/focus"
+ALL_WAYS = ("workflow", "tenant", "day", "day,workflow", "tag:team", "step", "execution")
+FORMULA = "=cmd|x;@y"
+
+
+def buys(**bought):
+    return {"language": 2, "nodes": [{"id": "buy", "type": "t.buy", "data": {"bought": bought}}], "edges": []}
+
+
+class Person:
+    """Somebody with a new token."""
+
+    def __init__(self, served, tenant, role):
+        self._address = served.address
+        self._token = served.request(
+            "POST", "/v1/access/tokens", {"name": role, "role": role, "tenant": tenant}
+        )
+
+    def ask(self, path, body=None, method=None):
+        data = None if body is None else json.dumps(body).encode()
+        headers = {"Authorization": f"Bearer {self._token['text']}", "Content-Type": "application/json"}
+        try:
+            with urlopen(Request(self._address + path, data, headers, method=method), timeout=60) as answer:
+                return (
+                    json.load(answer) if "json" in answer.headers["Content-Type"] else answer.read().decode()
+                )
+        except HTTPError as error:
+            with error:
+                return error.status
+
+    def run(self, id, workflow, **tags):
+        self.ask("/v1/workflows", {"id": id, "workflow": workflow})
+        path = "/v1/executions/" + self.ask("/v1/executions", {"workflow_id": id, "tags": tags})["id"]
+        eventually(lambda: self.ask(path)["status"] == "completed", timeout_s=30, what="it completes")
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    options = ("--slots", "2", "--labels", f"class={FORMULA}", "--load", metering_steps.__name__)
+    with node(tmp_path_factory.mktemp("reports") / "n", *options) as running:
+        eventually(
+            lambda: running.request("GET", "/v1/cost")["unpriced"]["nodes"], timeout_s=30, what="nodes count"
+        )
+        with pytest.raises(HTTPError, match="409"):
+            running.request("GET", "/v1/cost/export")
+        assert run_cli("cost", "prices", "set", str(EXAMPLE), node=running).returncode == 0
+        shop, lab = Person(running, "shop", "author"), Person(running, "lab", "author")
+        shop.run("order", buys(llm_tokens=1834, stamps=2), team="red")
+        shop.run("wages", buys(sms=10))
+        lab.run("huge", buys(sms=1e15), team="blue")  # its billionths have more than 64 bits
+        eventually(
+            lambda: all(
+                line["what"] != "not_in_tables"
+                for line in running.request("GET", "/v1/cost?by=step")["lines"]
+            ),
+            timeout_s=30,
+            what="the tables have them",
+        )
+        yield running
+
+
+def units(text):
+    return int(text.replace(".", ""))
+
+
+def within_a_minute(served, ask):
+    """Nodes cost more with each minute."""
+    while True:
+        before, found = served.request("GET", "/v1/cost"), ask()
+        if served.request("GET", "/v1/cost")["total"] == before["total"]:
+            return before, found
+
+
+def test_every_way_of_summing_has_the_same_total_to_the_last_digit(served):
+    first, reports = within_a_minute(
+        served, lambda: [served.request("GET", f"/v1/cost?by={by}") for by in ALL_WAYS]
+    )
+    components = served.request("GET", "/v1/openapi.json")["components"]
+    for found in reports:
+        jsonschema.validate(found, {"$ref": "#/components/schemas/CostReport", "components": components})
+        assert found["total"] == first["total"]
+        for digits in ("amount", "rounded"):
+            assert sum(units(line[digits]) for line in found["lines"]) == units(found["total"][digits])
+    assert first["total"]["meters"] == "75000000000000.755502000"
+    assert [line.get("workflow_id", "idle") for line in first["lines"]] == ["huge", "wages", "order", "idle"]
+    assert [line.get("tag", line["what"]) for line in reports[4]["lines"]] == [
+        "blue",
+        "red",
+        "untagged",
+        "idle",
+    ]
+    assert first["unpriced"] == {"nodes": [], "classes": [], "meters": [{"name": "stamps", "units": 2}]}
+
+
+def test_a_tenant_sees_its_own_lines_as_far_as_its_rules_let_it_and_neither_idle_nor_prices(served):
+    admin, viewer = Person(served, "shop", "admin"), Person(served, "shop", "viewer")
+    found = viewer.ask("/v1/cost")
+    assert [line["workflow_id"] for line in found["lines"]] == ["wages", "order"]
+    assert (found["total"]["idle"], found["total"]["meters"]) == (None, "0.755502000")
+    assert (
+        served.request("GET", "/v1/cost?tenant=shop&by=step")["total"]["rounded"] == found["total"]["rounded"]
+    )
+    assert {viewer.ask(f"/v1/cost{path}") for path in ("?tenant=lab", "/export?tenant=lab", "/prices")} == {
+        403
+    }
+    assert admin.ask("/v1/cost/prices", {"currency": "EUR"}, "PUT") == 403
+
+    admin.ask(
+        "/v1/access/rules", {"text": 'forbid (principal, action, resource == Workflow::"wages");'}, "PUT"
+    )
+    try:
+        for by in ("workflow", "execution"):
+            found = viewer.ask(f"/v1/cost?by={by}")
+            assert [line["workflow_id"] for line in found["lines"]] == ["order"]
+            assert found["total"]["meters"] == "0.005502000"
+        assert {row["ResourceName"] for row in rows_in(viewer.ask("/v1/cost/export"))} == {"order"}
+    finally:
+        admin.ask("/v1/access/rules", {"text": ""}, "PUT")
+
+
+def test_a_corrected_price_corrects_the_past_and_what_is_shown_can_be_set_again(served, tmp_path):
+    text = (
+        'currency = "usd"\n[[nodes]]\nper_hour = 1\nlabels = { preemptible = true, "ü b" = "\\u001b\\"😀" }\n'
+        'valid_from = "2026-12-01"\n[[meters]]\nname = "llm_tokens"\nprice = 0.10\nper = 1e3\nvalid_from = 2020-01-01'
+    )
+    (file := tmp_path / "p.toml").write_bytes(text.replace("\n", "\r\n").encode("utf-16"))
+    try:
+        assert "no row fits" in run_cli("cost", "prices", "set", str(file), node=served).stderr
+        kept = served.request("GET", "/v1/cost/prices")
+        assert kept["meters"] == [
+            {"name": "llm_tokens", "price": "0.10", "per": 1000, "valid_from": "2020-01-01"}
+        ]
+        assert kept["nodes"][0]["labels"] == {"preemptible": "true", "ü b": '\x1b"😀'}
+        shown = run_cli("cost", "--by", "tenant", "--last", "2d", node=served)
+        assert shown.stdout.splitlines() == ["shop\t0.183\t100.0 %", "lab\t0.000\t0.0 %", "total\t0.183\t"]
+        assert f"counted as 0: nodes with class={FORMULA}" in shown.stderr
+        assert "counted as 0: the meter sms" in shown.stderr
+
+        file.write_text(run_cli("cost", "prices", "show", node=served).stdout)
+        assert json.loads(run_cli("cost", "prices", "set", str(file), "--json", node=served).stdout) == kept
+
+        file.write_text('currency = "EUR"\n[[nodes]]\nper_hour = 1\n\n[[nodes]]\nper_hour = 2\n')
+        refused = run_cli("cost", "prices", "set", str(file), node=served)
+        assert refused.returncode == 1
+        assert "[[nodes]] of line 5: overlaps with [[nodes]] of line 2" in refused.stderr
+
+        misspelt = {"currency": "EUR", "nodes": [{"per_hour": "1", "parts": {"cpu": "0.5", "ram": "0.5"}}]}
+        assert served.request("PUT", "/v1/cost/prices", misspelt)["unoffered_parts"] == ["ram"]
+    finally:
+        run_cli("cost", "prices", "set", str(EXAMPLE), node=served)
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "by=tag",
+        "by=step:x",
+        "last=24h",
+        "month=12",
+        "month=2026-12&last=3d",
+        "since=2026-12-05&until=2026-12-01",
+    ],
+)
+def test_a_bad_query_is_refused(served, query):
+    with pytest.raises(HTTPError, match="400"):
+        served.request("GET", f"/v1/cost?{query}")
+
+
+def rows_in(text):
+    return list(csv.DictReader(io.StringIO(text, newline="")))
+
+
+def test_the_export_adds_up_to_the_report_and_its_names_stay_text(served):
+    report, done = within_a_minute(
+        served, lambda: run_cli("cost", "export", "--format", "focus", node=served)
+    )
+    rows = rows_in(done.stdout)
+    assert sum(units(row["BilledCost"]) for row in rows) == units(report["total"]["amount"])
+    assert {row["x_Use"] for row in rows} == {"used", "idle"}
+    assert {row["x_NodeClass"] for row in rows} == {"", "'=cmd|x;'@y"}
+    for row in rows:
+        cost = Decimal(row["ListUnitPrice"]) * Decimal(row["PricingQuantity"])
+        assert float(cost) == pytest.approx(float(row["ListCost"]), rel=1e-9)
+    assert "some rows lack a price" in done.stderr
+    with pytest.raises(HTTPError, match="409"):  # its first days are not kept
+        served.request("GET", "/v1/cost/export?last=90d")
+
+
+@pytest.mark.skipif(
+    not (VALIDATOR / "ready").exists(), reason="no focus-validator: .ci/run makes build/tools/focus"
+)
+def test_the_validator_of_focus_accepts_the_export_and_not_a_broken_one(served, tmp_path):
+    good, broken = tmp_path / "good.csv", tmp_path / "broken.csv"
+    month = served.request("GET", "/v1/cost")["until"][:7]
+    run_cli("cost", "export", "--month", month, "--output", str(good), node=served)
+    broken.write_bytes(good.read_bytes().replace(b"Usage-Based", b"Often"))
+    # It ends with status 0 whatever it finds, and looks for its list of currencies below the working directory.
+    [packages] = VALIDATOR.glob("lib/*/site-packages")
+    both = "from focus_validator.main import *\nfor file in sys.argv[1:]: sys.argv[1:] = ['--data-file', file]; main()"
+    command = [VALIDATOR / "bin/python", "-c", both, good, broken]
+    said = subprocess.run(command, cwd=packages, capture_output=True, text=True, check=True).stdout
+    assert said.startswith("Validation succeeded.\nErrors encountered:\nChargeFrequency_Enum failed"), said
+    assert said.endswith("Validation failed!\n")
