@@ -54,6 +54,14 @@ async def test_a_drain_is_put_on_and_taken_back(served: Served) -> None:
     assert (status, answer["id"]) == (202, "n2")
 
 
+async def test_a_drain_may_have_a_deadline_of_up_to_a_day(served: Served) -> None:
+    status, answer = await call(served, "POST", "/v1/cluster/members/n2/drain", {"within_s": 25})
+    assert (status, answer["draining"], answer["gone_by"][-1]) == (202, True, "Z")
+    for body in ({"within_s": -1}, {"within_s": 86_401}, {"within_s": 5, "on": False}):
+        status, problem = await call(served, "POST", "/v1/cluster/members/n2/drain", body)
+        assert (status, "within_s" in str(problem)) == (400, True)
+
+
 async def test_a_pause_is_put_on_and_taken_back(served: Served) -> None:
     body = {"by": "ann", "reason": "look"}
     status, answer = await call(served, "POST", "/v1/cluster/members/n2/pause", body)

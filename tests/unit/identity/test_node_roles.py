@@ -21,6 +21,8 @@ VOTERS_ONLY = {
     "task.Refusal",
     "task.Tasks",
     "task.CancelAttempts",
+    "task.GiveBack",
+    "task.GiveUp",
     "task.OutcomesTaken",
     "task.HeartbeatTaken",
     "call.join.ca_key",

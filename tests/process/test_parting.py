@@ -1,0 +1,176 @@
+"""A node that leaves, with real runners and real nodes: nothing is in doubt, and no retry is used up."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.worker import parting
+from tests.cluster_process import Cluster, eventually, running_cluster
+from tests.node_process import run_cli
+from tests.process.worker_pool import running_pool, until
+from thaiyyal.client import Start, SyncClient
+
+STEPS = "tests.process.parting_steps"
+OPTIONS = ("--slots", "2", "--load", STEPS)
+SPOT = ("--labels", "class=spot,preemptible=true")
+pytestmark = pytest.mark.timeout(180)
+in_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with THAIYYAL_SOAK=1")
+
+
+async def test_what_has_not_begun_goes_back_and_a_write_that_runs_goes_on(tmp_path: Path) -> None:
+    async with running_pool(load=(STEPS,), steal_after_s=60.0) as under_test:
+        log = tmp_path / "log"
+        data = {"log": str(log), "until": str(tmp_path / "go")}
+        runs, behind = (under_test.submit("write_computes", data=data) for _ in range(2))
+        await until(log.exists)
+        without_plan = under_test.submit("write_awaits", data=data)
+        under_test.pool.give_back([runs, behind, without_plan])
+        for key in (behind, without_plan):
+            lost = (await under_test.outcome(key)).lost
+            assert lost is not None
+            assert not lost.started
+        (tmp_path / "go").touch()
+        assert (await under_test.result(runs)).error is None
+        assert len(log.read_text().split()) == 1
+
+
+async def test_a_step_that_is_given_up_ends_its_runner_only_after_the_write_beside_it(tmp_path: Path) -> None:
+    async with running_pool(load=(STEPS,)) as under_test:
+        go = tmp_path / "go"
+        write = under_test.submit("write_awaits", data={"log": str(tmp_path / "w"), "until": str(go)})
+        pure = under_test.submit("pure_computes", effect="pure", data={"log": str(tmp_path / "p")})
+        await until(lambda: (tmp_path / "w").exists() and (tmp_path / "p").exists())
+        under_test.pool.give_up([pure])
+        under_test.pool.cancel(*pure)  # as a leader says that does not know of it
+        await asyncio.sleep(3 * parting.LOOK_S)
+        assert not under_test.outcomes
+        go.touch()
+        assert (await under_test.result(write)).error is None
+        assert (await under_test.outcome(pure)).lost is not None
+
+
+def one_step(kind: str, log: Path, policy: dict[str, Any], **data: Any) -> Start:
+    policy = {"retry": {"max_attempts": 1}, **policy}
+    step = {"id": "s", "type": kind, "data": {"log": str(log), **data}, "policy": policy}
+    return Start(workflow={"language": 2, "nodes": [step], "edges": []})
+
+
+def failures(client: SyncClient, id: str) -> list[str]:
+    return [event.detail["code"] for event in client.history(id) if "code" in event.detail]
+
+
+@pytest.mark.parametrize("notice", ["drain", pytest.param("SIGTERM", marks=in_soak)])
+def test_a_preemptible_node_goes_under_load_with_no_write_in_doubt_and_no_retry_used(
+    tmp_path: Path, notice: str
+) -> None:
+    with (
+        running_cluster(tmp_path / "nodes", voters=1, options=OPTIONS) as cluster,
+        cluster.client() as client,
+    ):
+        spot = cluster.add("w0", options=(*SPOT, "--slots", "3", "--drain-time", "5s"))
+        cluster.wait_formed(voters=1, up=2)
+        pid, go = str(spot.pid), tmp_path / "go"
+        rather, only = {"labels": {"prefer:class": "spot"}}, {"labels": {"preemptible": "true"}}
+        ids: dict[str, str] = {}
+
+        def start(name: str, kind: str, policy: dict[str, Any], **data: Any) -> None:
+            (started,) = client.batch([one_step(kind, tmp_path / name, policy, **data)])
+            ids[name] = started.id
+
+        def began_on(name: str) -> list[str]:
+            return (tmp_path / name).read_text().split()
+
+        start("long pure", "pure_computes", rather, until=str(go))
+        start("long read", "read_awaits", rather, until=str(go))
+        start(
+            "long sized",
+            "pure_computes",
+            rather | {"resources": {"cpu": 0.1, "memory": "256MiB"}},
+            until=str(go),
+        )
+        start("long write", "write_awaits", rather, until=str(go))
+        start("write that asks for it", "write_awaits", only, until=str(tmp_path / "written"))
+        eventually(lambda: all(began_on(name) for name in ids), timeout_s=30, what="all have begun")
+        assert [name for name in ids if "write" in name and began_on(name) == [pid]] == [
+            "write that asks for it"
+        ]
+        for number in range(12):
+            for kind in ("pure_computes", "read_awaits", "write_computes", "write_awaits"):
+                start(f"short {kind} {number}", kind, rather, seconds=0.1)
+
+        if notice == "drain":
+            told = run_cli("drain", cluster.ids["w0"], "--within", "5s", "--json", node=cluster.nodes["v0"])
+            assert json.loads(told.stdout)["gone_by"]
+        else:
+            spot.process.terminate()
+        deadline = time.monotonic() + 5
+        eventually(lambda: began_on("long read")[1:], timeout_s=5, what="the read runs elsewhere")
+        (tmp_path / "written").touch()
+        while time.monotonic() < deadline and spot in cluster.alive() and cluster.members()["w0"]["running"]:
+            time.sleep(0.05)
+        assert not cluster.members()["w0"]["running"], "nothing is left to the deadline"
+        if notice == "SIGTERM":
+            assert spot.wait() == 0
+        spot.kill()
+        go.touch()
+
+        assert {client.wait(id, timeout_s=60).status for id in ids.values()} == {"completed"}
+        for name, id in ids.items():
+            if "write" in name:
+                assert (len(began_on(name)), failures(client, id)) == (1, []), name
+            else:
+                assert failures(client, id) in (
+                    [["handed_over"]] if "long" in name else [[], ["handed_over"]]
+                ), name
+
+
+def kinds(cluster: Cluster) -> list[str]:
+    return sorted(each["labels"]["class"] for each in cluster.members().values() if each["role"] == "worker")
+
+
+@in_soak
+def test_pools_start_the_cheapest_kind_that_can_take_what_waits_and_go_back_to_none(tmp_path: Path) -> None:
+    options = (*OPTIONS, "--queues", "nothing")
+    with (
+        running_cluster(tmp_path / "nodes", voters=1, options=options) as cluster,
+        cluster.client() as client,
+    ):
+        voter = cluster.nodes["v0"]
+        rows = [
+            {"labels": {"class": name}, "per_hour": price} for name, price in (("spot", "0.1"), ("big", "2"))
+        ]
+        voter.request("PUT", "/v1/cost/prices", {"currency": "EUR", "nodes": rows})
+        command = [sys.executable, "-m", "cli.main", "autoscale", "--node", voter.address]
+        command += ["--pool", "big=0-1", "--pool-resources", "big:gpu=1"]
+        command += ["--pool", "spot=0-1", "--pool-labels", "spot:preemptible=true"]
+        command += ["--slots", "2", "--grow-after", "1s", "--shrink-after", "2s", "--", "--load", STEPS]
+        scaling = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        gpu = {"cpu": 0.1, "memory": "256MiB", "gpu": 1}
+        try:
+            client.batch([one_step("pure_computes", tmp_path / "never", {"labels": {"class": "other"}})])
+            for kind, policy, wanted in (
+                ("read_awaits", {}, "spot"),
+                ("write_awaits", {}, "big"),
+                ("pure_computes", {"resources": gpu}, "big"),
+            ):
+                log = tmp_path / kind
+                (started,) = client.batch([one_step(kind, log, policy, seconds=5)])
+                eventually(log.exists, timeout_s=60, what=f"{kind} runs")
+                assert kinds(cluster) == [wanted]
+                assert client.wait(started.id, timeout_s=60).status == "completed"
+                assert len(log.read_text().split()) == 1
+                eventually(lambda: not kinds(cluster), timeout_s=60, what="no worker is left")
+        finally:
+            scaling.terminate()
+            told, _ = scaling.communicate(timeout=60)
+        print(told)
+        assert told.count("no pool can take what waits in queue default and needs class=other") == 1

@@ -1,0 +1,52 @@
+"""Work by what it needs of a node, as the leader tells it to whoever scales."""
+
+from __future__ import annotations
+
+import asyncio
+
+from node.features.queues.questions import GetDemand, GetWork, PauseQueue
+from node.offer import Offer
+from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
+from tests.unit.coordinator.plans import Seg, make_plan
+from tests.unit.coordinator.test_demand import engine_of
+from workflow.messages import Resources, Size, StepPolicy
+from workflow.resources import GIB
+
+SIZE = Size(1000, 3 * GIB)
+PLANS = {
+    "read": make_plan([Seg(effect="read")], name="read"),
+    "write": make_plan([Seg(effect="write")], name="write"),
+    "sized": make_plan([Seg(policy=StepPolicy(resources=Resources(SIZE, SIZE.memory)))], name="sized"),
+}
+
+
+@virtual
+async def test_writes_are_told_apart_before_any_node_is_preemptible_and_a_paused_queue_needs_none(tmp_path):
+    async with cluster_of(tmp_path, PLANS, behave=stays) as cluster:
+        await only(cluster, "nobody")
+        await cluster.coordinator.start([cluster.request(plan) for plan in ("read", "write", "write")])
+        ask = engine_of(cluster.coordinator).ask
+        await asyncio.sleep(1)
+        await ask(GetWork())
+        await asyncio.sleep(1)
+        needs = (await ask(GetWork())).needs
+        assert [(need.is_steady, need.waiting, need.load) for need in needs] == [(True, 2, 1), (False, 1, 1)]
+        await ask(PauseQueue("default"))
+        assert (await ask(GetWork())).needs == []
+
+
+@virtual
+async def test_steps_with_resources_count_while_they_wait_and_while_they_run(tmp_path):
+    async with cluster_of(tmp_path, PLANS, behave=stays) as cluster:
+        cluster.add_worker("w1", offer=Offer(Size(4000, 8 * GIB)))
+        await cluster.admit("w1")
+        await cluster.coordinator.start([cluster.request("sized") for _ in range(5)])
+        await cluster.until(lambda: len(cluster.workers["w1"].pool.frames) == 2)
+        ask = engine_of(cluster.coordinator).ask
+        work = await ask(GetWork())
+        assert [(need.size, need.running, need.waiting, need.load) for need in work.needs] == [
+            (SIZE, 2, 3, 3)
+        ]
+        assert [room.held for room in work.rooms] == [None, Size(2000, 6 * GIB)]
+        total = (await ask(GetDemand()))[0]
+        assert (total.backlog, total.slots_busy) == (3, 2 * 6 / 8)
