@@ -157,6 +157,7 @@ class WorkerPool:
             shared=self._shared_runners,
             hand_to=self._hand_to,
             finish=self._finish,
+            heartbeat=self.on_waiting,
         )
         self._hosted: HostedTasks | None = None
         if hosts is not None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -31,6 +32,7 @@ _WEIGHTS: Final = {NODES: 10_000, STEPS: 5_000, SLOTS: 100}
 _CONTROLLERS: Final = ("cpu", "memory", "pids")
 _PERIOD_US: Final = 100_000
 _MOVES_MAX: Final = 20  # rounds of moving processes that start others meanwhile
+_SWEEP_S_MAX: Final = 2.0  # what has not died by then is removed at the next start
 _SYSTEMD: Final = Path("/run/systemd/system")
 _HOW: Final = (
     "a service needs Delegate=yes (deploy/systemd), a terminal `systemd-run --user --scope -p Delegate=yes`, "
@@ -100,7 +102,7 @@ class Groups:
             raise NoGroups(
                 f"the control group {self._given} cannot be divided ({error.strerror}): {_HOW}"
             ) from None
-        self.sweep()
+        self._sweep()
 
     def make(self, size: Size, processes_max: int) -> Group:
         """An empty one with these limits. Raises OSError."""
@@ -130,12 +132,14 @@ class Groups:
                 _write(self._given / SLOTS / "cgroup.procs", pid)
         self._in_slots = present
 
-    def sweep(self) -> None:
-        """End and remove the groups of nodes that are gone."""
+    def _sweep(self) -> None:
+        """End and remove the groups of nodes that are gone: their memory is about to be offered again."""
+        deadline = time.monotonic() + _SWEEP_S_MAX
         for folder in (self._given / STEPS).glob("*-*-*"):
             pid = folder.name.partition("-")[0]
             if pid.isdigit() and not folder.name.startswith(f"{_name_of(int(pid))}-"):
-                Group(folder).remove()
+                while not Group(folder).remove() and time.monotonic() < deadline:
+                    time.sleep(0.01)
 
     def _divide(self) -> None:
         given, controllers = self._given, " ".join(f"+{name}" for name in _CONTROLLERS)

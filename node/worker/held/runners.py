@@ -23,7 +23,7 @@ from node.worker.child import Launch
 from node.worker.dispatch import Dispatch
 from node.worker.held.holding import Hold, Holding, Measured
 from node.worker.held.own import Own
-from node.worker.messages import FromRunner, SegmentResult, TaskOutcome
+from node.worker.messages import FromRunner, SegmentResult, TaskHeartbeat, TaskOutcome
 from node.worker.settings import WorkerSettings
 from node.worker.supervisor import LostRunner, Runner, SupervisorEvents, log_loss
 from node.worker.walls.cells import Cell
@@ -67,8 +67,9 @@ class HeldRunners:
         shared: Callable[[], Iterable[Runner]],
         hand_to: Callable[[Runner, list[Dispatch]], None],
         finish: Callable[[Dispatch, TaskOutcome], None],
+        heartbeat: Callable[[TaskHeartbeat], None],
     ) -> None:
-        """`shared`: all other runners."""
+        """`shared`: all other runners. `heartbeat`: for tasks whose runner starts, as they cannot give one yet."""
         self.runners_started = self.runners_lost = 0
         self.stays: Final[dict[Dispatch, Stay]] = {}
         self.waiting: Final[dict[Dispatch, Size]] = {}  # for room, longest wait first
@@ -79,6 +80,7 @@ class HeldRunners:
         self._shared = shared
         self._hand_to = hand_to
         self._finish = finish
+        self._heartbeat = heartbeat
         self._stay_of: dict[Runner, Stay] = {}
         self._starts_from = 0.0  # after a start that failed: its task may be back at once
         self._is_closing = False
@@ -188,6 +190,8 @@ class HeldRunners:
     def _look(self) -> None:
         self._timer = None
         for stay in self.stays.values():
+            if stay.is_waiting:
+                self._heartbeat(TaskHeartbeat(*stay.dispatch.key, None))
             if isinstance(stay.own, Walled):
                 stay.own.end_if_overdue(clocks.awake())
         self._put_slots_behind()
@@ -214,6 +218,7 @@ class HeldRunners:
         self._hand_to(runner, [dispatch])
         if runner.tasks:
             stay.began_at = clocks.awake()
+            self._heartbeat(TaskHeartbeat(*dispatch.key, None))
         else:
             stay.own.end()
 
@@ -248,9 +253,9 @@ class HeldRunners:
         del self.stays[dispatch], self._stay_of[stay.own.runner]
         self._holding.give_back(stay.hold)
         self._one_is_gone.set()
-        if measured.is_exceeded and dispatch.stop is None and not _has_succeeded(outcome):
-            if outcome is not None or self.waiting.pop(dispatch, None) or stay.is_waiting:
-                outcome = _out_of_memory(stay)
+        is_here = outcome is not None or stay.is_waiting or dispatch in self.waiting
+        if measured.is_exceeded and is_here and dispatch.stop is None and not _has_succeeded(outcome):
+            outcome = _out_of_memory(stay)
         elif stay.is_waiting and failure and not self._is_closing:
             outcome = self._start_failed(dispatch, failure)
         elif stay.is_waiting:
