@@ -13,11 +13,13 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
+import msgspec
+
 from cli import audit_health, audit_stream_health, step_health, trigger_health
 from cli.agreements import moment_text
 from cli.analytics import health as analytics_health
 from cli.findings import Finding
-from cli.output import some
+from cli.output import one_line, some
 from cli.probes import closed_ports, data_directory, sync_s
 from cli.questions import IMPATIENT
 from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
@@ -26,6 +28,8 @@ from thaiyyal.decisions import Decision
 from thaiyyal.packages import Package
 from thaiyyal.schedules import Calendar
 from thaiyyal.triggers import Trigger
+from workflow.messages import Size
+from workflow.resources import size_text
 
 clock_off_warn_s: Final = 2.0  # as `members` says it; a word of a busy node may be a second late
 certificate_left_warn: Final = timedelta(days=5)  # a sixth of the usual life
@@ -464,6 +468,7 @@ def _waiting(facts: Facts) -> Finding:
     if unfit:
         texts = [
             f"{reason['waiting']} tasks of queue {reason.get('queue') or 'default'}{_labels_text(reason)}"
+            + _size_text(reason)
             + " that need walls" * bool(reason.get("needs_walls"))
             + f" with steps of {reason.get('package')}" * bool(reason.get("package"))
             for reason in unfit
@@ -473,6 +478,7 @@ def _waiting(facts: Facts) -> Finding:
             "warn",
             f"nobody can take {'; '.join(texts)}",
             "Start a node with these queues and labels (`start --queues … --labels …`)."
+            + " `members` tells what nodes offer (`start --resources …`)." * any(map(_size_text, unfit))
             + " `members` tells which nodes have walls." * any(each.get("needs_walls") for each in unfit)
             + " `packages show` tells why nodes lack a package." * any(each.get("package") for each in unfit),
         )
@@ -481,6 +487,13 @@ def _waiting(facts: Facts) -> Finding:
 
 def _reasons(reasons: Any) -> list[Mapping[str, Any]]:
     return [reason for reason in reasons if isinstance(reason, Mapping)] if isinstance(reasons, list) else []
+
+
+def _size_text(reason: Mapping[str, Any]) -> str:
+    try:
+        return f" that ask for {one_line(size_text(msgspec.convert(reason.get('size'), Size)))}"
+    except msgspec.ValidationError:  # they take a slot
+        return ""
 
 
 def _labels_text(reason: Mapping[str, Any]) -> str:

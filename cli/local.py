@@ -96,6 +96,8 @@ def run_here(
         )
         problems = [(found.path, found.message) for found in error.problems]
         raise _refused(error.message, problems, hint) from None
+    if any(segment.policy is not None and segment.policy.resources for segment in plan.segments):
+        note("A local run reserves nothing and holds no step to its `resources`: a node does.")
     if compiled.python_steps:  # whatever nodes it names, they are those of this process
         compiled = replace(compiled, control=plan.control(), control_bytes=encode(plan.control()))
     return asyncio.run(_run_level2(compiled, plan, bound, settings, user_types, client))

@@ -122,6 +122,7 @@ def runner_facts(pool: PoolStats) -> dict[str, Any]:
         "runner_pids": list(pool.runner_pids),
         "walled": pool.walled,
         "hosts": pool.hosts,
+        "held": pool.held,
         "backlog": pool.backlog,
         "running": pool.running_cpu + pool.running_io,
         "finished": pool.finished,

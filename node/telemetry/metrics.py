@@ -343,6 +343,9 @@ GROUPS: Final = (
             Metric(
                 "thaiyyal_hosts", "gauge", "node", "Processes in which step packages run.", "runners.hosts"
             ),
+            Metric(
+                "thaiyyal_runners_held", "gauge", "node", "Runners of steps with `resources`.", "runners.held"
+            ),
         ),
     ),
     Group(

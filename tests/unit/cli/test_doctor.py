@@ -215,13 +215,14 @@ def test_a_cluster_that_is_well_has_no_warning() -> None:
                         "waiting_reasons": [
                             {"queue": "gpu", "labels": {"zone": "b"}, "waiting": 7, "workers_fitting": 0},
                             {"queue": "", "labels": {}, "waiting": 5, "workers_fitting": 2},
+                            {"waiting": 1, "workers_fitting": 0, "size": [2000, 12 << 30, [["gpu", 1]]]},
                         ]
                     },
                 },
             ),
             "queues",
             "warn",
-            "nobody can take 7 tasks of queue gpu with zone=b",
+            "nobody can take 7 tasks of queue gpu with zone=b; 1 tasks of queue default that ask for 2 processors",
         ),
     ],
 )
