@@ -204,3 +204,36 @@ def test_nodes_that_a_command_starts_have_none_of_the_settings_of_this_machine(
         "THAIYYAL_MASTER_KEY": "kept",
         "THAIYYAL_TOKEN": "tok-1",
     }
+
+
+async def test_resources_come_from_a_file_a_variable_or_flags(
+    command: Command, started: list[NodeSettings], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("a.toml").write_text('resources = { gpu = 1, memory = "2GiB", cpu = 1.5 }\n')
+    await command("start", "--config", "a.toml")
+    monkeypatch.setenv("THAIYYAL_RESOURCES", "cpu=500m,gpu=2")
+    await command("start")
+    await command("start", "--resources", "gpu=3", "--resources", "tpu=4")
+    assert [each.worker.resources for each in started] == [
+        {"gpu": 1, "memory": 2 << 30, "cpu": 1500},
+        {"cpu": 500, "gpu": 2},
+        {"gpu": 3, "tpu": 4},
+    ]
+
+
+@pytest.mark.parametrize(
+    ("given", "words"),
+    [
+        ("gpu", "is not NAME=AMOUNT"),
+        ("gpu=0", "a whole number from 1"),
+        ("memory=3", "needs a unit"),
+        ("slots=3", "no name for something countable"),
+        ("gpu=1,gpu=2", "given twice"),
+        (",".join(f"thing{number}=1" for number in range(17)), "at most 16"),
+    ],
+)
+async def test_resources_that_make_no_sense_are_refused(
+    command: Command, started: list[NodeSettings], given: str, words: str
+) -> None:
+    refused = await command("start", "--resources", given)
+    assert (refused.status, words in refused.err, started) == (2, True, [])

@@ -1,0 +1,182 @@
+"""Tasks with a size in a real pool: their runners, their limits, and their ends."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import resource
+import subprocess
+import sys
+from typing import Any
+
+import msgspec
+import pytest
+
+from node.worker.held.holding import Holding
+from node.worker.messages import TaskKey
+from node.worker.settings import WorkerSettings
+from tests.held import below_a_keeper
+from tests.process.worker_pool import PoolUnderTest, is_alive, key_of, running_pool, until, usage_of
+from tests.walls import needs_walls, walled_pool
+from workflow import codec
+from workflow.messages import Size
+
+MIB = 1024 * 1024
+OFFERING: dict[str, Any] = {
+    "load": ("tests.held.steps",),
+    "resources": {"cpu": 4000, "memory": 1024 * MIB, "gpu": 1},
+}
+
+
+def submit(rig: PoolUnderTest, step_type: str, mib: int = 128, gpu: int = 0, **options: Any) -> TaskKey:
+    size = Size(1000, mib * MIB, (("gpu", gpu),) if gpu else ())
+    frame = msgspec.structs.replace(rig.frame(step_type, **options), size=size)
+    rig.pool.submit([frame])
+    return key_of(frame)
+
+
+async def value_of(rig: PoolUnderTest, key: TaskKey) -> Any:
+    result = await rig.result(key)
+    assert result.error is None, result.error
+    return codec.decode(*result.outputs.values())
+
+
+async def error_of(rig: PoolUnderTest, key: TaskKey) -> str:
+    error = (await rig.result(key)).error
+    assert error is not None
+    return f"{error.code}: {error.message}"
+
+
+@pytest.mark.parametrize("scene", below_a_keeper.ANYWHERE, ids=lambda scene: scene.__name__)
+def test_below_a_keeper(scene):
+    scene(Holding(WorkerSettings(), 1))
+
+
+def test_a_node_that_is_killed_takes_the_detached_children_of_its_steps_along():
+    code = (
+        "from tests.held.below_a_keeper import *\n"
+        "program = Program(Holding(WorkerSettings(), 1), 64, shell='(setsid sleep 60 & echo $!); sleep 60')\n"
+        "print(program.line(), flush=True); input()"
+    )
+    with subprocess.Popen(
+        [sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as node:
+        child = int(node.stdout.readline())
+        assert is_alive(child)
+        node.kill()
+    asyncio.run(until(lambda: not is_alive(child)))
+
+
+async def test_its_runner_has_its_processors_and_all_address_space_and_the_node_says_what_it_used():
+    async with running_pool(**OFFERING) as rig:
+        looks, greedy = (
+            submit(rig, "look_around"),
+            submit(rig, "await_occupy", data={"mib": 200, "sleep_s": 20}),
+        )
+        seen = await value_of(rig, looks)
+        assert seen["address_space"] == resource.getrlimit(resource.RLIMIT_AS)[1]
+        is_watched = bool(Holding(WorkerSettings(), 1).offer.why_watched)
+        assert seen["processors"] == (1 if is_watched else len(os.sched_getaffinity(0)))
+        assert "out_of_memory: " in await error_of(rig, greedy)
+        used = usage_of(await rig.outcome(greedy))
+        assert used.memory_peak_bytes >= 128 * MIB
+        assert used.cpu_us > 0
+        assert {each.execution_id for each in rig.heartbeats} == {
+            looks[0],
+            greedy[0],
+        }  # while runners started
+        assert (rig.pool.stats().held, rig.pool.stats().lost, rig.pool.busy()) == (0, 0, 0)
+        assert (await rig.run("look_around")).error is not None  # in a slot
+
+
+async def test_what_is_sent_beyond_the_offer_waits_and_what_can_never_fit_goes_back(tmp_path):
+    async with running_pool(**OFFERING) as rig:
+        first = submit(rig, "occupy", gpu=1, data={"says": f"{tmp_path}/has", "until": f"{tmp_path}/go"})
+        await until((tmp_path / "has").exists)
+        second, third = (submit(rig, "await_occupy", gpu=1) for _ in range(2))
+        lost = (await rig.outcome(submit(rig, "await_occupy", gpu=2))).lost
+        assert (lost.code, lost.started) == ("not_taken", False)
+        assert "2 gpu" in lost.reason
+        assert (rig.pool.stats().held, rig.pool.stats().backlog) == (1, 2)
+        assert {first, second, third} <= set(rig.pool.running())
+        rig.pool.cancel(*third)
+        assert (await error_of(rig, third)).startswith("cancelled")
+        (tmp_path / "go").touch()
+        assert (await value_of(rig, first))["pid"] != (await value_of(rig, second))["pid"]
+
+
+async def test_however_it_ends_its_outcome_comes_when_its_detached_children_are_gone(tmp_path):
+    async with running_pool(**OFFERING) as rig:
+        alive_then = {}
+        deliver = rig.pool._deliveries._on_results
+
+        def on_results(outcomes):
+            for each in outcomes:
+                alive_then[each.execution_id] = is_alive(int(says[each.execution_id].read_text()))
+            deliver(outcomes)
+
+        rig.pool._deliveries._on_results = on_results
+        ways = {
+            "return": {},
+            "crash": {},
+            "late": {"deadline_s": 0.5},
+            "cancel": {},
+            "lease": {},
+            "close": {"effect": "read"},
+        }
+        keys, says = {}, {}
+        for way, options in ways.items():
+            data = {"says": str(tmp_path / way), "then": way if way in ("return", "crash") else "stay"}
+            keys[way] = submit(rig, "leave_a_child", data=data, **options)
+            says[keys[way][0]] = tmp_path / way
+        await until(lambda: all(each.exists() for each in says.values()))
+        rig.pool.cancel(*keys["cancel"])
+        await value_of(rig, keys["return"])
+        assert (await error_of(rig, keys["late"])).startswith("timeout")
+        assert (await error_of(rig, keys["cancel"])).startswith("cancelled")
+        lost = (await rig.outcome(keys["crash"])).lost
+        assert (lost.code, lost.at_fault, "SIGSEGV" in lost.reason) == ("runner_died", True, True)
+        assert rig.pool.lose_writes("no_leader", "alone") == 1
+        lost = (await rig.outcome(keys["lease"])).lost
+        assert (lost.code, lost.started) == ("no_leader", True)
+    lost = rig.outcomes[keys["close"]].lost
+    assert (lost.code, lost.started) == ("pool_closed", True)
+    assert list(alive_then.values()) == [False] * len(ways)
+
+
+async def test_a_write_never_begins_in_a_runner_that_is_ready_too_late(tmp_path):
+    async with running_pool(**OFFERING) as rig:
+        data = {"says": str(tmp_path / "began")}
+        stopped = submit(rig, "occupy", data=data)
+        await until(lambda: rig.pool.stats().held == 1)
+        rig.pool.lose_writes("no_leader", "alone")
+        rig.may_write_until = 0.0
+        for key in (stopped, submit(rig, "occupy", data=data)):
+            lost = (await rig.outcome(key)).lost
+            assert (lost.code, lost.started) == ("no_leader", False)
+        assert (rig.pool.stats().held, (tmp_path / "began").exists()) == (0, False)
+
+
+async def test_modules_that_do_not_fit_or_do_not_load_any_more_are_told_of(tmp_path, monkeypatch):
+    module = tmp_path / "heavy_steps.py"
+    module.write_text("")
+    monkeypatch.syspath_prepend(tmp_path)
+    async with running_pool(**{**OFFERING, "load": ("tests.held.steps", "heavy_steps")}) as rig:
+        module.write_text("import time\nmodel = b'x' * (100 << 20)\ntime.sleep(20)\n")
+        assert "loading the node's modules" in await error_of(rig, submit(rig, "occupy", 64))
+        module.write_text("raise ValueError('broken since')")
+        lost = (await rig.outcome(submit(rig, "occupy"))).lost
+        assert (lost.code, lost.started, "broken since" in lost.reason) == ("not_taken", False, True)
+
+
+@needs_walls
+async def test_it_is_behind_a_wall_and_held_also_when_the_rules_come_while_its_runner_starts():
+    async with walled_pool(**OFFERING) as rig:
+        rules, rig.rules = rig.rules, ""
+        looks = submit(rig, "look_around")
+        await until(lambda: rig.pool.stats().held == 1)
+        rig.rules = rules
+        greedy = submit(rig, "await_occupy", data={"mib": 200, "sleep_s": 20})
+        assert (await value_of(rig, looks))["is_walled"]
+        assert "out_of_memory: " in await error_of(rig, greedy)
+        assert rig.pool.stats().walled == 0
