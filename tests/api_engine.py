@@ -38,16 +38,24 @@ from node.coordinator.engine import (
     StepView,
     WorkflowView,
 )
+from node.coordinator.leader.needs import Need, Room, Work
 from node.coordinator.operations import BreakerView, Operation, QueueDemand, QueueView, Reason, Terminate, Why
 from node.errors import Conflict, NotFound, Overloaded, Problem, RequestInvalid, ThaiyyalError
 from node.features.executions.questions import GetHistory, GetWithInputs, WithInputs
 from node.features.original.questions import NamedClients, SetNamedClient
-from node.features.queues.questions import ForceBreaker, GetDemand, ListBreakers, ListQueues, PauseQueue
+from node.features.queues.questions import (
+    ForceBreaker,
+    GetDemand,
+    GetWork,
+    ListBreakers,
+    ListQueues,
+    PauseQueue,
+)
 from node.features.steering.questions import Cancel, ExplainExecution, Operate
 from tests.api_leader import MemoryLeader
 from tests.api_letters import MemoryLetters
 from workflow.codec import encode
-from workflow.messages import StepError
+from workflow.messages import Size, StepError
 from workflow.values import from_json
 
 
@@ -95,6 +103,7 @@ class MemoryEngine:
             Operate: self._operate,
             ListQueues: self._queues,
             GetDemand: self._demand,
+            GetWork: self._work,
             PauseQueue: self._pause_queue,
             ListBreakers: lambda asked: [self.breaker],
             ForceBreaker: self._force_breaker,
@@ -278,6 +287,23 @@ class MemoryEngine:
             QueueView(name=name, waiting=1, workers=2, slots=4, **paused)
             for name, paused in self.paused.items()
         ]
+
+    def _work(self, asked: GetWork) -> Work:
+        size = Size(1000, 2**30, (("gpu", 1),))
+        need = Need(
+            queue="default",
+            labels={},
+            size=size,
+            is_steady=True,
+            needs_walls=False,
+            running=1,
+            waiting=2,
+            load=2,
+        )
+        room = Room(
+            id="n1", labels={}, queues=None, slots=2, offer=size, held=None, has_walls=True, takes_tasks=True
+        )
+        return Work([need], [room])
 
     def _demand(self, asked: GetDemand) -> list[QueueDemand]:
         def of(name: str) -> QueueDemand:

@@ -25,6 +25,13 @@ async def test_a_worker_to_come_may_have_other_slots(served: Served) -> None:
     assert answer["total"]["workers_desired"] == 1
 
 
+async def test_work_and_nodes_have_their_sizes_by_name(served: Served) -> None:
+    async with served.http.get("/v1/autoscale/work") as response:
+        answer = await response.json()
+    (need,), (node,) = answer["needs"], answer["nodes"]
+    assert need["size"] == node["offer"] == {"cpu": 1000, "memory": 2**30, "gpu": 1}
+
+
 @pytest.mark.parametrize(
     ("query", "place"), [("queue=", "queue"), ("slots_per_worker=0", "slots_per_worker"), ("of=a", "of")]
 )
