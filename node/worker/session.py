@@ -22,9 +22,9 @@ import msgspec
 from msgspec import Struct
 
 from node.identity.node_roles import NodeRole, may_send
+from node.offer import Offer
 from node.worker.means import Means
 from node.worker.messages import TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
-from node.worker.offer import Offer
 
 log = logging.getLogger(__name__)
 
