@@ -17,8 +17,6 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from msgspec.structs import asdict
-
 from node.beat import until_beat
 from node.caller import Caller, current_caller, who_asks
 from node.clocks import LOOK_S
@@ -600,7 +598,7 @@ class Coordinator:
             "audit": {"records_total": state.audit.number, "head": state.audit.hash.hex()},
             "tasks_queued": len(scheduler),
             "tasks_queued_by_queue": scheduler.backlog(),
-            "waiting_reasons": [asdict(reason) for reason in scheduler.waiting_reasons()],
+            "waiting_reasons": [reason.shown() for reason in scheduler.waiting_reasons()],
             "tasks_running": scheduler.running,
             "slots": scheduler.capacity,
             "workers": {

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 from node.coordinator.engine import DRAFT_VERSION
 from node.coordinator.leader.figures import TaskFigures
 from node.coordinator.leader.heartbeats import WAIT_TOLD_S, Heartbeats
-from node.coordinator.leader.lanes import PACKAGE, STEADY, Claim, Labels
+from node.coordinator.leader.lanes import PACKAGE, STEADY, Claim, Labels, with_walls
 from node.coordinator.leader.marking import keys_for
-from node.coordinator.leader.scheduler import is_current, key_of, labels_of, with_walls
+from node.coordinator.leader.scheduler import is_current, key_of, labels_of
 from node.coordinator.leader.tasks import task_for, workflow_for_steps
 from node.coordinator.leader.walled import RuledSteps
 from node.coordinator.replica import Replica
@@ -106,9 +106,10 @@ class Dispatching:
             if fairness.key >= 0 and ready.execution.keys is not None:
                 flow = f"{flow}/{ready.execution.keys[fairness.key]}"
         quota, size = state.access.quotas.get(tenant, NO_QUOTA), size_of(program, ready.attempt)
-        is_bounded = quota.millicpu_max is not None or (
-            quota.memory_bytes_max is not None and size is not None
-        )
+        claim = Claim(None, tenant) if quota.millicpu_max is not None else None
+        if size is not None:
+            is_bounded = tenant in self._scheduler.bounds.most
+            claim = Claim(size, tenant if is_bounded else "", (program.plan.hash, segment))
         self._scheduler.push(
             ready,
             queue,
@@ -117,9 +118,7 @@ class Dispatching:
             flow=flow,
             weight=weight,
             share=quota.share,
-            claim=Claim(size, tenant if is_bounded else "", size and (program.plan.hash, segment))
-            if is_bounded or size is not None
-            else None,
+            claim=claim,
             in_front=again,
             anew=anew,
         )
@@ -183,8 +182,7 @@ class Dispatching:
         ready = self._scheduler.waiting(key)
         if ready is None or ready.attempt.stage != Stage.ACTIVE or not is_current(ready):
             return  # a write that waits for its grant is looked at again when it has it
-        required, _ = self.labels_for(ready)
-        why = self._scheduler.why_not_taken(ready.program.queues[key[1]], required, key)
+        why = self._scheduler.why_not_taken(key)
         self._scheduler.withdraw(key)
         text = f"no worker took the step within its schedule_to_start_s: {why}"
         self._submit(c.Completed(*key, self._leader.reporting.failure(key, "schedule_to_start", text)))

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from node.coordinator.leader.scheduler import WaitingReason
+from node.coordinator.leader.standing import WaitingReason
 from node.coordinator.state.breakers import CLOSED
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt

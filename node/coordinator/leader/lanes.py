@@ -52,6 +52,12 @@ Rank = tuple[int, int, int, float, float, int]
 goes first."""
 
 
+def with_walls(required: Labels, needs_walls: bool) -> Labels:
+    """These labels, with WALLS or without."""
+    others = tuple([each for each in required if each != WALLS]) if required else ()
+    return (WALLS, *others) if needs_walls else others
+
+
 class Account:
     """How much time a flow has had of a queue at one priority, in all lanes, divided by its weight."""
 

@@ -824,7 +824,7 @@ class RemoteWorkers:
             "lost_total": self.lost_total,
             "handed_over_total": self._departures.handed_over_total,
             "stale_total": self.stale_total,
-            "waiting_reasons": [msgspec.structs.asdict(r) for r in self._leader.scheduler.waiting_reasons()],
+            "waiting_reasons": [each.shown() for each in self._leader.scheduler.waiting_reasons()],
             "workers": {
                 id: {
                     "status": self.status_of(id),

@@ -13,7 +13,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from node.coordinator.leader.lanes import Labels
-from node.coordinator.leader.scheduler import Scheduler, Standing
+from node.coordinator.leader.scheduler import Scheduler
+from node.coordinator.leader.standing import Standing
 from node.coordinator.operations import QueueView, Reason, Status, Why
 from node.coordinator.run.counting import deciders_of, missing_of
 from node.coordinator.run.decisions import APPROVAL, Awaited, listed

@@ -608,6 +608,9 @@ async def test_a_queue_that_nobody_takes_waits_and_says_so(tmp_path):
             "by_priority": {"5": 1},
             "needs_walls": False,
             "package": "",
+            "size": None,
+            "is_steady": False,
+            "is_bounded": False,
         }
         view = await cluster.ended(waits)
         assert view.error.code == "schedule_to_start"

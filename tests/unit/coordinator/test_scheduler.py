@@ -335,10 +335,10 @@ def test_what_waits_says_who_could_take_it():
     made.push(ready(machine, plan, "2"), "gpu", 5, labels=labels_of({"zone": "b"}))
     reasons = {reason.queue: (reason.waiting, reason.workers_fitting) for reason in made.waiting_reasons()}
     assert reasons == {"default": (1, 1), "gpu": (1, 0)}
-    assert "takes queue 'gpu' with zone=b" in made.why_not_taken("gpu", (("zone", "b"),))
-    assert "draining or full" in made.why_not_taken("default", (("zone", "a"),))
+    assert "takes queue 'gpu' with zone=b" in made.why_not_taken(("2", 0, (), 1))
+    assert "draining or full" in made.why_not_taken(("1", 0, (), 1))
     made.workers["a"].capacity = 3
-    assert "busy" in made.why_not_taken("default", (("zone", "a"),))
+    assert "busy" in made.why_not_taken(("1", 0, (), 1))
 
 
 def test_an_adopted_attempt_takes_a_slot_and_can_be_released():

@@ -10,7 +10,7 @@ from prometheus_client.exposition import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from node.coordinator.leader.figures import PAIRS_MAX, TaskFigures, queue_ages
-from node.coordinator.leader.scheduler import WaitingReason
+from node.coordinator.leader.standing import WaitingReason
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt
 from node.features import metrics

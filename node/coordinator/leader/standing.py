@@ -1,0 +1,193 @@
+"""What the scheduler tells of those that wait: how many, behind whom, and who could take them. It changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from node.coordinator.leader.bounds import Bounds
+from node.coordinator.leader.lacks import Lack, lack_of
+from node.coordinator.leader.lanes import PACKAGE, STEADY, WALLS, Labels, Lane, LaneKey, Waiting, with_walls
+from node.coordinator.leader.room import Rooms, could_take
+from node.coordinator.leader.workers import Worker
+from workflow.messages import Size
+from workflow.resources import size_text
+
+
+class WaitingReason(Struct, frozen=True, kw_only=True):
+    """A lane with work in it: how much waits, and who could take it."""
+
+    queue: str
+    labels: dict[str, str]  # required
+    waiting: int
+    workers_fitting: int  # that take this queue and have the labels, with room or without
+    slots_free: int  # of these
+    by_priority: dict[str, int] = {}
+    waiting_since: float = 0.0  # cluster time since which the one that has waited longest has waited
+    needs_walls: bool = False
+    package: str = ""  # that they need
+    size: Size | None = None  # of each
+    is_steady: bool = False  # they stay off pre-emptible nodes
+    is_bounded: bool = False  # they wait for their tenant's quota
+
+    def shown(self) -> dict[str, object]:
+        """For /v1/stats."""
+        return asdict(self) | {"size": None if self.size is None else size_text(self.size)}
+
+
+class Standing(Struct, frozen=True, kw_only=True):
+    """Where one attempt stands among what waits in its queue."""
+
+    queue: str
+    labels: dict[str, str]
+    priority: int
+    flow: str
+    is_owed: bool  # a write that had its turn: its priority counts no more
+    ahead_granted: int  # writes that had their turn, of whatever priority
+    ahead_priority: int  # other attempts of a higher priority in the queue
+    ahead_flow: int  # of its own flow and priority that came before it
+    waiting_priority: int  # of its priority, all flows, itself included
+    since: float  # cluster time
+    ages_at: float | None  # cluster time from which it competes as the highest; None: it never does
+    workers_fitting: int
+    slots_fitting: int
+    workers_live: int
+    needs_walls: bool = False
+    without_walls: dict[str, str] = {}  # workers that would take it otherwise, and what each one lacks
+    package: str = ""  # that it needs
+    without_package: dict[str, str] = {}  # as `without_walls`
+    lack: Lack | None = None  # what keeps it waiting beside those that are ahead
+
+
+def _of_nodes(required: Labels) -> dict[str, str]:
+    """Those that a node is started with."""
+    return dict(each for each in required if each[0] != PACKAGE and each not in (WALLS, STEADY))
+
+
+class Onlooker:
+    """Of one scheduler, whose lanes with work and whose workers it sees as they change."""
+
+    def __init__(
+        self,
+        busy: Mapping[LaneKey, Lane],
+        workers: Mapping[str, Worker],
+        rooms: Rooms,
+        bounds: Bounds,
+        aging_s: float,
+    ) -> None:
+        self._busy = busy
+        self._workers = workers
+        self._rooms = rooms
+        self._bounds = bounds
+        self._aging_s = aging_s
+
+    def waiting_reasons(self) -> list[WaitingReason]:
+        """Who could take what waits, lane by lane."""
+        found = []
+        for (name, required, *_), lane in self._busy.items():
+            fitting = self._fitting(lane)
+            oldest = lane.oldest()
+            reason = WaitingReason(
+                queue=name,
+                labels=_of_nodes(required),
+                package=dict(required).get(PACKAGE, ""),
+                waiting=lane.count,
+                workers_fitting=len(fitting),
+                slots_free=sum(max(worker.free, 0) for worker in fitting),
+                by_priority={
+                    str(priority): level.count
+                    for priority, level in enumerate(lane.levels)
+                    if level is not None and level.count
+                },
+                waiting_since=oldest.since if oldest is not None else 0.0,
+                needs_walls=WALLS in required,
+                size=lane.size,
+                is_steady=STEADY in required,
+                is_bounded=oldest is not None and not self._bounds.admits(oldest),
+            )
+            found.append(reason)
+        return found
+
+    def _fitting(self, lane: Lane) -> list[Worker]:
+        """Who takes attempts of this lane, with room or without."""
+        if lane.size is not None:
+            return [worker for worker in self._workers.values() if could_take(worker, lane)]
+        return [worker for worker in self._workers.values() if worker.accepts(*lane.key[:2])]
+
+    def standing(self, entry: Waiting) -> Standing:
+        """Where it stands."""
+        name, required = entry.lane.key[:2]
+        lanes = [lane for lane in self._busy.values() if lane.queue is entry.lane.queue]
+        levels = [
+            (priority, level)
+            for lane in lanes
+            for priority, level in enumerate(lane.levels)
+            if level is not None
+        ]
+        higher = sum(level.count for priority, level in levels if priority > entry.priority)
+        owed = [other for lane in lanes for other in lane.owed if other.ready is not None]
+        higher -= sum(other.priority > entry.priority for other in owed)
+        fitting, own = self._fitting(entry.lane), entry.lane.levels[entry.priority]
+        assert own is not None, "it was pushed"
+        return Standing(
+            queue=name,
+            labels=_of_nodes(required),
+            package=dict(required).get(PACKAGE, ""),
+            priority=entry.priority,
+            flow=(entry.inner or entry.account).key,
+            is_owed=entry.is_owed,
+            ahead_granted=sum(not entry.is_owed or other.number < entry.number for other in owed),
+            ahead_priority=0 if entry.is_owed else higher,
+            ahead_flow=0 if entry.is_owed else own.before(entry),
+            waiting_priority=sum(level.count for priority, level in levels if priority == entry.priority),
+            since=entry.since,
+            ages_at=entry.since + self._aging_s if self._aging_s < float("inf") else None,
+            workers_fitting=len(fitting),
+            slots_fitting=sum(worker.capacity for worker in fitting),
+            workers_live=len(self._workers),
+            needs_walls=WALLS in required,
+            without_walls=self._without_walls(name, required),
+            without_package=self._without_package(name, required),
+            lack=self._lack(entry),
+        )
+
+    def _lack(self, entry: Waiting) -> Lack | None:
+        return lack_of(entry, self._workers.values(), self._rooms, self._bounds)
+
+    def _without_package(self, queue: str, required: Labels) -> dict[str, str]:
+        """Who has the queue and the labels of this lane and lacks its package, and why."""
+        pin, labels = dict(required).get(PACKAGE, ""), tuple(_of_nodes(required).items())
+        return {
+            worker.id: worker.why_lacks(pin)
+            for worker in (self._workers.values() if pin else ())
+            if worker.slots > 0 and worker.why_lacks(pin) and worker.accepts(queue, labels)
+        }
+
+    def _without_walls(self, queue: str, required: Labels) -> dict[str, str]:
+        """Who would take attempts of this lane if it had walls, and what it lacks."""
+        labels = with_walls(required, False)
+        return {
+            worker.id: worker.why_no_walls
+            for worker in (self._workers.values() if WALLS in required else ())
+            if worker.slots > 0 and not worker.has_walls and worker.accepts(queue, labels)
+        }
+
+    def why_not_taken(self, entry: Waiting) -> str:
+        """For people."""
+        if (lack := self._lack(entry)) is not None:
+            return lack.text
+        queue, required = entry.lane.key[:2]
+        asked = f"queue {queue!r}"
+        if required:
+            asked += " with " + ", ".join(
+                value if name in ("", PACKAGE) else f"{name}={value}" for name, value in required
+            )
+        fitting = [worker for worker in self._workers.values() if worker.accepts(queue, required)]
+        if not fitting:
+            return f"none of {len(self._workers)} live workers takes {asked}"
+        slots = sum(worker.capacity for worker in fitting)
+        if not slots:
+            return f"every worker that takes {asked} is draining or full ({len(fitting)} of them)"
+        return f"{len(fitting)} workers with {slots} slots take {asked}, and all were busy with other steps"
