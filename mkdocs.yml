@@ -47,6 +47,7 @@ nav:
       - HTTP API, route by route: openapi.md
       - GraphQL: graphql.md
       - Analytics: analytics.md
+      - Resources and cost: cost.md
       - Metrics: metrics.md
       - Differences from the original engine: compatibility.md
       - Changes: changelog.md
