@@ -24,6 +24,7 @@ from packaging.requirements import Requirement
 ROOT = Path(__file__).resolve().parents[2]
 GIVEN = Path("/sys/fs/cgroup/given")
 _PACKAGES = ("cli", "gossip", "node", "raft", "thaiyyal", "workflow", "tests/held")
+_OWN_CLOCK = ("-icount", "shift=0,sleep=off")  # it counts instructions: no timeout depends on our load
 _KERNEL_OPTIONS = (
     "console=ttyS0 loglevel=1 panic=-1 "
     # What it can do without, and takes its time for:
@@ -32,10 +33,10 @@ _KERNEL_OPTIONS = (
 )
 _UNUSED = {"test", "site-packages", "dist-packages", "idlelib", "lib2to3", "ensurepip", "static"}
 _INIT = """#!/bin/busybox sh
-/bin/busybox mkdir -p /box /proc /sys /dev /tmp
+/bin/busybox mkdir -p /box /proc /sys /dev /scratch
 /bin/busybox --install -s /box
-export PATH=/box HOME=/tmp LANG=C.UTF-8
-mount -t proc proc /proc; mount -t sysfs sysfs /sys; mount -t devtmpfs dev /dev; mount -t tmpfs tmp /tmp
+export PATH=/box HOME=/scratch TMPDIR=/scratch LANG=C.UTF-8
+mount -t proc proc /proc; mount -t sysfs sysfs /sys; mount -t devtmpfs dev /dev; mount -t tmpfs tmp /scratch
 mount -t cgroup2 groups /sys/fs/cgroup
 ip link set lo up
 echo '+cpu +memory +pids' > /sys/fs/cgroup/cgroup.subtree_control
@@ -72,10 +73,7 @@ def run(command: str, folder: Path, *, memory_mib: int, timeout_s: float, files:
     with archive.open("wb") as file:
         _pack(_Archive(file), command, files)
     machine = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "qemu64", "-m", str(memory_mib)]
-    machine += [
-        "-icount",
-        "shift=0,sleep=off",
-    ]  # its clock counts instructions: no timeout depends on our load
+    machine += _OWN_CLOCK
     machine += ["-nodefaults", "-nic", "none", "-display", "none", "-serial", "stdio", "-no-reboot"]
     machine += ["-kernel", str(kernel()), "-initrd", str(archive)]
     machine += ["-append", _KERNEL_OPTIONS]
@@ -120,7 +118,7 @@ def _pack(archive: _Archive, command: str, files: list[Path]) -> None:
     for path in (*files, *map(Path, re.findall(r"(/\S+) \(0x", linked))):
         archive.add(path)
     archive.put(Path("/bin/busybox"), Path(shutil.which("busybox") or "").read_bytes())
-    archive.put(Path("/etc/passwd"), b"root:x:0:0::/:/box/sh\nuser:x:1000:1000::/tmp:/box/sh\n")
+    archive.put(Path("/etc/passwd"), b"root:x:0:0::/:/box/sh\nuser:x:1000:1000::/scratch:/box/sh\n")
     archive.put(Path("/etc/group"), b"root:x:0:\nuser:x:1000:\n")
     archive.put(Path("/etc/hosts"), b"127.0.0.1 localhost\n")
     archive.put(
