@@ -137,7 +137,7 @@ class PoolScaler:
         if now < self._prices_due or len(self._kinds) < 2:
             return
         try:
-            self._prices = (await client._connection.call("GET", "/v1/cost/prices"))["nodes"]
+            self._prices = (await client.cost.prices())["nodes"]
         except ApiError as error:
             self._tell_anew("prices", f"the prices cannot be read: {error}")
         except ClientError:

@@ -16,6 +16,7 @@ from typing import Any, Final, TypedDict, Unpack, cast
 from urllib.parse import quote
 
 from thaiyyal.analytics_files import AnalyticsFiles, SyncAnalyticsFiles
+from thaiyyal.connection import Connection
 
 Answer = Mapping[str, Any]
 
@@ -192,21 +193,8 @@ class Analytics(AnalyticsFiles):
         await self._connection.call("DELETE", f"/v1/analytics/{_named('dashboards', name)}")
 
     async def _ask(self, method: str, path: str, body: Any = None, **given: object) -> Answer:
-        sent = time.monotonic()
-
-        async def is_lost_early() -> bool:
-            return time.monotonic() - sent < _EARLY_S
-
-        answer = await self._connection.call(
-            method,
-            f"/v1/analytics/{path}",
-            query={name: str(value) for name, value in given.items() if value is not None},
-            body=body,
-            answer_s=_ANSWER_S,
-            repeatable=is_lost_early,
-            not_repeated=_PROCESS_LOST,
-        )
-        return cast(Answer, answer)
+        query = {name: str(value) for name, value in given.items() if value is not None}
+        return await ask_tables(self._connection, method, f"/v1/analytics/{path}", query, body)
 
     async def _put(self, kind: str, name: str, body: Answer) -> Answer:
         path = f"/v1/analytics/{_named(kind, name)}"
@@ -312,6 +300,27 @@ class SyncAnalytics(SyncAnalyticsFiles):
     def delete_dashboard(self, name: str) -> None:
         """See Analytics.delete_dashboard."""
         self._wait(self._calls.delete_dashboard(name))
+
+
+async def ask_tables(
+    connection: Connection, method: str, path: str, query: Mapping[str, str], body: Any = None
+) -> Answer:
+    """A call that the node answers by a query of the tables; `Analytics` says when it is sent again."""
+    sent = time.monotonic()
+
+    async def is_lost_early() -> bool:
+        return time.monotonic() - sent < _EARLY_S
+
+    answer = await connection.call(
+        method,
+        path,
+        query=query,
+        body=body,
+        answer_s=_ANSWER_S,
+        repeatable=is_lost_early,
+        not_repeated=_PROCESS_LOST,
+    )
+    return cast(Answer, answer)
 
 
 def _named(kind: str, name: str) -> str:

@@ -17,6 +17,7 @@ What it takes care of:
   under names: `client.values` (values.py); workflows that start by themselves: `client.schedules` and
   `client.calendars` (schedules.py); who is let in: `client.access` (access.py), credentials.py for how.
 - Executions that have ended, as tables: `client.analytics` (analytics.py).
+- What they cost, prices, budgets and sizes: `client.cost` (cost.py).
 - GraphQL: `client.graphql` and `client.subscribe` (graphql.py).
 - Errors are `ApiError` (the node said no; `.code` is stable), `Unreachable` (nobody answered), or `WaitsForAgreement`
   (by a rule others have to agree first: `client.decisions`, decisions.py; `when_held` waits for them, held.py).
@@ -65,6 +66,7 @@ from thaiyyal.cluster import ClusterCalls, SyncCluster
 from thaiyyal.compliance import ComplianceCalls, SyncCompliance
 from thaiyyal.connection import DEFAULT_ADDRESS, Connection, Losses, RetrySettings
 from thaiyyal.connections import ConnectionCalls, SyncConnections
+from thaiyyal.cost import Cost, SyncCost
 from thaiyyal.decisions import DecisionCalls, SyncDecisions
 from thaiyyal.drafts import DraftCalls, SyncDrafts
 from thaiyyal.erasure import ErasureCalls, SyncErasure
@@ -176,6 +178,7 @@ class Client:
         self.audit = AuditCalls(self._connection)
         self.compliance = ComplianceCalls(self._connection)
         self.analytics = Analytics(self._connection)
+        self.cost = Cost(self._connection)
 
     async def __aenter__(self) -> Client:
         return self
@@ -735,6 +738,7 @@ class SyncClient:
         self.audit = SyncAudit(self._client.audit, self._wait)
         self.compliance = SyncCompliance(self._client.compliance, self._wait)
         self.analytics = SyncAnalytics(self._client.analytics, self._wait)
+        self.cost = SyncCost(self._client.cost, self._wait)
 
     def __enter__(self) -> SyncClient:
         return self

@@ -6,7 +6,6 @@ import re
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final
-from urllib.parse import quote
 
 import click
 
@@ -15,11 +14,11 @@ from cli.held import held_options
 from cli.options import json_option, node_option
 from cli.output import age_text, note, one_line, print_json
 from cli.questions import ask
+from thaiyyal import cost
 from thaiyyal.client import Client
 
 Budget = Mapping[str, Any]
 
-_PATH: Final = "/v1/cost/budgets"
 _NONE: Final = "none"
 _AMOUNT: Final = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?")
 _SHARE: Final = re.compile(r"([0-9]{0,3}\.?[0-9]{1,6})\s*(%?)")
@@ -119,12 +118,7 @@ def budget_command(
         )
     if amounts:
         budgets = [
-            _call(
-                addresses,
-                "PUT",
-                ":".join(filter(None, (tenant, name, workflow))),
-                {"amount": amount, **named},
-            )
+            _put(addresses, tenant, name, workflow, {"amount": amount, **named})
             for name, amount in amounts.items()
         ]
     else:
@@ -137,9 +131,9 @@ def budget_command(
             _remove(addresses, budgets[0], as_json=as_json)
             return
         if named:
-            budgets = [_call(addresses, "PUT", budgets[0]["id"], named)]
+            budgets = [_put(addresses, tenant, budgets[0]["period"], workflow, named)]
     if as_json:
-        print_json(budgets)
+        print_json(cost.as_json(budgets))
     else:
         for place, budget in enumerate(budgets):
             if place:
@@ -160,7 +154,7 @@ def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> 
     """
     budgets = ask(addresses, lambda client: _listed(client, tenant))
     if as_json:
-        print_json(budgets)
+        print_json(cost.as_json(budgets))
     elif not budgets:
         note("no budgets yet; set one with: thaiyyal-node cost budget TENANT --month 1000")
     else:
@@ -171,24 +165,13 @@ def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> 
     _tell_troubles(budgets)
 
 
-def _call(addresses: list[str], method: str, id: str, body: object = None) -> Any:
-    path = f"{_PATH}/{quote(id, safe=':')}"
-    return ask(addresses, lambda client: client._connection.call(method, path, body=body))
+def _put(addresses: list[str], tenant: str, period: Any, workflow: str | None, terms: Budget) -> Budget:
+    return ask(addresses, lambda client: client.cost.put_budget(tenant, period, workflow=workflow, **terms))
 
 
-async def _listed(client: Client, tenant: str | None) -> list[Budget]:
-    if tenant is not None:
-        query = {"tenant": tenant}
-    else:
-        is_everywhere = (await client._connection.call("GET", "/v1/whoami"))["everywhere"]
-        query = {"all_tenants": "true"} if is_everywhere else {}
-    budgets: list[Budget] = []
-    while True:
-        page = await client._connection.call("GET", _PATH, query={**query, "limit": "500"})
-        budgets += page["items"]
-        if page["cursor"] is None:
-            return budgets
-        query["cursor"] = page["cursor"]
+async def _listed(client: Client, tenant: str | None) -> Sequence[Budget]:
+    is_of_all = tenant is None and (await client.access.whoami())["everywhere"]
+    return await client.cost.budgets(tenant, all_tenants=is_of_all)
 
 
 def _existing(addresses: list[str], tenant: str, workflow: str | None, period: str | None) -> list[Budget]:
@@ -202,22 +185,23 @@ def _existing(addresses: list[str], tenant: str, workflow: str | None, period: s
 
 
 def _remove(addresses: list[str], budget: Budget, *, as_json: bool) -> None:
-    _call(addresses, "DELETE", budget["id"])
+    tenant, period, workflow = budget["tenant"], budget["period"], budget["workflow"]
+    ask(addresses, lambda client: client.cost.delete_budget(tenant, period, workflow=workflow))
     if as_json:
-        print_json([budget])
+        print_json(cost.as_json([budget]))
     held = f"; it held {counted(budget['held'], 'execution')}" if budget["held"] else ""
     note(f"the budget {budget['id']} is removed{held}")
 
 
-def _money(text: str | None, amount: str) -> str:
+def _money(money: Decimal | None, amount: Decimal) -> str:
     """With two digits, or as many as the amount has."""
-    if text is None:
+    if money is None:
         return NOTHING
-    return f"{Decimal(text):,.{max(len(amount.partition('.')[2]), 2)}f}"
+    return f"{money:,.{max(-int(amount.as_tuple().exponent), 2)}f}"
 
 
 def _part(budget: Budget) -> str:
-    return share_text(budget["spent"] and float(Decimal(budget["spent"]) / Decimal(budget["amount"])))
+    return share_text(None if budget["spent"] is None else float(budget["spent"] / budget["amount"]))
 
 
 def _when(budget: Budget) -> str:

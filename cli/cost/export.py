@@ -9,10 +9,9 @@ from typing import Any, Final
 import click
 
 from cli import exits
-from cli.cost.report import asked, query_of, scope_options
+from cli.cost.report import asked, scope_options
 from cli.options import node_option
 from cli.output import note
-from thaiyyal.client import Client
 
 
 @click.command("export")
@@ -32,13 +31,9 @@ def export_command(output: Path | None, addresses: list[str], **options: Any) ->
     \b
       thaiyyal-node cost export --month 2026-12 --format focus > december.csv
     """
-
-    async def fetch(client: Client) -> bytes:
-        """All of it first: half a bill looks like a whole one."""
-        pieces = client._connection.parts("/v1/cost/export", query=query_of(options))
-        return b"".join([piece async for piece in pieces])
-
-    content = asked(addresses, fetch)
+    pieces: list[bytes] = []  # all of them first: half a bill looks like a whole one
+    asked(addresses, lambda client: client.cost.export(pieces.append, **options))
+    content = b"".join(pieces)
     if output is None or output == Path("-"):
         sys.stdout.buffer.write(content)
     else:

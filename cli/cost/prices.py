@@ -18,10 +18,10 @@ from cli.held import held_options
 from cli.options import Group, json_option, node_option
 from cli.output import age_text, note, one_line, print_json, some, tell
 from cli.questions import ask
+from thaiyyal import cost
 from thaiyyal.client import ApiError
 from workflow.places import Place
 
-_PATH: Final = "/v1/cost/prices"
 _WHERE: Final = re.compile(r" \(at line ([0-9]+), column ([0-9]+)\)$")
 _ROW: Final = re.compile(r"\b(nodes|meters)\[([0-9]+)\]")
 
@@ -51,7 +51,7 @@ def set_command(file: str, addresses: list[str], as_json: bool) -> None:
     text = read_text(file)
     body = _as_json(_toml(file, text))
     try:
-        kept = ask(addresses, lambda client: client._connection.call("PUT", _PATH, body=body))
+        kept = cost.as_json(ask(addresses, lambda client: client.cost.set_prices(body)))
     except ApiError as error:
         if not error.problems:
             raise
@@ -71,7 +71,7 @@ def set_command(file: str, addresses: list[str], as_json: bool) -> None:
 @json_option
 def show_command(addresses: list[str], as_json: bool) -> None:
     """The price list, as a file that `set` reads."""
-    kept = ask(addresses, lambda client: client._connection.call("GET", _PATH))
+    kept = cost.as_json(ask(addresses, lambda client: client.cost.prices()))
     if as_json:
         print_json(kept)
     elif kept["currency"] is None:

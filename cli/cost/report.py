@@ -15,12 +15,12 @@ from cli.analytics.asking import gap_text
 from cli.options import Command, Group, json_option, node_option
 from cli.output import note, one_line, print_json, print_table, some
 from cli.questions import ask
+from thaiyyal import cost
 from thaiyyal.client import ApiError, Client
 
 T = TypeVar("T")
 Json = Mapping[str, Any]
 
-ANSWER_S: Final = 60.0  # the tables may have to split it: a query waits for its turn, and then has 30 s
 _COLUMNS: Final = {
     "workflow": ("tenant", "workflow_id"),
     "tenant": ("tenant",),
@@ -53,11 +53,6 @@ def scope_options(command: Command) -> Command:
     return command
 
 
-def query_of(options: Mapping[str, object]) -> dict[str, str]:
-    """Those that were given."""
-    return {name: str(value) for name, value in options.items() if value is not None}
-
-
 def asked(addresses: list[str], question: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
     """As `ask`; a refusal names options, not the parameters of a query."""
     try:
@@ -88,12 +83,9 @@ def group(context: click.Context, /, addresses: list[str], as_json: bool, **opti
     if context.invoked_subcommand is not None:
         _refuse_options_before(context)
         return
-    query = query_of(options)
-    found = asked(
-        addresses, lambda client: client._connection.call("GET", "/v1/cost", query=query, answer_s=ANSWER_S)
-    )
+    found = asked(addresses, lambda client: client.cost.report(**options))
     if as_json:
-        print_json(found)
+        print_json(cost.as_json(found))
     elif found["currency"] is None:
         note("there is no price list yet; set one with: thaiyyal-node cost prices set prices.toml")
         note("`thaiyyal-node cost prices set --help` shows such a file")
@@ -113,8 +105,8 @@ def _refuse_options_before(context: click.Context) -> None:
 def _print_lines(found: Json) -> None:
     by, _, tag = found["by"].partition(":")
     names, total = _COLUMNS[by], found["total"]
-    rows = [(*_named(line, names), line["rounded"], _share(line, total)) for line in found["lines"]]
-    rows.append(("total", *[""] * (len(names) - 1), total["rounded"], ""))
+    rows = [(*_named(line, names), f"{line['rounded']:f}", _share(line, total)) for line in found["lines"]]
+    rows.append(("total", *[""] * (len(names) - 1), f"{total['rounded']:f}", ""))
     headings = [one_line(f"TAG {tag}") if tag else name.removesuffix("_id").upper() for name in names]
     _print_with_amounts(headings, (found["currency"], "SHARE"), rows)
 
@@ -126,19 +118,17 @@ def _named(line: Json, names: Sequence[str]) -> list[str]:
 
 
 def _share(line: Json, total: Json) -> str:
-    whole = Decimal(total["amount"])
-    return f"{Decimal(line['amount']) / whole * 100:.1f} %" if whole else ""
+    whole = total["amount"]
+    return f"{line['amount'] / whole * 100:.1f} %" if whole else ""
 
 
 def _print_days(found: Json) -> None:
     """Used and idle side by side."""
     total = found["total"]
-    nothing = Decimal(total["rounded"]) * 0  # with its digits
+    nothing = total["rounded"] * 0  # with its digits
     days: dict[str, dict[str, Decimal]] = {}
     for line in found["lines"]:
-        days.setdefault(line["day"], {"used": nothing, "idle": nothing})[line["what"]] = Decimal(
-            line["rounded"]
-        )
+        days.setdefault(line["day"], {"used": nothing, "idle": nothing})[line["what"]] = line["rounded"]
     days["total"] = {what: sum((day[what] for day in days.values()), nothing) for what in ("used", "idle")}
     parts = () if total["idle"] is None else ("used", "idle")
     rows = [
@@ -166,11 +156,11 @@ def _print_with_amounts(names: Sequence[str], amounts: Sequence[str], rows: Sequ
 
 def _tell_about(found: Json) -> None:
     total = found["total"]
-    last_digit = Decimal(total["rounded"]).as_tuple().exponent
+    last_digit = total["rounded"].as_tuple().exponent
     parts = [
-        f"{Decimal(total[name]):.{-int(last_digit)}f} for {what}"
+        f"{total[name]:.{-int(last_digit)}f} for {what}"
         for name, what in (("meters", "meters"), ("lost", "lost attempts"))
-        if Decimal(total[name])
+        if total[name]
     ]
     of_it = f"; of the total {' and '.join(parts)}" if parts else ""
     note(f"{found['since']} to {found['until']} (UTC), in {found['currency']}{of_it}")

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -14,10 +13,9 @@ from cli.options import json_option, node_option
 from cli.output import note, print_json
 from cli.questions import ask
 from thaiyyal.analytics import Answer
-from thaiyyal.client import ApiError, Client
+from thaiyyal.client import ApiError
 from workflow.resources import CPU, MEMORY, MEMORY_MAX, cpu_text, memory_text, parse_memory
 
-_ANSWER_S: Final = 60.0  # as of any query of the tables
 _VERDICTS: Final = {
     "keep": "fits",
     "change": "change it",
@@ -42,8 +40,9 @@ def sizes_command(workflow: str | None, only_nodes: bool, addresses: list[str], 
     """
     if only_nodes and workflow is not None:
         raise click.UsageError("nodes are of no workflow: give WORKFLOW or --nodes")
-    query = {} if workflow is None else {"workflow": workflow}
-    found = _asked(addresses, "/nodes" if only_nodes else "", query)
+    found = ask(
+        addresses, lambda client: client.cost.node_sizes() if only_nodes else client.cost.sizes(workflow)
+    )
     if as_json:
         print_json(found)
     elif only_nodes:
@@ -55,17 +54,9 @@ def sizes_command(workflow: str | None, only_nodes: bool, addresses: list[str], 
     tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
 
 
-def _asked(addresses: list[str], below: str, query: Mapping[str, str]) -> Answer:
-    async def question(client: Client) -> Any:
-        return await client._connection.call("GET", f"/v1/cost/sizes{below}", query=query, answer_s=_ANSWER_S)
-
-    found: Answer = ask(addresses, question)
-    return found
-
-
 def _add_nodes(addresses: list[str]) -> None:
     try:
-        found = _asked(addresses, "/nodes", {})
+        found = ask(addresses, lambda client: client.cost.node_sizes())
     except ApiError as error:
         if error.status != 403:
             raise

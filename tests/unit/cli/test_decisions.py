@@ -180,7 +180,7 @@ NEVER_HELD = """
 analytics sql, analytics tables, analytics workflows, analytics status, analytics time, analytics paths,
 analytics compare, analytics anomalies, analytics goal, analytics goal list, analytics goal show, analytics query list,
 analytics query show, analytics dashboard list, analytics dashboard show, analytics export, analytics logs list,
-analytics sync,
+analytics sync, cost, cost prices show, cost budgets, cost sizes, cost export,
 connections list, connections show, connections test, connections types, packages list, packages show,
 data check, data find, data reads, data class list, data hold list,
 data erasures list, data erasures show, data erasures receipt,

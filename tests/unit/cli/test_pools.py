@@ -151,11 +151,11 @@ class Cloud:
     def __init__(
         self, tmp_path, *pools: str, labels: tuple[str, ...] = (), there: tuple[Any, ...] = ()
     ) -> None:
-        self.cluster = self._connection = self
+        self.cluster = self.cost = self
         self.workers = list(there)
         self.held: dict[str, Any] = {}
         self.needs: list[Need] = []
-        self.prices: list[Any] = []
+        self.price_rows: list[Any] = []
         self.drained: list[str] = []
         self.file, self.now = tmp_path / "told", 0
         self.file.touch()
@@ -197,8 +197,8 @@ class Cloud:
     async def members(self):
         return tuple(self.workers)
 
-    async def call(self, method, path):
-        return {"nodes": self.prices}
+    async def prices(self):
+        return {"nodes": self.price_rows}
 
     async def drain(self, node, *, on=True):
         self.drained.append(node)
@@ -212,7 +212,7 @@ def spot(id: str, **more: Any):
 async def test_prices_decide_the_order_and_without_them_it_is_as_given(tmp_path):
     for prices, first in (((), "standard"), ((("standard", "10"), ("spot", "9.5")), "spot")):
         cloud = Cloud(tmp_path, "standard=0-5", "spot=0-5")
-        cloud.prices = [
+        cloud.price_rows = [
             {"labels": {"class": name}, "per_hour": price, "valid_from": None} for name, price in prices
         ]
         cloud.needs = [Need(load=1, waiting=1)]

@@ -1,0 +1,97 @@
+"""`client.cost`, against a node."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from datetime import UTC, date, datetime
+from decimal import Decimal
+
+import pytest
+
+from tests.node_process import NodeProcess, node
+from thaiyyal import ApiError, SyncClient
+from thaiyyal.cost import as_json
+
+NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}
+SPOT = {"labels": {"price": "low"}, "per_hour": 2, "parts": {"cpu": 1}, "valid_from": date(2020, 1, 2)}
+PRICES = {
+    "currency": "EUR",
+    "nodes": [{"per_hour": Decimal("3.6E+3")}, SPOT],
+    "meters": [{"name": "tokens", "price": Decimal("1E-9"), "per": 1000}],
+}
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    with node(tmp_path_factory.mktemp("client") / "data", "--slots", "1") as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def client(served: NodeProcess) -> Iterator[SyncClient]:
+    with served.client() as client:
+        client.cost.set_prices(PRICES)
+        client.register_workflow(NUMBER, workflow_id="order")
+        client.run(workflow_id="order")
+        yield client
+
+
+def test_prices_come_back_as_decimals_and_can_be_set_as_they_came(served, client):
+    found = client.cost.prices()
+    assert [row["per_hour"] for row in found["nodes"]] == [Decimal(3600), Decimal(2)]
+    assert found["nodes"][1] == SPOT | {"valid_from": "2020-01-02"}
+    assert found["meters"][0]["price"] == Decimal("0.000000001")
+    assert json.loads(json.dumps(as_json(found))) == served.request("GET", "/v1/cost/prices")
+    assert client.cost.set_prices(found) == found
+
+
+def test_a_float_is_no_money(client):
+    with pytest.raises(ApiError, match="per_hour"):
+        client.cost.set_prices({"currency": "EUR", "nodes": [{"per_hour": 0.1}]})
+    with pytest.raises(ApiError, match="amount"):
+        client.cost.put_budget("default", "day", 0.1)
+
+
+def test_the_lines_of_a_report_add_up_exactly_and_the_export_has_them(client):
+    since = datetime.fromisoformat(client.cost.prices()["changed_at"]).astimezone(UTC).date()
+    for by in ("workflow", "step"):
+        found = client.cost.report(by, since=since, digits=4)
+        for name in ("amount", "rounded"):
+            assert sum(line[name] for line in found["lines"]) == found["total"][name] > 0
+    pieces: list[bytes] = []
+    client.cost.export(pieces.append, since=since, workflow="order")
+    assert b",order," in b"".join(pieces)
+
+
+def test_a_budget_keeps_what_is_not_given_and_loses_what_is_none(client):
+    put = client.cost.put_budget
+    put("default", "month", Decimal("1E+6"), workflow="order", warn=0.5, except_priority=9)
+    changed = put("default", "month", workflow="order", warn=None)
+    assert (changed["amount"], changed["warn"], changed["except_priority"]) == (10**6, None, 9)
+    assert isinstance(client.cost.budget("default", "month", workflow="order")["spent"], Decimal)
+    with pytest.raises(ApiError, match="is a tenant"):
+        put("default", "month", 1, workflow="")
+    client.cost.delete_budget("default", "month", workflow="order")
+    assert client.cost.budgets() == ()
+
+
+def test_budgets_come_whole_whatever_their_pages(client, monkeypatch):
+    monkeypatch.setattr("thaiyyal.cost._PAGE", "2")
+    for tenant in "abc":
+        client.cost.put_budget(tenant, "day", 5)
+    assert [each["id"] for each in client.cost.budgets(all_tenants=True)] == ["a:day", "b:day", "c:day"]
+    assert [each["id"] for each in client.cost.budgets("b")] == ["b:day"]
+
+
+def test_sizes_are_those_of_steps_or_of_nodes(client):
+    assert [step["verdict"] for step in client.cost.sizes("order")["steps"]] == ["too_few"]
+    assert [kind["nodes"] for kind in client.cost.node_sizes()["kinds"]] == [1]
+
+
+def test_the_audit_log_has_prices_and_budgets_as_matters_of_the_cluster(served, client):
+    client.cost.put_budget("audited", "day", 5)
+    client.cost.delete_budget("audited", "day")
+    for action in ("setPrices", "putBudget", "deleteBudget"):
+        records = served.request("GET", f"/v1/audit?action={action}")["records"]
+        assert {each["tenant"] for each in records if "outcome" not in each} == {""}, action
