@@ -178,14 +178,14 @@ class Types:
 
     def arguments(self, body: Json, place: str) -> tuple[dict[str, GraphQLArgument], Convert]:
         """One for each property, and what makes the object of their values. Null is as good as nothing, but where it is
-        a value like any other."""
+        a value like any other, or says something else than leaving it out does."""
         made = {
             prop: self.argument(
                 schema, place, prop, is_required=prop in body.get("required", ()), others=body["properties"]
             )
             for prop, schema in body["properties"].items()
         }
-        takes_null = {prop for prop, schema in body["properties"].items() if _is_anything(schema)}
+        takes_null = {prop for prop, schema in body["properties"].items() if _is_null_sent(schema)}
 
         def convert(given: Json) -> Json:
             return {
@@ -276,6 +276,11 @@ def _values_of(schema: Json) -> Json | None:
 
 def _is_anything(schema: Json) -> bool:
     return schema.keys().isdisjoint(("type", "$ref", "enum", "const", "anyOf", "oneOf"))
+
+
+def _is_null_sent(schema: Json) -> bool:
+    """What may be null and has no default stays as it is when it is left out; null takes it away."""
+    return _is_anything(schema) or not (_is_there(schema) or "default" in schema)
 
 
 def _is_there(schema: Json) -> bool:

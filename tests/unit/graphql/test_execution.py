@@ -149,6 +149,15 @@ def test_arguments_become_path_query_and_body() -> None:
     assert (json.loads(value.body), value.has_key) == ({"value": None, "key": "once"}, True)
 
 
+def test_null_is_sent_where_it_takes_away_what_would_else_stay() -> None:
+    text = """mutation($unset: Long, $none: Float) {
+        setQuota(tenant: "shop", share: $none, millicpuMax: null, memoryBytesMax: $unset) { tenant }
+        putBudget(id: "shop:day", amount: null, then: null, warn: null, exceptPriority: 9) { id } }"""
+    quota, budget = [json.loads(ask.requests[0].body) for ask in run(text, variables={"none": None}).asks]
+    assert quota == {"share": None, "millicpu_max": None}
+    assert budget == {"warn": None, "except_priority": 9}
+
+
 def test_a_tag_that_is_given_twice_is_refused_and_takes_no_other_mutations_key() -> None:
     twice = '[{name: "a", value: "1"}, {name: "a", value: "2"}]'
     ran = run(
