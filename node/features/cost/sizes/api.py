@@ -42,16 +42,12 @@ async def get_step_sizes(call: Call) -> AnyReply:
 @Route(
     "GET /v1/cost/sizes/nodes",
     "getCostNodeSizes",
-    Permission.READ,
+    Permission.CLUSTER,
     {200: "CostNodeSizes"},
     problems=(*PROBLEMS, 403),
-    thing="Some",
 )
 async def get_node_sizes(call: Call) -> AnyReply:
-    """How busy the nodes of each kind were in 14 days, and how many would do at the same waiting time.
-
-    It needs a role that holds for all tenants.
-    """
+    """How busy the nodes of each kind were in 14 days, and how many would do at the same waiting time."""
     call.query()
     whose(call, all_tenants=True)
     there = await call.ask(GetPools())
