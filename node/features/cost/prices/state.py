@@ -81,4 +81,4 @@ class SetPrices(Command, frozen=True, tag=381):
         return made
 
     def told(self) -> Told:
-        return Told("setPrices", "prices")
+        return Told("setPrices", "prices", of_cluster=True)
