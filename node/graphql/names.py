@@ -22,7 +22,7 @@ _CONSOLE: Final = "a file of the web console"
 
 LEFT_OUT: Final[dict[str, str]] = {
     **dict.fromkeys(("getBackup", "getPayload", "getQuestionPayload", "exportPerson"), _FILE),
-    **dict.fromkeys(("exportAnalytics", "getAnalyticsFile"), _FILE),
+    **dict.fromkeys(("exportAnalytics", "getAnalyticsFile", "exportCost"), _FILE),
     "listAnalyticsFiles": "it names files, which GraphQL does not give",
     **dict.fromkeys(("exportAudit", "exportHistory"), "its answer is a file whose very bytes are signed"),
     "exportDeadLetters": f"{_FILE}; `deadLetters` has the same in pages",
@@ -130,6 +130,23 @@ TYPES: Final = {
     "DashboardPanelShow": "PanelShow",
     "PanelBody": "Panel",
     "EventsTakenEvent": "EventTaken",
+    "AutoscaleWorkNeed": "WorkNeed",
+    "AutoscaleWorkNode": "NodeRoom",
+    "BudgetNoticeWhat": "BudgetNoticeKind",
+    "BudgetThen": "BudgetAction",
+    "CostLineWhat": "CostLineKind",
+    "CostNodeSizesKind": "NodeSize",
+    "CostReportTables": "CostTables",
+    "CostReportTotal": "CostTotal",
+    "CostReportUnpriced": "Unpriced",
+    "CostSizesStep": "StepSize",
+    "StepSizeCpu": "CpuNeed",
+    "StepSizeMemoryBytes": "MemoryNeed",
+    "MemberLimits": "LimitsHolder",
+    "MeterPriceBody": "MeterPrice",
+    "NodePriceBody": "NodePrice",
+    "PriceListMeter": "MeterPrice",
+    "PriceListNode": "NodePrice",
 }
 """By the schema, or by the name that its place gives it."""
 

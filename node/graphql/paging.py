@@ -71,6 +71,7 @@ PAGED: Final = {
     "listSavedQueries": Paged("items", _by("name")),
     "listDashboards": Paged("items", _by("name")),
     "listDocuments": Paged("items", _by("id")),
+    "listBudgets": Paged("items", _by("id")),
 }
 
 
