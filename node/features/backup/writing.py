@@ -14,14 +14,16 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from importlib.metadata import version
 from typing import IO, Any, Final
 from weakref import WeakSet
 
 from node.coordinator.coordinator import Coordinator
+from node.coordinator.run.commands import CountNodeTime
 from node.coordinator.state.key_rows import KEY_ROWS, SUBJECTS, decode_row
 from node.coordinator.state.store.copies import HISTORY_FORMAT, LIVE_FORMAT, Copy
-from node.errors import Overloaded, StorageFull, Unavailable
+from node.errors import Overloaded, StorageFull, ThaiyyalError, Unavailable
 from node.features.backup.format import BLOCK_BYTES, KEYS, Encoder, Header, Section, encode_frame
 from node.features.backup.keys import BARE_ROWS, bare_rows, lineage_of
 from node.features.backup.payloads import OBJECTS, CopiedPayloads
@@ -29,6 +31,7 @@ from node.features.backup.segments import FILES, CopiedSegments
 from thaiyyal.backup_stream import prefix
 
 _SPOOL_MEMORY_BYTES: Final = 4 << 20  # a live part up to this never touches the disk
+_COUNT_S: Final = 2.0
 _REST_SHARE: Final = 0.5
 """Of the time that a piece took, the thread rests before the next: a backup takes at most two thirds of a core."""
 
@@ -56,6 +59,7 @@ async def write_backup(
     loop = asyncio.get_running_loop()
     worker = ThreadPoolExecutor(1, thread_name_prefix="backup")
     try:
+        await _count_node_time(coordinator)
         copy = await coordinator.replica.begin_copy()
         lineage = lineage_of(coordinator.state)
         segments = CopiedSegments(coordinator.audit_log, copy.audit_start, are_wanted=with_audit)
@@ -76,6 +80,15 @@ async def write_backup(
     finally:
         worker.shutdown(wait=False)
         _under_way.discard(coordinator)
+
+
+async def _count_node_time(coordinator: Coordinator) -> None:
+    """A backup has no members, so nobody could add their time since the last count: what ran meanwhile would be free.
+    A cluster that commits nothing is backed up without."""
+    if coordinator.is_leading and coordinator.state.level >= CountNodeTime.feature_level:
+        with suppress(ThaiyyalError, TimeoutError):
+            async with asyncio.timeout(_COUNT_S):
+                await coordinator.propose(CountNodeTime())
 
 
 def _close(pieces: Iterator[bytes], copy: Copy) -> None:

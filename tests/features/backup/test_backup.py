@@ -14,6 +14,9 @@ import pytest
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.operations import Retry
 from node.coordinator.settings import Settings
+from node.coordinator.state.budgets import Terms
+from node.coordinator.state.levels import COST_LEVEL
+from node.coordinator.state.usage import DAY_S
 from node.errors import Overloaded
 from node.features import schema
 from node.features.backup import recovery as recovering
@@ -23,6 +26,9 @@ from node.features.backup.in_doubt import begun_again
 from node.features.backup.restore import RestoreRefused, restore_backup
 from node.features.backup.state import BeginAgain
 from node.features.backup.writing import write_backup
+from node.features.cost.budgets.questions import GetBudget, PutBudget
+from node.features.cost.prices.state import NodePrice, Prices, SetPrices, price_list_of
+from node.features.cost.pricing import priced
 from node.features.dead_letters.questions import ListLetters, change_one
 from node.features.dead_letters.views import LetterFilter
 from raft.driver import Raft
@@ -180,6 +186,35 @@ async def test_a_restored_cluster_has_no_members_tokens_or_id_of_the_old_one(tmp
     assert len(ids) == 2
     restored = (tmp_path / "b" / "raft" / "node_id").read_text().strip()
     assert len(bytes.fromhex(restored)) == 8, "as long as the ids of nodes that founded or joined"
+
+
+async def test_the_old_clusters_nodes_are_paid_for_up_to_the_backup_and_no_longer(tmp_path):
+    prices = Prices("EUR", (NodePrice({}, "3600", {"cpu": "1"}),), ())
+    budget = ("default", "", "month")
+
+    def paid(state, later_s=0.0) -> float:
+        """A second of a node costs 1."""
+        today = int(state.now // DAY_S)
+        return float(priced(state, state.now + later_s, range(today - 1, today + 2)).nodes_cost)
+
+    async with node(tmp_path / "a", feature_level=schema().level) as rig:
+        await raise_level(rig.engine, COST_LEVEL)
+        state = rig.engine.state
+        up_since = state.node_time.counted_at
+        await rig.engine.propose(SetPrices(prices, ""))
+        await engine_of(rig.engine).ask(PutBudget(budget, Terms("5", "refuse"), ["amount", "then"]))
+        await rig.run("wait")
+        await back_up(rig.engine, tmp_path / "file")
+    up_s = restore_backup(tmp_path / "file", tmp_path / "b").header.cluster_time - up_since
+    async with node(tmp_path / "b", feature_level=schema().level) as rig:
+        state = rig.engine.state
+        assert paid(state) == paid(state, later_s=100) == pytest.approx(up_s, abs=0.05)
+        assert price_list_of(state).prices == prices
+        (kept,) = (await engine_of(rig.engine).ask(GetBudget(budget))).standings
+        assert kept.budget.terms == Terms("5", "refuse")
+        await raise_level(rig.engine, COST_LEVEL)
+        new_s = state.now + 100 - state.node_time.counted_at
+        assert paid(state, later_s=100) == pytest.approx(up_s + new_s, abs=0.05), "the new node alone"
 
 
 async def test_a_write_that_ran_in_the_backup_is_lost_before_the_node_leads(tmp_path, backup):
