@@ -413,7 +413,7 @@ PAGES = (
     "workflows/checkout?against=1",
     "editor/checkout",
 )
-PAGES += ("queues", "dead-letters", "decisions", "cluster", "audit", "analytics")
+PAGES += ("queues", "dead-letters", "decisions", "cluster", "audit", "analytics", "cost")
 PAGES += tuple(f"access?tab={tab}" for tab in ("tokens", "roles", "rules", "question"))
 
 

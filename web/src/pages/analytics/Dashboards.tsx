@@ -78,7 +78,7 @@ export function Dashboards() {
         />
       )}
       {dialog === "delete" && shown && (
-        <DeleteDialog of="dashboards" name={shown.name} onDone={show} onClose={onClose}>
+        <DeleteDialog of="analytics/dashboards" name={shown.name} onDone={show} onClose={onClose}>
           The saved queries that it shows stay.
         </DeleteDialog>
       )}

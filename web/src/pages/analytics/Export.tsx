@@ -1,13 +1,10 @@
 /** The executions that the page is about, as a file. */
 
-import { useEffect, useRef, useState } from "react"
-import { ask, Problem } from "../../api"
-import { save } from "../../files"
-import { bytes } from "../../format"
+import { useState } from "react"
 import { Dialog } from "../../parts/basics"
 import { Form } from "../../parts/Form"
 import { SelectField } from "../../parts/SimpleFields"
-import { pathOf } from "./asking"
+import { pathOf, useDownload } from "./asking"
 import { Freshness, Gaps } from "./parts"
 import { isLog, type Scope } from "./scope"
 import type { Fresh } from "./shapes"
@@ -31,22 +28,13 @@ export function ExportDialog({ scope, onClose }: { scope: Scope; onClose: () => 
   const [format, setFormat] = useState("parquet")
   const [table, setTable] = useState("executions")
   const [saved, setSaved] = useState<Fresh & { text: string }>()
-  const stop = useRef<AbortController>(undefined)
-  useEffect(() => () => stop.current?.abort(), [])
+  const download = useDownload("thaiyyal-node analytics export")
   const hasTable = format === "parquet" || format === "csv"
   const work = async () => {
     setSaved(undefined)
-    stop.current = new AbortController()
     const path = pathOf("export", { ...scope, version: undefined, format, table: hasTable ? table : "" })
-    const answer = await ask(path, { signal: stop.current.signal })
-    const file = await answer.blob().catch(() => {
-      const advice = "Try it again, or use `thaiyyal-node analytics export`."
-      throw new Problem(0, "page", "The export broke off, and nothing was saved.", advice)
-    })
-    const name = /filename="(.+)"/.exec(answer.headers.get("Content-Disposition") ?? "")?.[1] ?? "export"
-    save({ name, content: () => file })
-    const text = `Saved as ${name}, ${bytes(file.size)}`
-    const fresh = JSON.parse(answer.headers.get("X-Thaiyyal-Export") ?? "null") as Fresh | null
+    const { text, headers } = await download(path)
+    const fresh = JSON.parse(headers.get("X-Thaiyyal-Export") ?? "null") as Fresh | null
     if (!fresh?.gaps.length) return text
     setSaved({ ...fresh, text }) // the dialog stays, so that the gaps are read
     return ""

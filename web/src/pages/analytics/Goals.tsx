@@ -1,13 +1,12 @@
 /** The goals: how much of its budget each has left, how fast that burns, and its last breach. */
 
 import { Pencil, Plus, Trash2 } from "lucide-react"
-import { useEffect, useState } from "react"
+import { useState } from "react"
 import { count, several } from "../../format"
-import { useVisible } from "../../live"
 import { coded, Empty, Fact, StatusMark } from "../../parts/basics"
 import { href, useRoute } from "../../route"
 import { If, nameOf, useMay } from "../../session"
-import { pathOf, useAnswer } from "./asking"
+import { pathOf, useAnswer, useRenewed } from "./asking"
 import { Strip } from "./Chart"
 import { minuteText, NOTHING, numberText, percentOf, periodText, shareText, spanText } from "./figures"
 import { GoalDialog } from "./GoalDialog"
@@ -25,15 +24,11 @@ const stateOf = ({ burning, standing }: Goal) =>
 export function Goals() {
   const { query } = useRoute()
   const asked = useAnswer<Fresh & { items: Goal[] }>(pathOf("goals", { limit: "500" }))
-  const { isBusy, reload } = asked
+  const { reload } = asked
   const [edited, setEdited] = useState<Goal | "new">()
   const [leaving, setLeaving] = useState<string>()
-  const [isVisible, mayWrite] = [useVisible(), useMay("workflows:write")]
-  useEffect(() => {
-    if (!isVisible || isBusy) return
-    const timer = setTimeout(reload, AGAIN_MS)
-    return () => clearTimeout(timer)
-  }, [isVisible, isBusy, reload])
+  const mayWrite = useMay("workflows:write")
+  useRenewed(asked, AGAIN_MS)
   return (
     <>
       <div className="top">
@@ -77,7 +72,12 @@ export function Goals() {
         />
       )}
       {leaving && (
-        <DeleteDialog of="goals" name={leaving} onDone={reload} onClose={() => setLeaving(undefined)}>
+        <DeleteDialog
+          of="analytics/goals"
+          name={leaving}
+          onDone={reload}
+          onClose={() => setLeaving(undefined)}
+        >
           The goal and its last breach are forgotten. The executions stay.
         </DeleteDialog>
       )}

@@ -128,7 +128,7 @@ export default function Sql() {
       )}
       {dialog === "delete" && (
         <DeleteDialog
-          of="queries"
+          of="analytics/queries"
           name={chosen}
           onDone={() => {
             choose("")

@@ -1,7 +1,10 @@
 /** Questions to the tables. One may take a core for seconds, so none is asked again because the cluster has changed. */
 
-import { createContext, useCallback, useContext, useEffect, useState } from "react"
-import { get, type Json, post, type Problem } from "../../api"
+import { createContext, useCallback, useContext, useEffect, useRef, useState } from "react"
+import { ask, get, type Json, post, Problem } from "../../api"
+import { save } from "../../files"
+import { bytes } from "../../format"
+import { useVisible } from "../../live"
 import type { Dashboard, SavedQuery, SqlAnswer } from "./shapes"
 import { turns } from "./turns"
 
@@ -49,13 +52,43 @@ function useAsked<T>(key: string | null, work: (signal: AbortSignal) => Promise<
 export type Parameters = Record<string, string | undefined>
 
 /** What is empty is left out. */
-export function pathOf(route: string, parameters: Parameters = {}): string {
+export function pathWith(path: string, parameters: Parameters = {}): string {
   const given = Object.entries(parameters).filter((entry): entry is [string, string] => !!entry[1])
-  return `/v1/analytics/${route}${given.length ? `?${new URLSearchParams(given)}` : ""}`
+  return given.length ? `${path}?${new URLSearchParams(given)}` : path
 }
+
+export const pathOf = (route: string, parameters?: Parameters) =>
+  pathWith(`/v1/analytics/${route}`, parameters)
 
 export const useAnswer = <T>(path: string | null) =>
   useAsked(path, (signal) => inTurn(() => get<T>(path!, signal), signal))
+
+/** Asks again so long after each answer, while somebody looks. */
+export function useRenewed({ isBusy, reload }: Asked<unknown>, after_ms: number) {
+  const isVisible = useVisible()
+  useEffect(() => {
+    if (!isVisible || isBusy) return
+    const timer = setTimeout(reload, after_ms)
+    return () => clearTimeout(timer)
+  }, [isVisible, isBusy, reload, after_ms])
+}
+
+/** Saves an answer as the file that it names, unless its dialog is closed before. `command` would do the same. */
+export function useDownload(command: string) {
+  const stop = useRef<AbortController>(undefined)
+  useEffect(() => () => stop.current?.abort(), [])
+  return async (path: string) => {
+    stop.current = new AbortController()
+    const answer = await ask(path, { signal: stop.current.signal })
+    const file = await answer.blob().catch(() => {
+      const advice = `Try it again, or use \`${command}\`.`
+      throw new Problem(0, "page", "The export broke off, and nothing was saved.", advice)
+    })
+    const name = /filename="(.+)"/.exec(answer.headers.get("Content-Disposition") ?? "")?.[1] ?? "export"
+    save({ name, content: () => file })
+    return { text: `Saved as ${name}, ${bytes(file.size)}`, headers: answer.headers }
+  }
+}
 
 type Params = Record<string, Json>
 

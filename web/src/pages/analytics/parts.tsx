@@ -118,7 +118,7 @@ export const Card = ({ title, children }: { title: string; children: ReactNode }
 )
 
 interface DeleteProps {
-  of: "goals" | "queries" | "dashboards"
+  of: `analytics/${"goals" | "queries" | "dashboards"}` | "cost/budgets"
   name: string
   onClose: () => void
   onDone: () => void
@@ -127,7 +127,7 @@ interface DeleteProps {
 
 export function DeleteDialog({ of, name, onClose, onDone, children }: DeleteProps) {
   const work = async () => {
-    await send("DELETE", at("analytics", of, name))
+    await send("DELETE", at(...of.split("/"), name))
     onDone()
     return "Deleted"
   }

@@ -7,7 +7,7 @@ import { at, post, send } from "../../api"
 import { count, duration, moment, ms } from "../../format"
 import { useNow, useQuery } from "../../live"
 import { makeToken, useAgain } from "../../parts/again"
-import { attempt, CopyButton, Dialog, Fact, ProblemNote, StatusMark } from "../../parts/basics"
+import { attempt, coded, CopyButton, Dialog, Fact, Fold, ProblemNote, StatusMark } from "../../parts/basics"
 import { Form } from "../../parts/Form"
 import { refine } from "../../route"
 import { If, useMay } from "../../session"
@@ -42,6 +42,11 @@ export interface Member {
   certificate_expires_at?: string | null
   has_walls?: boolean | null
   why_no_walls?: string
+  /** To steps with `resources`: `cpu` in processors, `memory` in bytes, and what is counted. */
+  offered?: Record<string, number> | null
+  reserved?: Record<string, number> | null
+  limits?: "kernel" | "watched" | null
+  why_watched?: string
 }
 
 const SOON_MS = 14 * 86400_000
@@ -169,6 +174,7 @@ function MemberCard({ member, isAsked, onDone }: { member: Member; isAsked: bool
           </Fact>
         )}
       </dl>
+      <Resources member={member} />
       {canOperate && (
         <footer className="line">
           {member.vote === "voter" && member.status === "up" && (
@@ -217,6 +223,37 @@ function MemberCard({ member, isAsked, onDone }: { member: Member; isAsked: bool
         </footer>
       )}
     </article>
+  )
+}
+
+const GIB = 2 ** 30
+const RESOURCES = new Map([
+  ["cpu", "Processors"],
+  ["memory", "Memory"],
+])
+
+/** What steps with `resources` have there, of what it offers them. */
+function Resources({ member: { offered, reserved, limits, why_watched } }: { member: Member }) {
+  if (!offered) return null
+  const text = (name: string, amount = 0) => count(name === "memory" ? +(amount / GIB).toFixed(2) : amount)
+  return (
+    <>
+      <h3>Reserved / offered</h3>
+      <dl className="facts">
+        {Object.entries(offered).map(([name, amount]) => (
+          <Fact key={name} name={RESOURCES.get(name) ?? name}>
+            {reserved ? text(name, reserved[name]) : "?"} / {text(name, amount)}
+            {name === "memory" && " GiB"}
+          </Fact>
+        ))}
+        {limits && <Fact name="Limits">{limits === "kernel" ? "held by the kernel" : "watched"}</Fact>}
+      </dl>
+      {why_watched && (
+        <Fold title="Why limits are only watched">
+          <p className="hint">{coded(why_watched)}</p>
+        </Fold>
+      )}
+    </>
   )
 }
 

@@ -40,6 +40,8 @@ const COUNTDOWN = /(?<=is due at [\d :-]{19} UTC), in [\w.]+(?=")/g
 
 const FOLLOWS = new Set(["steps_before", "join"]) // these wait for others, whose own reason says more
 const OF_CONNECTIONS = new Set(["connection_failed", "connection_missing"])
+/** What holds an execution as a whole has no code. */
+const BY_BUDGET = /^the budgets? /
 const SHOWN = 4
 
 interface WhyProps {
@@ -59,6 +61,7 @@ export function Why({ execution, onChoose }: WhyProps) {
 
 function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (wanted: Wanted) => void }) {
   const isLive = !ENDED.has(execution.status)
+  const { who } = useSession()
   const reader = useReader()
   const opening = useCallback(
     <T,>(path: string, signal?: AbortSignal) => reader.get<T>(path, signal, COUNTDOWN),
@@ -126,6 +129,18 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
         {data.text !== "under way" && data.text && (
           <li>
             <Linked text={data.text} />
+            {BY_BUDGET.test(data.text) && (
+              <>
+                {" "}
+                <em>{data.to_change}</em>{" "}
+                <a
+                  className="button"
+                  href={href(["cost"], { tab: "budgets", tenant: who.everywhere ? who.tenant : "" })}
+                >
+                  See the budgets
+                </a>
+              </>
+            )}
           </li>
         )}
         {shown.map((reason) => (
@@ -235,6 +250,15 @@ function Remedy({
         </a>
       )
     }
+    case "quota":
+      return (
+        <em>
+          an admin of the cluster can raise it: <code>{reason.to_change}</code>
+        </em>
+      )
+    case "too_big":
+    case "no_room":
+    case "only_preemptible":
     case "no_worker":
     case "no_walls":
     case "workers_full":
@@ -243,9 +267,11 @@ function Remedy({
       return (
         <>
           {reason.to_change && <em>{reason.to_change}</em>}{" "}
-          <a className="button" href={href(["cluster"])}>
-            See the nodes
-          </a>
+          <If may="cluster:read">
+            <a className="button" href={href(["cluster"])}>
+              See the nodes
+            </a>
+          </If>
         </>
       )
   }

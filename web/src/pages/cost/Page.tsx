@@ -1,0 +1,15 @@
+/** What it all costs. The page is fetched when somebody first opens it. */
+
+import { Coins } from "lucide-react"
+import { lazy, Suspense } from "react"
+import type { Page } from ".."
+
+export const page: Page = { place: 29, title: "Cost", key: "m", icon: Coins, may: "executions:read" }
+
+const Cost = lazy(() => import("./Cost"))
+
+export default () => (
+  <Suspense>
+    <Cost />
+  </Suspense>
+)
