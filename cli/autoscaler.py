@@ -43,8 +43,9 @@ class Fleet(Protocol):
         """Have so many more."""
         ...
 
-    async def end(self, client: Client, drained: Sequence[Member]) -> bool:
-        """These have nothing to do any more: end them. False: not now, ask again."""
+    async def end(self, client: Client, drained: Sequence[Member], staying: int = 0) -> bool:
+        """These have nothing to do any more: end them, and keep at least so many `staying`, also if not as many were
+        asked for. False: not now, ask again."""
         ...
 
     async def withdraw(self, client: Client, members: Sequence[Member], count: int) -> None:
@@ -114,14 +115,17 @@ class Moving:
         if todo.add:
             await self._fleet.add(client, members, todo.add)
 
-    async def end_drained(self, client: Client, mine: Sequence[Member]) -> list[str]:
-        """End those that are leaving and have nothing left. The answer: who these are."""
+    async def end_drained(
+        self, client: Client, mine: Sequence[Member], *, keeps_others: bool = False
+    ) -> list[str]:
+        """End those that are leaving and have nothing left. The answer: who these are. `keeps_others`: all of `mine`
+        count, also those that nobody has asked for."""
         done = [
             worker
             for worker in mine
             if worker.id in self.leaving and (worker.drained or worker.status == "down")
         ]
-        if not done or not await self._fleet.end(client, done):
+        if not done or not await self._fleet.end(client, done, len(mine) - len(done) if keeps_others else 0):
             return []
         self.leaving.difference_update([worker.id for worker in done])
         return [worker.id for worker in done]

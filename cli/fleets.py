@@ -81,9 +81,9 @@ class CommandFleet:
         """See Fleet."""
         await self._tell(self._asked + count, ())
 
-    async def end(self, client: Client, drained: Sequence[Member]) -> bool:
+    async def end(self, client: Client, drained: Sequence[Member], staying: int = 0) -> bool:
         """See Fleet."""
-        return await self._tell(self._asked - len(drained), drained)
+        return await self._tell(max(self._asked - len(drained), staying), drained)
 
     async def withdraw(self, client: Client, members: Sequence[Member], count: int) -> None:
         """See Fleet."""
@@ -209,7 +209,7 @@ class LocalFleet:
             )
         self._workers.append(_Local(name, directory, process, time.monotonic()))
 
-    async def end(self, client: Client, drained: Sequence[Member]) -> bool:
+    async def end(self, client: Client, drained: Sequence[Member], staying: int = 0) -> bool:
         """See Fleet. Stopping takes some time, for which nobody waits here."""
         ids = {member.id for member in drained}
         going = [worker for worker in self._workers if worker.id in ids]

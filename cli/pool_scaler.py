@@ -130,7 +130,7 @@ class PoolScaler:
         todo = moves(wanted, len(serving) + missing, serving, moving.leaving, holding)
         add = min(len(mine) + missing + todo.add, kind.bounds.most) - fleet.count if todo.add else 0
         await moving.move(client, members, replace(todo, add=max(add, 0)))
-        self._ended.update(await moving.end_drained(client, mine))
+        self._ended.update(await moving.end_drained(client, mine, keeps_others=True))
 
     async def _read_prices(self, client: Client, now: float) -> None:
         """Without an answer those stay that were read last."""

@@ -95,7 +95,7 @@ class Fleet:
     async def add(self, client: Any, members: Any, count: int) -> None:
         self.count += count
 
-    async def end(self, client: Any, drained: Sequence[Member]) -> bool:
+    async def end(self, client: Any, drained: Sequence[Member], staying: int = 0) -> bool:
         self.ended += [member.id for member in drained]
         self.count -= len(drained)
         return True

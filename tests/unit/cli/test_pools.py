@@ -248,6 +248,18 @@ async def test_nodes_that_have_not_come_are_no_longer_asked_for_when_the_work_is
     assert (await cloud.told_within(10), cloud.drained) == (["spot=1"], [])
 
 
+@pytest.mark.parametrize("least", [0, 1])
+async def test_a_node_that_comes_although_it_is_no_longer_asked_for_goes_and_takes_no_other_along(
+    tmp_path, least
+):
+    there = (spot("a", running=1),) * least
+    cloud = Cloud(tmp_path, f"spot={least}-5", there=there)
+    cloud.workers = [*there, spot("late")]
+    assert (await cloud.told_within(3), cloud.drained) == ([], ["late"])
+    cloud.workers = [*there, spot("late", draining=True, drained=True)]
+    assert await cloud.told_within(3) == [f"spot={least}late"]
+
+
 async def test_a_node_that_is_being_taken_away_is_replaced_at_once_and_only_once(tmp_path):
     cloud = Cloud(tmp_path, "spot=1-5", there=(spot("a"),))
     cloud.workers = [spot("a", draining=True)]
