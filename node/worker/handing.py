@@ -28,6 +28,7 @@ from node.worker.messages import (
     ToKeys,
     ToTasks,
 )
+from node.worker.parting import LEAVES
 from node.worker.plans import Plans
 from node.worker.process import RunnerProcess
 from node.worker.settings import WorkerSettings
@@ -159,6 +160,9 @@ class Handing:
         has_learned = False
         may_write_until = self._may_write_until()
         for dispatch in batch:
+            if dispatch.goes_back:
+                self._finish(dispatch, dispatch.lost("not_taken", LEAVES, started=False))
+                continue
             start_by = may_write_until if dispatch.frame.effect == "write" else math.inf
             if start_by < math.inf and clocks.elapsed() >= start_by:
                 # After a pause of this process what waited here for its plan or a runner goes on before any timer.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -41,6 +42,21 @@ async def test_what_has_not_begun_goes_back_and_a_write_that_runs_goes_on(tmp_pa
         (tmp_path / "go").touch()
         assert (await under_test.result(runs)).error is None
         assert len(log.read_text().split()) == 1
+
+
+async def test_a_write_that_a_dead_runner_had_not_begun_goes_back_too(tmp_path: Path) -> None:
+    async with running_pool(load=(STEPS,), steal_after_s=60.0) as under_test:
+        log = tmp_path / "log"
+        data = {"log": str(log), "until": str(tmp_path / "go")}
+        runs, behind = (under_test.submit("write_computes", data=data) for _ in range(2))
+        await until(log.exists)
+        os.kill(under_test.pool.stats().runner_pids[0], signal.SIGKILL)
+        await under_test.outcome(runs)
+        under_test.pool.give_back([behind])
+        (tmp_path / "go").touch()
+        lost = (await under_test.outcome(behind)).lost
+        assert lost is not None
+        assert (lost.code, lost.started) == ("not_taken", False)
 
 
 async def test_a_step_that_is_given_up_ends_its_runner_only_after_the_write_beside_it(tmp_path: Path) -> None:
