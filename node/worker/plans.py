@@ -46,8 +46,11 @@ class Plans:
         fetch_plan: FetchPlan,
         on_unavailable: Callable[[list[Dispatch], str], None],
         described: Callable[[str], Awaitable[Package]] | None = None,
+        is_needed: Callable[[bytes], bool] = lambda plan_hash: False,
     ) -> None:
+        """`is_needed`: by a task that waits elsewhere; such a plan is kept beyond the bounds."""
         self._described = described
+        self._is_needed = is_needed
         self._settings = settings
         self._runners = runners
         self._fetch_plan = fetch_plan
@@ -161,7 +164,7 @@ class Plans:
         for plan_hash in list(self._known):
             if len(self._known) <= settings.plans_max and self._bytes <= settings.plan_bytes_max:
                 return
-            if plan_hash not in self._waiting:
+            if plan_hash not in self._waiting and not self._is_needed(plan_hash):
                 self._bytes -= len(self._known.pop(plan_hash).definition)
 
     def _ask(self, plan_hash: bytes) -> None:

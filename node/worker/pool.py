@@ -123,7 +123,9 @@ class WorkerPool:
         self._supervisor = Supervisor(slots, settings, self)
         self._runners = self._supervisor.runners
         described = None if hosts is None else lambda pin: hosts.packages.described(pin)
-        self._plans = Plans(settings, self._runners, fetch_plan, self._plan_is_unavailable, described)
+        self._plans = Plans(
+            settings, self._runners, fetch_plan, self._plan_is_unavailable, described, self._needs_plan
+        )
         self._tasks: dict[TaskKey, Dispatch] = {}
         self._lobby = None if door is None else Lobby(door, self, self._tasks, settings.io_tasks_max)
         self._stand_ins = 0  # runners beyond the slots
@@ -580,6 +582,9 @@ class WorkerPool:
         dispatch = runner.tasks.get(message.ticket)
         if dispatch is not None:
             dispatch.requests = {message.step: message.attributes}  # a segment has one such step, its last
+
+    def _needs_plan(self, plan_hash: bytes) -> bool:
+        return self._held.needs_plan(plan_hash)
 
     def _plan_is_unavailable(self, waiting: list[Dispatch], why: str) -> None:
         for dispatch in waiting:

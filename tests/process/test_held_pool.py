@@ -16,7 +16,7 @@ from node.worker.held.holding import Holding
 from node.worker.messages import TaskKey
 from node.worker.settings import WorkerSettings
 from tests.held import below_a_keeper
-from tests.process.worker_pool import PoolUnderTest, is_alive, key_of, running_pool, until, usage_of
+from tests.process.worker_pool import WAIT_S, PoolUnderTest, is_alive, key_of, running_pool, until, usage_of
 from tests.walls import needs_walls, walled_pool
 from workflow import codec
 from workflow.messages import Size
@@ -28,8 +28,10 @@ OFFERING: dict[str, Any] = {
 }
 
 
-def submit(rig: PoolUnderTest, step_type: str, mib: int = 128, gpu: int = 0, **options: Any) -> TaskKey:
-    size = Size(1000, mib * MIB, (("gpu", gpu),) if gpu else ())
+def submit(
+    rig: PoolUnderTest, step_type: str, mib: int = 128, gpu: int = 0, millicpu: int = 1000, **options: Any
+) -> TaskKey:
+    size = Size(millicpu, mib * MIB, (("gpu", gpu),) if gpu else ())
     frame = msgspec.structs.replace(rig.frame(step_type, **options), size=size)
     rig.pool.submit([frame])
     return key_of(frame)
@@ -167,6 +169,39 @@ async def test_modules_that_do_not_fit_or_do_not_load_any_more_are_told_of(tmp_p
         module.write_text("raise ValueError('broken since')")
         lost = (await rig.outcome(submit(rig, "occupy"))).lost
         assert (lost.code, lost.started, "broken since" in lost.reason) == ("not_taken", False, True)
+
+
+async def test_small_steps_start_no_more_runners_at_once_than_there_are_processors(tmp_path, monkeypatch):
+    """Ten that share one would each take ten times as long, and all be given up as not ready."""
+    module = tmp_path / "slow_steps.py"
+    module.write_text("")
+    monkeypatch.syspath_prepend(tmp_path)
+    offering = {"load": ("tests.held.steps", "slow_steps"), "resources": {"cpu": 1000, "memory": 1024 * MIB}}
+    async with running_pool(**offering) as rig:
+        module.write_text(f"import os, time\nwhile not os.path.exists('{tmp_path}/go'): time.sleep(0.01)\n")
+        keys = [submit(rig, "await_occupy", millicpu=100, data={"sleep_s": 20}) for _ in range(3)]
+        await rig.until(lambda: {each.execution_id for each in rig.heartbeats} == {key[0] for key in keys})
+        assert rig.pool.stats().held == 1
+        (tmp_path / "go").touch()
+        await until(lambda: rig.pool.stats().running_io == 3)
+
+
+async def test_one_that_waits_for_room_gives_signs_of_life(tmp_path):
+    async with running_pool(**OFFERING) as rig:
+        submit(rig, "occupy", gpu=1, data={"until": f"{tmp_path}/never"})
+        await until(lambda: rig.pool.stats().held == 1)
+        waits = submit(rig, "await_occupy", gpu=1)
+        await rig.until(lambda: waits[0] in {each.execution_id for each in rig.heartbeats})
+
+
+async def test_its_plan_is_kept_while_its_runner_starts_however_many_others_come():
+    async with running_pool(**OFFERING, plans_max=2) as rig:
+        key = submit(rig, "await_occupy")
+        async with asyncio.timeout(WAIT_S):
+            while key not in rig.outcomes:
+                await rig.value("await_occupy", data={"sleep_s": len(rig.outcomes) / 1e6})
+        await value_of(rig, key)
+        assert rig.pool.stats().runners_started == 2
 
 
 @needs_walls

@@ -118,9 +118,12 @@ class Holding:
             self.groups = Groups()
         except NoGroups as error:
             why_watched = str(error)
-        memory = memory_here()
-        size = size_offered(settings.resources, millicpu=millicpu_here(), memory=memory, slots=slots)
+        millicpu, memory = millicpu_here(), memory_here()
+        size = size_offered(settings.resources, millicpu=millicpu, memory=memory, slots=slots)
         self.offer: Final = Offer(size, max(memory, size.memory), why_watched)
+        self.starts_max: Final = max(math.ceil(min(millicpu, size.millicpu) / 1000), 1)
+        """Runners that load at once. Each takes a processor for that, however small its step: more would make all
+        late."""
         self._free = Counter(amounts_of(size))
         self._bound = dict.fromkeys(sorted(os.sched_getaffinity(0)), 0)  # thousandths, by processor
         if size.memory > memory:

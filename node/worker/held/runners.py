@@ -3,8 +3,9 @@
     task ──► waits for room ──► its runner starts ──► runs ──► all its processes are gone ──► outcome
 
 A runner serves one attempt: no memory, child or file in memory of one step is there for the next to be charged with.
-The leader sends only what there is room for; what comes beyond that waits, first come first served. While a runner has
-its task, that is the pool's business, as with shared runners.
+The leader sends only what there is room for; what comes beyond that waits, first come first served, and so does what
+finds a runner starting on each processor. While a runner has its task, that is the pool's business, as with shared
+runners.
 """
 
 from __future__ import annotations
@@ -69,10 +70,10 @@ class HeldRunners:
         finish: Callable[[Dispatch, TaskOutcome], None],
         heartbeat: Callable[[TaskHeartbeat], None],
     ) -> None:
-        """`shared`: all other runners. `heartbeat`: for tasks whose runner starts, as they cannot give one yet."""
+        """`shared`: all other runners. `heartbeat`: for tasks that wait for their runner, as they cannot give one."""
         self.runners_started = self.runners_lost = 0
         self.stays: Final[dict[Dispatch, Stay]] = {}
-        self.waiting: Final[dict[Dispatch, Size]] = {}  # for room, longest wait first
+        self.waiting: Final[dict[Dispatch, Size]] = {}  # for room or their turn, longest wait first
         self._settings = replace(settings, address_space_bytes_max=resource.RLIM_INFINITY)
         self._holding = holding
         self._walls = walls
@@ -130,6 +131,11 @@ class HeldRunners:
         stay.is_waiting = False
         return True
 
+    def needs_plan(self, plan_hash: bytes) -> bool:
+        """Is a runner yet to get it? Without it the task would need another one, and might never begin."""
+        waiting = (*self.waiting, *(stay.dispatch for stay in self.stays.values() if stay.is_waiting))
+        return any(each.frame.task.plan_hash == plan_hash for each in waiting)
+
     def has_ended(self, dispatch: Dispatch) -> bool:
         """Does only the telling of its outcome wait?"""
         stay = self.stays.get(dispatch)
@@ -149,7 +155,12 @@ class HeldRunners:
     def _start_what_fits(self) -> None:
         while self.waiting and not self._is_closing and clocks.awake() >= self._starts_from:
             dispatch, size = next(iter(self.waiting.items()))
-            if dispatch in self.stays or not self._holding.has_room(size):
+            starting = sum(stay.is_waiting for stay in self.stays.values())
+            if (
+                dispatch in self.stays
+                or starting >= self._holding.starts_max
+                or not self._holding.has_room(size)
+            ):
                 break
             del self.waiting[dispatch]
             cell = self._walls.cell_for(dispatch)
@@ -189,6 +200,8 @@ class HeldRunners:
 
     def _look(self) -> None:
         self._timer = None
+        for dispatch in self.waiting:
+            self._heartbeat(TaskHeartbeat(*dispatch.key, None))
         for stay in self.stays.values():
             if stay.is_waiting:
                 self._heartbeat(TaskHeartbeat(*stay.dispatch.key, None))
@@ -221,6 +234,7 @@ class HeldRunners:
             self._heartbeat(TaskHeartbeat(*dispatch.key, None))
         else:
             stay.own.end()
+        self._start_what_fits()
 
     def on_message(self, runner: Runner, message: FromRunner) -> None:
         self._pool.on_message(runner, message)
