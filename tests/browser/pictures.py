@@ -1,6 +1,6 @@
 """Make the pictures of docs/features/console.md: every page, light and dark, of a real cluster with a scene on it.
 
-    python -m tests.browser.pictures [docs/console]
+    python -m tests.browser.pictures [docs/console [cost]]      # with `cost`: only those of that page
 
 They are part of the documentation, and no test: look at each before it is committed.
 """
@@ -19,6 +19,7 @@ from playwright.sync_api import Page, sync_playwright
 from node.identity.master_keys import new_key_text
 from tests.browser.asking import ask
 from tests.browser.conftest import CHROMIUM, WAIT_MS, login
+from tests.browser.cost_scene import PRICES, oversize, running_out, spending
 from tests.browser.scene import CUSTOMER, OPTIONS, fill, govern, plan, refund, release, trade
 from tests.browser.shop_scene import shop
 from tests.cluster_process import running_cluster
@@ -56,6 +57,11 @@ PAGES = {
     "request": "decisions/{request}",
     "question": "{question}",
 }
+OF_COST = {  # each with words of what comes last
+    "cost": ("last=7d", "Share"),
+    "budgets": ("tab=budgets", "Spent"),
+    "sizes": ("tab=sizes", "Nodes of class"),
+}
 
 
 def take(page: Page, path: Path) -> None:
@@ -74,6 +80,42 @@ def master_key(folder: Path) -> tuple[str, str]:
 def main() -> None:
     folder = Path(sys.argv[1] if len(sys.argv) > 1 else "docs/console")
     folder.mkdir(parents=True, exist_ok=True)
+    if sys.argv[2:] != ["cost"]:
+        of_the_shop(folder)
+    of_cost(folder)
+
+
+def of_cost(folder: Path) -> None:
+    """On a node of their own, which has a week behind it."""
+    with (
+        tempfile.TemporaryDirectory() as data,
+        spending(Path(data), days_before=6) as served,
+        sync_playwright() as running,
+    ):
+        oversize(served)
+        served.request("PUT", "/v1/cost/prices", PRICES)
+        running_out(served, "shop:month")
+        served.request("PUT", "/v1/cost/budgets/default:month", {"amount": "1000", "warn": 0.8})
+        served.request("PUT", "/v1/cost/budgets/default:day:summarise", {"amount": "5", "except_priority": 9})
+        served.request("POST", "/v1/executions", {"workflow_id": "summarise"})
+        browser = running.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        for theme in ("light", "dark"):
+            page = browser.new_page(
+                base_url=served.address, viewport=SIZE, color_scheme=theme, device_scale_factor=1.5
+            )
+            page.set_default_timeout(WAIT_MS)
+            page.goto(login(served.address))
+            page.locator("main h1").wait_for()
+            for name, (query, last) in OF_COST.items():
+                page.goto(f"/#/cost?{query}")
+                page.get_by_text(last).first.wait_for()
+                page.wait_for_timeout(1000)
+                take(page, folder / f"{name}-{theme}.webp")
+        browser.close()
+
+
+def of_the_shop(folder: Path) -> None:
+    """All the others."""
     with (
         tempfile.TemporaryDirectory() as data,
         ledger() as sink,
