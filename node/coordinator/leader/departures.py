@@ -147,13 +147,14 @@ class Departures:
     def _hand_over(self, worker: Worker, keys: list[AttemptKey], reason: str, receipt: Receipt) -> None:
         leader = self._leader
         for key in keys:
-            held_us = leader.reporting.held_us(worker, key)
+            held_us = leader.reporting.count_lost(worker, key)
             if self._release(worker, key):
                 details, _ = leader.dispatching.heartbeats.ended(key)
                 lost = c.Lost(*key, HANDED_OVER, reason, False, details, worker.id, held_us)
                 leader.proposing.submit(lost, size=len(details or b""), receipt=receipt)
                 self.handed_over_total += 1
         if keys:
+            leader.dispatching.schedule()  # their tenants' quotas have room, whatever becomes of them
             log.info(
                 "tasks of a node that leaves go to others",
                 extra={"event": "coordinator.handed_over", "worker_id": worker.id, "tasks": len(keys)},

@@ -16,6 +16,7 @@ from node.coordinator.leader.marking import keys_for
 from node.coordinator.leader.scheduler import is_current, key_of, labels_of
 from node.coordinator.leader.tasks import task_for, workflow_for_steps
 from node.coordinator.leader.walled import RuledSteps
+from node.coordinator.leader.workers import Worker
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
@@ -52,6 +53,7 @@ class Dispatching:
         self._settings = settings
         self._loop = asyncio.get_running_loop()
         self._scheduled = False
+        self._scheduler.on_withdrawn = self.schedule
         self.figures = TaskFigures()
         self.on_handed_out: Callable[[Ready, str, float], None] | None = None
         """(attempt, its queue, cluster time), for those whose execution is traced."""
@@ -64,6 +66,7 @@ class Dispatching:
             None  # of rules and of quotas, when what waits was last looked at
         )
         self._has_preemptible = False
+        self._share: float | None = None  # of tenants without one: they have none until some tenant has
         self._is_plain = False  # there is nothing of all that
         self._sized_at = -math.inf  # when those with a size were last looked at
         self._sized_again: asyncio.TimerHandle | None = None
@@ -117,7 +120,7 @@ class Dispatching:
             labels=self.labels_for(ready),
             flow=flow,
             weight=weight,
-            share=quota.share,
+            share=quota.share or self._share,
             claim=claim,
             in_front=again,
             anew=anew,
@@ -157,6 +160,7 @@ class Dispatching:
         self._changes = state.rights.text_changes, state.access.quota_changes
         self._scheduler.follow_quotas(state.access.quotas)
         has_shares = any(quota.share is not None for quota in state.access.quotas.values())
+        self._share = 1.0 if has_shares else None
         is_ruled = state.rights.texts or self._scheduler.bounds.most
         self._is_plain = not (is_ruled or has_shares or self._has_preemptible)
 
@@ -225,11 +229,10 @@ class Dispatching:
             return
         now, at = self._leader.cluster_time, self._loop.time()
         count_max = self._leader.admission.hand_outs(self._replica.state)
-        batches, grants = self._scheduler.assign(now, count_max, at=at)
         if self._scheduler.has_sized and self._is_turn_of_sized(at):
-            left = count_max and count_max - len(grants) - sum([len(batch) for _, batch in batches])
-            sized, more = self._scheduler.assign_sized(now, left, at=at)
-            batches, grants = batches + sized, grants + more
+            batches, grants = self._assign_with_sized(now, count_max, at)
+        else:
+            batches, grants = self._scheduler.assign(now, count_max, at=at)
         batches, refused = self._leader.guard.sift(batches)
         for breaker, keys in refused.items():
             for key in keys:
@@ -270,9 +273,28 @@ class Dispatching:
         if grants:
             self._ask_for(grants)
 
+    def _assign_with_sized(
+        self, now: float, count_max: int | None, at: float
+    ) -> tuple[list[tuple[Worker, list[Ready]]], list[AttemptKey]]:
+        """These come first: they know when a quota is rather for a step without a size, and not the other way round."""
+        scheduler = self._scheduler
+        batches, grants = scheduler.assign_sized(now, count_max, at=at)
+        for assign in (scheduler.assign, *[scheduler.assign_sized] * scheduler.has_yielded):
+            left = count_max and count_max - len(grants) - sum([len(batch) for _, batch in batches])
+            more, asked = assign(now, left, at=at)
+            batches, grants = batches + more, grants + asked
+        if scheduler.has_sized_news or scheduler.keeps_in_vain:
+            scheduler.has_sized_news = True
+            self.schedule()
+        return batches, grants
+
     def _is_turn_of_sized(self, at: float) -> bool:
         """If not, it comes soon."""
-        if self._scheduler.has_sized_news or at >= self._sized_at + _SIZED_EVERY_S:
+        if (
+            self._scheduler.has_sized_news
+            or self._scheduler.bounds.has_news
+            or at >= self._sized_at + _SIZED_EVERY_S
+        ):
             self._sized_at = at
             return True
         if self._sized_again is None:

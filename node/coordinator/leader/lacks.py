@@ -81,7 +81,9 @@ def _above_quota(entry: Waiting, bounds: Bounds) -> Lack:
     text = f"needs {needs}; the quota of {tenant} is {quota}"
     if use[place] <= most[place] and used[place]:
         text += f", of which its steps have {has}"
-    if use.plus(used).is_within(most):
+    if tenant in bounds.unknown:
+        text += "; a new leader is finding out what of it is used"
+    elif use.plus(used).is_within(most):
         text += "; the rest is kept for a step that has waited longer"
     change = f"thaiyyal-node access quota {shlex.quote(tenant)} --{name} …"
     return Lack("quota", text, change, {"tenant": tenant, "resource": name})

@@ -25,7 +25,7 @@ OWED: Final = AGED - 1  # rank of a write that had its turn
 SURCHARGE_S_MAX: Final = 60.0
 """Of one attempt that took longer than was thought: others may have come only when it was nearly over."""
 CREDIT_S_MAX: Final = 5.0
-"""By so much a flow that was charged too much may fall behind the others: nobody saves up."""
+"""By so much a flow that was charged too much, or passed over, may fall behind the others: nobody saves up."""
 
 Labels = tuple[tuple[str, str], ...]
 """Sorted (name, value) pairs."""
@@ -72,34 +72,44 @@ class Account:
         self.lines: dict[Level, Line] = {}  # that are listed
         self.inner: Turns | None = None  # of a tenant with a share: the flows among which that is divided
 
-    def take(self, cost_s: float) -> None:
-        """One more hand-out, which is likely to occupy so much."""
-        had = self.had
-        if had > self.turns.now:
+    def take(self, cost_s: float, *, is_in_turn: bool = True) -> None:
+        """One more hand-out, which is likely to occupy so much. Not in turn: others have had less, and could go."""
+        had, now = self.had, self.turns.now
+        if had < now:  # it was passed over, as it waited for a quota or for other workers
+            had = max(had, now - CREDIT_S_MAX * self.share)
+        elif is_in_turn:
             self.turns.now = had
-        self.had = had + self.share * cost_s
+        self.had = had = had + self.share * cost_s
+        if had > self.turns.most:
+            self.turns.most = had
 
     def set_right(self, more_s: float) -> None:
         """An attempt has occupied so much more than it was charged, or less."""
         least = min(self.had, self.turns.now - CREDIT_S_MAX * self.share)
         self.had = max(self.had + self.share * min(more_s, SURCHARGE_S_MAX), least)
+        self.turns.most = max(self.turns.most, self.had)
         if more_s < 0:
             for level, line in self.lines.items():
                 level.list_again(line)
 
 
 class Turns:
-    """The accounts of one queue and priority. `now`: what the flow that was served last had before."""
+    """The accounts of one queue and priority. `now`: what the flow that was served last had before. When
+    nothing waits all begin alike, with the `most` that one has had: what it took then, nobody else wanted."""
 
-    __slots__ = ("_many", "accounts", "now")
+    __slots__ = ("_many", "accounts", "most", "now", "waiting")
 
     def __init__(self) -> None:
         self._many = 2 * IDLE_ACCOUNTS_MAX  # accounts at which idle ones are looked for
         self.accounts: dict[str, Account] = {}
-        self.now = 0.0
+        self.now = self.most = 0.0
+        self.waiting = 0
 
     def account(self, flow: str, weight: float) -> Account:
         """Of a flow that has one more waiting. Its weight is the one that was said last."""
+        if not self.waiting:
+            self.now = self.most
+        self.waiting += 1
         found = self.accounts.get(flow)
         if found is None:
             if len(self.accounts) >= self._many:
@@ -127,7 +137,7 @@ class Turns:
 class Queue:
     """What the lanes of one queue share."""
 
-    __slots__ = ("handed_total", "lanes", "name", "since_aged", "turn", "turns")
+    __slots__ = ("_aged", "_aged_s", "handed_total", "lanes", "name", "since_aged", "turn", "turns")
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -135,7 +145,25 @@ class Queue:
         self.turn = 0  # number of the hand-out that it had last
         self.turns: list[Turns | None] = [None] * PRIORITIES
         self.since_aged = 1 << 30  # hand-outs since the last one to what had aged
+        self._aged: Account | None = None  # that had this one
+        self._aged_s = 0.0  # what the flows that it passed are still to have
         self.lanes = 0
+
+    def give_to_aged(self, account: Account, cost_s: float, aging_s: float, aging_every: int) -> None:
+        """The turn of what has aged is taken. Among flows of one priority it is that part of the time too, not only
+        of the hand-outs: else an old backlog of long tasks would have nearly all of it."""
+        self.since_aged = 0
+        self._aged, self._aged_s = account, min(cost_s * (aging_every - 1), aging_s)
+
+    def give_to_other(self, account: Account, cost_s: float, aging_every: int) -> bool:
+        """A hand-out between two of those turns. True: the next one is such a turn."""
+        is_due = self.since_aged + 2 >= aging_every
+        if self._aged is not None and account is not self._aged and account.turns is self._aged.turns:
+            self._aged_s -= cost_s
+            if is_due and self._aged_s > cost_s / 2:
+                return False
+        self.since_aged += 1
+        return is_due
 
     def turns_of(self, priority: int) -> Turns:
         """The accounts of one priority."""
@@ -160,6 +188,7 @@ class Waiting(Struct, eq=False):
     granted_for: str = ""  # the worker whose slot was kept for it
     inner: Account | None = None  # of its flow, where `account` is that of its tenant
     charged_s: float | None = None  # when it had its turn
+    has_aged_turn: bool = False  # a worker was kept for it: that was the turn of what has aged
 
 
 class Line:
@@ -311,8 +340,10 @@ class Lane:
         """It is taken, or withdrawn; whoever has it in a list finds out."""
         entry.ready = None
         entry.account.waiting -= 1
+        entry.account.turns.waiting -= 1
         if entry.inner is not None:
             entry.inner.waiting -= 1
+            entry.inner.turns.waiting -= 1
         self.count -= 1
         level = self.levels[entry.priority]
         assert level is not None, "it was pushed"

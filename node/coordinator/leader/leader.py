@@ -136,6 +136,7 @@ class Leader:
         for item in ready:
             if takeover is not None and item.attempt.stage == Stage.ACTIVE:
                 takeover.hold(item)
+                self.scheduler.bounds.unknown.add(item.execution.tenant)
             else:
                 self._take_up(item, running)
         log.info(
@@ -259,6 +260,7 @@ class Leader:
         if takeover is None:
             return
         verdict = takeover.decide()
+        self.scheduler.bounds.unknown.clear()
         had_their_turn = verdict.above_window(self.state.limits.write_window)
         for ready in verdict.again:
             if self.wants(ready):
@@ -501,6 +503,7 @@ class Leader:
         """A worker has more or fewer slots than before. 0: it finishes what it has and gets nothing more."""
         worker = self.scheduler.workers.get(worker_id)
         if worker is not None and worker.capacity != capacity:
+            self.scheduler.has_sized_news |= not worker.capacity
             worker.capacity = capacity
             self.dispatching.schedule()
 
@@ -514,7 +517,7 @@ class Leader:
             self.hedging.ended(ready, well=False)
             details, _ = self.dispatching.heartbeats.ended(key)
             lost = c.Lost(
-                *key, "worker_lost", reason, False, details, node, self.reporting.held_us(worker, key)
+                *key, "worker_lost", reason, False, details, node, self.reporting.count_lost(worker, key)
             )
             self.proposing.submit(lost, receipt=receipt)
         self.dispatching.schedule()

@@ -58,7 +58,9 @@ class Reporting:
             under_way = len(worker.running) - len(worker.holding) if worker is not None else 0
             handed = worker.handed.get(key) if worker is not None else None
             entry = charged.get(key) if charged else None
-            lost_us = self.held_us(worker, key) if outcome.result is None else 0
+            lost_us = 0
+            if outcome.lost is not None and outcome.lost.started and worker is not None:
+                lost_us = self.count_lost(worker, key, entry)
             ready = self._scheduler.release(worker_id, key)
             details, silent = None, False
             elsewhere = self._scheduler.is_running(key)  # there it is watched on
@@ -98,15 +100,35 @@ class Reporting:
         if len(self._scheduler):
             self._leader.dispatching.schedule()
 
-    def held_us(self, worker: Worker | None, key: AttemptKey) -> int:
-        """What counts of an attempt that this worker has, if it is lost now: the time since it was handed out, as far
-        as this leader knows it. One that awaits beside others has kept nothing from them."""
+    def count_lost(self, worker: Worker | None, key: AttemptKey, entry: Waiting | None = None) -> int:
+        """An attempt that this worker still has is lost. The answer, for its `Lost`: the time since it was handed out,
+        as far as this leader knows it. One that awaits beside others has kept nothing from them. `entry`: by which its
+        flow was charged, if that is to be set right."""
         ready = worker.running.get(key) if worker is not None else None
         if worker is None or ready is None or self._leader.cluster_level < COST_LEVEL:
             return 0
-        if ready.program.awaits[key[1]] and ready.program.resources[key[1]] is None:
+        size = size_of(ready.program, ready.attempt)
+        if ready.program.awaits[key[1]] and size is None:
             return 0
-        return int((self._loop.time() - worker.handed.get(key, (worker.since,))[0]) * 1e6)
+        held_s = self._loop.time() - worker.handed.get(key, (worker.since,))[0]
+        if entry is not None and size is not None:
+            self._scheduler.set_right(
+                entry, ready.program.occupied(key[1], held_s) * worker.slots_worth(size)
+            )
+        elif entry is not None:
+            self._scheduler.set_right(
+                entry, held_s
+            )  # no measure of the step: it may have waited for its slot
+        self._count_if_dropped(ready, worker, int(held_s * 1e6))
+        return int(held_s * 1e6)
+
+    def _count_if_dropped(self, ready: Ready, worker: Worker, held_us: int) -> None:
+        """What is said of its end will be fenced. It counts once: no other leader adopts it."""
+        x, attempt = ready.execution, ready.attempt
+        is_dropped = x.status or ready.scope.attempts.get(attempt.segment) is not attempt
+        if is_dropped and held_us and self._leader.is_leading:
+            held = Occupied(kind_of(worker.labels), held_us, size_of(ready.program, attempt), is_lost=True)
+            self._submit(c.CountDropped(x.tenant, x.workflow_id, held))
 
     def _report(
         self,
@@ -212,10 +234,7 @@ class Reporting:
             self._scheduler.set_right(entry, occupied_s * worth)
         if not has_level:
             return result, 0
-        x = ready.execution
-        if held_us and (x.status or ready.scope.attempts.get(segment) is not ready.attempt):
-            held = Occupied(kind_of(worker.labels), held_us, size_of(program, ready.attempt), is_lost=True)
-            self._submit(c.CountDropped(x.tenant, x.workflow_id, held))  # once: no other leader adopts it
+        self._count_if_dropped(ready, worker, held_us)
         return result, held_us
 
     def _wants(self, key: AttemptKey) -> bool:

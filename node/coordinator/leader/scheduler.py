@@ -3,14 +3,16 @@
 Attempts of one queue that ask for the same labels wait in one lane. What a worker gets next, of all that it may take:
 
 1. A write that had its turn: it was granted for a slot, or could not be started. Were the slot given to the next, more
-and more would be granted that do not run (docs/adr/0005-write-attempts-are-granted-by-a-window.md). 2. Of each queue
-one hand-out in `aging_every` goes to what has waited `aging_s`, the longest waiting first. 3. Else the highest
-priority, in whatever lane it waits. Queues that have work of it take turns. 4. Within a queue and priority the *flow*
-that has had least: the time that it occupies, divided by its weight, is counted in an `Account`, as expected at the
-hand-out and set right by the report; a flow that comes back after a pause starts with what the flow served last has
-(start-time fair queueing, as in stride schedulers), so that nobody saves up. Whoever pushes an attempt names its flow.
-The flows of a tenant with a share divide that among them. 5. Within a flow first in, first out. Others than writes that
-could not be started come back in front of their priority.
+   and more would be granted that do not run (docs/adr/0005-write-attempts-are-granted-by-a-window.md).
+2. Of each queue one hand-out in `aging_every` goes to what has waited `aging_s`, the longest waiting first. Beside
+   other flows of its own priority that is no greater part of the time.
+3. Else the highest priority, in whatever lane it waits. Queues that have work of it take turns.
+4. Within a queue and priority the *flow* that has had least: the time that it occupies, divided by its weight, is
+   counted in an `Account`, as expected at the hand-out and set right by the report; a flow that comes back after a
+   pause, or was passed over, starts with what the flow served last has (start-time fair queueing, as in stride
+   schedulers), so that nobody saves up. Whoever pushes an attempt names its flow. The flows of a tenant with a share
+   divide that among them.
+5. Within a flow first in, first out. Others than writes that could not be started come back in front of their priority.
 
 Each hand-out costs the logarithm of the number of lanes and flows, however much waits. docs/adr/0013-flow.md says why.
 workers.py tells who gets it; but while other lanes have work, a granted write goes where a slot was kept for it.
@@ -27,6 +29,7 @@ import heapq
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
+from typing import Final
 
 from node.coordinator.leader.bounds import Bounds
 from node.coordinator.leader.lanes import (
@@ -49,6 +52,9 @@ from node.coordinator.state.access import Quota
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import AttemptKey, Stage, size_of
 from workflow.policy import PREFER
+
+SIZED_AT_ONCE: Final = 32
+"""Hand-outs of one look at attempts with a size: each one compares the workers."""
 
 
 def labels_of(labels: Mapping[str, str]) -> tuple[Labels, Labels]:
@@ -102,7 +108,7 @@ class Scheduler:
         self._busy_sized: dict[Lane, None] = {}
         self.has_sized_news = False
         """One with a size has come, or room for one may have, since `assign_sized`."""
-        self.bounds = Bounds()
+        self.bounds = Bounds(aging_s=aging_s, aging_every=aging_every)
         self._rooms = Rooms(self.bounds, aging_s=aging_s, aging_every=aging_every)
         self.charged: dict[AttemptKey, Waiting] = {}
         """Of what is out: those whose flow had others beside it."""
@@ -116,6 +122,8 @@ class Scheduler:
         self._onlooker = Onlooker(self._busy, self.workers, self._rooms, self.bounds, aging_s)
         self.on_worker: Callable[[], None] = lambda: None
         """One has come."""
+        self.on_withdrawn: Callable[[], None] = lambda: None
+        """An attempt has gone for which room or quota may have been kept: others are to be handed out."""
         self.paused_queues: Collection[str] = ()
         """Nothing of these is handed out. Whoever changes it has `assign` called."""
         self.dispatched_total = 0
@@ -126,6 +134,7 @@ class Scheduler:
     def add_worker(self, worker: Worker) -> None:
         """A worker with room has come."""
         self.workers[worker.id] = worker
+        self.has_sized_news = True
         self.on_worker()
 
     def remove_worker(self, worker_id: str) -> list[Ready]:
@@ -237,6 +246,7 @@ class Scheduler:
             (key, asked.ready) for worker in self.workers.values() for key, asked in worker.reserved.items()
         ]
         self.bounds.follow(quotas, out)
+        self.has_sized_news = True
 
     @staticmethod
     def set_right(entry: Waiting, occupied_s: float) -> None:
@@ -387,7 +397,9 @@ class Scheduler:
     def withdraw(self, key: AttemptKey) -> Ready | None:
         """Take an attempt out before it is handed out; None if it is not waiting."""
         entry = self._waiting.pop(key, None)
-        self._not_asked(key)
+        if self._not_asked(key) is not None or (entry is not None and entry.lane.key[3] is not None):
+            self.has_sized_news = True
+            self.on_withdrawn()
         if entry is None:
             return None
         ready = entry.ready
@@ -497,18 +509,20 @@ class Scheduler:
     def assign_sized(
         self, now: float = float("-inf"), count_max: int | None = None, *, at: float = 0.0
     ) -> tuple[list[tuple[Worker, list[Ready]]], list[AttemptKey]]:
-        """The same for attempts with a size: as many as there is room for."""
-        self.has_sized_news = False
+        """The same for attempts with a size: as many as there is room for; if more may go, there is news again."""
+        self.has_sized_news = self.bounds.has_news = False
         batches: dict[Worker, list[Ready]] = {}
         grants: list[AttemptKey] = []
         lanes = [lane for lane in self._busy_sized if lane.key[0] not in self.paused_queues]
-        placed = self._rooms.placed(lanes, self.workers.values(), now, at, self._is_wanted)
-        for entry, worker in islice(placed, count_max):
+        placed = self._rooms.placed(lanes, self.workers.values(), self._rivals(), now, at, self._is_wanted)
+        turn = self._turn
+        for entry, worker, is_in_turn in islice(
+            placed, SIZED_AT_ONCE if count_max is None else min(count_max, SIZED_AT_ONCE)
+        ):
             key, ready, size = entry.key, entry.ready, entry.lane.size
             assert ready is not None and size is not None  # noqa: PT018 - it waits, in such a lane
-            self._take(
-                entry, now - self._aging_s, ready.program.occupies_s[key[1]] * worker.slots_worth(size)
-            )
+            cost_s = ready.program.occupies_s[key[1]] * worker.slots_worth(size)
+            self._take(entry, now - self._aging_s, cost_s, is_in_turn)
             del self._waiting[key]
             worker.holding[key] = size, at
             self.bounds.claim(key, ready)
@@ -525,7 +539,34 @@ class Scheduler:
             if entry.charged_s is not None:
                 self.charged[key] = entry
             batches.setdefault(worker, []).append(ready)
+        self.has_sized_news = count_max != 0 and (
+            self._rooms.has_let_go or self._turn == turn + SIZED_AT_ONCE
+        )
         return list(batches.items()), grants
+
+    @property
+    def keeps_in_vain(self) -> bool:
+        """Is a worker kept for an attempt whose quota has gone to others since? `assign_sized` finds out."""
+        return self._rooms.keeps_in_vain
+
+    @property
+    def has_yielded(self) -> bool:
+        """Has `assign_sized` left a quota to `assign`? What that does not take is for another look."""
+        return self._rooms.has_yielded
+
+    def _rivals(self) -> dict[str, list[Waiting]]:
+        """Of tenants with a quota: who is next in each lane without a size for which a slot is free."""
+        rivals: dict[str, list[Waiting]] = {}
+        tenants = {lane.tenant for lane in self._busy_sized} if self.bounds.most else ()
+        lanes = (
+            [lane for lane in self._open_lanes() if lane.tenant and lane.tenant in tenants] if tenants else ()
+        )
+        free = [worker for worker in self.workers.values() if worker.free > 0] if lanes else ()
+        for lane in lanes:
+            if any(worker.accepts(*lane.key[:2]) for worker in free):
+                first = (lane.owed[0],) if lane.owed else (lane.head(), lane.oldest())
+                rivals.setdefault(lane.tenant, []).extend([each for each in first if each is not None])
+        return rivals
 
     def _is_wanted(self, entry: Waiting) -> bool:
         """One that the state has moved on from is taken out."""
@@ -558,7 +599,7 @@ class Scheduler:
         heapq.heapify(order)
         return order
 
-    def _take(self, entry: Waiting, horizon: float, cost_s: float) -> bool:
+    def _take(self, entry: Waiting, horizon: float, cost_s: float, is_in_turn: bool = True) -> bool:
         """It is handed out: count it. True: ranks may have become more urgent, as it is the turn of what has aged."""
         lane = entry.lane
         queue = lane.queue
@@ -567,21 +608,23 @@ class Scheduler:
             self._remove(entry)
             return False
         queue.turn = self._turn
-        since_aged = queue.since_aged
-        was_due = since_aged + 1 >= self._aging_every
-        if not was_due:
-            queue.since_aged = since_aged + 1
+        is_due = False
+        if entry.has_aged_turn:
+            self.aged_total += 1
+        elif queue.since_aged + 1 < self._aging_every:
+            is_due = queue.give_to_other(entry.account, cost_s, self._aging_every)
         elif entry.since <= horizon:
-            queue.since_aged = 0
+            queue.give_to_aged(entry.account, cost_s, self._aging_s, self._aging_every)
             self.aged_total += entry is not lane.head()
+            is_in_turn = False
         if not entry.front:
-            entry.account.take(cost_s)
+            entry.account.take(cost_s, is_in_turn=is_in_turn)
             if entry.inner is not None:
-                entry.inner.take(cost_s)
+                entry.inner.take(cost_s, is_in_turn=is_in_turn)
             if entry.inner is not None or len(entry.account.turns.accounts) > 1:
                 entry.charged_s = cost_s
         self._remove(entry)
-        return not was_due and since_aged + 2 >= self._aging_every
+        return is_due
 
     # ---- figures ---------------------------------------------------------------------------------------------
 
@@ -637,6 +680,7 @@ class Scheduler:
         self._sized = Queue("")
         self._busy_sized.clear()
         self._rooms.kept.clear()
+        self.bounds.unknown.clear()
         self.charged.clear()
         for key in list(self._asked):
             self._not_asked(key)

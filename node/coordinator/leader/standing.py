@@ -10,7 +10,7 @@ from msgspec.structs import asdict
 from node.coordinator.leader.bounds import Bounds
 from node.coordinator.leader.lacks import Lack, lack_of
 from node.coordinator.leader.lanes import PACKAGE, STEADY, WALLS, Labels, Lane, LaneKey, Waiting, with_walls
-from node.coordinator.leader.room import Rooms, could_take
+from node.coordinator.leader.room import Rooms, could_take, holds
 from node.coordinator.leader.workers import Worker
 from workflow.messages import Size
 from workflow.resources import size_text
@@ -86,16 +86,23 @@ class Onlooker:
     def waiting_reasons(self) -> list[WaitingReason]:
         """Who could take what waits, lane by lane."""
         found = []
+        kinds: dict[tuple[str, Labels], dict[Size | None, tuple[int, int]]] = {}
         for (name, required, *_), lane in self._busy.items():
-            fitting = self._fitting(lane)
+            if (name, required) not in kinds:
+                kinds[name, required] = self._by_offer(name, required)
+            fitting = [
+                sums
+                for offer, sums in kinds[name, required].items()
+                if lane.size is None or (offer is not None and holds(offer, lane.size))
+            ]
             oldest = lane.oldest()
             reason = WaitingReason(
                 queue=name,
                 labels=_of_nodes(required),
                 package=dict(required).get(PACKAGE, ""),
                 waiting=lane.count,
-                workers_fitting=len(fitting),
-                slots_free=sum(max(worker.free, 0) for worker in fitting),
+                workers_fitting=sum([count for count, _ in fitting]),
+                slots_free=sum([free for _, free in fitting]),
                 by_priority={
                     str(priority): level.count
                     for priority, level in enumerate(lane.levels)
@@ -108,6 +115,16 @@ class Onlooker:
                 is_bounded=oldest is not None and not self._bounds.admits(oldest),
             )
             found.append(reason)
+        return found
+
+    def _by_offer(self, queue: str, required: Labels) -> dict[Size | None, tuple[int, int]]:
+        """(how many, their free slots) of the workers that take these."""
+        found: dict[Size | None, tuple[int, int]] = {}
+        for worker in self._workers.values():
+            if worker.accepts(queue, required):
+                offer = None if worker.offer is None else worker.offer.size
+                count, free = found.get(offer, (0, 0))
+                found[offer] = count + 1, free + max(worker.free, 0)
         return found
 
     def _fitting(self, lane: Lane) -> list[Worker]:
