@@ -132,6 +132,8 @@ class Guard:
         if x.tags and is_trial(x.workflow_id, x.tags):
             what = NOTHING  # what is being drawn may be wrong, and says nothing about the service
         slow = what == ANSWERED and (took_s(result, program.segments[key[1]].steps[-1]) >= self._rules.slow_s)
+        if slow and program.resources[key[1]] is not None and name.step_type != "http":
+            slow = False  # it takes long by its own work, and so would every probe
         rows = self._state.breakers.rows
         row = rows.get(name.id) if rows else None  # the id is a hash, and there are hardly ever any
         if row is None:
