@@ -116,9 +116,12 @@ def processors_and_processes_are_bounded_and_slots_come_last(holding: Holding) -
     assert not _groups_of_steps()
 
     assert holding.groups is not None
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as slot:
+    as_walled = ["sh", "-c", "sh -c 'echo $$; read line'; :"]  # the runner is a child of what was started
+    with subprocess.Popen(as_walled, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as slot:
+        assert slot.stdout is not None
+        runner = int(slot.stdout.readline())
         holding.groups.put_behind([slot.pid])
-        assert (GIVEN / SLOTS / "cgroup.procs").read_text() == f"{slot.pid}\n"
+        assert set(map(int, (GIVEN / SLOTS / "cgroup.procs").read_text().split())) == {slot.pid, runner}
     weights = [int((GIVEN / name / "cpu.weight").read_text()) for name in (SLOTS, STEPS, NODES)]
     assert weights == sorted(set(weights))
 

@@ -125,12 +125,18 @@ class Groups:
         return group
 
     def put_behind(self, pids: Iterable[int]) -> None:
-        """These are all shared runners: reserved processors go before them."""
+        """These are all shared runners: reserved processors go before them, and before what they have started. Behind a
+        wall that is the runner itself."""
         present = set(pids)
         for pid in present - self._in_slots:
-            with contextlib.suppress(OSError):  # it has ended
-                _write(self._given / SLOTS / "cgroup.procs", pid)
+            self._put_behind(pid)  # first, so that what it starts from here on is there
+            for child in descendants(pid):
+                self._put_behind(child)
         self._in_slots = present
+
+    def _put_behind(self, pid: int) -> None:
+        with contextlib.suppress(OSError):  # it has ended
+            _write(self._given / SLOTS / "cgroup.procs", pid)
 
     def _sweep(self) -> None:
         """End and remove the groups of nodes that are gone: their memory is about to be offered again."""
@@ -172,7 +178,7 @@ def _given_group(process: Path) -> Path:
     folder = place.folder.parent if is_divided else place.folder
     if not all(os.access(folder / name, os.W_OK) for name in ("", "cgroup.procs", "cgroup.subtree_control")):
         raise NoGroups(f"the node may not write its control group: {_HOW}")
-    if not is_divided and not _is_given(place):
+    if not is_divided and not _is_given(place, process):
         raise NoGroups(f"the node's control group is not its own: {_HOW}")
     has = text_of(folder / "cgroup.controllers").split()
     if lacking := [name for name in _CONTROLLERS if name not in has]:
@@ -183,8 +189,9 @@ def _given_group(process: Path) -> Path:
     return folder
 
 
-def _is_given(place: Place) -> bool:
-    """systemd says so; or it is a container's; or the node is alone in it, and nobody else looks after it."""
+def _is_given(place: Place, process: Path) -> bool:
+    """systemd says so; or it is that of a container which has started the node; or the node is alone in it, and nobody
+    else looks after it. Before 251 systemd says so only by giving the folder another owner than the one above has."""
     folder = place.folder
     if not (folder / "cgroup.type").exists():  # that of the whole machine
         return False
@@ -193,10 +200,20 @@ def _is_given(place: Place) -> bool:
             if os.getxattr(folder, mark) == b"1":
                 return True
     if folder == place.top:
-        return True
+        return _is_below_process_1(process)
     return set(_members(folder)) <= {os.getpid(), *descendants()} and (
-        os.geteuid() != 0 or not _SYSTEMD.exists()
+        not _SYSTEMD.exists() or folder.stat().st_uid != folder.parent.stat().st_uid
     )
+
+
+def _is_below_process_1(process: Path) -> bool:
+    """What `docker exec` starts is not: it is a guest there."""
+    while process.resolve().name != "1":
+        fields = text_of(process / "stat").rpartition(")")[2].split()
+        if not fields:
+            return False
+        process = process.parent / fields[1]
+    return True
 
 
 def _name_of(pid: int) -> str:

@@ -85,11 +85,11 @@ def read(path: str) -> bytes:
         return b""
 
 
-def descendants() -> list[int]:
-    """Parents before their children."""
+def descendants(of: int = 0) -> list[int]:
+    """Parents before their children; 0: of this process."""
     me = os.getpid()
     by_parent = None if os.path.exists(f"/proc/{me}/task/{me}/children") else processes_by(1)
-    found, seen = [me], {me}
+    found, seen = [of or me], {of or me}
     for pid in found:
         children = set(_children_of(pid) if by_parent is None else by_parent.get(pid, ())) - seen
         seen |= children

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from node.worker.held import groups
 from node.worker.held.groups import Groups, NoGroups
 from node.worker.held.holding import size_offered
 from node.worker.held.machine import cpu_quota, memory_here
@@ -85,9 +86,24 @@ def test_without_control_groups_it_is_the_machine(tmp_path):
         ("/", {}, "not its own"),
         ("/session", {"cgroup.type": "domain", "cgroup.procs": f"1\n{os.getpid()}"}, "not its own"),
         ("/", {"cgroup.type": "domain", "cgroup.controllers": "memory pids"}, "lacks the controllers cpu:"),
+        pytest.param(
+            "/user.service/app.slice/node.service",
+            {"cgroup.type": "domain", "cgroup.procs": str(os.getpid())},
+            "not its own",
+            id="alone in a unit of the user's own systemd",
+        ),
+        pytest.param(
+            "/",
+            {"cgroup.type": "domain", "cgroup.procs": "1\n7\n9", "../7/stat": "7 (sh) S 0"},
+            "not its own",
+            id="in a terminal that was opened in a container",
+        ),
     ],
 )
-def test_a_group_that_is_writable_but_of_no_use_or_not_its_own_is_left_alone(tmp_path, path, files, why):
+def test_a_group_that_is_writable_but_of_no_use_or_not_its_own_is_left_alone(
+    tmp_path, monkeypatch, path, files, why
+):
+    monkeypatch.setattr(groups, "_SYSTEMD", tmp_path)
     files = {
         "cgroup.procs": "",
         "cgroup.subtree_control": "",
@@ -95,7 +111,8 @@ def test_a_group_that_is_writable_but_of_no_use_or_not_its_own_is_left_alone(tmp
         **files,
     }
     placed = {f"groups{path}/{name}": text for name, text in files.items()}
-    process = process_in(tmp_path, f"0::{path}", {"groups": "/ cgroup2 rw"}, placed)
+    parents = {"self/stat": "9 (a) b) R 7", "7/stat": "7 (sh) S 1"}
+    process = process_in(tmp_path, f"0::{path}", {"groups": "/ cgroup2 rw"}, parents | placed)
     before = set(tmp_path.rglob("*"))
     with pytest.raises(NoGroups, match=why):
         Groups(process)
