@@ -55,7 +55,7 @@ export function Sizes() {
         {({ steps, left_out }) => (
           <>
             <Steps key={workflow} steps={steps} leftOut={left_out} workflow={workflow} />
-            {who.everywhere && !workflow && <Nodes />}
+            <If may="cluster:read">{who.everywhere && !workflow && <Nodes />}</If>
           </>
         )}
       </Answer>
