@@ -50,7 +50,7 @@ class WorkerSettings:
     hidden: tuple[str, ...] = ()  # files and folders of the node, absolute: never behind a wall
     wall_read: tuple[str, ...] = ()  # --wall-read: what else is there, absolute
     wall_write: tuple[str, ...] = ()  # --wall-write: folders below which rules may let steps write, absolute
-    resources: Mapping[str, int] = field(default_factory=dict)  # --resources, as `amounts_of` has them
+    resources: Mapping[str, int] = field(default_factory=dict)  # to reserve: things to count; cpu and memory
 
     address_space_bytes_max: int = 2048 * MIB  # RLIMIT_AS: one workflow cannot take the host's memory
     open_files_max: int = 1024  # RLIMIT_NOFILE: room for io_tasks_max connections and their files

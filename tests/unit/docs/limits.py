@@ -19,6 +19,7 @@ from typing import Any, Final
 
 import msgspec
 
+from cli import pool_options
 from gossip.settings import Settings as GossipSettings
 from node import clocks
 from node.api import holding, issuer
@@ -31,11 +32,13 @@ from node.cluster.engine_server import ServerSettings
 from node.cluster.forward import ForwardSettings
 from node.cluster.name_settings import NameSettings
 from node.cluster.payloads.service import PayloadSettings
-from node.coordinator import feed
+from node.coordinator import feed, too_big
+from node.coordinator.leader import needs
 from node.coordinator.leader.remote import RemoteSettings
 from node.coordinator.run import asking as open_questions
 from node.coordinator.settings import FLOW_LIMITS
 from node.coordinator.settings import Settings as CoordinatorSettings
+from node.coordinator.state import node_time, usage
 from node.coordinator.state.limits import Limits
 from node.features.access.background import AccessServiceSettings
 from node.features.analytics import limits as analytics
@@ -44,12 +47,18 @@ from node.features.analytics.goals import state as goals
 from node.features.analytics.saved import state as saved
 from node.features.connections import forms, trying
 from node.features.connections import state as connections
+from node.features.cost.budgets import state as budgets
+from node.features.cost.budgets import watching
+from node.features.cost.prices import reading as prices
+from node.features.cost.report import questions as bills
+from node.features.cost.sizes import questions as sizes
 from node.features.decisions import questions as decisions
 from node.features.drafts import api as drafts
 from node.features.graphql import background as resolvers
 from node.features.graphql import changes, sockets
 from node.features.graphql import state as documents
 from node.features.login import api as login
+from node.features.members import api as members
 from node.features.packages import adding, folders
 from node.features.packages import state as packages
 from node.features.reach import state as reach
@@ -74,8 +83,10 @@ from node.worker.settings import WorkerSettings
 from raft import snapshots
 from raft.journal import JournalSettings
 from raft.settings import Settings as RaftSettings
+from thaiyyal import meters
 from thaiyyal.client import RetrySettings
 from thaiyyal.host.wire import message_values_max
+from workflow import resources
 from workflow.level2 import questions
 from workflow.steps.base import Settings as LanguageSettings
 
@@ -126,6 +137,7 @@ KNOBS: Final[Mapping[str, str]] = {
     "access.oidc_client_id": "--oidc-client-id",
     "access.oidc_client_secret_file": "--oidc-client-secret-file",
     "worker.load": "--load",
+    "worker.resources": "--resources",
     "tracing.endpoint": "--otlp",
     "tracing.sample": "--trace-sample",
     "worker.http_clients": "--http-clients",
@@ -227,6 +239,41 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("goals_max", goals.goals_max, "of a tenant"),
     ("saved_queries_max", saved.saved_queries_max, "of a tenant"),
     ("dashboards_max", saved.dashboards_max, "of a tenant"),
+    ("names_max", resources.names_max, "that a step asks for, and that a node offers"),
+    ("meters_max", meters.meters_max, "names that one attempt tells `ctx.meter`; with more the step fails"),
+    ("amount_max", int(meters.amount_max), "of one meter in one attempt"),
+    ("NAMES_MAX", usage.NAMES_MAX, "meters, and kinds of node, of one workflow on one day"),
+    ("warnings_max", too_big.warnings_max, "of one workflow, about steps that no member could take"),
+    ("price_rows_max", prices.price_rows_max, "of the price list, of nodes and meters together"),
+    ("labels_max", prices.labels_max, "of one row"),
+    ("price_max", prices.price_max, "of one row"),
+    ("prices_bytes_max", prices.prices_bytes_max, "of the price list"),
+    ("budgets_max", budgets.budgets_max, "of all tenants; more are refused"),
+    ("LET_GO_AT_ONCE", watching.LET_GO_AT_ONCE, "executions that a budget has held go on by one command"),
+    (
+        "cost_lines_max",
+        bills.cost_lines_max,
+        "of one day of an export, and amounts that a report has split by step, tag or execution",
+    ),
+    (
+        "unpriced_max",
+        bills.unpriced_max,
+        "nodes, classes and meters without a price that a report names, each",
+    ),
+    ("steps_max", sizes.steps_max, "in an answer of `cost sizes`; it says how many are left out"),
+    ("COUNT_EVERY_S", node_time.COUNT_EVERY_S, "the time for which nodes were up is counted so often"),
+    (
+        "SPAN_S_MAX",
+        node_time.SPAN_S_MAX,
+        "of a longer time without a count the rest is not paid for: the cluster was down",
+    ),
+    (
+        "needs_max",
+        needs.needs_max,
+        "lines of what runs and waits that `autoscale --pool` reads: those with most attempts",
+    ),
+    ("within_s_max", members.within_s_max, "of `drain --within`"),
+    ("pools_max", pool_options.pools_max, "of one `autoscale`"),
     ("KEPT_BYTES_MAX", holding.KEPT_BYTES_MAX, "of the body of a call that waits for others to agree"),
     ("ROLES_ASKED_MAX", decisions.ROLES_ASKED_MAX, "requests of one person for a role that wait at a time"),
     ("signatures_max", signers.signatures_max, "of a workflow file, in one call"),
