@@ -184,6 +184,7 @@ class Story:
             self.data,
             self.analytics,
             self.access,
+            self.cost,
             self.cluster,
         ):
             chapter()
@@ -434,11 +435,32 @@ class Story:
             if name:
                 do(name, who, id=ids[name], **given)
 
+    def cost(self) -> None:
+        def do(name: str, /, **given: Any) -> Any:
+            return self.do(name, self.chief, **given)
+
+        spot = {"labels": {"class": "spot"}, "per_hour": "0.1", "parts": {"cpu": "1"}, "valid_from": day(-9)}
+        meters = [{"name": "llm_tokens", "price": "3", "per": 10**12}]
+        # This node is free: the last digit of a share of it would move as time goes by.
+        do("setPrices", currency="EUR", nodes=[{"per_hour": "0"}, spot], meters=meters)
+        buy = step("buy", "t.buy", bought={"llm_tokens": 2**40, "sms": 2})
+        do("registerWorkflow", id="buys", workflow=flow(buy))
+        self.start("buys", "completed")
+        for rest in ("month", "day", "month:buys", "day:buys"):
+            terms = {"warn": 0.8, "notify": "double", "then": "refuse", "except_priority": 9}
+            do("putBudget", id=f"{self.tenant}:{rest}", amount="1000.50", **terms)
+        changed = do("putBudget", id=f"{self.tenant}:day", warn=None)
+        assert (changed["warn"], changed["notify"]) == (None, "double")
+        do("deleteBudget", id=f"{self.tenant}:day:buys")
+
     def cluster(self) -> None:
         def do(name: str, /, **given: Any) -> Any:
             return self.do(name, self.chief, **given)
 
         do("setQuota", tenant=self.tenant, executions_live_max=1000, state_bytes_max=2**40)
+        do("setQuota", tenant=self.tenant, millicpu_max=40_000, memory_bytes_max=2**40, share=2.5)
+        quota = list(do("setQuota", tenant=self.tenant, share=None).values())
+        assert quota == [self.tenant, 1000, None, 2**40, None, 40_000, 2**40, None]
         do("pauseQueue", queue="gpu", reason="repairs", by="me")
         do("resumeQueue", queue="gpu")
         member = self.owner.get("/v1/cluster/members")["members"][0]["id"]
@@ -468,6 +490,7 @@ def furnished(folder: Path) -> Iterator[World]:
     stores = folder / "stores.json"
     stores.write_text(json.dumps({"file": {"folder": str(folder / "{tenant}")}}))
     options = (*node_options(folder), "--load", "tests.process.logging_steps", "--secret-stores", str(stores))
+    options += ("--load", "tests.features.cost.metering_steps")
     with (
         ThreadingHTTPServer(("127.0.0.1", 0), _Service) as service,
         node(folder / "node", *options, "--limit", "breaker_calls_min=1") as running,

@@ -59,12 +59,17 @@ def of_types(**fields: str) -> set[str]:
 
 FRESH = ("AnalyticsAnomalies", "AnalyticsComparison", "AnalyticsPaths", "AnalyticsTime", "AnalyticsVoter")
 FRESH += ("AnalyticsWorkflows", "Goal", "GoalConnection", "SqlAnswer")
+FRESH += ("CostNodeSizes", "CostTables")
 MOVING = of_types(
     **dict.fromkeys(FRESH, "completeUntil"),
+    CostSizes="since completeUntil",
     AuditProof="seal",
     AuditStatusDisk="reachesS",
     AuditStream="behindS",
+    BudgetForecast="perDay atEnd usedUpAt",
     Cluster="time",
+    CostReport="asOf",
+    NodeSize="nodeHours busy",
     Migration="startedAt",  # of a dry run
     Reach="since",
     ReachPlan="since",
@@ -99,7 +104,8 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         complianceStandards connectionTypes connections dataClasses deadLetterGroups deadLetters decisions documents
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
-        spiffeBundle status stepsCa tokenKeys usage values whoAmI workflowSchema workflows"""
+        spiffeBundle status stepsCa tokenKeys usage values whoAmI workflowSchema workflows
+        autoscaleWork budgets costNodeSizes costSizes prices"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}
     trial = {"workflow": double(), "step": "times", "inputs": {"n": 3}}
@@ -122,6 +128,11 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ("auditRecords", {"action": "putHold"}),
         ("auditStream", {"name": "siem", "of": story.tenant}),
         ("autoscale", {"slots_per_worker": 4}),
+        ("budget", {"id": f"{story.tenant}:month:buys"}),
+        *(
+            ("cost", {"by": by, "tenant": story.tenant, "limit": 5, **days})
+            for by in ("day,workflow", "step")
+        ),
         ("backfills", {"name": "yearly"}),
         ("calendar", {"name": "a"}),
         ("checkCompatibility", {"id": "double", "workflow": MARKED}),

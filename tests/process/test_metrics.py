@@ -80,6 +80,7 @@ def test_a_running_cluster_exports_every_metric_and_what_alerts_and_dashboards_a
             client.start(NOBODY_TAKES)
             client.register_workflow(FAILS, workflow_id="fails")
             client.analytics.put_goal("fails", share=0.99)
+            client.cost.put_budget("default", "month", 1000)
         names = {metric.exported for metric in EVERY}
 
         def all_there() -> bool:

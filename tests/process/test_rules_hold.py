@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 from urllib.error import HTTPError
 from urllib.parse import quote
@@ -23,9 +24,11 @@ pytestmark = pytest.mark.timeout(300)
 
 TENANT = "acme"
 NOTHING = '@id("nobody") forbid (principal == User::"nobody", action, resource);'
+PRICES = {"currency": "EUR", "nodes": [{"per_hour": "0"}], "meters": [{"name": "sms", "price": "0.07"}]}
+"""The last digit of a share of a node moves as time goes by; that of a meter does not."""
 STREAM = "a stream"
 ENDS_THE_NODE = {"leaveCluster", "replaceTrust"}
-_TIMES = re.compile(r"\d{4}-\d\d-\d\d[T ][0-9:.]+Z?( UTC \(\d+s\))?")
+_TIMES = re.compile(r"\d{4}-\d\d-\d\d[T ][0-9:.]+Z?( UTC \([0-9ms]+\))?")
 
 
 class Answer(NamedTuple):
@@ -85,9 +88,13 @@ class Things(NamedTuple):
             "trials": self.ended,
             "dead-letters": self.letter,
         }.get(area, self.name)
+        if "/budgets/" in route.path:
+            id = f"{TENANT}:month:{self.name}"
         if "/backfills/" in route.path:
             id = self.backfill
         path = route.path.replace("{id}", quote(id))
+        if route.name == "getStatistics":  # figures move from part to part each minute
+            path += "?parts=1"
         return re.sub(r"\{\w+\}", quote(self.name), path)
 
 
@@ -101,6 +108,7 @@ def make(admin: Caller, name: str) -> Things:
 
     step = {"language": 2, "edges": []}
     says = {"id": f"{name}-says", "type": "says", "data": {"text": f"{name} said"}}
+    buys = {"id": f"{name}-buys", "type": "t.buy", "data": {"bought": {"sms": 3, f"of_{name}": 1}}}
     waits = {"id": f"{name}-waits", "type": "wait_signal", "data": {"name": name}}
     policy = {"retry": {"max_attempts": 1}, "on_exhausted": "dead_letter"}
     fails = {"id": f"{name}-fails", "type": "fail", "data": {"message": name}, "policy": policy}
@@ -115,8 +123,9 @@ def make(admin: Caller, name: str) -> Things:
     )
     done("POST", "/v1/workflows", {**body, "workflow": {**step, "nodes": [waits]}})
     waiting = done("POST", "/v1/executions", {**start, "idempotency_key": name})["id"]
-    done("POST", "/v1/workflows", {**body, "workflow": {**step, "nodes": [says]}})
+    done("POST", "/v1/workflows", {**body, "workflow": {**step, "nodes": [says, buys]}})
     ended = done("POST", "/v1/executions", start)["id"]
+    done("PUT", f"/v1/cost/budgets/{TENANT}:month:{name}", {"amount": "1000000"})
     done("PUT", f"/v1/drafts/{name}", {"workflow": {"name": name}, "workflow_id": name, "version": 1})
     when = {"cron": "0 3 1 1 *"}
     done(
@@ -146,12 +155,19 @@ def make(admin: Caller, name: str) -> Things:
         timeout_s=60,
         what="that all have ended or wait",
     )
+    now = datetime.now(UTC)
+    eventually(
+        lambda: datetime.fromisoformat(done("GET", "/v1/cost/sizes")["complete_until"]) >= now,
+        timeout_s=60,
+        what="tables that have them",
+    )
     return Things(name, waiting, ended, found[0]["id"], backfill["id"])
 
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     options = ("--slots", "1", "--load", "tests.process.logging_steps")
+    options += ("--load", "tests.features.cost.metering_steps")
     with node(tmp_path_factory.mktemp("rules") / "n", *options) as running:
         yield running
 
@@ -160,6 +176,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 def admin(served: NodeProcess) -> Caller:
     caller = Caller(served, "admin", "*")
     assert caller.ask("PUT", "/v1/calendars/days", {"closed": []}).status == 200
+    assert caller.ask("PUT", "/v1/cost/prices", PRICES).status == 200
     return caller
 
 
@@ -210,6 +227,8 @@ def body_of(route: Route, about: Things) -> Any:
         "putValue": {"value": about.name},
         "putConnection": {"type": "http", "fields": {"base_url": "http://127.0.0.1"}},
         "putGoal": {"share": 0.99},
+        "setPrices": PRICES,
+        "putBudget": {"amount": "1000"},
         "putSecret": {"value": about.name},
         "linkSecret": {"place": "file:absent"},
         "sendEvents": {"specversion": "1.0", "id": about.name, "source": "test", "type": "none"},
@@ -326,6 +345,18 @@ LISTS = [
     "/v1/usage?by=day",
     "/v1/usage?by=tenant",
     "/v1/usage?workflow=hidden",
+    "/v1/cost",
+    "/v1/cost?by=day",
+    "/v1/cost?by=tenant",
+    "/v1/cost?by=step",
+    "/v1/cost?by=tag:hidden",
+    "/v1/cost?workflow=hidden",
+    "/v1/cost/export",
+    "/v1/cost/budgets",
+    "/v1/cost/budgets?limit=1",
+    f"/v1/cost/budgets/{TENANT}:month:hidden",
+    "/v1/cost/sizes",
+    "/v1/cost/sizes?workflow=hidden",
     "/v1/breakers",
     "/v1/kv",
     "/v1/drafts",
@@ -372,7 +403,8 @@ def hidden(served: NodeProcess, admin: Caller, shown: Things) -> Hidden:
 
 def test_lists_say_the_same_as_before_there_was_what_is_hidden(served: NodeProcess, hidden: Hidden) -> None:
     assert "shown" in hidden.before["reader: /v1/executions"]
-    assert "shown" in hidden.before["author: /v1/usage"]
+    for path in ("usage", "cost", "cost?by=step", "cost/export", "cost/budgets", "cost/sizes"):
+        assert "shown" in hidden.before[f"author: /v1/{path}"], path
     assert lists(hidden.callers) == hidden.before
     served.kill()  # what has ended is in another place now
     served.start()

@@ -179,7 +179,8 @@ rollBackWorkflow getWorkflowUse checkCompatibility listDocuments getDocument put
 getAnalyticsTables getAnalyticsWorkflows getAnalyticsStatus getAnalyticsTime getAnalyticsPaths getAnalyticsComparison
 getAnalyticsAnomalies listAnalyticsFiles listAnalyticsLogs putAnalyticsLog deleteAnalyticsLog listGoals getGoal putGoal
 deleteGoal listSavedQueries getSavedQuery putSavedQuery deleteSavedQuery listDashboards getDashboard putDashboard
-deleteDashboard
+deleteDashboard getAutoscaleWork getCost exportCost getPrices setPrices listBudgets getBudget putBudget deleteBudget
+getCostSizes getCostNodeSizes
 """
 ROUTES = {route.name: route for route in routes()}
 
