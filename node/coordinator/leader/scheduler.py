@@ -25,7 +25,6 @@ Nothing here is durable, and nothing needs to be: the state says which attempts 
 
 from __future__ import annotations
 
-import heapq
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
@@ -41,10 +40,10 @@ from node.coordinator.leader.lanes import (
     Lane,
     LaneKey,
     Queue,
-    Rank,
     Turns,
     Waiting,
 )
+from node.coordinator.leader.order import Order
 from node.coordinator.leader.room import Rooms
 from node.coordinator.leader.standing import Onlooker, Standing, WaitingReason
 from node.coordinator.leader.workers import Asked, Candidates, Worker
@@ -443,22 +442,15 @@ class Scheduler:
                 free.append(worker)
         horizon = now - self._aging_s
         candidates: dict[LaneKey, Candidates] = {}
-        order = self._in_order(self._open_lanes(), horizon) if free else []
+        lanes = self._open_lanes() if free else ()
+        order = Order(lanes, horizon, self._aging_every) if len(lanes) > 1 else None
+        lane = next(iter(lanes), None)
         last_turn = self._turn + count_max if count_max is not None else -1
-        while order and self._turn != last_turn:
-            rank, _, lane = order[0]
-            if len(order) > 1:
-                rank_now = lane.rank(horizon, self._aging_every)
-                if rank_now is None:
-                    heapq.heappop(order)
-                    continue
-                if rank_now != rank:
-                    heapq.heapreplace(order, (rank_now, id(lane), lane))
-                    continue
-            entry = lane.next(horizon, self._aging_every)
-            if entry is None:
-                heapq.heappop(order)
-                continue
+        while self._turn != last_turn:
+            if order is not None:
+                lane = order.first()
+            if lane is None or (entry := lane.next(horizon, self._aging_every)) is None:
+                break
             ready = entry.ready
             assert ready is not None, "what is next still waits"
             key = entry.key
@@ -466,21 +458,21 @@ class Scheduler:
                 del self._waiting[key]
                 self._remove(entry)
                 continue
-            if lane.tenant and not self.bounds.admits(entry):
-                heapq.heappop(order)
-                continue
-            found = candidates.get(lane.key)
+            asks = (*lane.key[:3], None) if lane.tenant else lane.key
+            found = candidates.get(asks)
             if found is None:
-                found = candidates[lane.key] = Candidates(free, lane.key)
+                found = candidates[asks] = Candidates(free, asks)
             cost_s = ready.program.costs_s[ready.attempt.segment]
             best = found.best(ready.attempt, cost_s)
-            if best is None:
-                heapq.heappop(order)
+            if best is None or (lane.tenant and not self.bounds.admits(entry)):
+                if order is None:
+                    break
+                order.drop(lane)
                 continue
-            if entry.granted_for and len(order) > 1:  # the best slot may be the only one for another lane
-                best = self._kept_for(entry) or best
-            if self._take(entry, horizon, ready.program.occupies_s[key[1]]) and len(order) > 1:
-                order = self._in_order([lane for _, _, lane in order], horizon)
+            if entry.granted_for and order is not None and order.count > 1:
+                best = self._kept_for(entry) or best  # the best slot may be the only one for another lane
+            if self._take(entry, horizon, ready.program.occupies_s[key[1]]) and order is not None:
+                order.renew()
             del self._waiting[key]
             best.left -= 1
             if lane.tenant:
@@ -582,22 +574,12 @@ class Scheduler:
         queue, required = entry.lane.key[:2]
         return worker if worker is not None and worker.left > 0 and worker.accepts(queue, required) else None
 
-    def _open_lanes(self) -> Iterable[Lane]:
+    def _open_lanes(self) -> Collection[Lane]:
         """Those with work for slots whose queue is not paused."""
         if not self.paused_queues and not self._busy_sized:
             return self._busy.values()
         lanes = self._busy.values()
         return [lane for lane in lanes if lane.size is None and lane.key[0] not in self.paused_queues]
-
-    def _in_order(self, lanes: Iterable[Lane], horizon: float) -> list[tuple[Rank, int, Lane]]:
-        """A heap of lanes by the rank of their next attempt."""
-        order = []
-        for lane in lanes:
-            rank = lane.rank(horizon, self._aging_every)
-            if rank is not None:
-                order.append((rank, id(lane), lane))
-        heapq.heapify(order)
-        return order
 
     def _take(self, entry: Waiting, horizon: float, cost_s: float, is_in_turn: bool = True) -> bool:
         """It is handed out: count it. True: ranks may have become more urgent, as it is the turn of what has aged."""

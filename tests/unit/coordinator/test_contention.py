@@ -375,3 +375,20 @@ def test_steps_with_resources_open_no_breaker_by_taking_long(tmp_path):
         await asyncio.sleep(101)
 
     assert len(play(tmp_path, {"train": Step(20, size(1, 1))}, scene).runs) == 100
+
+
+def test_a_hand_out_does_not_rank_all_tenants_with_quotas_anew(tmp_path, monkeypatch):
+    ranked, rank = Counter(), room.Lane.rank
+
+    async def scene(cluster):
+        for number in range(100):
+            await cluster.quota(f"t{number}", millicpu_max=2000)
+        for number in range(100):
+            await cluster.start("step", 3, f"t{number}")
+        monkeypatch.setattr(room.Lane, "rank", lambda *given: ranked.update(["all"]) or rank(*given))
+        cluster.add("a", slots=200)
+        await asyncio.sleep(1)
+        assert cluster.leader.scheduler.running == 200
+
+    play(tmp_path, {"step": Step(10)}, scene)
+    assert ranked.total() < 200 * 10
