@@ -40,6 +40,13 @@ async def await_occupy(*, mib=1, sleep_s=0.0):
     return {"pid": os.getpid()}
 
 
+@step_type("flare", effect="read")
+def flare(*, mib):
+    """Has the memory only for a moment. The answer: the processor time of its runner so far."""
+    filled(mib).close()
+    return time.process_time()
+
+
 @step_type("look_around", effect="read")
 def look_around():
     with mmap.mmap(-1, 8192 * MIB, flags=mmap.MAP_PRIVATE, prot=0):  # as CUDA takes, and never uses

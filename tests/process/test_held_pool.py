@@ -204,6 +204,14 @@ async def test_its_plan_is_kept_while_its_runner_starts_however_many_others_come
         assert rig.pool.stats().runners_started == 2
 
 
+@pytest.mark.parametrize("pool", [running_pool, pytest.param(walled_pool, marks=needs_walls)])
+async def test_what_it_has_used_counts_also_between_two_looks(pool):
+    async with pool(**OFFERING) as rig:
+        key = submit(rig, "flare", data={"mib": 40})
+        cpu_s, used = await value_of(rig, key), usage_of(await rig.outcome(key))
+        assert (used.memory_peak_bytes > 56 * MIB, used.cpu_us / 1e6 > cpu_s - 0.03) == (True, True), used
+
+
 @needs_walls
 async def test_it_is_behind_a_wall_and_held_also_when_the_rules_come_while_its_runner_starts():
     async with walled_pool(**OFFERING) as rig:

@@ -37,6 +37,7 @@ class Measured(NamedTuple):
     peak_bytes: int = 0
     is_exceeded: bool = False  # they were killed for having more memory than their size
     is_victim: bool = False  # they were killed within it, as others left the machine none
+    is_sampled: bool = False  # a peak between two looks may be missing
 
 
 def size_offered(stated: Mapping[str, int], *, millicpu: int, memory: int, slots: int) -> Size:
@@ -101,7 +102,7 @@ class Hold:
         self._is_orphaned = len(words) != 3 or not all(word.isdigit() and len(word) < 18 for word in words)
         cpu_us, peak_bytes, is_exceeded = (0, 0, 0) if self._is_orphaned else map(int, words)
         if self._group is None:
-            return Measured(cpu_us, peak_bytes, bool(is_exceeded))
+            return Measured(cpu_us, peak_bytes, bool(is_exceeded), is_sampled=True)
         counted = self._group.counted()
         return Measured(*counted._replace(peak_bytes=counted.peak_bytes or peak_bytes))
 

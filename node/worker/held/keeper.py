@@ -143,6 +143,7 @@ def main() -> None:
             os.closerange(descriptor, descriptor + 1)
     watch = None if group else Watch(int(memory))
     _wait(runner, watch)
+    cpu_s = 0.0 if watch is None else _cpu_s_of_all()
     status = _end_all(runner)
     if group and os.getppid() != int(parent):
         os.rmdir(group)
@@ -151,7 +152,7 @@ def main() -> None:
     peak = (
         0 if watch is None else max(watch.peak, used.ru_maxrss * 1024 - watch.of_files)
     )  # between two looks
-    cpu_us = (used.ru_utime + used.ru_stime) * 1e6
+    cpu_us = max(used.ru_utime + used.ru_stime, cpu_s) * 1e6
     os.write(int(report), b"%d %d %d" % (cpu_us, peak, watch is not None and watch.is_exceeded))
     _end_as(status)
 
@@ -188,6 +189,17 @@ def _wait(runner: int, watch: Watch | None) -> None:
             watch.look(descendants())
             if watch.is_exceeded:
                 return
+
+
+def _cpu_s_of_all() -> float:
+    """While they live: of those that die with their wall, the kernel tells nobody."""
+    buried = resource.getrusage(resource.RUSAGE_CHILDREN)
+    ticks = sum(
+        int(field)
+        for pid in descendants()
+        for field in read(f"/proc/{pid}/stat").rpartition(b")")[2].split()[11:15]
+    )
+    return buried.ru_utime + buried.ru_stime + ticks / os.sysconf("SC_CLK_TCK")
 
 
 def _end_all(runner: int) -> int:

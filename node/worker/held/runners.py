@@ -307,10 +307,11 @@ def _with(measured: Measured, stay: Stay, outcome: TaskOutcome) -> TaskOutcome:
         return outcome
     result = _result_of(outcome.result)
     usage = result.usage or Usage(int((clocks.awake() - stay.began_at) * 1e6) if stay.began_at else 0)
+    unseen = min(usage.memory_peak_bytes, stay.hold.size.memory) if measured.is_sampled else 0
     usage = msgspec.structs.replace(
         usage,
         cpu_us=measured.cpu_us or usage.cpu_us,
-        memory_peak_bytes=measured.peak_bytes or usage.memory_peak_bytes,
+        memory_peak_bytes=max(measured.peak_bytes, unseen) or usage.memory_peak_bytes,
     )
     encoded = msgspec.msgpack.encode(msgspec.structs.replace(result, usage=usage))
     return msgspec.structs.replace(outcome, result=encoded)
