@@ -32,7 +32,7 @@ from node.cluster.questions import COMMAND, by_method
 from node.coordinator import engine as views
 from node.coordinator import feed, operations
 from node.coordinator.audit_log import index as audit_index
-from node.coordinator.leader import asking, marking, unlocking
+from node.coordinator.leader import asking, marking, needs, unlocking
 from node.coordinator.run import commands
 from node.coordinator.state import (
     access,
@@ -53,6 +53,7 @@ from node.coordinator.state import (
     vault,
     workflows,
 )
+from node.coordinator.state.budgets import Budget
 from node.coordinator.state.connections import Connection
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.packages import KeptPackage
@@ -71,6 +72,13 @@ from node.features.audit import voters as audit_voters
 from node.features.backup.format import KEYS, Decoder, Encoder, Header, Section, Trailer, encode_frame
 from node.features.connections import questions as connections
 from node.features.connections import troubles, trying
+from node.features.cost.budgets import questions as budgets
+from node.features.cost.prices.questions import PricesView
+from node.features.cost.pricing import Line
+from node.features.cost.report import inquiries as splitting
+from node.features.cost.report import questions as bills
+from node.features.cost.sizes import inquiries as measuring
+from node.features.cost.sizes import questions as sizes
 from node.features.dead_letters import views as letters
 from node.features.decisions import approvals
 from node.features.decisions import views as requests
@@ -252,6 +260,10 @@ FAMILIES: Final[dict[str, Family]] = {
         (), (schedules.Claim, due_times.DueView, due_times.ScheduleView, due_times.CalendarView)
     ),
     "goals": Family((), (goals.Found, Late, Counted)),
+    "needs": Family((), (needs.Work,)),
+    "budgets": Family((), (Budget, budgets.Found)),
+    "bills": Family((), (PricesView, bills.Report, Line, splitting.Charge, splitting.Share)),
+    "sizes": Family((), (sizes.AskedSizes, sizes.Pools, measuring.Wanted, measuring.Needs, measuring.Load)),
     "reports": Family((), (reporting._Wanted,)),
     "many": Family((), (engine.ManyCall,)),
     "feed": Family((), (feed.Piece, feed.Touched)),
