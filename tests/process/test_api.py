@@ -253,8 +253,9 @@ async def test_no_route_tells_a_tenant_a_word_of_another_or_changes_what_it_has(
             return response.status, await response.text(errors="replace")
 
     async def owned() -> list[str]:
-        paths = ("executions", "dead-letters", "workflows", "kv/thing", "secrets")
-        return [(await ask(acme, "GET", f"/v1/{path}"))[1] for path in paths]
+        paths = ("executions", "dead-letters", "workflows", "kv/thing", "secrets", "cost/budgets")
+        texts = [(await ask(acme, "GET", f"/v1/{path}"))[1] for path in paths]
+        return [re.sub(r'"spent":"[0-9.]+"|"forecast":(null|{[^}]*})', "", text) for text in texts]
 
     async with acme, umbrella:
         waits = {"id": MARK, "type": "wait_signal", "data": {"name": MARK}}
@@ -268,6 +269,10 @@ async def test_no_route_tells_a_tenant_a_word_of_another_or_changes_what_it_has(
         await ask(acme, "PUT", "/v1/secrets/thing", {"value": MARK})
         workflow = {"language": 2, "nodes": [waits], "edges": []}
         await ask(acme, "POST", "/v1/workflows", {"id": "thing", "name": MARK, "workflow": workflow})
+        await ask(acme, "POST", "/v1/workflows", {"id": MARK, "workflow": workflow})
+        with served.client() as client:
+            client.cost.set_prices({"currency": "EUR", "nodes": [{"per_hour": "1"}]})
+            client.cost.put_budget("acme", "month", 1000, notify=MARK)
         start = {
             "workflow": {**workflow, "nodes": [waits, fails]},
             "inputs": {MARK: MARK},
@@ -280,6 +285,7 @@ async def test_no_route_tells_a_tenant_a_word_of_another_or_changes_what_it_has(
             ):
                 await asyncio.sleep(0.05)
         ids = {"executions": execution, "dead-letters": letters[0]["id"], "access": tokens[0].id}
+        ids["cost"] = "acme:month"
         before = await owned()
         assert sum(text.count(MARK) for text in before) > 3
         for path, operations in json.loads((await ask(acme, "GET", "/v1/openapi.json"))[1])["paths"].items():
