@@ -11,7 +11,7 @@ from node.coordinator.leader.lanes import STEADY, Waiting
 from node.coordinator.leader.room import Rooms, could_take
 from node.coordinator.leader.workers import Worker
 from workflow.messages import Size
-from workflow.resources import CPU, MEMORY, amount_text, amounts_of, size_text
+from workflow.resources import CPU, MEMORY, amount_text, amounts_of, fits, size_text
 
 
 class Lack(NamedTuple):
@@ -28,13 +28,19 @@ def lack_of(entry: Waiting, workers: Collection[Worker], rooms: Rooms, bounds: B
     lane = entry.lane
     queue, required = lane.key[:2]
     fitting = [worker for worker in workers if worker.slots and worker.accepts(queue, required)]
-    if not fitting:
+    takers = [worker for worker in fitting if lane.size is None or could_take(worker, lane)]
+    if not takers:
         loose = tuple(each for each in required if each != STEADY)
-        spots = sorted(worker.id for worker in workers if worker.slots and worker.accepts(queue, loose))
-        return _only_preemptible(spots) if spots else None
-    takers = [worker for worker in fitting if could_take(worker, lane)]
-    if lane.size is not None and not takers:
-        return _too_big(lane.size, fitting)
+        spots = sorted(
+            worker.id
+            for worker in workers
+            if worker.slots
+            and worker.accepts(queue, loose)
+            and (lane.size is None or (worker.offer is not None and fits(lane.size, worker.offer.size)))
+        )
+        if spots:
+            return _only_preemptible(spots)
+        return _too_big(lane.size, fitting) if fitting and lane.size is not None else None
     if not bounds.admits(entry):
         return _above_quota(entry, bounds)
     if lane.size is None:

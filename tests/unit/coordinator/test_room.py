@@ -182,3 +182,13 @@ def test_writes_go_to_a_preemptible_node_only_when_they_require_it(tmp_path):
         "read": Step(1),
     }
     assert [run.node for run in play(tmp_path, steps, scene).runs] == ["spot"] * 2 + ["steady"] * 4
+
+
+def test_a_write_whose_only_gpu_is_on_a_preemptible_node_is_told_that(tmp_path):
+    async def scene(cluster):
+        cluster.add("steady", NODE)
+        cluster.add("spot", size(4, 8, gpu=1), preemptible="true")
+        (id,) = await cluster.start("train")
+        assert cluster.lack(id).code == "only_preemptible"
+
+    play(tmp_path, {"train": Step(1, size(1, 1, gpu=1), "write")}, scene)
