@@ -13,8 +13,6 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-import msgspec
-
 from cli import audit_health, audit_stream_health, step_health, trigger_health
 from cli.agreements import moment_text
 from cli.analytics import health as analytics_health
@@ -28,8 +26,6 @@ from thaiyyal.decisions import Decision
 from thaiyyal.packages import Package
 from thaiyyal.schedules import Calendar
 from thaiyyal.triggers import Trigger
-from workflow.messages import Size
-from workflow.resources import size_text
 
 clock_off_warn_s: Final = 2.0  # as `members` says it; a word of a busy node may be a second late
 certificate_left_warn: Final = timedelta(days=5)  # a sixth of the usual life
@@ -490,10 +486,7 @@ def _reasons(reasons: Any) -> list[Mapping[str, Any]]:
 
 
 def _size_text(reason: Mapping[str, Any]) -> str:
-    try:
-        return f" that ask for {one_line(size_text(msgspec.convert(reason.get('size'), Size)))}"
-    except msgspec.ValidationError:  # they take a slot
-        return ""
+    return f" that ask for {one_line(str(reason['size']))}" if reason.get("size") else ""
 
 
 def _labels_text(reason: Mapping[str, Any]) -> str:

@@ -14,6 +14,7 @@ from cli.agreements import moment_text
 from cli.findings import Finding
 from cli.health import Facts, examine
 from cli.probes import closed_ports, data_directory, sync_s
+from node.coordinator.leader.standing import WaitingReason
 from node.errors import Unavailable
 from tests.api_cluster import MemoryCluster
 from tests.api_server import Served, serve
@@ -21,6 +22,7 @@ from tests.unit.cli.conftest import Command
 from thaiyyal.cluster import Cluster, Member
 from thaiyyal.decisions import Decision
 from thaiyyal.schedules import Calendar
+from workflow.messages import Size
 
 GIB = 1024**3
 CLUSTER = Cluster(
@@ -215,7 +217,14 @@ def test_a_cluster_that_is_well_has_no_warning() -> None:
                         "waiting_reasons": [
                             {"queue": "gpu", "labels": {"zone": "b"}, "waiting": 7, "workers_fitting": 0},
                             {"queue": "", "labels": {}, "waiting": 5, "workers_fitting": 2},
-                            {"waiting": 1, "workers_fitting": 0, "size": [2000, 12 << 30, [["gpu", 1]]]},
+                            WaitingReason(
+                                queue="default",
+                                labels={},
+                                waiting=1,
+                                workers_fitting=0,
+                                slots_free=0,
+                                size=Size(2000, 12 << 30),
+                            ).shown(),
                         ]
                     },
                 },
