@@ -74,6 +74,7 @@ def findings(plan: Plan) -> list[Problem]:
         *islice(unknown_results(definition), findings_max),
         *_no_time(definition),
         *_odd_resources(plan),
+        *_beside_policy(definition),
         *odd_marks(plan),
         *odd_facts(plan),
     ]
@@ -256,6 +257,18 @@ def _late_references(plan: Plan) -> Iterable[Problem]:
             if places[name] >= step.index:
                 text = f"reads node.{name}, which runs after this step: there is no result yet"
                 yield Problem(f"nodes[{step.step.index}].data", text)
+
+
+def _beside_policy(definition: Definition) -> Iterable[Problem]:
+    """Whoever writes `resources` there relies on a reservation."""
+    if b'"resources"' not in definition.canonical:
+        return
+    for index, node in enumerate(json.loads(definition.canonical, parse_int=float).get("nodes") or ()):
+        if isinstance(node, dict) and "resources" in node:
+            yield Problem(
+                f"nodes[{index}].resources",
+                "is passed over, and nothing is reserved: it belongs into `policy`",
+            )
 
 
 def _ignored_labels(definition: Definition) -> Iterable[Problem]:

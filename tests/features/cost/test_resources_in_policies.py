@@ -211,3 +211,9 @@ def test_nothing_is_said_while_a_live_member_has_not_told_what_it_has() -> None:
         return len(list(too_big(plan, [*ROOMS, *rooms_of([silent])])))
 
     assert (said(slots=1, up=True), said(slots=1, up=False), said(slots=0, up=True)) == (0, 1, 1)
+
+
+def test_resources_beside_the_policy_are_warned_of() -> None:
+    flow = asking({}, GET)
+    flow["nodes"][0].update(flow["nodes"][0].pop("policy"))
+    assert [found.path for found in findings(plan_of(flow))] == ["nodes[0].resources"]
