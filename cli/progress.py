@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 
 import click
 from rich.live import Live
@@ -27,12 +28,15 @@ from thaiyyal.client import Client, Event, Execution
 from thaiyyal.errors import ClientError
 
 _REFUSALS_SHOWN = 5
+_HELD_UP_S = 2.0
+_HELD_UP_BY = frozenset({"too_big", "quota", "only_preemptible"})
 
 
 async def follow(
     client: Client, execution: Execution, count: StepCount, *, as_json: bool, lines: bool
 ) -> Execution:
     """The execution at its end. Meanwhile: a live board on a terminal, else lines if `lines`, else nothing."""
+    telling = asyncio.create_task(_tell_if_held_up(client, execution.id))
     try:
         events = client.events(execution.id)
         if as_json or not err_console().is_terminal:
@@ -48,6 +52,19 @@ async def follow(
     except asyncio.CancelledError:
         note(f"the execution goes on; follow it with: thaiyyal-node watch {execution.id}")
         raise
+    finally:
+        telling.cancel()
+
+
+async def _tell_if_held_up(client: Client, execution_id: str) -> None:
+    """Once, if it waits at its beginning for what may take hours, or somebody to act."""
+    await asyncio.sleep(_HELD_UP_S)
+    with suppress(ClientError):
+        why = await client.why(execution_id)
+        found = [each for each in why["reasons"] if each["code"] in _HELD_UP_BY]
+        for each in [why] if why["text"].startswith("the budget") else found[:1]:
+            note(one_line(f"{execution_id} waits: {each['text']}"))
+            note(one_line(f"what would change that: {each['to_change']}"))
 
 
 async def _draw(client: Client, execution_id: str, events: AsyncIterator[Event], count: StepCount) -> None:

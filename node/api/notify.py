@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from node.api.ids import new_execution_id
 from node.caller import Caller
 from node.coordinator.engine import StartRequest
-from node.errors import NotLeader, OutcomeUnknown, RequestInvalid, ThaiyyalError
+from node.errors import NotFound, NotLeader, OutcomeUnknown, RequestInvalid, ThaiyyalError
 from thaiyyal.names import split_name
 from workflow import codec
 
@@ -54,6 +54,8 @@ async def check_takes(
     told, pin = split_name(notify)
     try:
         await leader.check_inputs(tenant, told, pin, codec.encode(specimen))
+    except NotFound as error:
+        raise NotFound(f"notify: in tenant {tenant}, {error.message}") from error
     except RequestInvalid as error:
         text = f"notify: {told} would not start: {error.message}. {giver} gives {', '.join(sorted(specimen))}"
         raise RequestInvalid(f"{text}; its other inputs need defaults") from error

@@ -302,6 +302,8 @@ def _document(error: ThaiyyalError) -> tuple[dict[str, Any], Mapping[str, str]]:
     kind = CATALOGUE.get(code) or CATALOGUE["request_invalid" if status < 500 else "internal"]
     if code == "not_found" and "`thaiyyal-node " in error.message:  # it names the list of its own kind
         kind = kind._replace(what_to_do=f"{_CHECK_NAME}.")
+    if isinstance(error, Overloaded) and error.limit == "budget":
+        kind = kind._replace(what_to_do="Have the budget raised, or come back in its next day or month.")
     document: dict[str, Any] = {
         "type": f"urn:thaiyyal-node:problem:{code}",
         "title": kind.title,

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
+import sys
 from urllib.error import HTTPError
 
 import pytest
@@ -91,12 +93,44 @@ def test_the_commands_set_change_list_and_remove_and_a_raise_lets_go(served):
     assert [each["id"] for each in ann.do("GET", BUDGETS)["items"]] == ["shop:month"]
 
 
+def test_a_tenant_that_has_run_nothing_may_be_misspelt(served, monkeypatch):
+    ann = Person(served, "lab")
+    ann.do("POST", "/v1/executions", {"workflow": workflow("1"), "wait_s": 20})
+    assert "tenant lba has no budgets" in cost(served, "budgets lba")
+    assert "tenant lba has run nothing" in cost(served, "budget lba --month 10")
+    assert "has run nothing" not in cost(served, "budget lab --month 10")
+    ann.do("POST", "/v1/executions", {"workflow": BUYS, "wait_s": 20})
+    assert cost(served, "--tenant lab").startswith("lab\t(no id)\t0.400\t")
+    monkeypatch.setenv("THAIYYAL_TENANT", "lab")
+    assert [line.split()[0] for line in cost(served, "budgets").splitlines()] == ["lab:month"]
+
+
+def test_a_workflow_to_notify_is_looked_for_in_the_budgets_tenant(served):
+    assert (
+        "notify: in tenant far, no workflow"
+        in refused(served, "PUT", f"{BUDGETS}/far:day", {"amount": "1", "notify": "x"})[1]["detail"]
+    )
+
+
+def test_who_runs_a_workflow_is_told_that_a_budget_holds_it(served):
+    served.request("POST", "/v1/workflows", {"id": "dear", "workflow": BUYS})
+    served.request("POST", "/v1/executions", {"workflow_id": "dear", "wait_s": 20})
+    served.request("PUT", f"{BUDGETS}/default:day:dear", {"amount": "0.1"})
+    command = [sys.executable, "-m", "cli.main", "run", "--id", "dear", "--node", served.address]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as running:
+        told = next(line for line in running.stderr if "waits" in line)
+        served.request("DELETE", f"{BUDGETS}/default:day:dear")
+        assert running.wait(30) == 0
+    assert "the budget default:day:dear is used up" in told
+
+
 def test_a_refusal_is_a_429_with_the_limit_and_when_to_come_back(served):
     served.request("POST", "/v1/workflows", {"id": "order", "workflow": BUYS})
     served.request("POST", "/v1/executions", {"workflow_id": "order", "wait_s": 20})
     served.request("PUT", f"{BUDGETS}/default:month:order", {"amount": "0.1", "then": "refuse"})
     status, problem, headers = refused(served, "POST", "/v1/executions", {"workflow_id": "order"})
     assert (status, problem["limit"], "default:month:order" in problem["detail"]) == (429, "budget", True)
+    assert problem["what_to_do"].startswith("Have the budget raised")
     assert int(headers["Retry-After"]) == max(1, round(problem["retry_after_s"]))
     assert served.request("POST", "/v1/executions", {"workflow": BUYS, "wait_s": 20})["status"] == "completed"
     assert served.request("GET", f"{BUDGETS}/default:month:order")["spent"] == "0.400000000"
