@@ -214,6 +214,4 @@ def test_nothing_is_said_while_a_live_member_has_not_told_what_it_has() -> None:
 
 
 def test_resources_beside_the_policy_are_warned_of() -> None:
-    flow = asking({}, GET)
-    flow["nodes"][0].update(flow["nodes"][0].pop("policy"))
-    assert [found.path for found in findings(plan_of(flow))] == ["nodes[0].resources"]
+    assert [found.path for found in findings(plan_of(GET | {"resources": {}}))] == ["nodes[0].resources"]
