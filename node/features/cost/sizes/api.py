@@ -10,6 +10,7 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
 from node.api.tables import FRESH, PROBLEMS, asked, freshness_object, whose
+from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.usage import DAY_S
 from node.features.cost.sizes import nodes, steps
 from node.features.cost.sizes.inquiries import Load, MeasureLoad, MeasureSteps, Needs, Spread
@@ -26,12 +27,14 @@ __all__ = ["get_node_sizes", "get_step_sizes"]
     Permission.READ,
     {200: "CostSizes"},
     parameters=(query("workflow", TEXT, "Only this one; all that are registered without."),),
-    problems=(*PROBLEMS, 404),
+    problems=(*PROBLEMS, 404, 409),
     thing="Some",
 )
 async def get_step_sizes(call: Call) -> AnyReply:
     """What each step of the current versions asks for, what its attempts of 14 days have needed, and why."""
-    listed = await call.ask(ListAskedSizes(call.query().get("workflow")))
+    workflow = call.query().get("workflow")
+    call.check_level(COST_LEVEL, "sizes")
+    listed = await call.ask(ListAskedSizes(workflow))
     since = listed.now - steps.DAYS * DAY_S
     found = await asked(call, MeasureSteps([each.wanted for each in listed.steps], since))
     shown = [_step_object(*each) for each in zip(listed.steps, found.value, strict=True)]
@@ -44,12 +47,13 @@ async def get_step_sizes(call: Call) -> AnyReply:
     "getCostNodeSizes",
     Permission.CLUSTER,
     {200: "CostNodeSizes"},
-    problems=(*PROBLEMS, 403),
+    problems=(*PROBLEMS, 403, 409),
 )
 async def get_node_sizes(call: Call) -> AnyReply:
     """How busy the nodes of each kind were in 14 days, and how many would do at the same waiting time."""
     call.query()
     whose(call, all_tenants=True)
+    call.check_level(COST_LEVEL, "sizes")
     there = await call.ask(GetPools())
     has = {kind: pool.smallest for kind, pool in there.pools.items()}
     found = await asked(call, MeasureLoad(has, there.since), all_tenants=True)
