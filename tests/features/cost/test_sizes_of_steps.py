@@ -119,6 +119,7 @@ def test_attempts_that_ran_out_of_memory_count_as_more_than_their_limit(tables):
     assert resources["memory"] == "6GiB"
     assert "more than 3 GiB: 2 of 100" in why
     assert advised(tables, "starved", ASKS_3 | {"memory": "16GiB"})[0] == "keep", "16 may be needed"
+    assert "more than 3 GiB: this `memory_max` lets it try" in advised(tables, "once_starved", ASKS_3)[2]
     assert advised(tables, "once_starved", ASKS_3)[1] == {
         "cpu": 0.75,
         "memory": "1.25GiB",

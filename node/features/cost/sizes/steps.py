@@ -153,7 +153,8 @@ def _with_most(asked: Asked, size: Size, memory: Spread) -> tuple[Resources, lis
         ]
     if most < rare:
         most = round_memory(max(HEADROOM * memory.highest, 2 * memory.highest_limit))
-    return Resources(size, most), [f"{text}: `memory_max` has room for it"]
+    room = "lets it try with more" if more else "has room for it"
+    return Resources(size, most), [f"{text}: this `memory_max` {room}"]
 
 
 def _unless_near(has: int, needed: float, advised: int) -> int:
