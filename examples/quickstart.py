@@ -100,7 +100,14 @@ def running_node(port: int, data_dir: Path, clients: Path) -> Iterator[subproces
     log_path = data_dir.parent / "node.log"
     command = [sys.executable, "-m", "cli.main", "start"]
     command += ["--api", f"127.0.0.1:{port}", "--data-dir", str(data_dir), "--load", "examples.thumbnails"]
-    command += ["--http-clients", str(clients), "--allow-http", "--allow-localhost"]
+    command += [
+        "--load",
+        "examples.digest",
+        "--http-clients",
+        str(clients),
+        "--allow-http",
+        "--allow-localhost",
+    ]
     command += ["--cluster", "127.0.0.1:0"]  # it is alone, and leaves the usual port to others
     print(f"$ thaiyyal-node {' '.join(command[3:])}")
     with log_path.open("wb") as log:

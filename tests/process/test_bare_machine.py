@@ -127,7 +127,7 @@ def test_it_runs_the_examples_and_steps_with_packages_and_is_updated(root: Path)
     ann.run(FILE, "python", "-m", "pip", "install", "--no-index", "--find-links", ".", *wanted)
     ann.run("env", "TERM=xterm", FILE, "python", "-c", "import curses, openpyxl; curses.setupterm()")
     options = ["--load", "examples.thumbnails", "--load", "own_steps", "--allow-http", "--allow-localhost"]
-    options += ["--http-clients", "clients.json"]
+    options += ["--load", "examples.digest", "--http-clients", "clients.json"]
     with subprocess.Popen(ann.command(FILE, "python", "-c", SERVICES), stdout=subprocess.PIPE) as services:
         node = None
         try:

@@ -46,7 +46,7 @@ def client(services: Services, tmp_path_factory: pytest.TempPathFactory) -> Iter
     folder = tmp_path_factory.mktemp("examples")
     (folder / "clients.json").write_text(services.clients())
     options = ["--slots", "2", "--allow-http", "--allow-localhost", "--load", "examples.thumbnails"]
-    options += ["--http-clients", str(folder / "clients.json")]
+    options += ["--load", "examples.digest", "--http-clients", str(folder / "clients.json")]
     with node(folder / "data", *options) as process, process.client() as connected:
         connected.register_workflow((EXAMPLES / "etl.json").read_text())  # report.json runs it
         yield connected
@@ -185,6 +185,12 @@ def test_the_weekly_page_counts_what_has_ended_and_shows_names_as_text(
     [mail] = asked(services, "mail/messages", id)
     assert re.search(r"<tr><td>&lt;b&gt;R&amp;D[^<]*</td><td>2</td><td>2</td>", mail["html"]), mail["html"]
     assert "<b>" not in mail["html"]
+
+
+def test_a_digest_tells_the_tokens_that_it_has_used(client: SyncClient, started: dict[str, str]) -> None:
+    assert client.get(end(client, started["digest"]).id, steps=True).raw["usage"]["meters"] == {
+        "llm_tokens": 47
+    }
 
 
 @pytest.mark.parametrize("name", NAMES)

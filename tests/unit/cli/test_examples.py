@@ -64,4 +64,4 @@ async def test_a_changed_copy_is_not_replaced_unasked(command: Command) -> None:
 
 async def test_an_unknown_name_gets_the_known_ones(command: Command) -> None:
     status, _, err = await command("examples", "write", "ordr")
-    assert (status, "there are crawl, etl" in err) == (2, True)
+    assert (status, "there are crawl, digest, etl" in err) == (2, True)

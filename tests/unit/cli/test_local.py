@@ -72,7 +72,9 @@ async def test_what_a_start_would_refuse_is_not_valid(
 
 async def test_the_examples_are_valid(command: Command) -> None:
     files = sorted(str(path) for path in EXAMPLES.glob("*.json") if path.name != "clients.json")
-    status, out, _ = await command("validate", *files, "--load", "examples.thumbnails")
+    status, out, _ = await command(
+        "validate", *files, "--load", "examples.thumbnails", "--load", "examples.digest"
+    )
     assert status == 0, out
     assert out.count(": valid, ") == len(files) > 1
 
