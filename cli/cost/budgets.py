@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from typing import Any, Final
 
 import click
 
 from cli.analytics.showing import NOTHING, counted, minute_text, print_list, say, share_text
+from cli.cost.report import TENANT_VARIABLE
 from cli.held import held_options
 from cli.options import json_option, node_option
 from cli.output import age_text, note, one_line, print_json
-from cli.questions import ask
+from cli.questions import IMPATIENT, ask
 from thaiyyal import cost
-from thaiyyal.client import Client
+from thaiyyal.client import Client, ClientError
 
 Budget = Mapping[str, Any]
 
@@ -140,10 +142,12 @@ def budget_command(
                 say("")
             _print_budget(budget)
     _tell_troubles(budgets)
+    if amounts and workflow is None:
+        _tell_if_unheard_of(addresses, budgets[0])
 
 
 @click.command("budgets")
-@click.argument("tenant", required=False)
+@click.argument("tenant", required=False, envvar=TENANT_VARIABLE)
 @node_option
 @json_option
 def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> None:
@@ -156,7 +160,8 @@ def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> 
     if as_json:
         print_json(cost.as_json(budgets))
     elif not budgets:
-        note("no budgets yet; set one with: thaiyyal-node cost budget TENANT --month 1000")
+        none = "no budgets yet" if tenant is None else f"tenant {tenant} has no budgets"
+        note(one_line(f"{none}; set one with: thaiyyal-node cost budget {tenant or 'TENANT'} --month 1000"))
     else:
         headings = ("BUDGET", "STATE", "SPENT", "AMOUNT", "CURRENCY", "PART", "THEN", "HELD", "USED UP (UTC)")
         print_list(
@@ -263,6 +268,16 @@ def _print_budget(budget: Budget) -> None:
             what = notice["what"].replace("_", " ")
             say(f"told      {what}, {minute_text(notice['at'])} UTC: execution {notice['execution_id']}")
     say(f"changed   {age_text(budget['changed_at'])} by {budget['changed_by']}")
+
+
+def _tell_if_unheard_of(addresses: list[str], budget: Budget) -> None:
+    """Any name is a tenant, so the budget of a misspelt one is taken, and stops nothing."""
+    if budget["revision"] > 1 or budget["spent"]:
+        return
+    tenant = budget["tenant"]
+    with suppress(ClientError):  # the budget is set, whatever becomes of this
+        if not ask(addresses, lambda client: client.usage(tenant=tenant, limit=1), retry=IMPATIENT)["usage"]:
+            note(one_line(f"tenant {tenant} has run nothing lately: is it spelt so?"))
 
 
 def _tell_troubles(budgets: Sequence[Budget]) -> None:

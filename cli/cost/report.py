@@ -21,6 +21,8 @@ from thaiyyal.client import ApiError, Client
 T = TypeVar("T")
 Json = Mapping[str, Any]
 
+TENANT_VARIABLE: Final = "THAIYYAL_TENANT"
+"""Whoever works in one tenant by it gets no lines of the others, also with a role for all."""
 _COLUMNS: Final = {
     "workflow": ("tenant", "workflow_id"),
     "tenant": ("tenant",),
@@ -45,7 +47,9 @@ def scope_options(command: Command) -> Command:
         click.option("--month", metavar="MONTH", help="Or a month: 2026-12."),
         click.option("--since", metavar="DATE", help="Or the first day: 2026-12-01."),
         click.option("--until", metavar="DATE", help="The last day.  [default: today]"),
-        click.option("--tenant", metavar="NAME", help="Only this one."),
+        click.option(
+            "--tenant", metavar="NAME", envvar=TENANT_VARIABLE, show_envvar=True, help="Only this one."
+        ),
         click.option("--workflow", metavar="ID", help="Only this one."),
     )
     for option in reversed(options):
@@ -113,7 +117,7 @@ def _print_lines(found: Json) -> None:
 
 def _named(line: Json, names: Sequence[str]) -> list[str]:
     if line["what"] == "used":
-        return [line[name] or "–" for name in names]
+        return [line[name] or ("(no id)" if name == "workflow_id" else "–") for name in names]
     return [*(line.get(name, "") for name in names[:-1]), _SAYS[line["what"]].format_map(line)]
 
 
@@ -156,15 +160,15 @@ def _print_with_amounts(names: Sequence[str], amounts: Sequence[str], rows: Sequ
 
 def _tell_about(found: Json) -> None:
     total = found["total"]
-    last_digit = total["rounded"].as_tuple().exponent
-    parts = [
-        f"{total[name]:.{-int(last_digit)}f} for {what}"
-        for name, what in (("meters", "meters"), ("lost", "lost attempts"))
-        if total[name]
-    ]
-    of_it = f"; of the total {' and '.join(parts)}" if parts else ""
+    digits = -int(total["rounded"].as_tuple().exponent)
+    amounts = {"meters": f"{total['meters']:.{digits}f}", "lost attempts": f"{total['lost']:.{digits}f}"}
+    parts = [f"{amount} for {what}" for what, amount in amounts.items() if Decimal(amount)]
+    of_it = f"; the total includes {' and '.join(parts)}" if parts else ""
     note(f"{found['since']} to {found['until']} (UTC), in {found['currency']}{of_it}")
-    if any(line["what"] == "not_in_tables" for line in found["lines"]):
+    sorts = {line["what"] for line in found["lines"]}
+    if "untagged" in sorts and "used" not in sorts:
+        note(one_line(f"none of these executions has the tag {found['by'].partition(':')[2]!r}"))
+    if "not_in_tables" in sorts:
         until = found["tables"]["complete_until"]
         note(f"not in the tables: above all executions that had not ended by {until}")
     if not found["lines"]:

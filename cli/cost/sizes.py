@@ -24,6 +24,10 @@ _VERDICTS: Final = {
     "too_few": "too few attempts",
     "not_measured": "not measured",
 }
+_WHICH_WORKFLOWS: Final = (
+    "Give an id of `thaiyyal-node workflows list`, without a version. For a workflow of another tenant: "
+    "THAIYYAL_TENANT=NAME thaiyyal-node cost sizes WORKFLOW"
+)
 
 
 @click.command("sizes")
@@ -36,13 +40,18 @@ def sizes_command(workflow: str | None, only_nodes: bool, addresses: list[str], 
 
     A step needs the 99th percentile of its attempts of 14 days, of which it takes 100, and 15 %. With WORKFLOW every
     step is explained. Without, those that should change are, and the nodes follow; --json has the steps alone.
-    Nothing is changed.
+    Nothing is changed. The steps are those of your tenant; with a role for all, THAIYYAL_TENANT names another.
     """
     if only_nodes and workflow is not None:
         raise click.UsageError("nodes are of no workflow: give WORKFLOW or --nodes")
-    found = ask(
-        addresses, lambda client: client.cost.node_sizes() if only_nodes else client.cost.sizes(workflow)
-    )
+    try:
+        found = ask(
+            addresses, lambda client: client.cost.node_sizes() if only_nodes else client.cost.sizes(workflow)
+        )
+    except ApiError as error:
+        if error.code == "not_found":
+            error.what_to_do = _WHICH_WORKFLOWS
+        raise
     if as_json:
         print_json(found)
     elif only_nodes:

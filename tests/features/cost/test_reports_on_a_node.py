@@ -142,6 +142,20 @@ def test_a_tenant_sees_its_own_lines_as_far_as_its_rules_let_it_and_neither_idle
         admin.ask("/v1/access/rules", {"text": ""}, "PUT")
 
 
+def test_whoever_works_in_one_tenant_gets_no_lines_of_the_others(served, monkeypatch):
+    monkeypatch.setenv("THAIYYAL_TENANT", "shop")
+    shown = run_cli("cost", "--by", "tenant", node=served)
+    assert [line.split()[0] for line in shown.stdout.splitlines()] == ["shop", "total"]
+    assert shown.stderr.splitlines()[0].endswith("in EUR; the total includes 0.756 for meters")
+    rows = rows_in(run_cli("cost", "export", node=served).stdout)
+    assert {row["SubAccountName"] for row in rows} == {"shop"}
+
+
+def test_a_tag_that_no_execution_has_is_named(served):
+    assert "has the tag 'taem'" in run_cli("cost", "--by", "tag:taem", node=served).stderr
+    assert "has the tag" not in run_cli("cost", "--by", "tag:team", node=served).stderr
+
+
 def test_a_corrected_price_corrects_the_past_and_what_is_shown_can_be_set_again(served, tmp_path):
     text = (
         'currency = "usd"\n[[nodes]]\nper_hour = 1\nlabels = { preemptible = true, "ü b" = "\\u001b\\"😀" }\n'

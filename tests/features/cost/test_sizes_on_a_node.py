@@ -74,6 +74,7 @@ def test_the_command_shows_steps_and_nodes(served):
     shown = run_cli("cost", "sizes", "--node", served.address).stdout
     assert "needs 99 more attempts" in shown
     assert "busy; none to spare" in shown
+    assert "THAIYYAL_TENANT=NAME" in run_cli("cost", "sizes", "of-another", node=served).stderr
 
 
 def test_a_tenant_sees_neither_the_steps_of_another_nor_the_nodes(served):
