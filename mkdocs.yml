@@ -27,7 +27,7 @@ nav:
           - Test a workflow: how-to/test-a-workflow.md
           - Release changed Python code: how-to/release-code.md
           - Find out why something waits: how-to/why-it-waits.md
-          - Thirteen examples: examples.md
+          - Fourteen examples: examples.md
       - Clusters:
           - Running a cluster: operations.md
           - Observability: observability.md
