@@ -104,8 +104,8 @@ def budget_command(
     """Set a budget of TENANT, change what is named of it, or show it. What runs always goes on to its end.
 
     \b
-      thaiyyal-node cost budget shop --month 1000 --warn 80% --notify tell-the-team --then hold
-      thaiyyal-node cost budget shop --month 1500        # raise it: what it holds goes on
+      thaiyyal-node cost budget shop --month 1000 --warn 80% --notify tell
+      thaiyyal-node cost budget shop --month 1500   # what it holds goes on
       thaiyyal-node cost budget default --workflow train --day 20 --then refuse
     """
     amounts = {name: amount for name, amount in (("day", day), ("month", month)) if amount is not None}

@@ -38,7 +38,7 @@ def set_command(file: str, addresses: list[str], as_json: bool) -> None:
 
     \b
       currency = "EUR"
-      [[nodes]]                    # of rows that fit a node, the one with the most labels counts
+      [[nodes]]                    # the fitting row with most labels counts
       labels = { class = "spot" }  # without: all nodes
       per_hour = "0.12"
       parts = { cpu = "0.6", memory = "0.4" }  # without: half and half
