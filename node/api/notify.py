@@ -55,7 +55,7 @@ async def check_takes(
     try:
         await leader.check_inputs(tenant, told, pin, codec.encode(specimen))
     except NotFound as error:
-        raise NotFound(f"notify: in tenant {tenant}, {error.message}") from error
+        raise NotFound(f"{error.message} (notify names a workflow of tenant {tenant})") from error
     except RequestInvalid as error:
         text = f"notify: {told} would not start: {error.message}. {giver} gives {', '.join(sorted(specimen))}"
         raise RequestInvalid(f"{text}; its other inputs need defaults") from error

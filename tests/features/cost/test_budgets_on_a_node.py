@@ -107,7 +107,7 @@ def test_a_tenant_that_has_run_nothing_may_be_misspelt(served, monkeypatch):
 
 def test_a_workflow_to_notify_is_looked_for_in_the_budgets_tenant(served):
     assert (
-        "notify: in tenant far, no workflow"
+        "notify names a workflow of tenant far"
         in refused(served, "PUT", f"{BUDGETS}/far:day", {"amount": "1", "notify": "x"})[1]["detail"]
     )
 
