@@ -145,7 +145,10 @@ class Answering:
             raise Forbidden(f"{caller.subject} has a role in tenant {caller.tenant} alone")
         async with work_folder(upkeep.folder) as work:
             async with self._readers.one(whose.tenant, is_own=is_own) as reader:
-                applied_until, _ = await asyncio.gather(self._catch_up(), reader.prepare())
+                both = self._catch_up(), reader.prepare()  # both end before the reader is let go
+                applied_until, _ = await asyncio.gather(*both, return_exceptions=True)
+                if isinstance(applied_until, BaseException):
+                    raise applied_until
                 for is_last in (False, True):
                     with upkeep.reading():
                         until, gaps = upkeep.complete_until(applied_until), self._own_gaps()

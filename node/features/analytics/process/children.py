@@ -111,6 +111,7 @@ class Child:
             self._streams = await asyncio.open_unix_connection(sock=ours, limit=1 << 20)
         except BaseException:
             ours.close()
+            await asyncio.shield(self.end())
             raise
         self.starts += 1
         try:
