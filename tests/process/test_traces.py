@@ -89,7 +89,7 @@ def test_one_trace_goes_from_the_caller_to_the_request_of_a_step(tmp_path: Path)
             post(fork, {"from_step": "fail"}, CALLER.replace("4bf92f", "f04ced"))
             eventually(lambda: len(collector.named("task lasts")) == 4, timeout_s=30, what="the fork")
             assert {span.trace_id[:6] for span in collector.spans if span not in told} == {"f04ced"}
-            collector.spans = told
+        collector.spans = told  # once the nodes have sent their last
         [asked] = sink.of("ask")
     assert {span.trace_id for span in collector.spans} == {CALLER[3:35]}
     assert len({span.span_id for span in collector.spans}) == len(collector.spans)
