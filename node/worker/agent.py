@@ -165,6 +165,7 @@ class WorkerAgent:
         self._unacked: dict[int, list[TaskOutcome]] = {}
         self._sent_at: dict[int, float] = {}  # of those that were sent in this epoch
         self._returned: dict[TaskKey, int] = {}  # not started, not taken yet -> number of its batch
+        self._told: set[int] = set()  # of the batches that are not taken: those that some leader may have got
         self._next_number = (
             rng.getrandbits(48) << 12
         )  # a receipt for an earlier session's batch must fit none of ours
@@ -303,6 +304,8 @@ class WorkerAgent:
         self.cluster_level = max(lead.level, self.cluster_level)
         news = (lead.leader_id, lead.term) != (self.leader_id, self.term)
         self.term, self.leader_id = lead.term, peer
+        if news:
+            self._unsay([key for key, number in self._returned.items() if number in self._told])
         if self._on_time is not None:
             self._on_time(lead.time, math.inf)
         if news:
@@ -365,9 +368,12 @@ class WorkerAgent:
 
     def _take_again(self, frames: Iterable[TaskFrame]) -> None:
         """What we returned unstarted is here again: the old report of it must not reach a later leader."""
-        for frame in frames:
-            task = frame.task
-            key = (task.execution_id, task.segment, task.path, task.attempt)
+        self._unsay([(f.task.execution_id, f.task.segment, f.task.path, f.task.attempt) for f in frames])
+
+    def _unsay(self, keys: Iterable[TaskKey]) -> None:
+        """The last leader may have given these to a node since we returned them. That they did not start here would
+        tell the next one that they did not start at all, and a write would run twice."""
+        for key in keys:
             number = self._returned.pop(key, None)
             if number is not None and number in self._unacked:
                 kept = [outcome for outcome in self._unacked[number] if key_of_outcome(outcome) != key]
@@ -389,11 +395,15 @@ class WorkerAgent:
         assert self.leader_id is not None
         if self._port.send(self.leader_id, Outcomes(self.term, number, self._unacked[number])):
             self._sent_at[number] = self._loop.time()
+            if self._returned:
+                self._told.add(number)
 
     def _forget(self, numbers: Iterable[int]) -> None:
         for number in numbers:
             batch = self._unacked.pop(number, None)
             self._sent_at.pop(number, None)
+            if self._told:
+                self._told.discard(number)
             if batch is not None and self._returned:
                 for outcome in batch:
                     key = key_of_outcome(outcome)

@@ -234,14 +234,27 @@ async def test_tasks_it_cannot_run_come_back_unstarted(rig):
 @in_virtual_time
 async def test_an_old_report_of_a_task_that_is_taken_again_never_reaches_a_later_leader(rig):
     epoch = rig.join()
-    rig.pool.full = True
+    rig.pool.full = rig.links.full = True
     rig.say(Tasks(1, epoch, [frame("x"), frame("y")]))
-    rig.pool.full = False
+    rig.pool.full = rig.links.full = False
     rig.say(Tasks(1, epoch, [frame("x")]))
     rig.say(Lead(2, "b", 0.0), "b")
     report = rig.sent(Report)[-1]
     assert (report.running, report.ended) == ([("x", 0, (), 1)], [("y", 0, (), 1)])
     assert [o.execution_id for o in rig.sent(Outcomes)[-1].outcomes] == ["y"]
+
+
+@in_virtual_time
+async def test_a_write_that_the_last_leader_got_back_is_not_told_to_the_next_as_never_started(rig):
+    """That leader may have given it to a node which the next one does not hear."""
+    epoch = rig.join()
+    rig.pool.full = True
+    rig.say(Tasks(1, epoch, [frame("x")]))
+    rig.agent.outcomes([outcome("y")])
+    rig.links.frames.clear()
+    rig.say(Lead(2, "b", 0.0), "b")
+    assert rig.sent(Report)[-1].ended == [("y", 0, (), 1)]
+    assert [each.execution_id for sent in rig.sent(Outcomes) for each in sent.outcomes] == ["y"]
 
 
 @in_virtual_time
