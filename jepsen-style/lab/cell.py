@@ -66,7 +66,9 @@ def run_cell(cluster: Cluster, directory: Path, plan: Plan) -> Outcome:
     verdicts = {name: judge(kind, parts[name]) for name, kind in plan.workloads.items()}
     verdicts |= _last_looks(cluster, before)
     verdicts["logs"] = [
-        f"there is a traceback in {path}" for path, begin in logs.items() if _has_traceback(path, begin)
+        f"there is a traceback in {path}: {found[-1500:]}"
+        for path, begin in logs.items()
+        if (found := _traceback(path, begin))
     ]
     figures = figures_of(events)
     figures["seen"] = {name: kind.seen(parts[name]) for name, kind in plan.workloads.items()}
@@ -142,11 +144,13 @@ def _last_looks(cluster: Cluster, before: Sequence[Health]) -> dict[str, list[st
     return {"whole": [], "replicas": differences(data_dirs, "live.db"), "kept": kept(nodes.all, before)}
 
 
-def _has_traceback(path: Path, begin: int) -> bool:
-    """But for those of a disk that failed on purpose."""
+def _traceback(path: Path, begin: int) -> str:
+    """The line of the first, but for those of a disk that failed on purpose."""
     with path.open(errors="replace") as log:
         log.seek(begin)
-        return any("Traceback (most recent" in line and "[Errno 5]" not in line for line in log)
+        return next(
+            (line for line in log if "Traceback (most recent" in line and "[Errno 5]" not in line), ""
+        )
 
 
 def figures_of(events: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
