@@ -141,3 +141,30 @@ def test_cost_waits_for_the_last_node_and_earlier_work_usage_and_commands_go_on(
         check_engines(cluster)
     finally:
         cluster.close()
+
+
+@pytest.mark.parametrize("release", WHEELS[WHEELS.index(WITHOUT) + 1 :], ids=version, indirect=True)
+def test_prices_what_was_occupied_and_a_budget_that_holds_open(tmp_path, release):
+    def spent():
+        return float(node.request("GET", "/v1/cost?workflow=sized")["total"]["amount"])
+
+    node = release.run(NodeProcess(tmp_path / "data", *OPTIONS)).start()
+    try:
+        with node.client() as client:
+            eventually(
+                lambda: client.register_workflow(SIZED, workflow_id="sized"), timeout_s=30, what="the level"
+            )
+            node.request("PUT", "/v1/cost/prices", {"currency": "EUR", "nodes": [{"per_hour": "3600"}]})
+            client.run(workflow_id="sized")
+            node.request("PUT", "/v1/cost/budgets/default:month", {"amount": "0.000001"})
+            held, before = client.start(workflow_id="sized").id, spent()
+        node.kill()
+        upgrade(node).start()
+        assert spent() == pytest.approx(before, rel=0.01)
+        assert before > 0
+        with node.client() as client:
+            assert "the budget default:month is used up" in client.why(held)["text"]
+            node.request("DELETE", "/v1/cost/budgets/default:month")
+            assert client.wait(held).status == "completed"
+    finally:
+        node.kill()
