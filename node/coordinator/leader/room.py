@@ -228,7 +228,9 @@ class Rooms:
         if kept is None or kept.entry is entry or entry.granted_for == worker.id:
             return True
         ready, size, big = entry.ready, entry.lane.size, kept.entry.lane.size
-        assert ready is not None and size is not None and big is not None  # noqa: PT018 - they wait, with sizes
+        assert ready is not None, "it waits"
+        assert size is not None, "its lane is one with a size"
+        assert big is not None, "nodes are kept for those with a size"
         cost_s = ready.program.costs_s[ready.attempt.segment]
         ends_before = cost_s != UNKNOWN_COST_S and at + cost_s <= kept.room_at
         return ends_before or _is_within(size, _less(gaps.left[worker], big))

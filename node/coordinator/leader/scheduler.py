@@ -512,7 +512,8 @@ class Scheduler:
             placed, SIZED_AT_ONCE if count_max is None else min(count_max, SIZED_AT_ONCE)
         ):
             key, ready, size = entry.key, entry.ready, entry.lane.size
-            assert ready is not None and size is not None  # noqa: PT018 - it waits, in such a lane
+            assert ready is not None, "it waits"
+            assert size is not None, "its lane is one with a size"
             cost_s = ready.program.occupies_s[key[1]] * worker.slots_worth(size)
             self._take(entry, now - self._aging_s, cost_s, is_in_turn)
             del self._waiting[key]
