@@ -3,6 +3,7 @@
     state/   what is replicated, and the stores that keep it
     run/     what an execution may do next; `run/apply.py` is the only way to change the state
     leader/  what only a leader does: propose, schedule, hand out, take over
+    replay/  any moment of an execution, computed again from its recording
 
 `state/` and `run/` are the **pure core**: no clock, no randomness, no I/O (but for `state/store/`). Equal state and
 equal command give equal state and equal effects on every replica.

@@ -8,7 +8,8 @@ Level 1 is a chain of segments and needs no rule of its own. Loop bodies are sco
 execution may begin), `opening.py` (the step may run), `limits.py` (whose turn it is), `results.py` (its report),
 `resolving.py` (what follows), `waits.py`, `children.py` and `loops.py` (it goes on later),
 `asking.py` (meanwhile people are asked), `failures.py` and
-`letters.py` (it does not), `ending.py`; `operators.py` is what people do to it.
+`letters.py` (it does not), `ending.py`; `operators.py` is what people do to it. `recording.py` notes all
+of it as `moves.py`, from which `replay/` computes any moment again.
 
 Nothing here reads a clock or draws a number: `Transition` carries both, from the command.
 """

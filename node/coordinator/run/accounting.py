@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from node.coordinator.run.moves import About
 from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.program import Program
-from node.coordinator.state.state import Attempt, Execution, size_of
+from node.coordinator.state.state import Attempt, Execution, Scope, size_of
 from node.coordinator.state.usage import decode_usage, encode_usage, kind_of, together
 from workflow.messages import Occupied, Usage
 
@@ -22,6 +23,7 @@ def account(
     t: Transition,
     x: Execution,
     program: Program,
+    scope: Scope,
     attempt: Attempt,
     usage: Usage | None,
     held_us: int,
@@ -34,8 +36,7 @@ def account(
     if usage is not None:
         state.usage.add(t.now, x.tenant, x.workflow_id, usage, limits, is_first=not x.started_at)
     if held_us and state.level >= COST_LEVEL:
-        member = state.membership.members.get(attempt.node or "")
-        kind = kind_of(member.labels) if member is not None and member.labels else ""
+        kind = t.outside(About.NODE_KIND, _kind_of_node, x, scope, attempt) or ""
         size = size_of(program, attempt) if program.resources[attempt.segment] is not None else None
         held = Occupied(kind, held_us, size, is_lost)
         state.usage.occupy(t.now, x.tenant, x.workflow_id, held, limits)
@@ -45,3 +46,8 @@ def account(
     if attempt.used is not None:
         usage = together((decode_usage(attempt.used), usage))
     attempt.used = encode_usage(usage)
+
+
+def _kind_of_node(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> str | None:
+    member = t.state.membership.members.get(attempt.node or "")
+    return (kind_of(member.labels) or None) if member is not None and member.labels else None

@@ -41,9 +41,13 @@ def apply(state: State, batch: Batch[Any]) -> Effects:
             answers.append(Refused(refused.code, refused.message, limit=refused.limit))
             if refused.bars_next and next(commands, None) is not None:
                 answers.append(answers[-1])
+        if transition.images:
+            transition.take_images()
     if transition.carried:
         take_back(transition)
     transition.settle_slots()
+    if transition.images:
+        transition.take_images()
     if state.deadletters.touched:
         fx.letters, state.deadletters.touched = tuple(state.deadletters.touched), []
     if state.workflows.touched:

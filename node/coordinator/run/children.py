@@ -9,6 +9,7 @@ import msgspec
 
 from node.coordinator.run.judged import enrol
 from node.coordinator.run.marking import give_row, marks_of_name, row_of, why_no_child
+from node.coordinator.run.moves import About, ChildEnded, Refusing
 from node.coordinator.run.values import NIL, bounded
 from node.coordinator.state.journal import Entry, Kind, told
 from node.coordinator.state.program import Program
@@ -36,13 +37,31 @@ def start_child(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait
 ) -> bool:
     """Start the execution that a step asks for, and park the step until it has ended. False: refused."""
+    answer = t.outside(About.CHILD, _accept_child, x, scope, attempt, wait)
+    if isinstance(answer, bytes):
+        t.resume(x, program, scope, attempt, answer)
+        return False
+    if not isinstance(answer, str):
+        t.refuse_wait(x, program, scope, attempt, wait, *answer)
+        return False
+    attempt.name = answer
+    attempt.due = 0.0
+    t.park_at_most(x, scope, attempt, Stage.CHILD)
+    outcome = t.outside(About.CHILD_END, _begin_child, x, scope, attempt)
+    if outcome is not None:
+        go_on_with(t, x, program, scope, attempt, outcome)
+    return outcome is None
+
+
+def _accept_child(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, wait: Wait
+) -> str | bytes | Refusing:
     state = t.state
     limits = state.limits
     try:
         request = _child_request(wait, state.level)
     except (codec.CodecError, ValueError) as error:
-        t.refuse_wait(x, program, scope, attempt, wait, "result_invalid", f"child: {error}")
-        return False
+        return "result_invalid", f"child: {error}", False
     workflow_id, pin, context, on_cancel, given, sealed_by = request
     workflow = state.workflows.get(key_of(x.tenant, workflow_id))
     release = workflow.release_of(pin) if workflow is not None else None
@@ -52,46 +71,38 @@ def start_child(
     if isinstance(chosen, str):
         is_brief = state.level < LABELS_LEVEL and workflow is not None  # as older replicas word it
         text = f"workflow {workflow_id!r} has no version {pin}" if is_brief else chosen
-        t.refuse_wait(x, program, scope, attempt, wait, "workflow_not_found", text)
-        return False
+        return "workflow_not_found", text, False
     version = chosen.version
     if x.depth >= limits.nesting_max:
         text = f"sub-workflows are nested deeper than {limits.nesting_max} (limit nesting_max)"
-        t.refuse_wait(x, program, scope, attempt, wait, "limit_exceeded", text)
-        return False
+        return "limit_exceeded", text, False
     if len(state.executions) >= limits.executions_max:
         text = f"{len(state.executions)} executions are live (limit executions_max)"
-        t.refuse_wait(x, program, scope, attempt, wait, "limit_exceeded", text, retryable=True)
-        return False
+        return "limit_exceeded", text, True
     child_id = _child_id(x.id, attempt.segment, scope.path, attempt.number, t.now)
     if child_id in state.executions:
         text = f"execution {child_id} exists already"
-        t.refuse_wait(x, program, scope, attempt, wait, "conflict", text, retryable=True)
-        return False
+        return "conflict", text, True
     definition = state.definitions[version.plan]
     expressions = definition.program.keys
     is_sealed = context is not None and SEAL_MARK in context
     marks = marks_of_name(state, x.tenant, workflow_id, pin, definition.plan)
     said = "" if marks is None else msgspec.json.encode(marks).decode()
     if said and x.key_rows is None:
+        t.want_image(x, is_beside_move=True)
         x.key_rows = []
     is_marked = x.key_rows is not None
     lacks_keys = is_sealed and not all(text in given for text in expressions + drawn_by)
     if lacks_keys or (is_marked and (wait.key is None or sealed_by != said)):
         needed = {**({MARKS_NEEDED: said} if is_marked else {}), KEYS_NEEDED: list(expressions + drawn_by)}
-        t.resume(
-            x, program, scope, attempt, codec.encode(needed)
-        )  # its runner can read the inputs, and asks again
-        return False
+        return codec.encode(needed)  # its runner can read the inputs, and asks again
     row = wait.key if is_marked else None
     if row is not None and (problem := why_no_child(state, x, row)):
-        t.refuse_wait(x, program, scope, attempt, wait, "result_invalid", problem)
-        return False
+        return "result_invalid", problem, False
     keys = [given[text] for text in expressions] if is_sealed and expressions else None
     full = t.why_full(definition.program, x.tenant, workflow_id, child_id, context, keys)
     if full:
-        t.refuse_wait(x, program, scope, attempt, wait, "limit_exceeded", full, retryable=True)
-        return False
+        return "limit_exceeded", full, True
     child = t.accept(
         child_id,
         definition,
@@ -111,11 +122,15 @@ def start_child(
     enrol(t, child, chosen.label, draw)
     if row is not None:
         give_row(t, child, row, around=row_of(x, scope), feeds=True)
-    attempt.name = child_id
-    attempt.due = 0.0
-    t.park_at_most(x, scope, attempt, Stage.CHILD)
+    return child_id
+
+
+def _begin_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bytes | None:
+    child = t.beginning = t.state.executions[attempt.name or ""]
+    definition = t.state.definitions[child.plan]
     t.begin(child, definition.program)
-    return attempt.stage == Stage.CHILD
+    t.beginning = None
+    return _outcome(child, definition) if child.status else None
 
 
 def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]) -> int:
@@ -130,16 +145,24 @@ def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given:
 def tell_parent(t: Transition, child: Execution, parent: Parent, definition: Definition) -> None:
     """A child has ended: the step that started it goes on with its outcome, if it still waits."""
     x = t.state.executions.get(parent.id)
-    if x is None:
+    if x is None or t.beginning is child:
         return
     program = t.state.definitions[x.plan].program
     scope = scope_at(x, program, parent.segment, parent.path)
     attempt = scope.attempts.get(parent.segment) if scope is not None else None
     if scope is None or attempt is None or attempt.stage != Stage.CHILD or attempt.name != child.id:
         return
-    t.touch(x)
+    outcome = _outcome(child, definition)
+    t.touch(x, ChildEnded(t.now, None, attempt.segment, scope.path, outcome))
+    go_on_with(t, x, program, scope, attempt, outcome)
+
+
+def go_on_with(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, outcome: bytes
+) -> None:
+    """That of the child which this attempt waits for."""
     t.unpark(x, scope, attempt, fired=False)
-    t.resume(x, program, scope, attempt, _outcome(child, definition))
+    t.resume(x, program, scope, attempt, outcome)
 
 
 def leave_child(t: Transition, child_id: str) -> None:

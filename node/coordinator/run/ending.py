@@ -14,6 +14,7 @@ from node.coordinator.state.asked import ENDED
 from node.coordinator.state.effects import Finished, TimerKey, TimerSet
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.program import Program
+from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import (
     Attempt,
     Body,
@@ -172,7 +173,12 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     if x.parent is not None:
         t.tell_parent(x, x.parent, definition)
     if x.starter is not None:
-        starters_of(state, x.starter).ended(t, x, x.starter)
+        t.tell_starter(x, x.starter)
+
+
+def tell_starter(t: Transition, x: Execution, starter: Starter) -> None:
+    """It is terminal."""
+    starters_of(t.state, starter).ended(t, x, starter)
 
 
 def expire(t: Transition, x: Execution, program: Program) -> None:

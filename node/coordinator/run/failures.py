@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.doubts import is_still_away, leaves_doubt
 from node.coordinator.run.marking import note_lost
+from node.coordinator.run.moves import About
 from node.coordinator.run.values import RECEIVED, bounded, item_text, noted
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.program import Program
@@ -57,7 +58,7 @@ def fail_attempt(
         attempt.lost += 1
         attempt.is_unsure = True
         t.note_failure(program, attempt, error, attempt.failures + 1)
-        delay = retry_delay_s(_REPEATS, attempt.lost, t.draw())
+        delay = retry_delay_s(_REPEATS, attempt.lost, _chance(t, x, scope, attempt))
         _retry(t, x, program, scope, attempt, error, delay, attempt.failures + 1)
         return
     attempt.failures += 1
@@ -68,12 +69,20 @@ def fail_attempt(
             result = result and replace(result, error=error)
         t.fail_for_good(x, program, scope, attempt, error, result, is_loop=is_loop)
         return
-    delay = retry_delay_s(policy, attempt.failures, t.draw())
+    delay = retry_delay_s(policy, attempt.failures, _chance(t, x, scope, attempt))
     if result is not None and result.retry_after_s > 0:
         delay = max(delay, min(result.retry_after_s, policy.max_interval_s, RETRY_AFTER_S_MAX))
     t.note_failure(program, attempt, error, attempt.failures)
     attempt.is_unsure = is_away or leaves_doubt(t.state.level, attempt, error)
     _retry(t, x, program, scope, attempt, error, delay, attempt.failures)
+
+
+def _chance(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> float:
+    return t.outside(About.CHANCE, _draw, x, scope, attempt)
+
+
+def _draw(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> float:
+    return t.draw()
 
 
 def _retry(

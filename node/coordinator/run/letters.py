@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from node.coordinator.run.doubts import leaves_doubt
 from node.coordinator.run.failures import located
 from node.coordinator.run.judged import count_dead
+from node.coordinator.run.moves import About
 from node.coordinator.run.results import duration_s
 from node.coordinator.run.values import noted
 from node.coordinator.state import deadletters as dl
@@ -47,9 +48,9 @@ def set_aside(
         return False
     letters, limits = t.state.deadletters, t.state.limits.dead_letters
     segment, path = attempt.segment, scope.path
-    if len(letters) >= limits.count_max:
-        letters.totals.refused += 1
-        count = float(len(letters))
+    number = t.outside(About.LETTER, _next_number, x, scope, attempt)
+    if not isinstance(number, int):
+        count = float(number[0])
         refused = Entry(Kind.NO_LETTER, t.now, segment, path, error=noted(x, error), number=count)
         t.note(x, program, scope, refused)
         return False
@@ -60,7 +61,7 @@ def set_aside(
     step = program.last_steps[segment] if error.node is None else error.node
     expires = t.now + limits.keep_s if kind == dl.DEAD_LETTER and limits.keep_s > 0 else 0.0
     letter = dl.DeadLetter(
-        number=letters.next_number(),
+        number=number,
         kind=kind,
         execution_id=x.id,
         segment=segment,
@@ -110,6 +111,14 @@ def set_aside(
         x.journal.append(operation_entry(t.now, "execution_paused", by=dl.BY_POLICY, reason=why))
         t.pause(x, program, Paused(t.now, dl.BY_POLICY, why))
     return True
+
+
+def _next_number(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> int | tuple[int]:
+    letters = t.state.deadletters
+    if len(letters) < t.state.limits.dead_letters.count_max:
+        return letters.next_number()
+    letters.totals.refused += 1
+    return (len(letters),)
 
 
 def _unpause_after(t: Transition, x: Execution, program: Program, letter: dl.DeadLetter) -> None:
@@ -190,7 +199,9 @@ def resolve_letter(
 
 def expire_letter(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Its time is over. One that is held gets another day."""
-    if not t.state.holds.of_execution(x):
+    if not t.outside(
+        About.HOLD, lambda t, x, *_: bool(t.state.holds.of_execution(x)) or None, x, scope, attempt
+    ):
         t.purge_letter(x, program, scope, attempt, by_age=True)
         return
     letters = t.state.deadletters.letters

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.coordinator.run.moves import About, LetIn, TurnedAway
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.keyed import KeyedFull
-from node.coordinator.state.program import Program, SlotRule
+from node.coordinator.state.program import Program, RateRule, SlotRule
 from node.coordinator.state.slots import TURN, SlotKey, rule_at, slot_key
 from node.coordinator.state.state import Attempt, Execution, Gate, Scope, Stage, index_slots, scope_at
 from workflow.messages import StepError
@@ -38,19 +39,25 @@ def take_rate(t: Transition, x: Execution, program: Program, scope: Scope, attem
     rule = program.rates[attempt.segment]
     if rule is None or attempt.resume is not None:
         return True  # a wait that is over goes on with what it had begun
+    moment = t.outside(About.RATE, _reserve, x, scope, attempt, rule)
+    if moment is None:
+        return True
+    if isinstance(moment, str):
+        t.without_rate.append((x, program, scope, attempt, moment))
+    attempt.due = 0.0 if isinstance(moment, str) else moment
+    t.park(x, scope, attempt, Stage.RATE)
+    return False
+
+
+def _reserve(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, rule: RateRule
+) -> float | str | None:
     key = f"policy:{slot_key(x, SlotRule(rule.key, rule.name, 0, ''))[1]}"
     try:
         slot = t.state.keyed.reserve((x.tenant, key), rule.burst, rule.window_s, t.now, t.state.limits.keyed)
     except KeyedFull as error:
-        attempt.due = 0.0
-        t.park(x, scope, attempt, Stage.RATE)
-        t.without_rate.append((x, program, scope, attempt, str(error)))
-        return False
-    if slot <= t.now:
-        return True
-    attempt.due = slot
-    t.park(x, scope, attempt, Stage.RATE)
-    return False
+        return str(error)
+    return slot if slot > t.now else None
 
 
 def settle_slots(t: Transition) -> None:
@@ -76,7 +83,14 @@ def _fail_without_rate(
     waits = scope.attempts.get(attempt.segment) is attempt and attempt.stage == Stage.RATE and not attempt.due
     if x.status or not waits:
         return  # ended by what has failed before it
-    t.touch(x)
+    turn_away(t, x, program, scope, attempt, why)
+
+
+def turn_away(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, why: str
+) -> None:
+    """The attempt waits for a slot, or for its rate, and fails instead."""
+    t.touch(x, TurnedAway(t.now, None, attempt.segment, scope.path, why))
     t.unpark(x, scope, attempt, fired=True)
     error = StepError("limit_exceeded", why, program.last_steps[attempt.segment])
     t.fail_attempt(x, program, scope, attempt, error, None)
@@ -105,18 +119,14 @@ def let_in(t: Transition, key: SlotKey) -> None:
             continue  # ended by what was let in before it; or it lets others pass until it goes on
         if free + rule.most > 0:
             free -= 1
-            t.touch(x)
             if attempt is None:
+                t.touch(x)
                 t.enter(x, program)
             else:
-                t.unpark(x, scope, attempt, fired=True)
-                _with_slot(t, x, program, scope, attempt)
+                give_slot(t, x, program, scope, attempt)
         elif rule.on_full == "reject" and attempt is not None:
-            t.touch(x)
-            t.unpark(x, scope, attempt, fired=True)
             text = f"{rule.most} steps with the key {key[1]!r} are under way (limit concurrency.max)"
-            error = StepError("limit_exceeded", text, program.last_steps[segment])
-            t.fail_attempt(x, program, scope, attempt, error, None)
+            turn_away(t, x, program, scope, attempt, text)
         elif rule.on_full == "cancel_oldest":
             if ending is None:
                 ending = _slots_ending(t, key)
@@ -128,7 +138,10 @@ def let_in(t: Transition, key: SlotKey) -> None:
             return  # who waits behind it may not pass
 
 
-def _with_slot(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+def give_slot(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """To an attempt that waits for one."""
+    t.touch(x, LetIn(t.now, None, attempt.segment, scope.path))
+    t.unpark(x, scope, attempt, fired=True)
     attempt.since = t.now
     if t.take_rate(x, program, scope, attempt):
         t.may_run(x, program, scope, attempt)

@@ -141,6 +141,7 @@ def row_of(x: Execution, scope: Scope) -> bytes:
 def take_marked(t: Transition, x: Execution, scope: Scope, marked: Marked) -> str:
     """Before anything else of a result counts. Why it cannot; "" if it does."""
     if x.key_rows == [] and len(marked.seed) == SEED_BYTES:
+        t.want_image(x, is_beside_move=True)
         _give_rows_above(t, x, marked.seed)
     rows = t.state.key_rows
     row = rows.get(x.key_rows[0]) if x.key_rows else None

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.gate import LATE_TIMER
 from node.coordinator.run.marking import use_rows
+from node.coordinator.run.moves import About
 from node.coordinator.state.effects import Ready, TimerKey, TimerSet
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.program import Program
@@ -97,6 +98,7 @@ def accept(
     t.look_at_slots(x)
     state.changed[x.number] = x
     t.fx.touched.append(x)
+    t.begin_recording(x)
     if context is not None:
         t.hold(x, len(context))
         t.refer(x, context)
@@ -171,11 +173,15 @@ def make_ready(t: Transition, x: Execution, program: Program, scope: Scope, atte
         t.look_at_slot(x, scope, attempt.segment)
         x.parked += 1
         return
-    if program.slots[attempt.segment] is not None and not t.state.slots.holds(x, attempt.segment, scope.path):
+    if program.slots[attempt.segment] is not None and not t.outside(About.SLOT, _has_slot, x, scope, attempt):
         t.park(x, scope, attempt, Stage.SLOT)
         return
     if program.rates[attempt.segment] is None or t.take_rate(x, program, scope, attempt):
         t.may_run(x, program, scope, attempt)
+
+
+def _has_slot(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool | None:
+    return t.state.slots.holds(x, attempt.segment, scope.path) or None
 
 
 def make_ready_again(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
@@ -188,17 +194,21 @@ def may_run(t: Transition, x: Execution, program: Program, scope: Scope, attempt
     """Nothing but workers is waited for."""
     if program.writes[attempt.segment]:
         queue = program.queues[attempt.segment]
-        granted = t.state.granted.get(queue, 0)
-        if granted >= t.state.limits.write_window or queue in t.state.queued:
+        if t.outside(About.WINDOW, _is_window_full, x, scope, attempt, queue):
             attempt.stage = Stage.QUEUED
             x.parked += 1
             t.state.queued[queue] = t.state.queued.get(queue, 0) + 1
             t.fx.ready.append(Ready(x, scope, attempt, attempt.number, program))
             return
-        t.state.granted[queue] = granted + 1
+        t.state.granted[queue] = t.state.granted.get(queue, 0) + 1
     attempt.stage = Stage.ACTIVE
     x.active += 1
     t.fx.ready.append(Ready(x, scope, attempt, attempt.number, program))
+
+
+def _is_window_full(t: Transition, x: Execution, scope: Scope, attempt: Attempt, queue: str) -> bool | None:
+    state = t.state
+    return state.granted.get(queue, 0) >= state.limits.write_window or queue in state.queued or None
 
 
 def grant(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:

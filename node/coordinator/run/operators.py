@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from node.coordinator.run.moves import About, Released
 from node.coordinator.state import deadletters as dl
 from node.coordinator.state.asked import DECIDED, ENDED
 from node.coordinator.state.effects import Ready, TimerKey, TimerSet
@@ -67,27 +68,34 @@ def park_at_breaker(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, breaker: str
 ) -> None:
     """The active attempt was not handed out: a breaker holds it. That is no failure of it."""
-    breakers = t.state.breakers
     is_held = x.paused is not None or x.is_migrating
-    if x.ending or is_held or t.is_doomed(x, program, scope) or not breakers.holds(breaker):
+    is_open = t.outside(About.BREAKER, _open_breaker, x, scope, attempt, breaker)
+    if x.ending or is_held or t.is_doomed(x, program, scope) or is_open is None:
         t.hold_back(x, program, scope, attempt)
         return
     t.leave_active(x, program, attempt)
     attempt.number += 1
     attempt.name = breaker
     t.park(x, scope, attempt, Stage.BREAKER)
-    breakers.park(breaker, (x.number, attempt.segment, scope.path, x.id))
-    row = breakers.rows[breaker]
+    t.state.breakers.park(breaker, (x.number, attempt.segment, scope.path, x.id))
+    destination, reason = is_open
     held = operation_entry(
         t.now,
         "step_held_by_breaker",
         path=scope.path,
         step=program.last_steps[attempt.segment],
         breaker=breaker,
-        destination=row.destination,
-        reason=row.reason,
+        destination=destination,
+        reason=reason,
     )
     t.note(x, program, scope, held)
+
+
+def _open_breaker(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, id: str
+) -> tuple[str, str] | None:
+    breakers = t.state.breakers
+    return (breakers.rows[id].destination, breakers.rows[id].reason) if breakers.holds(id) else None
 
 
 def release_from_breaker(t: Transition, breaker: str, count: int) -> None:
@@ -101,9 +109,14 @@ def release_from_breaker(t: Transition, breaker: str, count: int) -> None:
         attempt = scope.attempts.get(segment) if scope is not None else None
         if scope is None or attempt is None or attempt.stage != Stage.BREAKER or attempt.name != breaker:
             continue
-        t.touch(x)
-        t.unpark(x, scope, attempt, fired=True)
-        t.make_ready(x, program, scope, attempt)
+        release(t, x, program, scope, attempt)
+
+
+def release(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """An attempt that a breaker holds."""
+    t.touch(x, Released(t.now, None, attempt.segment, scope.path))
+    t.unpark(x, scope, attempt, fired=True)
+    t.make_ready(x, program, scope, attempt)
 
 
 def unpause(t: Transition, x: Execution, program: Program) -> None:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from node.coordinator.run.accounting import account
 from node.coordinator.run.marking import take_marked
+from node.coordinator.run.moves import About
 from node.coordinator.run.resolving import note_chosen
 from node.coordinator.run.values import WAIT_MAX_S, noted
 from node.coordinator.state.journal import Entry, Kind, encode_timings
@@ -29,13 +30,13 @@ def report(
     held_us: int = 0,
 ) -> None:
     """The active attempt has a result."""
-    problem = _problem(program, attempt, result) or _unknown_payload(t, x.tenant, result)
-    if result.marked is not None and not problem:
-        problem = take_marked(t, x, scope, result.marked)
+    problem = _problem(program, attempt, result) or t.outside(
+        About.PROBLEM, _unknown, x, scope, attempt, result
+    )
     if problem:
         error = StepError("result_invalid", problem, program.last_steps[attempt.segment], retryable=False)
         result = SegmentResult({}, (), None, {}, error, usage=result.usage)
-    account(t, x, program, attempt, result.usage, held_us)
+    account(t, x, program, scope, attempt, result.usage, held_us)
     t.leave_active(x, program, attempt)
     _keep(t, x, scope, result)
     if not x.started_at:
@@ -81,9 +82,11 @@ def keep_shared(t: Transition, x: Execution, scope: Scope, state: bytes) -> None
         x.shared = state
 
 
-def _unknown_payload(t: Transition, tenant: str, result: SegmentResult) -> str:
-    """Why the values of a result cannot be taken."""
-    payloads = t.state.payloads
+def _unknown(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, result: SegmentResult
+) -> str | None:
+    """Why the values of a result cannot be taken, or what it says of their keys."""
+    payloads, tenant = t.state.payloads, x.tenant
     why = payloads.unknown(tenant, *result.outputs.values())
     if not why and result.spawn is not None:
         why = payloads.unknown(tenant, *result.spawn.items, result.spawn.carry)
@@ -91,7 +94,9 @@ def _unknown_payload(t: Transition, tenant: str, result: SegmentResult) -> str:
         why = payloads.unknown(tenant, result.wait.data)
     if not why and result.wait is not None and result.wait.ask is not None:
         why = payloads.unknown(tenant, result.wait.ask.title, *result.wait.ask.values)
-    return why
+    if not why and result.marked is not None:
+        why = take_marked(t, x, scope, result.marked)
+    return why or None
 
 
 def report_late(

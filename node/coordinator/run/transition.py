@@ -23,11 +23,14 @@ from node.coordinator.run import (
     loops,
     opening,
     operators,
+    recording,
     resolving,
     results,
     rounds,
     waits,
 )
+from node.coordinator.run.moves import Move
+from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, TimerKey, TimerSet
 from node.coordinator.state.levels import ANALYTICS_LEVEL
 from node.coordinator.state.moment import Moment
@@ -55,7 +58,17 @@ _GOLDEN: Final = 0.6180339887498949
 class Transition(Moment):
     """A moment with its chance, and what executions do in it."""
 
-    __slots__ = ("_chance", "_draws", "advancing", "caller", "carried", "slots_of", "without_rate")
+    __slots__ = (
+        "_chance",
+        "_draws",
+        "advancing",
+        "beginning",
+        "caller",
+        "carried",
+        "images",
+        "slots_of",
+        "without_rate",
+    )
 
     def __init__(self, state: State, fx: Effects, now: float, chance: float) -> None:
         self.state, self.fx, self.now = state, fx, now  # as Moment does, for a quarter of a microsecond less
@@ -72,11 +85,15 @@ class Transition(Moment):
         """Steps that fail at the end of the batch: too many wait for their rate, as the text says."""
         self.carried: list[tuple[int, RequestKey, Request | None]] = []
         """(place of a command, the request that leads to it, as that was before): see `commands.CarryOut`."""
+        self.images: dict[int, recording.Wanted] = {}
+        """By recording, for the end of the command."""
+        self.beginning: Execution | None = None
+        """The child that is being begun: if it ends at once, its parent is in the middle of a move."""
 
     def find(
-        self, execution_id: str, segment: int, path: tuple[int, ...], number: int
+        self, execution_id: str, segment: int, path: tuple[int, ...], number: int, by: Command | Move
     ) -> tuple[Execution, Program, Scope, Attempt] | None:
-        """The attempt, if it is the current one of its segment; counts what is fenced off."""
+        """The attempt, if it is the current one of its segment; counts what is fenced off. `by`: see `touch`."""
         x = self.state.executions.get(execution_id)
         if x is not None:
             program = self.state.definitions[x.plan].program
@@ -84,16 +101,10 @@ class Transition(Moment):
             if scope is not None:
                 attempt = scope.attempts.get(segment)
                 if attempt is not None and attempt.number == number:
-                    self.touch(x)
+                    self.touch(x, by)
                     return x, program, scope, attempt
         self.fx.dropped += 1
         return None
-
-    def touch(self, x: Execution) -> None:
-        """Call before anything of an execution changes."""
-        self.state.changing(x)
-        self.fx.touched.append(x)
-        self.look_at_slots(x)
 
     def leave_active(self, x: Execution, program: Program, attempt: Attempt) -> None:
         """It is no longer with the leader, or a worker."""
@@ -182,6 +193,14 @@ class Transition(Moment):
         """The next number of this batch in [0, 1): spread by the golden ratio from its chance."""
         self._draws += 1
         return (self._chance + self._draws * _GOLDEN) % 1.0
+
+    # recording.py
+    touch = recording.touch
+    outside = recording.outside
+    begin_recording = recording.begin_recording
+    want_image = recording.want_image
+    take_images = recording.take_images
+    note_before = recording.note_before
 
     # askers.py
     note_asker = askers.note_asker
@@ -304,3 +323,4 @@ class Transition(Moment):
     settle = ending.settle
     finish = ending.finish
     expire = ending.expire
+    tell_starter = ending.tell_starter

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 from node.coordinator.run.counting import decided_value
 from node.coordinator.run.decisions import APPROVAL, waiting_for
 from node.coordinator.run.marking import may_borrow
+from node.coordinator.run.moves import About, Refusing
 from node.coordinator.run.values import NIL, RECEIVED, WAIT_MAX_S
 from node.coordinator.state.asked import DECIDED, TIMED_OUT
 from node.coordinator.state.journal import Entry, Kind
@@ -84,32 +85,38 @@ def _ask_keyed(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait
 ) -> bool:
     """Answer from what executions share by key. True: the attempt is parked until its slot comes."""
+    answer = t.outside(About.KEYED, _keyed_answer, x, scope, attempt, wait)
+    if isinstance(answer, float):
+        attempt.due = answer
+        t.park_at_most(x, scope, attempt, Stage.TIMER)
+        return True
+    if answer is None or isinstance(answer, bytes):
+        t.resume(x, program, scope, attempt, answer or NIL)
+    else:
+        t.refuse_wait(x, program, scope, attempt, wait, *answer)
+    return False
+
+
+def _keyed_answer(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, wait: Wait
+) -> bytes | float | Refusing | None:
     keyed, limits = t.state.keyed, t.state.limits.keyed
     key = (x.tenant, wait.name or "")
-    value = NIL
     try:
         if wait.kind == "rate":
             count, window_s = _rate_of(wait)
             slot = keyed.reserve(key, count, window_s, t.now, limits)
-            if slot > t.now:
-                attempt.due = slot
-                t.park_at_most(x, scope, attempt, Stage.TIMER)
-                return True
-        elif wait.kind == "cache_set":
+            return slot if slot > t.now else None
+        if wait.kind == "cache_set":
             keyed.set(key, wait.data or NIL, wait.duration_s or 0.0, t.now, limits)
-            value = _found(wait.data or NIL)
-        elif wait.kind == "cache_get":
-            value = _cached(t, x, scope, keyed.get(key, t.now))
-        else:
-            value = _found(NIL if keyed.delete(key, t.now) else None)
+            return _found(wait.data or NIL)
+        if wait.kind == "cache_get":
+            return _cached(t, x, scope, keyed.get(key, t.now))
+        return _found(NIL if keyed.delete(key, t.now) else None)
     except KeyedFull as error:
-        t.refuse_wait(x, program, scope, attempt, wait, "limit_exceeded", str(error), retryable=True)
-        return False
+        return "limit_exceeded", str(error), True
     except (codec.CodecError, ValueError) as error:
-        t.refuse_wait(x, program, scope, attempt, wait, "result_invalid", f"{wait.kind}: {error}")
-        return False
-    t.resume(x, program, scope, attempt, value)
-    return False
+        return "result_invalid", f"{wait.kind}: {error}", False
 
 
 def refuse_wait(
@@ -121,8 +128,7 @@ def refuse_wait(
     wait: Wait,
     code: str,
     text: str,
-    *,
-    retryable: bool = False,
+    retryable: bool,
 ) -> None:
     """What the step asks for cannot be: its attempt has failed."""
     error = StepError(code, text, program.plan.step_ids[wait.step], retryable)

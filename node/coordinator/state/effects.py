@@ -10,6 +10,7 @@ from msgspec import Struct
 from node.coordinator.state.audit_chain import AuditRow
 from node.coordinator.state.deadletters import DeadLetter
 from node.coordinator.state.program import Program
+from node.coordinator.state.recordings import Moved
 from node.coordinator.state.state import Attempt, AttemptKey, Definition, Execution, Scope
 
 
@@ -102,6 +103,7 @@ class Effects(Struct):
     audited: list[AuditRow] = []  # new records of the audit log
     ends: list[AttemptKey] = []  # writes beside a failure: not to be handed out; what runs may end
     recorded: list[Recorded] = []  # for history.db, beside executions
+    moves: list[Moved] = []  # the same: of their recordings
     rewritten: tuple[Finished, ...] = ()  # for history.db alone
     letters: tuple[DeadLetter, ...] = ()  # that have come, changed or gone
     workflows: tuple[str, ...] = ()  # the same of registered workflows, by their keys

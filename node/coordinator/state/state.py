@@ -36,6 +36,7 @@ from node.coordinator.state.node_time import NodeTime
 from node.coordinator.state.packages import KeptPackages
 from node.coordinator.state.payloads import Payloads
 from node.coordinator.state.program import Program
+from node.coordinator.state.recordings import rules_in_force
 from node.coordinator.state.releases import Counts, CountsKey
 from node.coordinator.state.requests import Requests
 from node.coordinator.state.rights import Rights
@@ -319,6 +320,11 @@ class Execution(_Run, array_like=True, kw_only=True):
     release: int = 0  # number of the release of its workflow that has yet to count it (run/judged.py)
     is_migrating: bool = False  # nothing is handed out, as in a pause; from level 10 on, as the next
     migrated: Migrated | None = None
+    recording: int = (
+        0  # the number that it was accepted under; 0: it has none. From level 15 on, as the next two
+    )
+    moves: int = 0  # in its recording
+    rules: int = 0  # mark of those that its recording has noted last
 
 
 Scope = Execution | Body
@@ -390,6 +396,7 @@ class State:
         "release_counts",
         "requests",
         "rights",
+        "rules",
         "runs",
         "sent",
         "slots",
@@ -447,6 +454,7 @@ class State:
         self.paused_queues: Rows[str, Paused] = Rows()  # nothing of them is handed out
         self.limits = Limits()
         self.level: int = 1  # feature level of the cluster (levels.py); never falls
+        self.rules = rules_in_force(self.level, self.limits)  # of these two, when they were last looked at
         # for the store; not part of what is compared between replicas
         self.changed: dict[int, Execution] = {}  # ended ones too
         self.frozen: dict[int, Execution] = {}  # rows of a flush under way that are not encoded yet

@@ -64,6 +64,7 @@ def move(
     assert not x.active, "what runs is not cut off"
     hold(t, x)
     t.touch(x)
+    t.note_before(x, is_migration=True)
     judged.leave(t, x)
     skipped = {versions.old.ids[step] for step in fit.past.settled if step not in fit.past.results}
     pending = sorted(skipped.difference([versions.new.ids[step] for step in fit.layout.skipped]))

@@ -270,7 +270,7 @@ class CountSlow(Own, frozen=True, tag=307):
         for id in self.ids:
             x = t.state.executions.get(id)
             if x is not None and x.release:
-                t.state.changing(x)
+                t.touch(x)
                 count_slow(t, x)
 
 

@@ -60,7 +60,7 @@ class ParkAttempts(Own, frozen=True, tag=62):
 
     def apply(self, t: Transition) -> Answer:
         for key in self.attempts:
-            found = t.find(*key)
+            found = t.find(*key, ParkAttempts(self.breaker, [key]))
             if found is not None and found[3].stage == Stage.ACTIVE:
                 t.park_at_breaker(*found, self.breaker)
         t.fx.parked.append(self.breaker)

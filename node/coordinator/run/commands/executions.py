@@ -10,6 +10,7 @@ from node.coordinator.run.decisions import may_come, place_of, waiting_for
 from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
 from node.coordinator.run.judged import enrol
 from node.coordinator.run.marking import give_row
+from node.coordinator.run.moves import Begun, Done
 from node.coordinator.run.request_keys import no_room_for_key, remember_key, repeated
 from node.coordinator.run.starters import starters_of
 from node.coordinator.run.transition import Transition
@@ -112,7 +113,13 @@ class Start(Command, frozen=True, tag=1, gc=False):
             return Accepted(x.id, x)
         if self.label:
             enrol(t, x, self.label, self.draw)
-        t.begin(x, definition.program, passes_budgets=self.passes_budgets)
+        program = definition.program
+        is_plain = program.gate is None and program.pace is None and starter is None and self.row is None
+        if x.recording and is_plain and not x.release and not (state.budgets or state.budgets.held):
+            del t.images[x.recording]
+            t.fx.moves += ((x.recording, 0, Begun(t.now, None, state.rules.rules)),)
+            x.moves = 1
+        t.begin(x, program, passes_budgets=self.passes_budgets)
         return Accepted(x.id, x)
 
     def told(self) -> Told:
@@ -134,7 +141,7 @@ class _OfAttempt(Own, frozen=True):
 
     def active(self, t: Transition) -> tuple[Execution, Program, Scope, Attempt] | None:
         """The attempt, while it is the current one and is with the leader or a worker."""
-        found = t.find(self.id, self.segment, self.path, self.attempt)
+        found = t.find(self.id, self.segment, self.path, self.attempt, self)
         return found if found is not None and found[3].stage == Stage.ACTIVE else None
 
 
@@ -147,7 +154,23 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
     held_us: Used = 0  # as `Occupied` has it; from feature level 14 on
 
     def apply(self, t: Transition) -> Answer:
-        found = t.find(self.id, self.segment, self.path, self.attempt)
+        result = self.result
+        by: Command | Done = self
+        is_done = result.error is None and result.wait is None and result.spawn is None
+        if is_done and not self.path and self.heartbeat is None:
+            by = Done(
+                t.now,
+                None,
+                self.segment,
+                tuple(result.outputs),
+                result.live,
+                result.state,
+                result.timings,
+                result.usage,
+                self.node,
+                self.held_us,
+            )
+        found = t.find(self.id, self.segment, self.path, self.attempt, by)
         if found is None:
             return None
         x, program, scope, attempt = found
@@ -157,7 +180,7 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
         if self.heartbeat is not None:
             attempt.heartbeat = self.heartbeat
         attempt.node = self.node
-        t.report(x, program, scope, attempt, self.result, self.held_us)
+        t.report(x, program, scope, attempt, result, self.held_us)
         return None
 
 
@@ -178,7 +201,7 @@ class Lost(_OfAttempt, frozen=True, tag=3):
             if self.heartbeat is not None:
                 found[3].heartbeat = self.heartbeat
             found[3].node = self.node
-            account(t, found[0], found[1], found[3], None, self.held_us, is_lost=True)
+            account(t, *found, None, self.held_us, is_lost=True)
             t.lose(*found, error, at_fault=self.at_fault)
         return None
 
@@ -223,10 +246,10 @@ class TimerFired(_OfAttempt, frozen=True, tag=5):
         if self.segment < 0:
             x = t.state.executions.get(self.id)
             if x is not None and x.deadline and x.deadline <= t.now:
-                t.touch(x)
+                t.touch(x, self)
                 t.expire(x, t.state.definitions[x.plan].program)
             return None
-        found = t.find(self.id, self.segment, self.path, self.attempt)
+        found = t.find(self.id, self.segment, self.path, self.attempt, self)
         if found is None:
             return None
         attempt = found[3]
@@ -245,7 +268,7 @@ class Grant(Own, frozen=True, tag=6):
 
     def apply(self, t: Transition) -> Answer:
         for key in self.attempts:
-            found = t.find(*key)
+            found = t.find(*key, Grant([key]))
             if found is not None and found[3].stage == Stage.QUEUED:
                 t.grant(*found)
         return None
@@ -261,7 +284,7 @@ class Cancel(Command, frozen=True, tag=7):
         x = t.state.executions.get(self.id)
         if x is None:
             return Refused("not_found", f"execution {self.id} is not running")
-        t.touch(x)
+        t.touch(x, self)
         if x.ending:
             return x
         x.journal.append(Entry(Kind.CANCELLING, t.now, text=self.reason))
@@ -328,7 +351,7 @@ class Signal(Command, frozen=True, tag=8):
         )
         if refused is not None:
             return refused
-        t.touch(x)
+        t.touch(x, self)
         if self.key is not None:
             x.signal_ids = x.signal_ids or {}
             x.signal_ids[self.key] = None

@@ -33,7 +33,7 @@ class RedriveLetters(Command, frozen=True, tag=40):
                     place = "the item of its loop is too big to be kept with the execution"
                 if type(place) is str:
                     return Refused("conflict", f"the input of {letter_id(number)} cannot be edited: {place}")
-            t.touch(x)
+            t.touch(x, RedriveLetters([number], self.edited))
             t.redrive_letter(*found, self.edited)
             taken.append(number)
         if not taken and len(self.numbers) == 1:
@@ -56,7 +56,7 @@ class PurgeLetters(Command, frozen=True, tag=41):
             if found is None:
                 continue
             if not t.state.holds.of_execution(found[0]):
-                t.touch(found[0])
+                t.touch(found[0], PurgeLetters([number]))
                 t.purge_letter(*found)
                 taken.append(number)
             elif len(self.numbers) == 1:
@@ -87,7 +87,7 @@ class ResolveLetter(Command, frozen=True, tag=42):
         unknown = t.state.payloads.unknown(found[0].tenant, self.value)
         if unknown:
             return Refused("payload_unknown", unknown)
-        t.touch(x)
+        t.touch(x, self)
         t.resolve_letter(*found, self.value)
         return [self.number]
 

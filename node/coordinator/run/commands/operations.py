@@ -45,7 +45,7 @@ class Pause(_OfExecution, frozen=True, tag=30):
             return x
         if x.ending:
             return Refused("conflict", f"execution {x.id} is ending ({x.ending}); it cannot be paused")
-        t.touch(x)
+        t.touch(x, self)
         remember(x, self.key)
         entry = operation_entry(t.now, "execution_paused", **asked(self))
         x.journal.append(entry)
@@ -65,7 +65,7 @@ class Resume(_OfExecution, frozen=True, tag=31):
             return x
         if x.paused is None:
             return Refused("conflict", f"execution {x.id} is not paused")
-        t.touch(x)
+        t.touch(x, self)
         remember(x, self.key)
         entry = operation_entry(t.now, "execution_resumed", **asked(self))
         x.journal.append(entry)
@@ -83,7 +83,7 @@ class Terminate(_OfExecution, frozen=True, tag=32):
         x = _live(t, self.id)
         if isinstance(x, Refused):
             return x
-        t.touch(x)
+        t.touch(x, self)
         remember(x, self.key)
         entry = operation_entry(t.now, "execution_terminating", **asked(self))
         x.journal.append(entry)
@@ -124,6 +124,7 @@ class Revive(Command, frozen=True, tag=34):
         if missing:
             return Refused("conflict", f"execution {x.id} cannot go on: {missing}")
         program = definition.program
+        t.note_before(x, is_migration=False)
         x.generation += 1
         t.bring(x, definition)
         t.note_asker(x)
@@ -180,7 +181,7 @@ class SkipStep(Command, frozen=True, tag=35):
         segment = segment_of(program, self.step)
         scope = scope_at(x, program, segment, self.path)
         assert scope is not None, "it can be skipped"
-        t.touch(x)
+        t.touch(x, self)
         remember(x, self.key)
         _record_skip(t, x, program, segment, self.path, self)
         t.give(x, program, scope, scope.attempts[segment], self.value)
@@ -228,7 +229,9 @@ class Fork(Command, frozen=True, tag=36):
         entry = operation_entry(t.now, "execution_forked", origin=x.origin, step=self.step, **asked(self))
         entries = [Entry(Kind.ACCEPTED, t.now), entry]
         x.journal = entries + x.journal
+        x.recording = 0
         t.bring(x, definition)
+        t.begin_recording(x)
         if self.row is not None:
             give_row(t, x, self.row, around=self.row.follows)
         t.note_asker(x)

@@ -67,7 +67,7 @@ class Say(Command, frozen=True, tag=39):
                 )
                 return Refused("conflict", text)
             to = [self.to] if self.kind == HANDED_ON else list(x.started_by or ())
-        t.touch(x)
+        t.touch(x, self)
         remember(x, self.key)
         tell(t, x, program, scope, attempt, Talk(self.kind, t.now, self.by, ", ".join(to), self.text), to)
         return None

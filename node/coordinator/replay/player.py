@@ -1,0 +1,313 @@
+"""Applies the moves of a recording again: to one execution, alone in a state of its own. Pure.
+
+It is the run rule itself that does so. Only `outside` differs: it reads what was answered then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from node.coordinator.leader.tasks import task_for
+from node.coordinator.replay.source import AnyMove
+from node.coordinator.run import children, limits, operators
+from node.coordinator.run import commands as c
+from node.coordinator.run import moves as m
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import Command
+from node.coordinator.state.deadletters import DeadLetter
+from node.coordinator.state.effects import Ready, no_effects
+from node.coordinator.state.journal import Entry
+from node.coordinator.state.payloads import Payloads
+from node.coordinator.state.program import Program
+from node.coordinator.state.recordings import Rules
+from node.coordinator.state.starter import Starter
+from node.coordinator.state.state import (
+    Attempt,
+    Definition,
+    Execution,
+    Phase,
+    Scope,
+    Stage,
+    State,
+    decode_execution,
+    encode_execution,
+    scope_at,
+)
+from node.values.references import ReferenceInvalid, find
+from workflow.messages import SegmentResult, Task
+
+
+class Unfit(Exception):
+    """A move finds nothing to move: the rule of this version has led elsewhere."""
+
+
+class Base(NamedTuple):
+    """What moves lean on: a record with all its values, and its definition."""
+
+    record: Execution
+    definition: Definition
+
+
+class Ran(NamedTuple):
+    """A report that counted. `task` is made anew as the report comes: only `state` may have been another when it was
+    handed out."""
+
+    task: Task
+    result: SegmentResult
+    node: str | None
+
+
+class Closed(NamedTuple):
+    """A segment is done, or has failed. `outputs`: by step; one that has none was skipped within the task. `live` and
+    `by_default` are as `run/resolving.py` has them."""
+
+    segment: int
+    path: tuple[int, ...]
+    phase: Phase
+    outputs: dict[int, bytes]
+    live: frozenset[int] = frozenset()
+    by_default: bool = True
+
+
+class Seen(NamedTuple):
+    """What a move has shown on its way that the execution may not keep."""
+
+    ran: Ran | None
+    closed: list[Closed]
+
+
+class Checkpoint(NamedTuple):
+    """A player between two moves. `journal` only grows, or is replaced by another list: so it is shared."""
+
+    record: bytes
+    journal: list[Entry]
+    entries: int
+    letters: list[DeadLetter]
+    rules: Rules
+
+
+class _PayloadsOfThen(Payloads):
+    """Those that the execution came to name were there; what was missing is among the answers of `outside`."""
+
+    __slots__ = ("named",)
+    named: Collection[bytes]
+
+    def unknown(self, tenant: str, *values: bytes | None) -> str:
+        return ""
+
+    def refer(self, tenant: str, known: dict[bytes, None], value: bytes) -> None:
+        try:
+            known.update({each.hash: None for each in find(value) if each.hash in self.named})
+        except ReferenceInvalid:
+            return
+
+    def load_references(self, known: Iterable[bytes]) -> None:
+        """Nobody counts them."""
+
+
+class _Again(Transition):
+    """One move being applied again."""
+
+    __slots__ = ("closed", "is_touched", "taken")
+
+    def __init__(self, state: State, move: AnyMove) -> None:
+        super().__init__(state, no_effects(), move.at, 0.0)
+        self.closed: list[Closed] = []
+        self.is_touched = False
+        self.taken: dict[tuple[int, int, tuple[int, ...]], list[Any]] = {}
+        for each in reversed(move.taken or ()):
+            self.taken.setdefault((each.about, each.segment, each.path), []).append(each.answer)
+
+    def touch(self, x: Execution, by: Command | m.Move | None = None) -> None:
+        self.is_touched = True
+
+    def outside(  # type: ignore[override]
+        self,
+        about: m.About,
+        ask: Callable[..., Any],
+        x: Execution,
+        scope: Scope,
+        attempt: Attempt,
+        *more: Any,
+    ) -> Any:
+        answers = self.taken.get((about, attempt.segment, scope.path)) if self.taken else None
+        return answers.pop() if answers else None
+
+    def tell_starter(self, x: Execution, starter: Starter) -> None:
+        """Its table is not here."""
+
+    def close(self, x: Execution, program: Program, scope: Scope, segment: int, phase: Phase) -> None:
+        outputs = {at: scope.outputs[at] for at in program.segments[segment].steps if at in scope.outputs}
+        self.closed.append(Closed(segment, scope.path, phase, outputs))
+        super().close(x, program, scope, segment, phase)
+
+    def resolved(
+        self,
+        x: Execution,
+        program: Program,
+        scope: Scope,
+        segment: int,
+        live: Collection[int],
+        *,
+        by_default: bool,
+    ) -> None:
+        if self.closed and self.closed[-1][:2] == (segment, scope.path):
+            self.closed[-1] = self.closed[-1]._replace(live=frozenset(live), by_default=by_default)
+        super().resolved(x, program, scope, segment, live, by_default=by_default)
+
+
+class Player:
+    """`x` is there from the first move on, and changes with each."""
+
+    x: Execution
+
+    def __init__(self) -> None:
+        self._rules = Rules(0)
+        self._state = State()
+        self._payloads = _PayloadsOfThen()
+
+    def play(self, move: AnyMove, base: Base) -> Seen:
+        """The next move. Raises Unfit, and whatever a rule raises that is not the one of then."""
+        number = 0 if self._rules.level == 0 else self.x.moves
+        self._payloads.named = base.record.payloads or ()
+        if isinstance(move, m.Begun):
+            self._begin_anew(move.rules, base)
+        elif isinstance(move, m.Image):
+            image = filled(decode_execution(move.record), base.record)
+            if move.entries:
+                self.x.journal[move.entries :] = image.journal
+                image.journal = self.x.journal
+            self._load(image, move.letters, move.rules, base)
+        elif isinstance(move, m.RulesChanged):
+            self._follow(move.rules)
+            self.x.rules = move.rules.mark
+        self._state.now = move.at
+        t = _Again(self._state, move)
+        ran = None
+        if isinstance(move, m.Begun):
+            self._start(t, base)
+        elif not isinstance(move, m.Image | m.RulesChanged | m.Before):
+            ran = self._move(t, move, base)
+            if not t.is_touched:
+                raise Unfit
+        self.x.moves = number + 1
+        self._state.deadletters.touched.clear()
+        return Seen(ran, t.closed)
+
+    def checkpoint(self) -> Checkpoint:
+        """For `resume`."""
+        x = self.x
+        letters = self.letters()
+        return Checkpoint(
+            encode_execution(replace(x, journal=[])), x.journal, len(x.journal), letters, self._rules
+        )
+
+    def resume(self, checkpoint: Checkpoint, base: Base) -> None:
+        """Be where another player was. `base`: of the move before."""
+        x = decode_execution(checkpoint.record)
+        x.journal = checkpoint.journal[: checkpoint.entries]
+        self._load(x, checkpoint.letters, checkpoint.rules, base)
+
+    def letters(self) -> list[DeadLetter]:
+        """Those that steps of it wait as."""
+        return list(self._state.deadletters.of_execution(self.x.id))
+
+    def _begin_anew(self, rules: Rules, base: Base) -> None:
+        self._state = State()
+        self._state.payloads = self._payloads
+        self._state.definitions[base.record.plan] = replace(base.definition)
+        self._follow(rules)
+
+    def _follow(self, rules: Rules) -> None:
+        self._rules = rules
+        self._state.level, self._state.limits = rules.level, rules.limits()
+
+    def _load(self, x: Execution, letters: list[DeadLetter], rules: Rules, base: Base) -> None:
+        self._begin_anew(rules, base)
+        self.x = x
+        if not x.status:
+            self._state.add_loaded(x)
+        for letter in letters:
+            self._state.deadletters.add(letter)
+
+    def _start(self, t: _Again, base: Base) -> None:
+        record = base.record
+        self._state.accepted = record.recording - 1
+        x = self.x = t.accept(
+            record.id,
+            self._state.definitions[record.plan],
+            workflow_id=record.workflow_id,
+            version=record.workflow_version,
+            context=record.context,
+            priority=record.priority,
+            tags=record.tags,
+            tenant=record.tenant,
+            timeout_s=record.timeout_s,
+            keys=record.keys,
+            trace=record.trace,
+        )
+        x.started_by, x.by_admin, x.label, x.draw = (
+            record.started_by,
+            record.by_admin,
+            record.label,
+            record.draw,
+        )
+        t.begin(x, base.definition.program)
+
+    def _move(self, t: _Again, move: AnyMove, base: Base) -> Ran | None:
+        x, program = self.x, base.definition.program
+        if isinstance(move, m.Done):
+            return self._report(t, _completed(x, move, base), program)
+        if isinstance(move, m.Commanded):
+            if isinstance(move.command, c.Completed):
+                return self._report(t, move.command, program)
+            move.command.apply(t)
+            return None
+        assert isinstance(move, m.LetIn | m.TurnedAway | m.Released | m.ChildEnded)
+        scope = scope_at(x, program, move.segment, move.path)
+        if scope is None or move.segment not in scope.attempts:
+            raise Unfit
+        step = x, program, scope, scope.attempts[move.segment]
+        if isinstance(move, m.LetIn):
+            limits.give_slot(t, *step)
+        elif isinstance(move, m.TurnedAway):
+            limits.turn_away(t, *step, move.why)
+        elif isinstance(move, m.Released):
+            operators.release(t, *step)
+        else:
+            t.touch(x)
+            children.go_on_with(t, *step, move.outcome)
+        return None
+
+    def _report(self, t: _Again, command: c.Completed, program: Program) -> Ran | None:
+        scope = scope_at(self.x, program, command.segment, command.path)
+        attempt = scope.attempts.get(command.segment) if scope is not None else None
+        ran = None
+        if scope is not None and attempt is not None and attempt.stage == Stage.ACTIVE:
+            task = task_for(Ready(self.x, scope, attempt, attempt.number, program), None, self._rules.level)
+            ran = Ran(task, command.result, command.node)
+        command.apply(t)
+        return ran
+
+
+def _completed(x: Execution, move: m.Done, base: Base) -> c.Completed:
+    """A result that did not count has left no values; none of them is looked at again."""
+    if move.segment not in x.attempts:
+        raise Unfit
+    outputs = {step: base.record.outputs.get(step, m.LEANS) for step in move.steps}
+    result = SegmentResult(outputs, move.live, move.state, move.timings, usage=move.usage)
+    number = x.attempts[move.segment].number
+    return c.Completed(x.id, move.segment, (), number, result, None, move.node, move.held_us)
+
+
+def filled(x: Execution, record: Execution) -> Execution:
+    """With the values for which it leans on that record."""
+    if x.context == m.LEANS:
+        x.context = record.context
+    for step, value in x.outputs.items():
+        if value == m.LEANS:
+            x.outputs[step] = record.outputs.get(step, m.LEANS)
+    return x

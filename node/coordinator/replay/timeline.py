@@ -1,0 +1,249 @@
+"""One execution from its first move to its last: which events each made, which values it showed, and the way back to
+the state after any of them. Pure.
+
+The history is the witness: a move has to make the entries that are stored. The first that does not ends the timeline.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from typing import Final, Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from node.coordinator.engine import ExecutionEvent
+from node.coordinator.replay.player import Base, Checkpoint, Closed, Player, Ran, Seen, filled
+from node.coordinator.replay.source import AnyMove, Source, moves_of
+from node.coordinator.run.moves import Before, Image
+from node.coordinator.state.journal import Entry, Expansion, expand, steps_of
+from node.coordinator.state.program import Program
+from node.coordinator.state.state import (
+    Definition,
+    Execution,
+    Phase,
+    decode_control,
+    decode_execution,
+    scopes_of,
+    times_migrated,
+)
+from workflow.messages import ControlPlan
+
+_CHECKPOINT_MOVES_MIN: Final = 128
+_CHECKPOINT_BYTES_PER_MOVE: Final = 1024
+"""Big executions have fewer checkpoints: together these take no more than so much for each move."""
+
+How = Literal["ran", "failed", "caught", "given", "kept"]
+"""A step of a task that ended well; of one that did not; the failure that an error port takes; a person's value; one
+that a fork, a retry or a migration has brought."""
+
+
+class Turn(NamedTuple):
+    """A move as it went. It made the events `first` to `last`: none if `first` is the higher."""
+
+    move: AnyMove
+    base: Base  # steps and segments are numbered as in its definition
+    first: int
+    last: int
+    entries: int  # of the journal, after it
+    ran: Ran | None
+    closed: list[Closed]
+
+
+class Result(NamedTuple):
+    """From event `seq` on a step has this value. Where the history tells nothing of it, that is the next event."""
+
+    seq: int
+    turn: int
+    step: str
+    path: tuple[int, ...]
+    value: bytes
+    how: How
+
+
+class Timeline:
+    """Nothing of it counts before `advance` has said True."""
+
+    def __init__(self, source: Source) -> None:
+        self.record = decode_execution(source.record)
+        self.definition = _definition(source.control, source.payload)
+        self.events: list[ExecutionEvent] = []
+        """The stored history, whole: that with `seq` is at `seq - 1`."""
+        self.entry_ends: list[int] = []
+        """For each entry of the journal the last event up to it."""
+        expansion = Expansion(self.definition.plan)
+        for entry in self.record.journal:
+            expansion.entries_read = 0
+            self.events += expansion.feed((entry,))
+            self.entry_ends.append(len(self.events))
+        self.turns: list[Turn] = []
+        self.results: list[Result] = []
+        """In the order of their turns."""
+        self.exact_until: int | None = None
+        """The first event that comes out otherwise than the history has it."""
+        self._moves = moves_of(source.parts, self.record.moves)
+        self._bases = _bases(self._moves, Base(self.record, self.definition))
+        self._player = Player()
+        self._at = -1  # the turn that the player is behind; -1: at none
+        self._checkpoints: list[tuple[int, Checkpoint]] = []
+        self._known: dict[tuple[str, tuple[int, ...]], bytes] = {}
+
+    @property
+    def last(self) -> int:
+        """The last event that can be shown; 0: none."""
+        return self.turns[-1].last if self.turns else 0
+
+    def advance(self, moves_max: int) -> bool:
+        """Compute so many more moves. True: that is all that can be."""
+        for _ in range(moves_max):
+            if len(self.turns) == len(self._bases):
+                break
+            if not self._play_next():
+                del self._bases[len(self.turns) :]
+                self._at = -1
+        if len(self.turns) < len(self._bases):
+            return False
+        if (
+            self.exact_until is None
+            and len(self.turns) == self.record.moves > 0
+            and self.last < len(self.events)
+        ):
+            self.exact_until = self.last + 1
+        return True
+
+    def turn_of(self, seq: int) -> int:
+        """That which made an event from 1 to `last`."""
+        return bisect_left(self.turns, seq, key=lambda turn: turn.last)
+
+    def settled_after(self, turn: int) -> int:
+        """The last turn of the same moment, before another event: in one a step asks for a slot, in the next it has
+        it."""
+        at = self.turns[turn].move.at
+        for later in range(turn + 1, len(self.turns)):
+            following = self.turns[later]
+            if following.first <= following.last or following.move.at != at or following.ran is not None:
+                break
+            turn = later
+        return turn
+
+    def after(self, turn: int) -> Execution:
+        """The execution as it was. To be read only, and only until the next call."""
+        index, checkpoint = self._checkpoints[
+            bisect_right(self._checkpoints, turn, key=lambda each: each[0]) - 1
+        ]
+        if not index <= self._at <= turn:
+            self._player = Player()
+            self._player.resume(checkpoint, self.turns[index].base)
+            self._at = index
+        while self._at < turn:
+            self._at += 1
+            self._player.play(self.turns[self._at].move, self.turns[self._at].base)
+        return self._player.x
+
+    def _play_next(self) -> bool:
+        number = len(self.turns)
+        move, base = self._moves[number], self._bases[number]
+        before, first = (self.turns[-1].entries if self.turns else 0), self.last + 1
+        try:
+            seen = self._player.play(move, base)
+        except Exception:
+            self.exact_until = first
+            return False
+        journal = self._player.x.journal
+        self.exact_until = self._first_wrong(journal, before, base.definition.plan)
+        if self.exact_until is not None:
+            return False
+        last = self.entry_ends[len(journal) - 1]
+        self.turns.append(Turn(move, base, first, last, len(journal), seen.ran, seen.closed))
+        self._at = number
+        self._note_results(seen, base.definition.program)
+        if self._checkpoints:
+            index, checkpoint = self._checkpoints[-1]
+            if number - index < max(
+                _CHECKPOINT_MOVES_MIN, len(checkpoint.record) // _CHECKPOINT_BYTES_PER_MOVE
+            ):
+                return True
+        self._checkpoints.append((number, self._player.checkpoint()))
+        return True
+
+    def _first_wrong(self, journal: list[Entry], since: int, plan: ControlPlan) -> int | None:
+        stored = self.record.journal
+        for at in range(since, len(journal)):
+            if at >= len(stored):
+                return len(self.events) + 1
+            made, witness = journal[at], stored[at]
+            if made == witness:
+                continue
+            if witness.steps is not None and witness == replace(
+                made, segment=witness.segment, steps=steps_of(made, plan)
+            ):
+                continue  # it was given other numbers by a migration since
+            before = self.entry_ends[at - 1] if at else 0
+            told = self.events[before : self.entry_ends[at]]
+            for ours, theirs in zip(expand((made,), plan), told, strict=False):
+                if replace(ours, seq=theirs.seq) != theirs:
+                    return theirs.seq
+            return before + 1
+        return None
+
+    def _note_results(self, seen: Seen, program: Program) -> None:
+        number, turn = len(self.turns) - 1, self.turns[-1]
+        found: dict[tuple[int, tuple[int, ...]], tuple[bytes, How]] = {}
+        ran = seen.ran
+        if ran is not None:
+            how: How = "ran" if ran.result.error is None else "failed"
+            for step in program.segments[ran.task.segment].steps:
+                if ran.result.outputs.get(step):
+                    found[step, ran.task.path] = ran.result.outputs[step], how
+        for closed in seen.closed:
+            for step, value in closed.outputs.items() if closed.phase == Phase.DONE else ():
+                place = step, closed.path
+                if place in found and found[place][0] == value:
+                    found[place] = value, "ran"
+                elif step == program.segments[closed.segment].steps[-1]:
+                    found[place] = value, "given" if closed.by_default else "caught"
+        ids = program.plan.step_ids
+        if isinstance(turn.move, Image):
+            for scope in scopes_of(self._player.x):
+                for step, value in scope.outputs.items():
+                    if self._known.get((ids[step], scope.path)) != value:
+                        found[step, scope.path] = value, "kept"
+        told = {
+            (event.step, event.path): event.seq
+            for event in (self.events[turn.first - 1 : turn.last] if found else ())
+            if event.type in ("step_completed", "step_failed", "step_skipped", "dead_letter_resolved")
+        }
+        for (step, path), (value, how) in found.items():
+            self._known[ids[step], path] = value
+            self.results.append(
+                Result(told.get((ids[step], path), turn.first), number, ids[step], path, value, how)
+            )
+
+
+def _definition(control: bytes, payload: bytes) -> Definition:
+    plan = decode_control(control)
+    return Definition(payload, plan, Program(plan))
+
+
+def _bases(moves: list[AnyMove], last: Base) -> list[Base]:
+    """What each move leans on. Where the recording has ended early and that has changed since, there are fewer."""
+    befores = [decode_execution(move.record) if isinstance(move, Before) else None for move in moves]
+    base: Base | None = last
+    if len(moves) < last.record.moves:
+        migrations = sum([isinstance(move, Before) and move.control != b"" for move in moves])
+        if migrations < times_migrated(last.record) - _migrated_at_first(moves):
+            base = None
+    bases: list[Base] = []
+    for move, before in zip(reversed(moves), reversed(befores), strict=True):
+        if isinstance(move, Before) and before is not None:
+            if move.control:
+                base = Base(before, _definition(move.control, move.payload))
+            elif base is not None:
+                base = Base(filled(before, base.record), base.definition)
+        if base is not None:
+            bases.append(base)
+    return bases[::-1]
+
+
+def _migrated_at_first(moves: list[AnyMove]) -> int:
+    """A fork may begin as one that has."""
+    return times_migrated(decode_execution(moves[0].record)) if moves and isinstance(moves[0], Image) else 0

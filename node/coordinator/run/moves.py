@@ -1,0 +1,132 @@
+"""What a recording is made of: all that has moved one execution, and what the run rule took from elsewhere meanwhile.
+
+They belong to their execution. Tags and field order are the format on disk: never reused, new fields go to the end.
+
+A recording **leans** on the record of its execution for what never changes there: how it was started, its inputs, and
+the results of the root's steps that are done. Where that does change, by a retry or a migration, `Before` keeps it.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Any, Final, Generic, TypeVar
+
+from msgspec import Struct
+
+from node.coordinator.state.deadletters import DeadLetter
+from node.coordinator.state.recordings import Rules
+from workflow.messages import Usage
+
+LEANS: Final = b""
+"""In place of a value that the record has."""
+Refusing = tuple[str, str, bool]
+"""(code, text, retryable) of why a step does not get what it asks for."""
+C = TypeVar("C")
+
+
+class About(IntEnum):
+    """What the rule asks of the tables that executions share, and what it is told unless all is as usual."""
+
+    CHANCE = 1  # of a retry's delay: a number in [0, 1)
+    SLOT = 2  # True: the step has one already
+    RATE = 3  # its moment, if that is yet to come; or a text: too many wait
+    WINDOW = 4  # True: the write has to wait for a grant
+    BREAKER = 5  # (destination, reason) of one that holds it
+    LETTER = 6  # number of the dead letter; (how many there are,) if there is no room
+    HOLD = 7  # True: a hold keeps its dead letter
+    KEYED = 8  # of the cache and of rates: a value, a moment, or `Refusing`
+    CHILD = 9  # its id; or a value for the step, which asks again; or `Refusing`
+    CHILD_END = 10  # the outcome of one that has ended as it began
+    PROBLEM = 11  # why a result does not count: of its payloads, of its keys
+    NODE_KIND = 12  # the label `class` of the node that had the attempt
+
+
+class Taken(Struct, frozen=True, array_like=True):
+    """One such answer, for the step of a segment under a loop path."""
+
+    about: int
+    segment: int
+    path: tuple[int, ...]
+    answer: Any
+
+
+class Move(Struct, array_like=True, omit_defaults=True):
+    """`at`: cluster time. `taken` is complete when the command is applied."""
+
+    at: float
+    taken: list[Taken] | None
+
+
+class Begun(Move, tag=1):
+    """Accepted as its record says, with nothing before its first steps. Any other start is an `Image`."""
+
+    rules: Rules
+
+
+class Done(Move, tag=2):
+    """The usual report: a segment of the root has results, which the record has."""
+
+    segment: int
+    steps: tuple[int, ...]
+    live: tuple[int, ...]
+    state: bytes | None
+    timings: dict[int, tuple[int, int]]
+    usage: Usage | None
+    node: str | None
+    held_us: int
+
+
+class Commanded(Move, Generic[C], tag=3):
+    """A command of the log, cut down to this execution."""
+
+    command: C
+
+
+class _OfStep(Move):
+    segment: int
+    path: tuple[int, ...]
+
+
+class LetIn(_OfStep, tag=4):
+    """It gets a slot."""
+
+
+class TurnedAway(_OfStep, tag=5):
+    """It fails for want of a slot, or of a moment of its rate."""
+
+    why: str
+
+
+class Released(_OfStep, tag=6):
+    """Its breaker lets it go."""
+
+
+class ChildEnded(_OfStep, tag=7):
+    """The execution that it waits for."""
+
+    outcome: bytes
+
+
+class RulesChanged(Move, tag=8):
+    """Of the cluster, since the move before."""
+
+    rules: Rules
+
+
+class Image(Move, tag=9):
+    """The execution as a command has left it that has no move of its own: a fork, a retry, a migration, what happens
+    before the first step, what features do. Its journal lacks the first `entries`, which are as they were."""
+
+    rules: Rules
+    record: bytes
+    entries: int
+    letters: list[DeadLetter]
+
+
+class Before(Move, tag=10):
+    """The record, without its journal, that the moves up to here lean on. Ahead of a migration it has its values and
+    its definition; ahead of a retry it leans on the next one."""
+
+    record: bytes
+    control: bytes = b""
+    payload: bytes = b""

@@ -1,0 +1,145 @@
+"""The run rule notes what moves an execution, and what it takes from elsewhere (docs/adr/0054-record-and-compute.md).
+
+Whoever changes an execution calls `touch` first. With a command or a move, that is what is recorded, and whatever it
+needs of the tables that executions share goes through `outside`. Without one the execution is recorded as the command
+leaves it: always right, and as big as the execution is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple, TypeVar, TypeVarTuple
+
+from msgspec.structs import replace
+
+from node.coordinator.run.moves import LEANS, About, Before, Commanded, Image, Move, RulesChanged, Taken
+from node.coordinator.state.commands import Command
+from node.coordinator.state.levels import RECORDING_LEVEL
+from node.coordinator.state.program import Program
+from node.coordinator.state.recordings import rules_in_force
+from node.coordinator.state.state import (
+    PHASE_MASK,
+    Attempt,
+    Execution,
+    Phase,
+    Scope,
+    encode_execution,
+    times_migrated,
+)
+from node.coordinator.state.tables import encode
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+A = TypeVar("A")
+More = TypeVarTuple("More")
+
+
+class Wanted(NamedTuple):
+    """An image that is taken when the command is over."""
+
+    execution: Execution
+    entries: int
+    migrations: int
+    is_beside_move: bool  # which goes on, and may take more
+
+
+def touch(t: Transition, x: Execution, by: Command | Move | None = None) -> None:
+    """Call before anything of an execution changes."""
+    state = t.state
+    state.changing(x)
+    t.fx.touched.append(x)
+    t.look_at_slots(x)
+    if not x.recording:
+        return
+    if by is None:
+        want_image(t, x)
+    elif x.recording not in t.images:
+        rules = state.rules
+        if rules.level != state.level or rules.limits is not state.limits:
+            rules = state.rules = rules_in_force(state.level, state.limits)
+        if x.rules != rules.mark:
+            x.rules = rules.mark
+            _add(t, x, RulesChanged(t.now, None, rules.rules))
+        move = by if isinstance(by, Move) else Commanded(t.now, None, by)
+        t.fx.moves += ((x.recording, x.moves, move),)  # as `_add` does, without a call
+        x.moves += 1
+
+
+def _add(t: Transition, x: Execution, move: Move) -> None:
+    t.fx.moves.append((x.recording, x.moves, move))
+    x.moves += 1
+
+
+def begin_recording(t: Transition, x: Execution) -> None:
+    """Of a new execution, which has its number."""
+    state = t.state
+    if state.level >= RECORDING_LEVEL:
+        if state.rules.level != state.level or state.rules.limits is not state.limits:
+            state.rules = rules_in_force(state.level, state.limits)
+        x.recording, x.moves, x.rules = x.number, 0, state.rules.mark
+        t.images[x.recording] = Wanted(x, 0, 0, False)
+
+
+def outside(
+    t: Transition,
+    about: About,
+    ask: Callable[[Transition, Execution, Scope, Attempt, *More], A],
+    x: Execution,
+    scope: Scope,
+    attempt: Attempt,
+    *more: *More,
+) -> A:
+    """The one way of a move to what is not its execution's. `ask` may change the shared tables, and nothing of `x`; its
+    answer is a plain value, None where all is as usual. Who computes a moment later reads the answer instead."""
+    answer = ask(t, x, scope, attempt, *more)
+    if answer is not None and x.recording:
+        wanted = t.images.get(x.recording)
+        if wanted is None or wanted.is_beside_move:
+            move = next(move for recording, _, move in reversed(t.fx.moves) if recording == x.recording)
+            assert isinstance(move, Move), "it was touched"
+            move.taken = move.taken or []
+            move.taken.append(Taken(about, attempt.segment, scope.path, answer))
+    return answer
+
+
+def want_image(t: Transition, x: Execution, *, is_beside_move: bool = False) -> None:
+    """`is_beside_move`: an `ask` has to change something of the execution after all, that the move does not look at."""
+    if x.recording and x.recording not in t.images:
+        t.images[x.recording] = Wanted(x, len(x.journal), times_migrated(x), is_beside_move)
+
+
+def take_images(t: Transition) -> None:
+    """A command is over."""
+    state = t.state
+    if state.rules.level != state.level or state.rules.limits is not state.limits:
+        state.rules = rules_in_force(state.level, state.limits)
+    wanted, t.images = t.images, {}
+    for x, entries, migrations, _ in wanted.values():
+        entries = entries if migrations == times_migrated(x) else 0  # else they all have other numbers
+        x.rules = state.rules.mark
+        image = replace(_leaning(x, state.definitions[x.plan].program), journal=x.journal[entries:])
+        letters = list(state.deadletters.of_execution(x.id))
+        _add(t, x, Image(t.now, None, state.rules.rules, encode_execution(image), entries, letters))
+
+
+def note_before(t: Transition, x: Execution, *, is_migration: bool) -> None:
+    """Call before something changes that its recording leans on."""
+    if not x.recording:
+        return
+    definition = t.state.definitions[x.plan]
+    if is_migration:
+        record = encode_execution(replace(x, journal=[], scopes=None, attempts={}))
+        _add(t, x, Before(t.now, None, record, encode(definition.plan), definition.payload))
+    else:
+        record = encode_execution(replace(_leaning(x, definition.program), journal=[], kept=None))
+        _add(t, x, Before(t.now, None, record))
+
+
+def _leaning(x: Execution, program: Program) -> Execution:
+    """A shallow copy without the values that its record keeps."""
+    outputs = dict(x.outputs)
+    for segment in program.segments:
+        if segment.scope == 0 and x.phases[program.local[segment.index]] & PHASE_MASK == Phase.DONE:
+            outputs.update({step: LEANS for step in segment.steps if step in outputs})
+    return replace(x, outputs=outputs, context=x.context and LEANS)

@@ -1,0 +1,63 @@
+"""Holds what is computed from recordings against what the live state was."""
+
+from collections import defaultdict
+
+from node.coordinator.replay.source import Source
+from node.coordinator.replay.timeline import Timeline
+from node.coordinator.state.recordings import parts_of
+from node.coordinator.state.state import decode_execution, encode_execution
+from node.coordinator.state.tables import encode
+
+
+def timeline_of(x, definition, moved):
+    """`moved`: as `Effects.moves` has them, of any executions."""
+    parts = parts_of([each for each in moved if each[0] == x.recording])
+    timeline = Timeline(Source(encode_execution(x), encode(definition.plan), definition.payload, parts))
+    while not timeline.advance(1000):
+        pass
+    return timeline
+
+
+class Witness:
+    """Is told of each batch that one state has applied."""
+
+    def __init__(self):
+        self.moved = defaultdict(list)
+        self.states = defaultdict(dict)  # recording -> its moves so far -> the execution, encoded
+        self.latest = {}  # recording -> (execution, definition)
+
+    def note(self, state, fx):
+        for each in fx.moves:
+            self.moved[each[0]].append(each)
+        ended = {each.execution.plan: each.definition for each in fx.finished}
+        for x in fx.touched:
+            if x.recording:
+                self.states[x.recording][x.moves] = encode_execution(x)
+                if x.recording not in self.latest or x.moves >= self.latest[x.recording][0].moves:
+                    self.latest[x.recording] = x, ended.get(x.plan) or state.definitions[x.plan]
+
+    def timeline(self, execution_id):
+        [(x, definition)] = [each for each in self.latest.values() if each[0].id == execution_id]
+        return timeline_of(x, definition, self.moved[x.recording])
+
+    def check(self):
+        """Every state that there was, forwards and then backwards. Returns how many."""
+        count = 0
+        for recording, (x, definition) in self.latest.items():
+            timeline = timeline_of(x, definition, self.moved[recording])
+            assert (timeline.exact_until, timeline.last) == (None, len(timeline.events)), x.id
+            assert len(timeline.turns) == x.moves
+            states = self.states[recording]
+            for moves in [*sorted(states), *sorted(states, reverse=True)[:: max(len(states) // 8, 1)]]:
+                computed = encode_execution(timeline.after(moves - 1))
+                assert computed == states[moves], (
+                    f"{x.id} after {moves} moves: {differing(computed, states[moves])}"
+                )
+            count += len(states)
+        return count
+
+
+def differing(computed, live):
+    ours, theirs = decode_execution(computed), decode_execution(live)
+    names = [name for name in ours.__struct_fields__ if getattr(ours, name) != getattr(theirs, name)]
+    return {name: (getattr(ours, name), getattr(theirs, name)) for name in names}
