@@ -12,6 +12,7 @@ import msgspec
 from node.coordinator.state.audit_chain import AuditRow
 from node.coordinator.state.effects import Finished, Recorded
 from node.coordinator.state.journal import told
+from node.coordinator.state.recordings import Moved
 from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import Execution, State, encode_execution
 from node.coordinator.state.store.spared import NOTHING, Spared
@@ -67,6 +68,7 @@ class FlushJob:
         "index",
         "is_written",
         "limits",
+        "moved",
         "now",
         "plans",
         "recorded",
@@ -87,6 +89,7 @@ class FlushJob:
         accepted_before: int,
         audited: list[AuditRow] | None = None,
         recorded: list[Recorded] | None = None,
+        moved: list[Moved] | None = None,
         tables: Tables = CORE,
         spared: Spared = NOTHING,
     ) -> None:
@@ -105,6 +108,7 @@ class FlushJob:
         self.is_written = False
         self.audited = audited or []
         self.recorded = recorded or []
+        self.moved = moved or []
         self.finished: list[FinishedRow] = []
         self.plans: dict[
             bytes, tuple[bytes, bytes]

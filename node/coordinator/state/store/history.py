@@ -23,7 +23,8 @@ from msgspec.structs import astuple
 
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.effects import Recorded
-from node.coordinator.state.store import audit, records, rewritten, untaken
+from node.coordinator.state.recordings import Part, parts_of
+from node.coordinator.state.store import audit, recordings, records, rewritten, untaken
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.retention import Retention
 from node.coordinator.state.store.spared import NOTHING, Spared
@@ -47,6 +48,7 @@ CREATE TABLE IF NOT EXISTS plans (hash BLOB PRIMARY KEY, control BLOB NOT NULL, 
   last_used REAL NOT NULL);
 DROP TABLE IF EXISTS replaced; CREATE TABLE replaced ({_COLUMNS});
 {records.SCHEMA}
+{recordings.SCHEMA}
 {rewritten.SCHEMA}
 {untaken.SCHEMA}
 {audit.SCHEMA}"""
@@ -223,6 +225,7 @@ class HistoryStore:
                 [(plan, control, payload, job.now) for plan, (control, payload) in job.plans.items()],
             )
             records.write(connection, job.recorded)
+            recordings.write(connection, parts_of(job.moved))
             self.untaken.note(
                 [row.number for row in job.finished],
                 [job.now if each.rewritten_at else each.execution.finished_at for each in job.ended],
@@ -456,6 +459,10 @@ class HistoryReader:
     def records(self, owner: str, *, below: int, limit: int) -> list[Recorded]:
         """See store/records.py."""
         return records.newest(self._connection, owner, below=below, limit=limit)
+
+    def recording(self, number: int) -> list[Part]:
+        """See store/recordings.py."""
+        return recordings.read(self._connection, number)
 
     def records_after(self, after: int, *, rows_max: int, bytes_max: int) -> list[tuple[int, bytes]]:
         """See store/rewritten.py."""

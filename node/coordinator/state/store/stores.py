@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol, TypeVar
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit_chain import AuditRow
 from node.coordinator.state.effects import Finished, Recorded
+from node.coordinator.state.recordings import Moved, Part, parts_of
 from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import State
 from node.coordinator.state.store.audit import AuditGap, AuditRange, Place
@@ -88,6 +89,7 @@ class Stores:
         self._ended: list[Finished] = []
         self._audited: list[AuditRow] = []  # not in history.db yet
         self._recorded: list[Recorded] = []  # the same
+        self._moved: list[Moved] = []  # the same
         self._by_id: dict[str, Finished] = {}  # waiting for history.db, or being written there
         self._plans_known: dict[bytes, float] = {}  # plan -> when its use was last written
         self._live_index = 0
@@ -155,6 +157,16 @@ class Stores:
         written = await self.read_history(lambda history: history.records(owner, below=below, limit=limit))
         lines = {row.line: row for row in written} | fresh
         return [lines[line] for line in sorted(lines, reverse=True)][:limit]
+
+    def add_moves(self, moved: Iterable[Moved]) -> None:
+        """New moves of recordings; `recording` has them at once."""
+        self._moved += moved
+
+    async def recording(self, number: int) -> list[Part]:
+        """What is kept of the recording that `Execution.recording` names, written or not."""
+        waiting = self._moved if self._job is None else self._job.moved + self._moved
+        fresh = parts_of([each for each in waiting if each[0] == number])
+        return await self.read_history(lambda history: history.recording(number)) + fresh
 
     def ended_in_memory(self, execution_id: str) -> Finished | None:
         """One that history.db may not have yet."""
@@ -273,6 +285,7 @@ class Stores:
         ended, self._ended = self._ended, []
         audited, self._audited = self._audited, []
         recorded, self._recorded = self._recorded, []
+        moved, self._moved = self._moved, []
         self._job = FlushJob(
             state,
             index=index,
@@ -281,6 +294,7 @@ class Stores:
             accepted_before=self._accepted_at_flush,
             audited=audited,
             recorded=recorded,
+            moved=moved,
             tables=self._tables,
             spared=self.spared(),
         )
@@ -362,6 +376,7 @@ class Stores:
                 self._ended = job.ended + self._ended
                 self._audited = job.audited + self._audited
                 self._recorded = job.recorded + self._recorded
+                self._moved = job.moved + self._moved
         return state, installed
 
     def stats(self) -> dict[str, Any]:
