@@ -162,7 +162,7 @@ class Stores:
         """New moves of recordings; `recording` has them at once."""
         self._moved += moved
 
-    async def recording(self, number: int) -> list[Part]:
+    async def recording(self, number: int, *, moves: int = 0) -> list[Part]:
         """What is kept of the recording that `Execution.recording` names, written or not."""
         waiting = self._moved if self._job is None else self._job.moved + self._moved
         fresh = parts_of([each for each in waiting if each[0] == number])
