@@ -2,13 +2,16 @@
 
     ThaiyyalError
     ├── RequestInvalid      400/422  the request or the workflow is wrong; `problems` has each place
+    │   └── ExpressionInvalid 422    an expression is wrong, or has no value; `position` is its place
     ├── Forbidden           403      the caller is known, and may not do that
     │   ├── AgreementNeeded 403      not before others have agreed; `rules` are those that say so
     │   ├── LoginTooOld     401      not with a login that is older than `max_age_s`
     │   ├── Unsigned    403      not without the signatures that a rule asks for
     │   └── RuleFailed      403      a rule cannot be evaluated, and then nobody may
     ├── NotFound            404      no such execution, workflow, payload
+    │   └── NoSuchEvent     404      the history has no such event; `last_event` is the last that can be shown
     ├── Conflict            409      the operation does not fit the state (terminal execution, reused key)
+    │   └── NotRecorded     409      that moment cannot be computed; `last_event`, `exact_until`
     ├── TooLarge            413      a body, a graph or a value over its limit
     ├── Overloaded          429      a limit is full; `retry_after_s`, `limit` names it
     ├── StorageFull         507      the disk is full; nothing was accepted
@@ -24,7 +27,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import ClassVar, TypeVar
+from typing import ClassVar, Final, TypeVar
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +65,14 @@ class RequestInvalid(ThaiyyalError):
         self.detail_code = code or self.code
         self.status = status
         self.problems = tuple(problems)
+
+
+class ExpressionInvalid(RequestInvalid):
+    """The `expression` of a request is wrong, or has no value. `position`: in its text, from 0; None: the whole."""
+
+    def __init__(self, message: str, *, position: int | None = None) -> None:
+        super().__init__(f"expression: {message}", problems=[Problem("expression", message)])
+        self.position = position
 
 
 class Forbidden(ThaiyyalError):
@@ -115,12 +126,32 @@ class NotFound(ThaiyyalError):
     http_status = 404
 
 
+class NoSuchEvent(NotFound):
+    """The history of an execution has no event of this number. `last_event`: the last that can be shown."""
+
+    def __init__(self, message: str, *, last_event: int) -> None:
+        super().__init__(message)
+        self.last_event = last_event
+
+
 class Conflict(ThaiyyalError):
     """The operation does not fit the state that the thing is in."""
 
     code = "conflict"
     definite = True
     http_status = 409
+
+
+class NotRecorded(Conflict):
+    """A moment of an execution cannot be computed. `last_event`: the last that can, 0: none. `exact_until`: the first
+    event that comes out otherwise than the history has it, if that is the reason."""
+
+    code = "not_recorded"
+
+    def __init__(self, message: str, *, last_event: int = 0, exact_until: int | None = None) -> None:
+        super().__init__(message)
+        self.last_event = last_event
+        self.exact_until = exact_until
 
 
 class TooLarge(ThaiyyalError):
@@ -185,6 +216,13 @@ class OutcomeUnknown(ThaiyyalError):
 
 
 _E = TypeVar("_E", bound=ThaiyyalError)
+_PLACES: Final = ("last_event", "exact_until", "position")
+
+
+def places_of(error: ThaiyyalError) -> dict[str, int | None]:
+    """Where in a history or an expression it is. From another process an error comes as the first class of its code:
+    so these go by their names."""
+    return {name: vars(error)[name] for name in _PLACES if name in vars(error)}
 
 
 def without_frames(error: _E) -> _E:

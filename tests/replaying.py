@@ -2,11 +2,18 @@
 
 from collections import defaultdict
 
+import msgspec
+
+from node.coordinator.replay.jobs import answer_of
 from node.coordinator.replay.source import Source
 from node.coordinator.replay.timeline import Timeline
 from node.coordinator.state.recordings import parts_of
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.tables import encode
+from node.errors import NotFound
+from workflow import codec
+from workflow.payload import load
+from workflow.plan import compile_plan
 
 
 def timeline_of(x, definition, moved):
@@ -61,3 +68,33 @@ def differing(computed, live):
     ours, theirs = decode_execution(computed), decode_execution(live)
     names = [name for name in ours.__struct_fields__ if getattr(ours, name) != getattr(theirs, name)]
     return {name: (getattr(ours, name), getattr(theirs, name)) for name in names}
+
+
+class WitnessReading:
+    """What a job may use, without a process or a node: for values that are neither sealed nor cut out."""
+
+    def __init__(self, witness):
+        self.witness = witness
+        self.masked = set()
+
+    def ask(self, job):
+        """Job and answer are encoded on their way, as between a node and its process."""
+        job = msgspec.msgpack.decode(msgspec.msgpack.encode(job), type=type(job))
+        return msgspec.msgpack.decode(msgspec.msgpack.encode(job.answer(self)), type=answer_of(type(job)))
+
+    def timeline(self, id):
+        if not any(x.id == id for x, _ in self.witness.latest.values()):
+            raise NotFound(f"no execution {id!r} is known")
+        return self.witness.timeline(id)
+
+    def plan(self, payload):
+        return compile_plan(load(payload, for_others=True), None)
+
+    def opened(self, encoded):
+        return codec.decode(encoded)
+
+    def opened_text(self, text):
+        return text
+
+    def sealed(self, value):
+        return codec.encode(value)

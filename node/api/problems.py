@@ -24,6 +24,7 @@ from node.errors import (
     RequestInvalid,
     ThaiyyalError,
     Unavailable,
+    places_of,
 )
 
 PROBLEM_TYPE: Final = "application/problem+json"
@@ -53,6 +54,11 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
     "invalid_query": Kind(400, "The query string is wrong", "Correct the parameter that the problem names."),
     "query_invalid": Kind(
         422, "The SQL cannot be run", "Correct it; `thaiyyal-node analytics tables` shows tables and columns."
+    ),
+    "not_recorded": Kind(
+        409,
+        "This moment is not recorded",
+        "Ask for an event up to `last_event`, if that is not 0; `thaiyyal-node history` shows all events.",
     ),
     "not_an_approver": Kind(
         403,
@@ -318,6 +324,9 @@ def _document(error: ThaiyyalError) -> tuple[dict[str, Any], Mapping[str, str]]:
         document["retry_after_s"] = error.retry_after_s
     if isinstance(error, NotLeader) and error.leader_id is not None:
         document["leader_id"] = error.leader_id
+    document |= places_of(error)
+    if "last_event" in document and code == "not_found":
+        document["what_to_do"] = "Ask for an event from 1 to `last_event`."
     if problems:
         document["problems"] = [
             {"path": _text(p.path), "message": _text(p.message), "code": p.code or code} for p in problems

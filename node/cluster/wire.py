@@ -21,6 +21,7 @@ from node.errors import (
     LoginTooOld,
     NotFound,
     NotLeader,
+    NotRecorded,
     OutcomeUnknown,
     Overloaded,
     Problem,
@@ -31,6 +32,7 @@ from node.errors import (
     TooLarge,
     Unavailable,
     Unsigned,
+    places_of,
 )
 from node.identity.node_roles import NodeRole
 
@@ -80,6 +82,7 @@ class WireError(Struct, frozen=True, array_like=True):
     rules: tuple[str, ...] = ()
     thing: str = ""
     max_age_s: int = 0
+    places: dict[str, int | None] = {}
 
 
 class StartAnswer(Struct, frozen=True, array_like=True):
@@ -141,6 +144,7 @@ _PLAIN: Final[dict[str, type[ThaiyyalError]]] = {
         Unsigned,
         NotFound,
         Conflict,
+        NotRecorded,
         TooLarge,
         StorageFull,
         Unavailable,
@@ -154,7 +158,7 @@ def to_wire(error: ThaiyyalError) -> WireError:
     code, message = error.code, error.message
     if isinstance(error, RequestInvalid):
         problems = [(problem.path, problem.message, problem.code) for problem in error.problems]
-        return WireError(code, message, error.detail_code, error.status, problems)
+        return WireError(code, message, error.detail_code, error.status, problems, places=places_of(error))
     if isinstance(error, Overloaded):
         return WireError(code, message, limit=error.limit, retry_after_s=error.retry_after_s)
     if isinstance(error, NotLeader):
@@ -163,11 +167,17 @@ def to_wire(error: ThaiyyalError) -> WireError:
         return WireError(code, message, rules=error.rules, thing=error.thing)
     if isinstance(error, LoginTooOld):
         return WireError(code, message, max_age_s=error.max_age_s)
-    return WireError(code, message)
+    return WireError(code, message, places=places_of(error))
 
 
 def from_wire(error: WireError) -> ThaiyyalError:
     """The error again. One of a class that this version does not know is of unknown outcome."""
+    made = _of_its_class(error)
+    vars(made).update(error.places)
+    return made
+
+
+def _of_its_class(error: WireError) -> ThaiyyalError:
     if error.code == RequestInvalid.code:
         problems = [Problem(*problem) for problem in error.problems]
         return RequestInvalid(

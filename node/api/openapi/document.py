@@ -27,9 +27,24 @@ _SCHEMAS: Final[dict[str, Json]] = {
             "limit": {"type": "string", "description": "Of an overload: the bound that is full."},
             "retry_after_s": {"type": "number"},
             "leader_id": TEXT,
+            "last_event": {"type": "integer", "description": "The last event that can be shown; 0: none."},
+            "exact_until": {
+                "type": ["integer", "null"],
+                "description": "The first event that is computed otherwise than the history has it.",
+            },
+            "position": {"type": ["integer", "null"], "description": "In a wrong expression, from 0."},
             "request_id": TEXT,
         },
-        optional=("problems", "limit", "retry_after_s", "leader_id", "request_id"),
+        optional=(
+            "problems",
+            "limit",
+            "retry_after_s",
+            "leader_id",
+            "last_event",
+            "exact_until",
+            "position",
+            "request_id",
+        ),
     ),
     "ProblemItem": object_of(
         {

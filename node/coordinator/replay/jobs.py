@@ -7,7 +7,7 @@ class CountTurns(Job[int], frozen=True):
 
 from __future__ import annotations
 
-from typing import Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar, get_args
 
 from msgspec import Struct
 
@@ -21,24 +21,39 @@ A = TypeVar("A")
 class Reading(Protocol):
     """What one job may use. Calls may wait for the node; they raise errors of node/errors.py."""
 
+    masked: set[str]
+    """The masks that `opened` has given so far, such as `[payment]`."""
+
     def timeline(self, id: str) -> Timeline:
-        """Computed to its end. Of the job's execution, or of another that the caller may read: a child, a parent."""
+        """Computed to its end. Of the job's execution, or of another that the caller may read: a child, a parent.
+        Raises NotFound, Forbidden. Without a recording its `last` is 0."""
 
     def plan(self, payload: bytes) -> Plan:
         """A definition, compiled. Nothing of it is run but expressions and the built-in steps that only compute."""
 
     def opened(self, encoded: bytes) -> Value:
-        """A value as a step would get it: unsealed, with its payloads."""
+        """A value as the caller may see it: unsealed, with its payloads, and with its mask, a text, in the place of
+        what is marked and not for them. Nothing that is made of it may be kept for another job."""
+
+    def opened_text(self, text: str) -> str:
+        """The same of the text of an error."""
 
     def sealed(self, value: Value) -> bytes:
-        """One that was computed, for an answer: it is guarded as all is that this job has opened so far."""
+        """One that was computed, for an answer: on its way it is sealed, if anything was that this job has opened."""
 
 
 class Job(Struct, Generic[A], frozen=True, tag=True, tag_field="job"):
-    """About one execution. Values in answers are encoded, and sealed as they are stored."""
+    """About one execution. Values in answers are encoded, and sealed as they are stored: their fields say so
+    (node/values/fields.py)."""
 
     id: str
 
     def answer(self, reading: Reading) -> A:
         """Raises errors of node/errors.py."""
         raise NotImplementedError
+
+
+def answer_of(kind: type[Job[Any]]) -> Any:
+    """The type of its answer."""
+    [answer] = get_args(kind.__orig_bases__[0])  # type: ignore[attr-defined]
+    return answer
