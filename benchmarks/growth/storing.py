@@ -56,6 +56,7 @@ def _history(path: Path, size: int) -> Figures:
             now=float(first),
             audited=[],
             recorded=[],
+            moved=[],
             ended=[],
             spared=NOTHING,
             index=first,

@@ -111,8 +111,8 @@ class Replica:
             self._stores.add_ended(fx.finished)
             if self._stores.waiting >= self._settings.flush_rows_max:
                 self._flush_asked.set()
-        if fx.moves:
-            self._stores.add_moves(fx.moves)
+        if fx.moves and self._stores.add_moves(fx.moves) >= self._settings.flush_moves_max:
+            self._flush_asked.set()
         if fx.rewritten:
             self._stores.add_ended(fx.rewritten)
         if fx.audited:

@@ -70,12 +70,23 @@ class Settings:
     """What a restart has to replay at the most."""
     flush_rows_max: int = 5_000
     """Ended executions waiting for history.db that make a flush due at once: bounds memory at high rates."""
+    flush_moves_max: int = 50_000
+    """Likewise moves of recordings, some 300 bytes each beside their values."""
+    moves_waiting_max: int = 1_000_000
+    """Of those, while history.db cannot be written; more are not kept, and their recordings end there on this node."""
     encode_slice: int = 200
     """Rows encoded at once: about 1 ms."""
     history_keep_s: float = 30 * 86_400.0
     """Ended executions are found for so long; a month of looking back."""
     history_keep_max: int = 5_000_000
     """About 5 GB of small executions."""
+    recordings_execution_bytes_max: int = 64 * MIB
+    """Of the recording of one execution; above it the execution goes on unrecorded. Give all voters the same."""
+    recordings_bytes_max: int = 16 * 1024 * MIB
+    """Of all recordings on this node; above it those go that ended first, then the oldest live ones. 0: none is
+    kept."""
+    recordings_keep_s: float = 7 * 86_400.0
+    """After the end of its execution: as long as the big payloads that it names."""
     analytics_keep_s: float = 400 * 86_400.0
     """The tables of analytics have executions for so long: a year, and the same month of the year before."""
     analytics_bytes_max: int = 10 * 10**9
@@ -198,6 +209,9 @@ FLOW_LIMITS: Final = (
     "dead_letters_max",
     "history_keep_s",
     "history_keep_max",
+    "recordings_execution_bytes_max",
+    "recordings_bytes_max",
+    "recordings_keep_s",
     "analytics_keep_s",
     "analytics_bytes_max",
     "audit_keep_s",
@@ -209,7 +223,8 @@ _OF_LETTERS: Final = {"dead_letters_keep_s": "keep_s", "dead_letters_max": "coun
 
 
 def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
-    """The settings with these of FLOW_LIMITS changed. Raises ValueError for another name, or no number from 1 on."""
+    """The settings with these of FLOW_LIMITS changed. Raises ValueError for another name, or no number from 1 on;
+    `recordings_bytes_max` may be 0."""
     changed: dict[str, float | int] = {}
     letters: dict[str, float | int] = {}
     for name, text in limits.items():
@@ -219,10 +234,11 @@ def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
         try:
             value = int(text) if whole else float(text)
         except ValueError:
-            value = 0
-        if not 1 <= value < 2**53:
+            value = -1
+        least = 0 if name == "recordings_bytes_max" else 1
+        if not least <= value < 2**53:
             raise ValueError(
-                f"{name} must be a {'whole ' if whole else ''}number of at least 1, not {text!r}"
+                f"{name} must be a {'whole ' if whole else ''}number of at least {least}, not {text!r}"
             )
         if name == "audit_segment_max" and value > RECORDS_MAX:
             raise ValueError(f"{name} is {RECORDS_MAX} at most, not {text}")

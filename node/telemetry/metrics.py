@@ -433,6 +433,27 @@ GROUPS: Final = (
                 "Ended executions not yet in history.db.",
                 "store.history_waiting",
             ),
+            Metric(
+                "thaiyyal_recordings_bytes",
+                "gauge",
+                "voter",
+                "Recordings of executions in history.db.",
+                "store.recordings_bytes",
+            ),
+            Metric(
+                "thaiyyal_recordings_cut",
+                "counter",
+                "voter",
+                "Executions that went on unrecorded, over `recordings_execution_bytes_max`.",
+                "store.recordings_cut_total",
+            ),
+            Metric(
+                "thaiyyal_recordings_dropped",
+                "counter",
+                "voter",
+                "Recordings deleted before their time, to keep within `recordings_bytes_max`.",
+                "store.recordings_dropped_total",
+            ),
         ),
     ),
     Group(

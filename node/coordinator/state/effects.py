@@ -72,6 +72,7 @@ class Finished(Struct, frozen=True, gc=False):
     execution: Execution
     definition: Definition
     rewritten_at: float = 0.0  # it had ended before: this takes the place of its record (store/rewritten.py)
+    unrecorded: int = 0  # and this recording, which it had, is to be deleted
 
 
 class Recorded(Struct, frozen=True, array_like=True, gc=False):

@@ -174,6 +174,7 @@ class Ended:
             now=1.0,
             audited=audited,
             recorded=[],
+            moved=[],
             ended=[],
             spared=NOTHING,
             index=first,

@@ -5,7 +5,8 @@
 - `live.py`: `live.db`, a row per live execution and the tables beside it; snapshots are copies of it.
 - `history.py`: `history.db`, finished executions; searches, the gap that a snapshot leaves.
 - `audit.py`: the records of the audit log, in `history.db` too; retention and gap of their own.
-- `history_copy.py`: closing both gaps from another node.
+- `recordings.py`, `recording_rows.py`: the recordings of executions, live ones too; bounds and gap of their own.
+- `history_copy.py`: closing these gaps from another node.
 - `rewritten.py`: records that were sealed after their end, and which of two is the later one.
 - `retention.py`: what leaves `history.db`, and when; `spared.py`: what a hold keeps there.
 - `scrubbing.py`, `rebuilding.py`: both files written anew, without the bytes of what was deleted.

@@ -1,4 +1,5 @@
-"""`history.db`: executions that have ended: columns to search by, and the whole record of each. And the audit log.
+"""`history.db`: executions that have ended: columns to search by, and the whole record of each. And the audit log,
+and recordings.
 
 Not part of snapshots. Written before `live.db`, by the same thread; read through a connection of its own, by another.
 Equal rows may be written again (a replay of the log), which changes nothing.
@@ -13,7 +14,8 @@ from __future__ import annotations
 import itertools
 import json
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from weakref import WeakSet
@@ -23,9 +25,11 @@ from msgspec.structs import astuple
 
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.effects import Recorded
-from node.coordinator.state.recordings import Part, parts_of
-from node.coordinator.state.store import audit, recordings, records, rewritten, untaken
+from node.coordinator.state.recordings import Part
+from node.coordinator.state.store import audit, recording_rows, records, rewritten, untaken
 from node.coordinator.state.store.flush import FlushJob
+from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
+from node.coordinator.state.store.recordings import Bounds, RecordingStore
 from node.coordinator.state.store.retention import Retention
 from node.coordinator.state.store.spared import NOTHING, Spared
 from node.coordinator.state.store.sqlite import open_database, open_reader
@@ -48,7 +52,7 @@ CREATE TABLE IF NOT EXISTS plans (hash BLOB PRIMARY KEY, control BLOB NOT NULL, 
   last_used REAL NOT NULL);
 DROP TABLE IF EXISTS replaced; CREATE TABLE replaced ({_COLUMNS});
 {records.SCHEMA}
-{recordings.SCHEMA}
+{recording_rows.SCHEMA}
 {rewritten.SCHEMA}
 {untaken.SCHEMA}
 {audit.SCHEMA}"""
@@ -61,6 +65,7 @@ RETENTION_ROWS_PER_FLUSH: Final = 2000
 
 _ROW_BYTES: Final = 200  # of a row without its record
 NUMBER_MAX: Final = (1 << 63) - 1  # what sqlite can hold
+_UNBOUNDED: Final = Bounds(NUMBER_MAX, NUMBER_MAX, float("inf"))
 
 
 SEARCHED_ROWS_MAX: Final = 20_000
@@ -162,6 +167,7 @@ class HistoryStore:
         keep_count_max: int,
         audit_keep_s: float = float("inf"),
         audit_keep_max: int = NUMBER_MAX,
+        recordings: Bounds = _UNBOUNDED,
     ) -> None:
         self.path = path
         self._keep_s = keep_s
@@ -175,8 +181,14 @@ class HistoryStore:
         """Copies being made. Meanwhile the table `replaced` keeps the rows of executions that were retried and have
         ended anew: a copy of an earlier moment needs them."""
         self.untaken = untaken.Untaken(self._connection)
+        self.recordings = RecordingStore(self._connection, recordings)
         self._retention = Retention(
-            self._connection, tags_of, self.untaken, keep_s=keep_s, keep_count_max=keep_count_max
+            self._connection,
+            tags_of,
+            self.untaken,
+            self.recordings,
+            keep_s=keep_s,
+            keep_count_max=keep_count_max,
         )
         self.audit = audit.AuditStore(self._connection, keep_s=audit_keep_s, keep_count_max=audit_keep_max)
 
@@ -197,6 +209,7 @@ class HistoryStore:
                 )
             else:
                 connection.execute("DELETE FROM replaced")
+            rows = rewritten.to_flush(connection, job, keeps_aside=copies)
             connection.executemany(
                 "INSERT OR REPLACE INTO executions VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
                 [
@@ -215,7 +228,7 @@ class HistoryStore:
                         row.plan,
                         row.record,
                     )
-                    for row in rewritten.to_flush(connection, job, keeps_aside=copies)
+                    for row in rows
                 ],
             )
             tags = [(tag, row.number) for row in job.finished for tag in tags_of(row.tags, row.workflow_id)]
@@ -225,13 +238,15 @@ class HistoryStore:
                 [(plan, control, payload, job.now) for plan, (control, payload) in job.plans.items()],
             )
             records.write(connection, job.recorded)
-            recordings.write(connection, parts_of(job.moved))
+            self.recordings.write(job.moved, job.ended)
+            self.recordings.reseal(rewritten.recordings_outdated(job, rows), now=job.now)
             self.untaken.note(
                 [row.number for row in job.finished],
                 [job.now if each.rewritten_at else each.execution.finished_at for each in job.ended],
             )
             count_max = max(RETENTION_ROWS_PER_FLUSH, 2 * len(job.finished))
             self._retention.forget_old(job.now, count_max, job.spared, is_whole=self.gap is None)
+            self.recordings.tidy(job.now, added=len(job.finished))
             self.audit.write(job.audited, job.now)
             index = max(job.index, self.applied_index)
             connection.execute("INSERT OR REPLACE INTO meta VALUES (1, ?)", (index,))
@@ -242,8 +257,10 @@ class HistoryStore:
                 connection.execute("ROLLBACK")
             self._retention.begin_again()
             self.untaken.reload()
+            self.recordings.settle(is_committed=False)
             raise
         self.applied_index = index
+        self.recordings.settle(is_committed=True)
         self.untaken.committed()
 
     def release_taken(self, taken: untaken.Taken) -> None:
@@ -263,9 +280,32 @@ class HistoryStore:
         ended between does not come through the log."""
         if index <= self.applied_index:
             return
+        with self._changing_recordings():
+            self.recordings.mark_gap(index, since=since, below=NUMBER_MAX)
         if self.gap is not None:
             since = min(since, self.gap.since)
         self._set_gap(Gap(index, since, NUMBER_MAX))
+
+    def recordings_after_snapshot(self, *, accepted: int, going_on: Collection[int] | None) -> None:
+        """Before `skip_to`. See `RecordingStore.after_snapshot`; None: the cluster's level has no recordings."""
+        with self._changing_recordings():
+            if going_on is None:
+                self.recordings.close_gap()
+            else:
+                self.recordings.after_snapshot(accepted=accepted, going_on=going_on)
+
+    @contextmanager
+    def _changing_recordings(self) -> Iterator[None]:
+        connection, is_committed = self._connection, False
+        connection.execute("BEGIN IMMEDIATE")
+        try:
+            yield
+            connection.execute("COMMIT")
+            is_committed = True
+        finally:
+            if connection.in_transaction:
+                connection.execute("ROLLBACK")
+            self.recordings.settle(is_committed=is_committed)
 
     def skip_to(self, index: int, *, accepted: int = NUMBER_MAX - 1) -> None:
         """What ended up to `index` is here, or in the gap that was marked. `accepted` executions had been accepted up
@@ -287,6 +327,8 @@ class HistoryStore:
         self._connection.execute("DELETE FROM gap")
         self.gap = None
         self.audit.give_up_gap()
+        with self._changing_recordings():
+            self.recordings.close_gap()
 
     def copy_in(self, page: HistoryPage, gap: Gap, *, now: float, spared: Spared = NOTHING) -> int:
         """Add what is not here, and remember the place; all or nothing (sqlite3.Error). Returns the rows added.
@@ -306,6 +348,9 @@ class HistoryStore:
                 if (row.finished_at >= now - self._keep_s and row.number > newest - self._keep_count_max)
                 or spared.has(row.id, row.workflow_id)
             ]
+            resealed = [(row.number, row.id) for row in page.rows if row.number in page.rewritten]
+            self.recordings.reseal(self.recordings.of_executions(resealed), now=now)
+            self.recordings.tidy(now, added=0)
             connection.executemany(
                 "DELETE FROM executions WHERE id = ? AND number < ?",  # retried since, and ended anew
                 [(row.id, row.number) for row in rows],
@@ -342,11 +387,20 @@ class HistoryStore:
             if connection.in_transaction:
                 connection.execute("ROLLBACK")
             self.untaken.reload()
+            self.recordings.settle(is_committed=False)
             raise
         self.untaken.committed()
+        self.recordings.settle(is_committed=True)
         if self.gap == gap:
             self.gap = None if page.below is None else moved
         return added
+
+    def copy_recordings(self, page: RecordingsPage, gap: RecordingsGap, *, flushed_at: float) -> None:
+        """A page and the place after it; all or nothing (sqlite3.Error). Nothing if another snapshot has come."""
+        if self.recordings.gap == gap:
+            with self._changing_recordings():
+                self.recordings.copy_in(page, flushed_at=flushed_at)
+                self.recordings.tidy(flushed_at, added=len(page.heads))
 
     def copy_audit(self, found: audit.AuditRange) -> int:
         """Records of the audit log from another node; all or nothing. Returns how many. See `AuditStore.copy_in`."""
@@ -460,9 +514,21 @@ class HistoryReader:
         """See store/records.py."""
         return records.newest(self._connection, owner, below=below, limit=limit)
 
-    def recording(self, number: int) -> list[Part]:
-        """See store/recordings.py."""
-        return recordings.read(self._connection, number)
+    def recording(self, number: int, unwritten: Sequence[Part], bytes_max: int) -> list[Part]:
+        """See store/recording_rows.py."""
+        return recording_rows.read(self._connection, number, unwritten, bytes_max)
+
+    def has_recording(self, number: int, *, is_unwritten: bool) -> bool:
+        """See store/recording_rows.py."""
+        return recording_rows.begins(self._connection, number, is_unwritten=is_unwritten)
+
+    def recordings_page(
+        self, *, below: int, first: int, since: float, scan_max: int, bytes_max: int
+    ) -> RecordingsPage:
+        """See store/recording_rows.py."""
+        return recording_rows.page(
+            self._connection, below=below, first=first, since=since, scan_max=scan_max, bytes_max=bytes_max
+        )
 
     def records_after(self, after: int, *, rows_max: int, bytes_max: int) -> list[tuple[int, bytes]]:
         """See store/rewritten.py."""

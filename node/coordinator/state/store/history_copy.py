@@ -2,7 +2,8 @@
 
 A replica that was given a snapshot never sees what ended before it. `HistoryCopier` asks for pages, newest first; a
 page and the place after it are one transaction, so a node that dies goes on where it was. What is here already stays
-as it is, unless it was sealed since (rewritten.py). `answer_page` is the other side.
+as it is, unless it was sealed since (rewritten.py). The audit log follows, then the recordings, those of live
+executions too. `answer_page` is the other side.
 
 Nothing here knows the wire: both sides are bytes; `chunks_of` and `joined` carry them over streams.
 """
@@ -22,6 +23,7 @@ from msgspec import Struct
 from node.coordinator.settings import Settings
 from node.coordinator.state.store.audit import AuditRange
 from node.coordinator.state.store.history import HistoryPage
+from node.coordinator.state.store.recording_rows import RecordingsPage
 from node.coordinator.state.store.stores import Stores
 from node.errors import ThaiyyalError, Unavailable
 
@@ -49,12 +51,15 @@ class PageRequest(Struct, array_like=True, frozen=True):
     plans_known: list[bytes] = []
     audit: tuple[int, int] | None = None
     """Asks for records of the audit log instead, behind the first number, up to the second. Answer: AuditRange."""
+    recordings: tuple[int, int] | None = None
+    """Asks for recordings instead: (below, first) of a RecordingsGap. Answer: RecordingsPage."""
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _request_decoder: Final = msgspec.msgpack.Decoder(PageRequest)
 _page_decoder: Final = msgspec.msgpack.Decoder(HistoryPage)
 _range_decoder: Final = msgspec.msgpack.Decoder(AuditRange)
+_recordings_decoder: Final = msgspec.msgpack.Decoder(RecordingsPage)
 
 
 async def answer_page(request: bytes, stores: Stores, settings: Settings) -> bytes:
@@ -73,6 +78,18 @@ async def answer_page(request: bytes, stores: Stores, settings: Settings) -> byt
         after, up_to = asked.audit
         bytes_max = settings.history_page_bytes_max
         return _encode(await stores.read_history(lambda reader: reader.audit_range(after, up_to, bytes_max)))
+    if asked.recordings is not None:
+        below, first = asked.recordings
+        found = await stores.read_history(
+            lambda reader: reader.recordings_page(
+                below=below,
+                first=first,
+                since=asked.since,
+                scan_max=SCAN_MAX,
+                bytes_max=settings.history_page_bytes_max,
+            )
+        )
+        return _encode(found)
     page = await stores.read_history(
         lambda reader: reader.page(
             below=asked.below,
@@ -128,7 +145,7 @@ class HistoryCopier:
                 await self._wake.wait()
                 continue
             try:
-                size = await (self.copy_page() if self._stores.gap is not None else self.copy_audit())
+                size = await self.copy_next()
             except (ThaiyyalError, sqlite3.OperationalError, msgspec.DecodeError) as error:
                 failures += 1
                 if self.problem is None:
@@ -144,6 +161,12 @@ class HistoryCopier:
             failures = 0
             self.problem = None
             await self._sleep(size / self._settings.history_copy_bytes_per_s_max)
+
+    async def copy_next(self) -> int:
+        """One page of what is missing, of which there must be something. Recordings need their executions."""
+        if self._stores.gap is not None:
+            return await self.copy_page()
+        return await (self.copy_audit() if self._stores.audit_gap is not None else self.copy_recordings())
 
     async def copy_page(self) -> int:
         """Copy one page of the gap, which there must be; its bytes. Raises what `run` waits out."""
@@ -168,6 +191,23 @@ class HistoryCopier:
         request = PageRequest(self._stores.history_index, 0.0, 0, audit=(gap.next - 1, gap.last))
         answer = await self._fetch_page(_encode(request))
         self._copied(await self._stores.copy_audit(_range_decoder.decode(answer)), len(answer))
+        return len(answer)
+
+    async def copy_recordings(self) -> int:
+        """The same for recordings. The source is as far as this history, so what the log brings here follows on."""
+        gap = self._stores.recordings_gap
+        assert gap is not None, "copied while there is a gap"
+        index = max(gap.log_index, self._stores.history_index)
+        answer = await self._fetch_page(
+            _encode(PageRequest(index, gap.since, 0, recordings=(gap.below, gap.first)))
+        )
+        page = _recordings_decoder.decode(answer)
+        if page.next is not None and (page.next[0], -page.next[1]) >= (gap.below, -gap.first):
+            raise Unavailable(
+                f"the recordings below {gap.below} lead to {page.next[0]}: the source is damaged"
+            )
+        await self._stores.copy_recordings(page, gap)
+        self._copied(0, len(answer))
         return len(answer)
 
     def _copied(self, rows: int, size: int) -> None:

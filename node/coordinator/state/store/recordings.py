@@ -1,33 +1,322 @@
-"""Recordings in `history.db`. Within the transactions and the thread of HistoryStore. A part belongs to its
-execution."""
+"""Keeping recordings in `history.db` within their bounds (docs/adr/0054-record-and-compute.md).
+
+Within the transactions and the thread of HistoryStore. Moves may come more than once, and cut in any way: by a flush,
+by the log being applied again, by a copy. What is kept depends on the moves alone. Those that follow a hole are of no
+use, and are taken only while a copy may still fill it; so a recording that was cut, dropped or left out of a backup
+needs no mark to stay as it is. Holds do not keep recordings: the record is what they are for.
+"""
 
 from __future__ import annotations
 
+import json
 import sqlite3
-from collections.abc import Iterable
-from typing import Final
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from itertools import chain
+from typing import Any, Final, NamedTuple
 
-from node.coordinator.state.recordings import Part
+from msgspec import Struct
+from msgspec.structs import astuple, replace
 
-SCHEMA: Final = """
-CREATE TABLE IF NOT EXISTS recorded (place INTEGER PRIMARY KEY, count INTEGER NOT NULL, moves BLOB NOT NULL);
-"""
-_BITS: Final = 24
+from node.coordinator.state.effects import Finished
+from node.coordinator.state.recordings import Moved, Part, encode_moves, parts_of
+from node.coordinator.state.store.recording_rows import (
+    HEAD,
+    MOVES_MAX,
+    RESEALED,
+    ROW_BYTES,
+    Head,
+    RecordingsGap,
+    RecordingsPage,
+    follow,
+    place_of,
+)
+
+_IN_HEAD_BYTES_MAX: Final = 2048  # a head is written anew with each part that follows
+_ROWS_AT_ONCE: Final = 200  # in one statement: for each statement the thread waits for the interpreter's lock
+_GONE_ROWS: Final = 2000  # heads that are removed at once: some 5 ms
+_GONE_BYTES: Final = 8 * 1024 * 1024  # what a flush removes beyond what it adds, while there is too much
+_LISTED: Final = "(SELECT value FROM json_each(?1))"
+_SIZE: Final = f"number, beside, beside + length(moves) + {ROW_BYTES}"
+_PUT_NEW: Final = (
+    f"INSERT INTO recordings ({HEAD}, count, moves) SELECT column1, column2, column3, NULL, column2, "  # noqa: S608 - our own names
+    "length(column4) - CASE WHEN column2 < 16 THEN 1 ELSE 3 END, 0, column2, column4 FROM (VALUES {})"
+)
+_PUT_HEADS: Final = (
+    f"INSERT INTO recordings ({HEAD}) VALUES {{}} ON CONFLICT (number) DO UPDATE SET "  # noqa: S608 - our own names
+    + ", ".join(f"{name} = excluded.{name}" for name in HEAD.split(", ")[1:])
+)
+_PUT_PARTS: Final = "INSERT OR REPLACE INTO recording_parts VALUES {}"
 
 
-def write(connection: sqlite3.Connection, parts: Iterable[Part]) -> None:
-    """Of two that begin with the same move the longer one stays."""
-    connection.executemany(
-        "INSERT INTO recorded VALUES (?, ?, ?) ON CONFLICT (place) DO UPDATE SET count = excluded.count, "
-        "moves = excluded.moves WHERE excluded.count > count",
-        [(part.recording << _BITS | part.first, part.count, part.moves) for part in parts],
-    )
+class Bounds(NamedTuple):
+    """See the settings `recordings_…`."""
+
+    execution_bytes_max: int
+    bytes_max: int
+    keep_s: float
 
 
-def read(connection: sqlite3.Connection, recording: int) -> list[Part]:
-    """In order."""
-    low = recording << _BITS
-    found = connection.execute(
-        "SELECT * FROM recorded WHERE place >= ? AND place < ?", (low, low + (1 << _BITS))
-    )
-    return [Part(recording, place - low, count, moves) for place, count, moves in found]
+class Figures(Struct):
+    """Bytes that are kept; and since the start, recordings that met their own bound, and that went for room."""
+
+    bytes: int = 0
+    cut: int = 0
+    dropped: int = 0
+
+
+class RecordingStore:
+    """Owner of the tables of recording_rows.py. Each transaction that changes them ends with `settle`."""
+
+    def __init__(self, connection: sqlite3.Connection, bounds: Bounds) -> None:
+        self._connection = connection
+        self._bounds = bounds
+        self.figures = Figures()
+        """As of the last transaction, as `gap` is. Any thread may read both."""
+        self.gap: RecordingsGap | None = None
+        self._pending = Figures()
+        self.settle(is_committed=False)
+
+    def settle(self, *, is_committed: bool) -> None:
+        """The transaction is over."""
+        found = self._connection.execute("SELECT bytes FROM recordings_size").fetchone()
+        self.figures = replace(
+            self._pending if is_committed else self.figures, bytes=found[0] if found else 0
+        )
+        self._pending = replace(self.figures)
+        found = self._connection.execute(
+            "SELECT log_index, since, below, first FROM recordings_gap"
+        ).fetchone()
+        self.gap = RecordingsGap(*found) if found else None
+
+    # ---- what comes -------------------------------------------------------------------------------------------
+
+    def write(self, moved: Sequence[Moved], ended: Sequence[Finished]) -> None:
+        """What a flush brings. For the usual execution, which begins and ends within it, this calls only the
+        encoder."""
+        if not self._bounds.bytes_max:
+            return
+        ends = {each.execution.recording: each.execution for each in ended}
+        ends.pop(0, None)
+        new: dict[int, list[Struct]] = {}
+        counts: dict[int, int] = {}
+        later: list[Moved] = []
+        for recording, number, move in moved:
+            if not number:
+                new[recording], counts[recording] = [move], 1
+            elif recording in counts and counts[recording] == number:
+                new[recording] += (move,)
+                counts[recording] = number + 1
+            else:
+                later += ((recording, number, move),)
+        parts = parts_of(later)
+        unusual = {part.recording for part in parts} | self._heads_from(min(new, default=None))
+        small = min(_IN_HEAD_BYTES_MAX, self._bounds.execution_bytes_max)
+        encoded = list(map(encode_moves, new.values()))
+        rows: list[tuple[int, int, float, bytes]] = []
+        begun: list[Part] = []
+        for (recording, count), moves, size in zip(counts.items(), encoded, map(len, encoded), strict=True):
+            x = ends[recording] if recording in ends else None  # noqa: SIM401 - no call
+            is_retried = x is not None and (x.moves != count or x.number != recording)
+            if size > small or is_retried or recording in unusual:
+                begun += (Part(recording, 0, count, moves),)
+                continue
+            rows += ((recording, count, 0.0 if x is None else x.finished_at, moves),)
+            self._pending.bytes += size + ROW_BYTES
+            if x is not None:
+                del ends[recording]
+        self._insert(_PUT_NEW, rows)
+        parts = begun + parts
+        news = [Head(part.recording, part.first + part.count) for part in parts]
+        news += [
+            Head(n, x.moves, x.finished_at, None if x.number == n else x.number) for n, x in ends.items()
+        ]
+        self._merge(news, parts)
+
+    def copy_in(self, page: RecordingsPage, *, flushed_at: float) -> None:
+        """A page of the gap. `executions` has all that had ended before `flushed_at`, unless retention has come by."""
+        connection, numbers = self._connection, json.dumps([head.number for head in page.heads])
+        self.reseal([head.number for head in page.heads if head.seen == RESEALED], now=flushed_at)
+        self._merge(page.heads, page.parts)
+        self._remove(
+            f"number IN {_LISTED} AND ended > 0 AND ended < ?2 AND seen <> {RESEALED} AND NOT EXISTS "  # noqa: S608 - our own names
+            "(SELECT 1 FROM executions WHERE executions.number = coalesce(retried_as, recordings.number))",
+            (numbers, flushed_at),
+        )
+        if page.next is None:
+            self.close_gap()
+        else:
+            connection.execute("UPDATE recordings_gap SET below = ?, first = ?", page.next)
+
+    def _heads_from(self, number: int | None) -> set[int]:
+        """None, unless the log is applied again."""
+        found = self._connection.execute("SELECT number FROM recordings WHERE number >= ?", (number,))
+        return {number for (number,) in found}
+
+    def _merge(self, news: Sequence[Head], parts: Iterable[Part]) -> None:
+        """`news`: what is known of each recording that has parts here, and of others."""
+        if not news:
+            return
+        by_recording: defaultdict[int, list[Part]] = defaultdict(list)
+        for part in parts:
+            if 0 <= part.first < MOVES_MAX:
+                by_recording[part.recording].append(part)
+        found = self._connection.execute(
+            f"SELECT {HEAD} FROM recordings WHERE number IN {_LISTED}",  # noqa: S608 - our own names
+            (json.dumps([each.number for each in news]),),
+        )
+        heads = {row[0]: Head(*row) for row in found}
+        known = set(heads)
+        for each in news:
+            head = heads.setdefault(each.number, Head(each.number))
+            if (each.seen, each.ended) > (head.seen, head.ended):
+                head.seen, head.ended, head.retried_as = each.seen, each.ended, each.retried_as
+        taken: list[Part] = []
+        changed: list[tuple[Any, ...]] = []
+        for number, head in heads.items():
+            before = head.beside
+            taken += self._take(head, by_recording[number])
+            if number in known or head.beside or self._may_be_filled(number):
+                self._pending.bytes += head.beside - before + (0 if number in known else ROW_BYTES)
+                changed.append(astuple(head))
+        self._insert(_PUT_PARTS, [(place_of(p.recording, p.first), p.count, p.moves) for p in taken])
+        self._insert(_PUT_HEADS, changed)
+
+    def _take(self, head: Head, parts: list[Part]) -> list[Part]:
+        """Those to be written; `head` counts them."""
+        if head.seen == RESEALED or not parts:
+            return []
+        may_be_filled = self._may_be_filled(head.number)
+        if may_be_filled and head.beside:
+            parts = parts + self._take_out_loose(head, min(part.first for part in parts))
+        taken: list[Part] = []
+        for part in sorted(parts, key=lambda part: (part.first, -part.count)):
+            following, is_cut = follow(head, part, self._bounds.execution_bytes_max)
+            if following is not None:
+                taken.append(following)
+            elif may_be_filled and part.first > head.kept and not (taken and taken[-1].first == part.first):
+                taken.append(part)
+            if is_cut:
+                self._pending.cut += 1
+                break
+        head.beside += sum([len(part.moves) + ROW_BYTES for part in taken])
+        return taken
+
+    def _take_out_loose(self, head: Head, first: int) -> list[Part]:
+        """Those that parts from the move `first` on may reach, or replace."""
+        low = place_of(head.number)
+        where = "FROM recording_parts WHERE place BETWEEN ? AND ?"
+        places = (low + max(first, head.kept), low + MOVES_MAX)
+        rows = self._connection.execute(
+            f"SELECT place, count, CAST(moves AS BLOB) {where}", places
+        ).fetchall()
+        if rows:
+            self._connection.execute(f"DELETE {where}", places)
+        head.beside -= sum([len(moves) + ROW_BYTES for _, _, moves in rows])
+        return [Part(head.number, place - low, count, moves) for place, count, moves in rows]
+
+    def _may_be_filled(self, number: int) -> bool:
+        return self.gap is not None and number < self.gap.below
+
+    def _insert(self, statement: str, rows: Sequence[tuple[Any, ...]]) -> None:
+        """In statements of few sizes: each is compiled once."""
+        at = 0
+        for count in (_ROWS_AT_ONCE, 16, 1):
+            while len(rows) - at >= count:
+                marks = ", ".join([f"({', '.join('?' * len(rows[0]))})"] * count)
+                self._connection.execute(
+                    statement.format(marks), [*chain.from_iterable(rows[at : at + count])]
+                )
+                at += count
+
+    # ---- what goes --------------------------------------------------------------------------------------------
+
+    def tidy(self, now: float, *, added: int) -> None:
+        """A bounded piece of what is too old or too much, and the sum of the rest: last in each transaction that
+        changes anything. `added`: recordings that it has brought."""
+        pending, bounds = self._pending, self._bounds
+        oldest = "ended > 0 AND ended < ? ORDER BY ended LIMIT ?"
+        self._remove(oldest, (now - bounds.keep_s, max(_GONE_ROWS, 2 * added)))
+        enough = max(bounds.bytes_max, self.figures.bytes - _GONE_BYTES)
+        for order in ("ended > 0 ORDER BY ended", "ended = 0 ORDER BY number"):
+            while pending.bytes > enough and (rows := self._sizes(f"{order} LIMIT ?", (_GONE_ROWS,))):
+                count, left = 0, pending.bytes
+                while count < len(rows) and left > enough:
+                    left -= rows[count][2]
+                    count += 1
+                self._delete(rows[:count])
+                pending.dropped += count
+        self._note_size()
+
+    def forget(self, executions: Sequence[int]) -> None:
+        """These rows of `executions` are deleted. One that was retried since keeps its recording."""
+        numbers = (json.dumps(executions),)
+        self._remove(f"number IN {_LISTED} AND +ended > 0 AND retried_as IS NULL", numbers)
+        self._remove(f"retried_as IN {_LISTED} AND +ended > 0", numbers)
+
+    def reseal(self, recordings: Collection[int], *, now: float) -> None:
+        """Delete them, and take none of their moves for as long as another node, or the log, may bring them."""
+        if numbers := sorted(set(recordings) - {0}):
+            self._remove(f"number IN {_LISTED}", (json.dumps(numbers),))
+            self._insert(_PUT_HEADS, [astuple(Head(number, RESEALED, now)) for number in numbers])
+            self._pending.bytes += ROW_BYTES * len(numbers)
+
+    def of_executions(self, rows: Sequence[tuple[int, str]]) -> list[int]:
+        """The recordings here of the executions with these (number, id), by whichever number those are here."""
+        query = (
+            "WITH theirs (number) AS (VALUES (?1) UNION SELECT number FROM executions WHERE id = ?2) "
+            "SELECT number FROM recordings WHERE number IN theirs UNION "
+            "SELECT number FROM recordings WHERE retried_as IN theirs"
+        )
+        return [number for row in rows for (number,) in self._connection.execute(query, row)]
+
+    def _remove(self, condition: str, values: Sequence[Any]) -> None:
+        self._delete(self._sizes(condition, values))
+
+    def _sizes(self, condition: str, values: Sequence[Any]) -> list[list[int]]:
+        """(number, bytes of its parts, all its bytes), in one step of the statement."""
+        query = (
+            f"SELECT json_group_array(json_array({_SIZE})) FROM (SELECT * FROM recordings WHERE {condition})"  # noqa: S608 - our own names
+        )
+        rows: list[list[int]] = json.loads(self._connection.execute(query, values).fetchone()[0])
+        return rows
+
+    def _delete(self, rows: Sequence[Sequence[int]]) -> None:
+        if not rows:
+            return
+        connection = self._connection
+        connection.execute(
+            f"DELETE FROM recordings WHERE number IN {_LISTED}",  # noqa: S608 - our own names
+            (json.dumps([row[0] for row in rows]),),
+        )
+        connection.executemany(
+            "DELETE FROM recording_parts WHERE place BETWEEN ? AND ?",
+            [(place_of(number), place_of(number, MOVES_MAX)) for number, beside, _ in rows if beside],
+        )
+        self._pending.bytes -= sum([row[2] for row in rows])
+        connection.execute("PRAGMA incremental_vacuum(256)")
+
+    def _note_size(self) -> None:
+        if self._pending.bytes != self.figures.bytes:
+            self._connection.execute(
+                "INSERT OR REPLACE INTO recordings_size VALUES (1, ?)", (self._pending.bytes,)
+            )
+
+    # ---- the gap ----------------------------------------------------------------------------------------------
+
+    def mark_gap(self, index: int, *, since: float, below: int) -> None:
+        """See `HistoryStore.mark_gap`."""
+        if self._bounds.bytes_max:
+            values = (index, since if self.gap is None else min(since, self.gap.since), below)
+            self._connection.execute("INSERT OR REPLACE INTO recordings_gap VALUES (1, ?, ?, ?, 0)", values)
+
+    def after_snapshot(self, *, accepted: int, going_on: Collection[int]) -> None:
+        """`going_on`: recordings of which more will be heard. The others that were live here have ended unseen, and
+        nothing would ever remove them: the copy brings them anew, if they are still kept."""
+        self._remove(f"ended = 0 AND number NOT IN {_LISTED}", (json.dumps(list(going_on)),))
+        self._note_size()
+        self._connection.execute("UPDATE recordings_gap SET below = ?1 WHERE below > ?1", (accepted + 1,))
+
+    def close_gap(self) -> None:
+        """Nothing is missing, or nobody has it."""
+        self._connection.execute("DELETE FROM recordings_gap")

@@ -13,6 +13,7 @@ from math import inf
 from typing import Any, Final
 
 from node.coordinator.state.store import records
+from node.coordinator.state.store.recordings import RecordingStore
 from node.coordinator.state.store.spared import Spared
 from node.coordinator.state.store.untaken import Untaken
 
@@ -32,6 +33,7 @@ class Retention:
         connection: sqlite3.Connection,
         tags_of: Callable[[dict[str, str], str], list[str]],
         untaken: Untaken,
+        recordings: RecordingStore,
         *,
         keep_s: float,
         keep_count_max: int,
@@ -39,6 +41,7 @@ class Retention:
         self._connection = connection
         self._tags_of = tags_of
         self._untaken = untaken
+        self._recordings = recordings
         self._keep_s = keep_s
         self._keep_count_max = keep_count_max
         self.begin_again()
@@ -117,6 +120,7 @@ class Retention:
     def _delete(self, gone: Sequence[Row], *, plans_before: float) -> None:
         connection = self._connection
         connection.executemany("DELETE FROM executions WHERE number = ?", [row[:1] for row in gone])
+        self._recordings.forget([row[0] for row in gone])
         self._untaken.removed([row[:2] for row in gone])
         tags = [(tag, row[0]) for row in gone for tag in self._tags_of(json.loads(row[3] or "{}"), row[2])]
         if self._has_spared:  # below them there may be any number that stay

@@ -50,6 +50,15 @@ def to_flush(connection: sqlite3.Connection, job: FlushJob, *, keeps_aside: bool
     return rows
 
 
+def recordings_outdated(job: FlushJob, rows: Sequence[FinishedRow]) -> list[int]:
+    """Those with values that a later record has sealed. `rows`: what `to_flush` has left of the job."""
+    found = list(filter(None, map(attrgetter("unrecorded"), job.ended)))
+    if len(rows) < len(job.finished):
+        current = {row.number for row in rows}
+        found += [each.execution.recording for each in job.ended if each.execution.number not in current]
+    return found
+
+
 def before_copy(connection: sqlite3.Connection, rows: Sequence[_Row], times: Mapping[int, float]) -> None:
     """Take out the records that another node has later ones of."""
     for row in rows:

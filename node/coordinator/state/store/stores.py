@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol, TypeVar
 from node.coordinator.settings import Settings
 from node.coordinator.state.audit_chain import AuditRow
 from node.coordinator.state.effects import Finished, Recorded
+from node.coordinator.state.levels import RECORDING_LEVEL
 from node.coordinator.state.recordings import Moved, Part, parts_of
 from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import State
@@ -26,10 +27,13 @@ from node.coordinator.state.store.audit import AuditGap, AuditRange, Place
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.history import Gap, HistoryPage, HistoryReader, HistoryStore
 from node.coordinator.state.store.live import LiveStore
+from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
+from node.coordinator.state.store.recordings import Bounds
 from node.coordinator.state.store.retention import PLAN_REFRESH_S
 from node.coordinator.state.store.spared import Spared
 from node.coordinator.state.store.untaken import Backlog, Taken
 from node.coordinator.state.tables import encode
+from node.errors import Unavailable
 
 log = logging.getLogger(__name__)
 
@@ -84,6 +88,11 @@ class Stores:
             keep_count_max=settings.history_keep_max,
             audit_keep_s=float("inf") if settings.audit_archive else settings.audit_keep_s,
             audit_keep_max=settings.audit_rows_max,
+            recordings=Bounds(
+                settings.recordings_execution_bytes_max,
+                settings.recordings_bytes_max,
+                settings.recordings_keep_s,
+            ),
         )
         self._reader = HistoryReader(directory / "history.db")
         self._ended: list[Finished] = []
@@ -120,6 +129,7 @@ class Stores:
             # It is written first, so a snapshot was being installed when the node died, or the file was lost.
             if history.gap is None or history.gap.log_index != self._live_index:
                 history.mark_gap(self._live_index, since=0.0)
+            self._recordings_after_snapshot(state)
             history.skip_to(self._live_index, accepted=state.accepted)
         history.audit.look_for_gap(Place(state.audit.number, state.audit.hash))
         return state, self._live_index, term
@@ -158,15 +168,40 @@ class Stores:
         lines = {row.line: row for row in written} | fresh
         return [lines[line] for line in sorted(lines, reverse=True)][:limit]
 
-    def add_moves(self, moved: Iterable[Moved]) -> None:
-        """New moves of recordings; `recording` has them at once."""
+    def add_moves(self, moved: Iterable[Moved]) -> int:
+        """New moves of recordings; `recording` has them at once. Returns how many no flush has taken yet."""
+        waiting = len(self._moved)
+        if waiting >= self._settings.moves_waiting_max or not self._settings.recordings_bytes_max:
+            return waiting
         self._moved += moved
+        return len(self._moved)
 
     async def recording(self, number: int, *, moves: int = 0) -> list[Part]:
-        """What is kept of the recording that `Execution.recording` names, written or not."""
+        """What is kept of the recording that `Execution.recording` names, written or not: from its first move on, in
+        order, without overlap. Raises Unavailable when it has fewer than `moves`, and the copy may bring more."""
+        if not number or not self._settings.recordings_bytes_max:
+            return []
+        gap, bytes_max = self.recordings_gap, self._settings.recordings_execution_bytes_max
+        fresh = self._unwritten_moves(number)
+        parts = await self.read_history(lambda history: history.recording(number, parts_of(fresh), bytes_max))
+        if gap is not None and number < gap.below and sum([part.count for part in parts]) < moves:
+            raise Unavailable(
+                "this node is still copying the recordings of executions from another voter; try again shortly"
+            )
+        return parts
+
+    async def has_recording(self, number: int) -> bool:
+        """Whether `recording` has its first move; none is read."""
+        if not number or not self._settings.recordings_bytes_max:
+            return False
+        is_unwritten = any(each[1] == 0 for each in self._unwritten_moves(number))
+        return await self.read_history(
+            lambda history: history.has_recording(number, is_unwritten=is_unwritten)
+        )
+
+    def _unwritten_moves(self, number: int) -> list[Moved]:
         waiting = self._moved if self._job is None else self._job.moved + self._moved
-        fresh = parts_of([each for each in waiting if each[0] == number])
-        return await self.read_history(lambda history: history.recording(number)) + fresh
+        return [each for each in waiting if each[0] == number]
 
     def ended_in_memory(self, execution_id: str) -> Finished | None:
         """One that history.db may not have yet."""
@@ -213,9 +248,16 @@ class Stores:
         return self._history.audit.gap
 
     @property
+    def recordings_gap(self) -> RecordingsGap | None:
+        """What may be missing there of recordings; None: nothing."""
+        return self._history.recordings.gap
+
+    @property
     def is_whole(self) -> bool:
-        """Neither is missing anything."""
-        return self._history.gap is None and self._history.audit.gap is None and not self._is_copying_audit
+        """None of them is missing anything."""
+        history = self._history
+        has_gap = history.gap or history.audit.gap is not None or history.recordings.gap
+        return not has_gap and not self._is_copying_audit
 
     @property
     def history_index(self) -> int:
@@ -227,6 +269,13 @@ class Stores:
         spared = self.spared()
         return await self._write(
             lambda: self._exclusively(lambda: self._history.copy_in(page, gap, now=now, spared=spared))
+        )
+
+    async def copy_recordings(self, page: RecordingsPage, gap: RecordingsGap) -> None:
+        """Write a page that was copied. Raises sqlite3.OperationalError when it cannot be written."""
+        history, live = self._history, self._live
+        await self._write(
+            lambda: self._exclusively(lambda: history.copy_recordings(page, gap, flushed_at=live.now()))
         )
 
     async def copy_audit(self, found: AuditRange) -> int:
@@ -366,6 +415,7 @@ class Stores:
             since = self._live.now()
             self._history.mark_gap(index, since=since)
             state, installed = self._live.install(chunks)
+            going_on = self._recordings_after_snapshot(state)
             self._history.skip_to(installed, accepted=state.accepted)
             self._history.audit.look_for_gap(Place(state.audit.number, state.audit.hash))
             self.skipped = (since if self.skipped is None else self.skipped[0], state.now)
@@ -377,10 +427,21 @@ class Stores:
                 self._audited = job.audited + self._audited
                 self._recorded = job.recorded + self._recorded
                 self._moved = job.moved + self._moved
+            self._moved = [each for each in self._moved if each[0] in going_on]
         return state, installed
+
+    def _recordings_after_snapshot(self, state: State) -> set[int]:
+        """Those of executions that are live in it, or whose end waits for a flush."""
+        going_on = {x.recording for x in state.executions.values()}
+        going_on.update(each.execution.recording for each in list(self._by_id.values()))
+        self._history.recordings_after_snapshot(
+            accepted=state.accepted, going_on=going_on if state.level >= RECORDING_LEVEL else None
+        )
+        return going_on
 
     def stats(self) -> dict[str, Any]:
         """Gauges for the status page."""
+        recordings, gap = self._history.recordings.figures, self.recordings_gap
         return {
             "durable_index": self.durable_index,
             "flushes": self.flushes,
@@ -389,5 +450,9 @@ class Stores:
             "history_waiting": len(self._by_id),
             "history_complete": self.is_whole,
             "history_copy_below": self.gap.below if self.gap is not None else 0,
+            "recordings_bytes": recordings.bytes,
+            "recordings_cut_total": recordings.cut,
+            "recordings_dropped_total": recordings.dropped,
+            "recordings_copy_below": gap.below if gap is not None else 0,
             "problem": self.problem,
         }
