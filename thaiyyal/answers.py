@@ -59,6 +59,7 @@ class Step:
     error: ExecutionError | None = None
     waits_for: str | None = None
     usage: Usage | None = None
+    child: str | None = None  # the execution that it has started; only in a moment
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ What it takes care of:
   `client.calendars` (schedules.py); who is let in: `client.access` (access.py), credentials.py for how.
 - Executions that have ended, as tables: `client.analytics` (analytics.py).
 - What they cost, prices, budgets and sizes: `client.cost` (cost.py).
+- An execution as it was at any event: `at`, `evaluate` and `origin` (moments.py); `fork` (forks.py).
 - GraphQL: `client.graphql` and `client.subscribe` (graphql.py).
 - Errors are `ApiError` (the node said no; `.code` is stable), `Unreachable` (nobody answered), or `WaitsForAgreement`
   (by a rule others have to agree first: `client.decisions`, decisions.py; `when_held` waits for them, held.py).
@@ -36,11 +37,12 @@ from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterable, 
 from dataclasses import replace
 from queue import SimpleQueue
 from types import TracebackType
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Literal, TypeVar, Unpack, overload
 from urllib.parse import quote
 
 import aiohttp
 
+from thaiyyal import forks
 from thaiyyal.access import AccessCalls, SyncAccess
 from thaiyyal.analytics import Analytics, SyncAnalytics
 from thaiyyal.answers import (
@@ -70,7 +72,8 @@ from thaiyyal.cost import Cost, SyncCost
 from thaiyyal.decisions import DecisionCalls, SyncDecisions
 from thaiyyal.drafts import DraftCalls, SyncDrafts
 from thaiyyal.erasure import ErasureCalls, SyncErasure
-from thaiyyal.errors import ApiError, ClientError, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.forks import Forecast, ForkOptions
 from thaiyyal.graphql import GraphQLAnswer, GraphQLCalls, GraphQLError
 from thaiyyal.held import AnswerLost, HeldCalls, NotDone, WhenHeld
 from thaiyyal.letters import LetterCalls, SyncLetters
@@ -78,6 +81,7 @@ from thaiyyal.logins import LoginCalls, SyncLogins
 from thaiyyal.logs import StepLine, line_of
 from thaiyyal.marks import MarkCalls, SyncMarks
 from thaiyyal.migrations import MigrationCalls, SyncMigrations
+from thaiyyal.moments import Evaluation, Moment, MomentCalls, Origin, Seq, Where
 from thaiyyal.names import Pin
 from thaiyyal.packages import PackageCalls, SyncPackages
 from thaiyyal.people import PeopleCalls, SyncPeople
@@ -112,6 +116,7 @@ __all__ = [
     "GraphQLAnswer",
     "GraphQLError",
     "NotDone",
+    "NotRecorded",
     "Page",
     "RetrySettings",
     "Start",
@@ -158,6 +163,7 @@ class Client:
         self._connection = Connection(addresses, token=token, tenant=tenant, ca=ca, retry=retry, why=why)
         self._connection.after_hold = HeldCalls(self._connection, when_held or WhenHeld()).answer
         self._graphql = GraphQLCalls(self._connection)
+        self._moments = MomentCalls(self._connection)
         self.cluster = ClusterCalls(self._connection)
         self.access = AccessCalls(self._connection)
         self.logins = LoginCalls(self._connection)
@@ -435,23 +441,59 @@ class Client:
         value = await sent_ahead(self._connection, value)
         return await self._operate(execution_id, what, value=value, path=list(path), reason=reason, by=by)
 
+    @overload
     async def fork(
         self,
         execution_id: str,
-        from_step: str,
+        from_step: str | None = None,
         *,
-        inputs: Mapping[str, Any] | None = None,
-        results: Mapping[str, Any] | None = None,
-        reason: str = "",
-        by: str = "",
-    ) -> Execution:
-        """A new execution with the results that this one had before a step; `inputs` and `results` replace some."""
-        fields: dict[str, Any] = {"from_step": from_step, "reason": reason, "by": by}
-        if inputs is not None:
-            fields["inputs"] = await fields_ahead(self._connection, dict(inputs))
-        if results is not None:
-            fields["results"] = await fields_ahead(self._connection, dict(results))
-        return await self._operate(execution_id, "fork", **fields)
+        dry_run: Literal[False] = False,
+        **options: Unpack[ForkOptions],
+    ) -> Execution: ...
+    @overload
+    async def fork(
+        self,
+        execution_id: str,
+        from_step: str | None = None,
+        *,
+        dry_run: Literal[True],
+        **options: Unpack[ForkOptions],
+    ) -> Forecast: ...
+    async def fork(
+        self,
+        execution_id: str,
+        from_step: str | None = None,
+        *,
+        dry_run: bool = False,
+        **options: Unpack[ForkOptions],
+    ) -> Execution | Forecast:
+        """A new execution with what this one had before a step (of the round `path`), or after the event `at`.
+
+        `inputs` replace its inputs, `results` some results (`{"discount[2]": …}`), `workflow` or `version` its
+        definition; `paused` starts it held. With `dry_run` nothing starts: the answer says what is kept and what runs.
+        """
+        return await forks.fork(self._connection, execution_id, from_step, dry_run=dry_run, **options)
+
+    async def at(
+        self,
+        execution_id: str,
+        seq: Seq = "last",
+        *,
+        path: Sequence[int] | None = None,
+        step: str | None = None,
+    ) -> Moment:
+        """The execution as it was after an event; with `step` what that one got and gave. Raises NotRecorded."""
+        return await self._moments.at(execution_id, seq, path=path, step=step)
+
+    async def evaluate(
+        self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[Where]
+    ) -> Evaluation:
+        """What an expression gives after the event `at`; with `first` the first event, from `at` on, where it holds."""
+        return await self._moments.evaluate(execution_id, expression, where, first=first)
+
+    async def origin(self, execution_id: str, expression: str, **where: Unpack[Where]) -> Origin:
+        """Where the value of an expression came from, back to inputs, signals and answers from outside."""
+        return await self._moments.origin(execution_id, expression, where)
 
     async def fetch(self, value: Any) -> Any:
         """A result with what is too big for an answer, and only named there: `{"$payload": …, "bytes": …}`."""
@@ -889,21 +931,57 @@ class SyncClient:
         """See Client.skip."""
         return self._wait(self._client.skip(execution_id, step, value, path=path, reason=reason, by=by))
 
+    @overload
     def fork(
         self,
         execution_id: str,
-        from_step: str,
+        from_step: str | None = None,
         *,
-        inputs: Mapping[str, Any] | None = None,
-        results: Mapping[str, Any] | None = None,
-        reason: str = "",
-        by: str = "",
-    ) -> Execution:
+        dry_run: Literal[False] = False,
+        **options: Unpack[ForkOptions],
+    ) -> Execution: ...
+    @overload
+    def fork(
+        self,
+        execution_id: str,
+        from_step: str | None = None,
+        *,
+        dry_run: Literal[True],
+        **options: Unpack[ForkOptions],
+    ) -> Forecast: ...
+    def fork(
+        self,
+        execution_id: str,
+        from_step: str | None = None,
+        *,
+        dry_run: bool = False,
+        **options: Unpack[ForkOptions],
+    ) -> Execution | Forecast:
         """See Client.fork."""
-        forking = self._client.fork(
-            execution_id, from_step, inputs=inputs, results=results, reason=reason, by=by
-        )
-        return self._wait(forking)
+        if dry_run:
+            return self._wait(self._client.fork(execution_id, from_step, dry_run=True, **options))
+        return self._wait(self._client.fork(execution_id, from_step, **options))
+
+    def at(
+        self,
+        execution_id: str,
+        seq: Seq = "last",
+        *,
+        path: Sequence[int] | None = None,
+        step: str | None = None,
+    ) -> Moment:
+        """See Client.at."""
+        return self._wait(self._client.at(execution_id, seq, path=path, step=step))
+
+    def evaluate(
+        self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[Where]
+    ) -> Evaluation:
+        """See Client.evaluate."""
+        return self._wait(self._client.evaluate(execution_id, expression, first=first, **where))
+
+    def origin(self, execution_id: str, expression: str, **where: Unpack[Where]) -> Origin:
+        """See Client.origin."""
+        return self._wait(self._client.origin(execution_id, expression, **where))
 
     def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """See Client.terminate."""

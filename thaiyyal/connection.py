@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 import aiohttp
 
 from thaiyyal.credentials import is_here
-from thaiyyal.errors import ApiError, ClientError, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
 from thaiyyal.files import File, from_json, to_json
 from thaiyyal.kept_logins import Login, changing_logins, keep_login, login_of
 from thaiyyal.ways import Way, Ways
@@ -663,7 +663,8 @@ def _refusal(response: aiohttp.ClientResponse, content: bytes) -> Exception:
             f"{response.url.origin()} is no node, and leads to {place[:200]}; give the address of that server"
         )
         return ApiError(response.status, {"code": "redirected", "detail": text})
-    error = ApiError(response.status, _problem(content, response.status))
+    problem = _problem(content, response.status)
+    error = (NotRecorded if problem.get("code") == "not_recorded" else ApiError)(response.status, problem)
     if response.status not in _REPEATED:
         return error
     wait = error.retry_after_s or seconds_of(response.headers.get("Retry-After"))

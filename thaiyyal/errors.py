@@ -53,4 +53,15 @@ class ApiError(ClientError):
         self.request_id: str = str(problem.get("request_id", ""))
         self.retry_after_s: float | None = problem.get("retry_after_s")
         self.limit: str | None = problem.get("limit")  # that was met, of a 429
+        self.position: int | None = problem.get("position")  # in a wrong expression, from 0
+        self.last_event: int | None = problem.get("last_event")  # where a later one was asked for
         ClientError.__init__(self, f"{self.code}: {self.detail or self.title}")  # MutationWaits has two bases
+
+
+class NotRecorded(ApiError):
+    """The recording of the execution does not reach this event. `last_event` is the last that it does reach, 0 where
+    there is none; `exact_until` the first that is computed otherwise than it happened, if that is why."""
+
+    def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
+        super().__init__(status, problem)
+        self.exact_until: int | None = problem.get("exact_until")
