@@ -126,7 +126,7 @@ def read_bytes(path: str, most: int) -> bytes:
         raise exits.Stop("@ names no file; a text that begins with an at-sign has two of them", exits.USAGE)
     try:
         if path == "-":
-            _take_standard_input()
+            take_standard_input()
             content = sys.stdin.buffer.read(most + 1)
         else:
             with Path(path).open("rb") as file:
@@ -158,7 +158,7 @@ def text_of(path: str, content: bytes) -> str:
     return text
 
 
-def _take_standard_input() -> None:
+def take_standard_input() -> None:
     """It can be read to its end once: whoever comes later would take nothing for what was given."""
     meta = click.get_current_context().meta
     if _TAKEN in meta:

@@ -9,7 +9,7 @@ import io
 import sys
 from typing import Final
 
-_STAND_INS: Final = str.maketrans("✓✗■▶◷–·…×└━", "+x#>~-..x+-")
+_STAND_INS: Final = str.maketrans("✓✗■▶◷–·…×└━→", "+x#>~-..x+->")
 _HANDLER: Final = "thaiyyal.stand_in"
 _ASCII: Final = "thaiyyal_ascii"
 """click takes a stream in `ascii` for one that nobody has set up, and writes UTF-8 to it."""

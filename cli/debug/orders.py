@@ -1,0 +1,171 @@
+"""What is typed in the dialogue, as orders. Pure.
+
+A line whose first word is a command is that command; any other is an expression.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+import shlex
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final, Literal
+
+HELP: Final = {
+    "next": ("next [N]", "one event on, or N; Enter repeats it"),
+    "back": ("back [N]", "one event back, or N"),
+    "goto": ("goto 12|last|STEP[2]", "to an event, or to the end of a step"),
+    "into": ("into [2|STEP[2]]", "stay within a round of a loop, or go into a child execution"),
+    "out": ("out", "leave that round or child"),
+    "first": ("first EXPR", "to the first event after which this holds"),
+    "origin": ("origin EXPR", "where this value came from"),
+    "show": ("show [STEP[2]]", "everything at this event, or what one step got and gave"),
+    "print": ("print EXPR", "the whole value; also for names like `next`"),
+    "fork": ("fork [OPTIONS]", "a new execution from this event; see `fork --help`"),
+    "help": ("help", "this list"),
+    "quit": ("quit", "or Ctrl-D; Ctrl-C only ends a request"),
+}
+_SHORT: Final = {"n": "next", "b": "back", "p": "print", "q": "quit", "exit": "quit", "?": "help"}
+_NUMBER: Final = r"[0-9]{1,9}"
+_NAMED: Final = re.compile(rf"""(?:"([^"]+)"|'([^']+)'|(.+?))((?:\[{_NUMBER}\])*)""")
+
+
+class CannotDo(Exception):
+    """A line is no order, or there is nothing where it leads; the text says what to type."""
+
+
+@dataclass(frozen=True, slots=True)
+class Named:
+    """A step, with as much of its round as was given: `discount[2]`."""
+
+    step: str
+    path: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """So many events on; back if negative."""
+
+    by: int
+
+
+@dataclass(frozen=True, slots=True)
+class Goto:
+    """None: the last event."""
+
+    target: int | Named | None
+
+
+@dataclass(frozen=True, slots=True)
+class Into:
+    """A number is a round of the loop at hand; None: whatever is at hand."""
+
+    target: int | Named | None
+
+
+@dataclass(frozen=True, slots=True)
+class Show:
+    """None: the whole moment."""
+
+    target: Named | None
+
+
+@dataclass(frozen=True, slots=True)
+class Ask:
+    """Something about an expression; `value`: it stands alone on its line."""
+
+    what: Literal["value", "print", "first", "origin"]
+    expression: str
+
+
+@dataclass(frozen=True, slots=True)
+class Fork:
+    """`arguments` as a shell would give them."""
+
+    arguments: tuple[str, ...]
+
+
+Order = Move | Goto | Into | Show | Ask | Fork | Literal["out", "help", "quit"]
+
+
+def order_of(line: str) -> Order:
+    """Of a line that is not empty. Raises CannotDo."""
+    word, *others = line.split(None, 1)
+    rest = others[0].strip() if others else ""
+    match _SHORT.get(word, word):
+        case "next" | "back" as way:
+            count = _number(rest or "1")
+            if not count:
+                raise _misused(way, line)
+            return Move(count if way == "next" else -count)
+        case "goto" if rest:
+            return Goto(None if rest == "last" else _target(rest))
+        case "into":
+            return Into(_target(rest) if rest else None)
+        case "show":
+            return Show(_named(rest) if rest else None)
+        case "first" | "origin" | "print" as what if rest:
+            return Ask(what, rest)
+        case "fork":
+            try:
+                return Fork(tuple(shlex.split(rest)))
+            except ValueError as error:
+                raise CannotDo(f"the options of fork are read as by a shell: {str(error).lower()}") from None
+        case "help":
+            return "help"
+        case "out" | "quit" as bare if not rest:
+            return bare
+        case known if known in HELP:
+            raise _misused(known, line)
+    return Ask("value", line.strip())
+
+
+def near_command(expression: str) -> str | None:
+    """The command that may have been meant by what has failed as an expression."""
+    return next(iter(difflib.get_close_matches(expression.split()[0], HELP, n=1, cutoff=0.74)), None)
+
+
+def path_of(text: str) -> tuple[int, ...]:
+    """A round as an option has it: `2`, `2,0`, `2.0` or `[2][0]`. Raises ValueError."""
+    if not re.fullmatch(rf"(?:{_NUMBER}(?:[.,]{_NUMBER})*)?|(?:\[{_NUMBER}\])+", text):
+        raise ValueError(
+            f"{text!r} is no round: give numbers from 0, the outermost loop first, such as 2 or 2,0"
+        )
+    return tuple(map(int, re.findall(_NUMBER, text)))
+
+
+def completions(before: str, begun: str, *, steps: Iterable[str], inputs: Iterable[str]) -> list[str]:
+    """What the word `begun` may become; `before` is the line up to it."""
+    words = before.split()
+    if len(words) == 1 and words[0] in ("goto", "into", "show"):
+        known = [f'"{step}"' if step.isdigit() or step == "last" else step for step in steps]
+    else:
+        known = [_field("node", step) for step in steps] + [_field("inputs", name) for name in inputs]
+        if not words:
+            known += [f"{command} " for command in HELP]
+    return sorted({word for word in known if word.startswith(begun) and word.isprintable()})
+
+
+def _field(of: str, name: str) -> str:
+    return f"{of}.{name}" if name.isascii() and name.isidentifier() else f'{of}["{name}"]'
+
+
+def _number(text: str) -> int | None:
+    return int(text) if re.fullmatch(_NUMBER, text) else None
+
+
+def _target(text: str) -> int | Named:
+    number = _number(text)
+    return _named(text) if number is None else number
+
+
+def _named(text: str) -> Named:
+    found = _NAMED.fullmatch(text)
+    if found is None:
+        raise CannotDo("name a step, such as charge or discount[2]")
+    return Named(found[1] or found[2] or found[3], path_of(found[4]))
+
+
+def _misused(command: str, line: str) -> CannotDo:
+    return CannotDo(f"say `{HELP[command][0]}`; if this is an expression: print {line.strip()}")

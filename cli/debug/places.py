@@ -1,0 +1,122 @@
+"""Where a move leads, by the history of an execution. Pure.
+
+`events` is always the history from its first event to the last that can be shown.
+"""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from cli.debug.orders import CannotDo, Named
+from cli.debug.wording import named
+from cli.output import some
+from thaiyyal.client import Event
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """After the event `at`, None: the last. Without `path` and `step` things are seen as the event's own step does.
+
+    `within`: the loop whose round moves stay in, with the path of that round.
+    """
+
+    execution: str
+    at: int | None = None
+    path: tuple[int, ...] | None = None
+    step: str | None = None
+    within: Named | None = None
+
+
+def events_of(events: Sequence[Event], step: Named) -> list[Event]:
+    """Of a step in exactly this round."""
+    return [event for event in events if event.step == step.step and event.path == step.path]
+
+
+def events_within(events: Sequence[Event], round: Named) -> list[Event]:
+    """Of one round of a loop, and of the rounds in it. Empty where the history only sums the loop up."""
+    of_loop = events_of(events, Named(round.step, round.path[:-1]))
+    if not of_loop:
+        return []
+    end = of_loop[-1].seq if of_loop[-1].type in ("step_completed", "step_failed") else len(events)
+    return [event for event in events[of_loop[0].seq : end] if event.path[: len(round.path)] == round.path]
+
+
+def moved_within(events: Sequence[Event], round: Named, at: int, by: int) -> int:
+    """The event so many on or back in a round, or as far as it goes. Raises CannotDo at its end."""
+    seqs = [event.seq for event in events_within(events, round)]
+    ahead = [seq for seq in seqs if seq > at] if by > 0 else [seq for seq in reversed(seqs) if seq < at]
+    if not ahead:
+        raise CannotDo(
+            f"{named(round.step, round.path)} has no {'later' if by > 0 else 'earlier'} event: `out` leaves it"
+        )
+    return ahead[: abs(by)][-1]
+
+
+def meant(events: Sequence[Event], wanted: Named, here: tuple[int, ...]) -> Named:
+    """The step with its whole round. Of several that fit: the nearest to the round `here`, then the first. Raises
+    CannotDo for a step that the history does not have."""
+    if events_of(events, literal := Named(named(wanted.step, wanted.path))):
+        return literal  # its id has brackets
+    paths = sorted({event.path for event in events if event.step == wanted.step})
+    fitting = [path for path in paths if path[: len(wanted.path)] == wanted.path]
+    if fitting:
+        return Named(wanted.step, max(fitting, key=lambda path: _shared(path, here)))
+    if summing_up(events, wanted.step) is not None:
+        return Named(wanted.step, wanted.path or here or (0,))
+    if paths:
+        others = some(named(wanted.step, path) for path in paths)
+        raise CannotDo(f"there is no {named(wanted.step, wanted.path)}, only {others}")
+    near = difflib.get_close_matches(wanted.step, steps_in(events), n=1)
+    hint = f"did you mean {near[0]}?" if near else "`show` lists the steps"
+    raise CannotDo(f"no step {wanted.step} has begun in what is recorded: {hint}")
+
+
+def summing_up(events: Sequence[Event], step: str) -> Event | None:
+    """The last event of a loop that has the step in its body, and too many rounds to tell of each."""
+    told = (event for event in reversed(events) if event.type == "loop_progress")
+    return next((event for event in told if step in event.detail.get("steps", ())), None)
+
+
+def steps_in(events: Sequence[Event]) -> list[str]:
+    """Each once."""
+    return list(dict.fromkeys(event.step for event in events if event.step is not None))
+
+
+def is_loop(events: Sequence[Event], step: Named) -> bool:
+    """Whether it has begun to make rounds."""
+    return any(
+        event.type == "loop_progress" or event.detail.get("waits_for") == "loop"
+        for event in events_of(events, step)
+    )
+
+
+def loop_around(events: Sequence[Event], path: tuple[int, ...], at: int) -> Named:
+    """The round `path` with its loop: that which has begun last before the event `at`. Raises CannotDo."""
+    for event in reversed(events[:at]):
+        if event.path == path[:-1] and event.step is not None and event.detail.get("waits_for") == "loop":
+            return Named(event.step, path)
+    raise CannotDo(f"the history does not tell whose round {named('', path)} is")
+
+
+def child_of(events: Sequence[Event], step: Named, at: int) -> str | None:
+    """The execution that a step had started last at an event; if none, that which it started next."""
+    started = [(event.seq, child) for event in events_of(events, step) if (child := _child(event))]
+    earlier = [child for seq, child in started if seq <= at]
+    return earlier[-1] if earlier else started[0][1] if started else None
+
+
+def starter_of(events: Sequence[Event], child: str) -> Event | None:
+    """At which a step began to wait for this execution."""
+    return next((event for event in events if _child(event) == child), None)
+
+
+def _child(event: Event) -> str | None:
+    kind, _, name = str(event.detail.get("waits_for", "")).partition(" ")
+    return name if kind == "child" else None
+
+
+def _shared(one: tuple[int, ...], other: tuple[int, ...]) -> int:
+    """How many loops, from the outermost on, two paths are in the same round of."""
+    return sum(one[:depth] == other[:depth] for depth in range(1, min(len(one), len(other)) + 1))

@@ -1,0 +1,172 @@
+"""The pure parts of `debug`: what a line means, where a move leads, how answers are worded."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from rich.cells import cell_len
+
+from cli.debug import places, wording
+from cli.debug.orders import (
+    Ask,
+    CannotDo,
+    Fork,
+    Goto,
+    Into,
+    Move,
+    Named,
+    Order,
+    Show,
+    completions,
+    order_of,
+    path_of,
+)
+from tests.unit.cli.conftest import Command
+from thaiyyal.client import ApiError, Event, NotRecorded
+from thaiyyal.moments import origin_of
+
+
+@pytest.mark.parametrize(
+    ("line", "order"),
+    [
+        ("next", Move(1)),
+        ("b  12", Move(-12)),
+        ("goto 12", Goto(12)),
+        ("goto last", Goto(None)),
+        ('goto "12"[3]', Goto(Named("12", (3,)))),
+        ("goto my step[2][0]", Goto(Named("my step", (2, 0)))),
+        ("into", Into(None)),
+        ("into 0", Into(0)),
+        ("show 7", Show(Named("7"))),
+        ("first\tnode.a  < 0", Ask("first", "node.a  < 0")),
+        ("next.page", Ask("value", "next.page")),
+        ("print next + 1", Ask("print", "next + 1")),
+        ("""fork --inputs '{"a": 5}'""", Fork(("--inputs", '{"a": 5}'))),
+        ("exit", "quit"),
+    ],
+)
+def test_a_line_is_a_command_by_its_first_word_and_else_an_expression(line: str, order: Order) -> None:
+    assert order_of(line) == order
+
+
+@pytest.mark.parametrize(
+    "line", ["next + 1", "back 0", "next ²", "next " + "9" * 5000, "goto", "origin", "out > 3"]
+)
+def test_a_misused_command_says_how_it_is_evaluated_instead(line: str) -> None:
+    with pytest.raises(CannotDo, match=r"say `.*`; if this is an expression: print "):
+        order_of(line)
+
+
+def test_a_round_is_read_in_every_spelling_that_is_shown() -> None:
+    assert [path_of(text) for text in ("2,0", "2.0", "[2][0]", "")] == [(2, 0)] * 3 + [()]
+    with pytest.raises(ValueError, match="is no round"):
+        path_of("-1")
+
+
+def test_completion_offers_what_fits_the_place_in_the_line() -> None:
+    known: Any = {"steps": ["discount", "7", "my-step", "bad\x1b[2J"], "inputs": ["voucher"]}
+    assert completions("", "o", **known) == ["origin ", "out "]
+    assert completions("goto ", "", **known) == ['"7"', "discount", "my-step"]
+    assert completions("first ", "n", **known) == ["node.discount", 'node["7"]', 'node["my-step"]']
+
+
+LOOP = {"waits_for": "loop"}
+TOLD: list[tuple[str, str, tuple[int, ...], dict[str, Any]]] = [
+    ("step_waiting", "outer", (), LOOP),
+    ("step_waiting", "inner", (0,), LOOP),
+    ("step_waiting", "inner", (1,), LOOP),
+    ("step_completed", "work", (1, 0), {}),
+    ("step_completed", "work", (0, 0), {}),
+    ("step_completed", "work", (1, 1), {}),
+    ("step_completed", "inner", (1,), {}),
+    ("step_completed", "outer", (), {}),
+    ("step_waiting", "later", (), LOOP),
+    ("step_waiting", "call", (1,), {"waits_for": "child one"}),
+    ("step_waiting", "call", (1,), {"waits_for": "child two"}),
+    ("loop_progress", "big", (), {"steps": ["tiny"]}),
+]
+EVENTS = [
+    Event(seq, "", kind, step, path, None, detail) for seq, (kind, step, path, detail) in enumerate(TOLD, 1)
+]
+
+
+def test_moves_within_a_round_pass_over_other_rounds_and_later_loops() -> None:
+    round = Named("outer", (1,))
+    assert [places.moved_within(EVENTS, round, 4, by) for by in (1, 2, 99, -99)] == [6, 7, 7, 3]
+    with pytest.raises(CannotDo, match=r"outer\[1\] has no later event"):
+        places.moved_within(EVENTS, round, 7, 1)
+    assert [places.loop_around(EVENTS, (1,), at).step for at in (7, 10)] == ["outer", "later"]
+
+
+def test_a_step_without_its_round_is_that_of_the_nearest() -> None:
+    heres = [(), (1,), (1, 1)]
+    assert [places.meant(EVENTS, Named("work"), here).path for here in heres] == [(0, 0), (1, 0), (1, 1)]
+    assert places.meant(EVENTS, Named("tiny", (1500,)), ()) == Named("tiny", (1500,))
+    with pytest.raises(CannotDo, match=r"no work\[4\], only work\[0\]\[0\], "):
+        places.meant(EVENTS, Named("work", (4,)), ())
+    with pytest.raises(CannotDo, match="did you mean work"):
+        places.meant(EVENTS, Named("wrok"), ())
+
+
+def test_of_several_children_of_a_step_that_of_the_moment_is_entered() -> None:
+    assert [places.child_of(EVENTS, Named("call", (1,)), at) for at in (1, 10, 12)] == ["one", "one", "two"]
+
+
+def test_nothing_that_a_node_has_sent_steers_the_terminal_or_is_wider() -> None:
+    nasty = "a\x1b[2J\n\x9b\u202e\ud83d" + "漢" * 200
+    line = {
+        "name": nasty,
+        "value": nasty,
+        "kind": "answer",
+        "text": nasty,
+        "execution": "e",
+        "step": nasty,
+        "event": 3,
+    }
+    origin = origin_of(line | {"from": [line | {"more": True}]})
+    for shown in wording.origin_lines(origin, 60):
+        assert shown.isprintable()
+        assert cell_len(shown) <= 60
+    assert wording.short(nasty, None) == '"a\\u001b[2J\\n\\u009b\\u202e\\ud83d' + "漢" * 200 + '"'
+
+
+def test_the_caret_stays_under_its_place_behind_wide_letters_and_in_a_long_line() -> None:
+    def told(expression: str) -> list[str]:
+        problem = {"detail": "expression: no", "position": expression.index("$")}
+        return wording.refusal_lines(ApiError(422, problem), expression, 60)[1:]
+
+    for text, caret in map(told, ["'漢字'\t+ $", "1 + " * 100 + "$ + 1"]):
+        assert cell_len(text.partition("$")[0]) == caret.index("^") < 60
+
+
+@pytest.mark.parametrize(
+    ("last_event", "exact_until", "said"),
+    [
+        (0, None, "no event can be shown: the execution has no recording"),
+        (40, None, "events 1 to 40 can be shown: the recording ends there"),
+        (39, 41, "events 1 to 39 can be shown: computed again, event 41 comes out otherwise"),
+    ],
+)
+def test_what_is_not_recorded_is_told_plainly(last_event: int, exact_until: int | None, said: str) -> None:
+    error = NotRecorded(409, {"code": "not_recorded", "last_event": last_event, "exact_until": exact_until})
+    assert wording.refusal_lines(error, None, None)[0].startswith(said)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [
+        ("fork ID", "either before a STEP, or --at"),
+        ("fork ID a --at 3", "either before a STEP, or --at"),
+        ("fork ID --at 3 --path 1", "--path is the round of a STEP"),
+        ("fork ID a --workflow w.json --version 2", "either --workflow or --version"),
+        ("debug ID --at 0", "is no event"),
+        ("debug ID --path x", "is no round"),
+    ],
+)
+async def test_options_that_contradict_are_refused_before_a_node_is_asked(
+    command: Command, arguments: str, said: str
+) -> None:
+    status, _, err = await command(*arguments.split())
+    assert status == 2
+    assert said in err
