@@ -6,13 +6,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
-import sys
 from collections.abc import Awaitable, Callable
 from typing import Final, Self
 
 import msgspec
 
+from node import piped
 from node.cluster.background import Around, Part
 from node.errors import Overloaded, TooLarge, Unavailable
 from node.features.trials.messages import (
@@ -23,8 +22,7 @@ from node.features.trials.messages import (
     message_bytes_max,
 )
 from node.features.trials.questions import Values
-from node.framing import HEAD_BYTES, framed
-from node.worker.settings import environment_of_ours
+from node.framing import framed
 
 log = logging.getLogger(__name__)
 
@@ -37,7 +35,6 @@ answer_s_max: Final = 15.0
 """For each message of a process. Its own bounds end a job long before, unless it is stuck in one operation."""
 fetched_bytes_max: Final = 64 * 1024 * 1024
 """Of executions' values, for one job."""
-START_S_MAX: Final = 60.0
 IDLE_S: Final = 300.0
 
 _decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
@@ -108,7 +105,7 @@ class Computers(Part):
         try:
             ending = await _converse(process, job, fetch)
         except BaseException:
-            await _end(process)
+            await piped.end(process)
             raise
         self._idle.append(process)
         return ending
@@ -119,7 +116,7 @@ class Computers(Part):
             self._was_used = False
             await asyncio.sleep(IDLE_S)
             while self._idle and not self._was_used:
-                await _end(self._idle.pop())
+                await piped.end(self._idle.pop())
 
     async def close(self) -> None:
         """Ends all."""
@@ -127,42 +124,20 @@ class Computers(Part):
             work.cancel()
         await asyncio.gather(*self._works, return_exceptions=True)
         while self._idle:
-            await _end(self._idle.pop())
+            await piped.end(self._idle.pop())
 
 
 async def _started() -> asyncio.subprocess.Process:
-    try:
-        process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "node.features.trials.computing", str(os.getpid())),
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            env=environment_of_ours(),
-            start_new_session=True,
-        )
-    except OSError as error:
-        raise Unavailable(f"no process can be started to compute this: {error}") from None
-    try:
-        async with asyncio.timeout(START_S_MAX):
-            await _message(process)
-    except BaseException as error:
-        await _end(process)
-        if isinstance(error, TimeoutError | EOFError):
-            raise Unavailable("the process that computes this does not start; see the node's log") from None
-        raise
-    return process
+    return await piped.started("node.features.trials.computing")
 
 
 async def _converse(process: asyncio.subprocess.Process, job: Job, fetch: Fetch) -> Ending:
-    assert process.stdin is not None
     data, fetched = framed(job), 0
     while True:
         try:
             async with asyncio.timeout(answer_s_max):
-                if process.stdin.is_closing():  # uvloop would raise RuntimeError
-                    raise EOFError
-                process.stdin.write(data)
-                await process.stdin.drain()
-                message = await _message(process)
+                await piped.send(process, data)
+                message = _decode(await piped.received(process, message_bytes_max, what="the trial"))
         except TimeoutError:
             raise TooLarge(f"this could not be computed within {answer_s_max:g} s (answer_s_max)") from None
         except (EOFError, ConnectionError):
@@ -171,26 +146,11 @@ async def _converse(process: asyncio.subprocess.Process, job: Job, fetch: Fetch)
             )
             raise _Lost from None
         if not isinstance(message, Want):
-            return message  # type: ignore[return-value]
+            ending: Ending = message
+            return ending
         data = framed(await fetch(message))
         fetched += len(data)
         if fetched > fetched_bytes_max:
             raise TooLarge(
                 f"this needs over {fetched_bytes_max} bytes of executions' values (fetched_bytes_max)"
             )
-
-
-async def _message(process: asyncio.subprocess.Process) -> FromProcess:
-    """Raises EOFError."""
-    assert process.stdout is not None
-    size = int.from_bytes(await process.stdout.readexactly(HEAD_BYTES), "big")
-    if size > message_bytes_max:
-        raise TooLarge(f"the trial would have {size} bytes (limit: {message_bytes_max})")
-    message: FromProcess = _decode(await process.stdout.readexactly(size))
-    return message
-
-
-async def _end(process: asyncio.subprocess.Process) -> None:
-    with contextlib.suppress(ProcessLookupError):
-        process.kill()
-    await process.communicate()

@@ -31,7 +31,7 @@ from node.features.trials.messages import (
     Want,
 )
 from node.features.trials.questions import Values
-from node.framing import HEAD_BYTES, framed
+from node.framing import read_from_node, write_to_node
 from thaiyyal.host.limits import confine
 from workflow import codec
 from workflow.definition import LoadError
@@ -166,20 +166,11 @@ def _shown(job: Job, asked: Asked) -> dict[str, Any]:
 
 
 def _read(kind: type[T]) -> T:
-    """Ends the process when the node has closed its end."""
-    head = sys.stdin.buffer.read(HEAD_BYTES)
-    if len(head) < HEAD_BYTES:
-        sys.exit(0)
-    return msgspec.msgpack.decode(sys.stdin.buffer.read(int.from_bytes(head, "big")), type=kind)
-
-
-def _write(message: msgspec.Struct) -> None:
-    sys.stdout.buffer.write(framed(message))
-    sys.stdout.buffer.flush()
+    return msgspec.msgpack.decode(read_from_node(), type=kind)
 
 
 def _ask(want: Want) -> Values:
-    _write(want)
+    write_to_node(want)
     return _read(Values)
 
 
@@ -189,9 +180,9 @@ def main() -> None:
     os.nice(5)  # steps of executions, and the node itself, go first
     logging.disable()  # what `log` steps say
     signal.signal(signal.SIGPROF, _interrupt)
-    _write(Ready())
+    write_to_node(Ready())
     while True:
-        _write(_carry_out(_read(Job), _ask))
+        write_to_node(_carry_out(_read(Job), _ask))
 
 
 if __name__ == "__main__":
