@@ -24,6 +24,7 @@ from node.worker.door import Door
 from node.worker.hosts.hosts import Hosts
 from node.worker.messages import LogLine
 from node.worker.settings import WorkerSettings
+from workflow.steps.base import StepType
 
 
 class Start(Protocol):
@@ -61,6 +62,7 @@ class Around:
     say: Callable[[list[LogLine]], None]  # lines of attempts, as if steps had said them
     chosen: Callable[[], dict[str, str]]  # its settings that are not the defaults, without secrets; blocks
     tell: Callable[[Reported], None]  # the audit log, of what leaves no command
+    python_steps: Mapping[str, StepType]  # of its own modules
 
 
 class Part:

@@ -39,6 +39,7 @@ from node.coordinator.leader.signals import At, Signalling
 from node.coordinator.leader.views import status_of
 from node.coordinator.leader.why import explain, explain_ended
 from node.coordinator.operations import Operation, Why
+from node.coordinator.replay.process.host import Replays
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
@@ -141,6 +142,8 @@ class Coordinator:
             packages=lambda: self.replica.state.packages.shelf,
         )
         self._operating = Operating(self)
+        self.replays = Replays(self)
+        """What is computed from recordings."""
         self.rights = Rights(lambda: self.replica.state, self.clock, self.cluster_clock)
         self.signalling = Signalling(self)
         """Signals and decisions."""
@@ -276,6 +279,7 @@ class Coordinator:
             for wake in followers:
                 wake.set()
         self._definitions.close()
+        await self.replays.close()
         await self.stores.close()
 
     @property

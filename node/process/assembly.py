@@ -132,6 +132,7 @@ class Assembly:
             say=self._take_lines,
             chosen=partial(chosen, settings),
             tell=self.tell,
+            python_steps=user_types,
         )
         self.background: dict[str, Part] = {}
         """What features do in it, by their names."""

@@ -1,0 +1,133 @@
+"""Between the leader and a process that answers jobs: a job, what that wants on the way, and how it ends.
+
+Each want is answered by a `Given`, which the pieces that it counts follow, or by a `Failure`.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Generic, TypeVar
+
+from msgspec import Raw, Struct
+
+from node.failure import Failure
+from node.values.marked import Lock
+from node.values.sealing import TenantKeys
+from workflow.packages.described import Package
+from workflow.steps.base import Parameters
+
+T = TypeVar("T")
+
+
+class Asked(Struct, frozen=True):
+    """A job, by the module and the name of its class. `until`: see `Replays.compute`."""
+
+    module: str
+    kind: str
+    job: Raw
+    until: int | None
+
+
+class Given(Struct, Generic[T], frozen=True, array_like=True, tag=0):
+    """`pieces`: how many messages follow that are too big to be one."""
+
+    what: T
+    pieces: int = 0
+
+
+class Stamp(Struct, frozen=True):
+    """Equal stamps, equal timelines. Only `progress` changes while an execution goes on."""
+
+    recording: int  # 0: none is kept
+    plan: bytes
+    key_rows: tuple[bytes, ...]
+    checksum: int | None  # of an ended one's record, which may be sealed anew; None: it lives
+    progress: tuple[int, int]  # its moves, and the entries of its journal
+
+
+class WantSource(Struct, frozen=True, tag=True):
+    """Gives a `Head` and its parts; None if that which it has will do. `may_lag`: also if the execution has gone on."""
+
+    id: str
+    has: Stamp | None
+    may_lag: bool
+
+
+class Head(Struct, frozen=True):
+    """A `Source` without its parts."""
+
+    stamp: Stamp
+    record: bytes
+    control: bytes
+    payload: bytes
+
+
+class WantLanguage(Struct, frozen=True, tag=True):
+    """Gives `Language`, with those of these packages that are there."""
+
+    pins: tuple[str, ...]
+
+
+class Language(Struct, frozen=True):
+    """What definitions are compiled by. `own`: the effect and the parameters of each Python step of the node."""
+
+    settings: dict[str, Any]
+    own: dict[str, tuple[str, Parameters | None]]
+    packages: list[Package]
+
+
+class WantKeys(Struct, frozen=True, tag=True):
+    """Gives `Keys`."""
+
+
+class Keys(Struct, frozen=True):
+    """Of the job's tenant, as far as it has them. That of classes opens nothing without the parts of a lock."""
+
+    of_data: TenantKeys | None = None
+    of_classes: bytes | None = None
+
+    def __repr__(self) -> str:
+        return "Keys()"
+
+
+class WantUnlocked(Struct, frozen=True, tag=True):
+    """Gives `Unlocked`, for whoever has asked for the job."""
+
+    locks: list[Lock]
+
+
+class WantPayload(Struct, frozen=True, tag=True):
+    """Gives None, and its chunks as `Chunk`s."""
+
+    hash: bytes
+    size: int
+
+
+class Chunk(Struct, frozen=True, array_like=True):
+    """Of a payload."""
+
+    data: bytes
+
+
+class Ready(Struct, frozen=True, tag=True):
+    """The process has started."""
+
+
+class Computed(Struct, frozen=True, tag=True):
+    """The timeline of the source that was given last is computed."""
+
+    exact_until: int | None
+
+
+class Ended(Struct, frozen=True, tag=True):
+    """With its encoded answer, or a failure. `kept`: the executions whose timelines the process has. `fault`: where
+    our own code has failed."""
+
+    answer: bytes
+    failure: Failure | None
+    masked: list[str]
+    kept: list[str]
+    fault: str = ""
+
+
+Want = WantSource | WantLanguage | WantKeys | WantUnlocked | WantPayload
+FromProcess = Want | Computed | Ended

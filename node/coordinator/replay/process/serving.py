@@ -1,0 +1,70 @@
+"""The process that answers jobs for the leader: they come on stdin, one at a time.
+
+Whatever an expression does, it does it here: with a bound on memory, and to be killed by the node when its time is
+over. It has no secrets and no user's code, and keys only during a job.
+"""
+
+from __future__ import annotations
+
+import gc
+import logging
+import os
+import sys
+import traceback
+from importlib import import_module
+from typing import Any, Final
+
+import msgspec
+
+from node.coordinator.replay.jobs import Job
+from node.coordinator.replay.process import limits
+from node.coordinator.replay.process.messages import Asked, Ended, Ready
+from node.coordinator.replay.process.reading import Plans, ReadingOfNode
+from node.coordinator.replay.process.timelines import Timelines
+from node.errors import ThaiyyalError, TooLarge
+from node.failure import failure_of
+from node.framing import read_from_node, write_to_node
+from thaiyyal.host.limits import confine, keep_memory_private
+
+_ASK_FOR_LESS: Final = "ask for a part of the value"
+
+
+def _carry_out(asked: Asked, timelines: Timelines, plans: Plans) -> Ended:
+    kind = getattr(import_module(asked.module), asked.kind)
+    job: Job[Any] = msgspec.msgpack.decode(asked.job, type=kind)
+    reading = ReadingOfNode(timelines, plans, id=job.id, until=asked.until)
+    fault = ""
+    try:
+        answer = msgspec.msgpack.encode(job.answer(reading))
+        if len(answer) > limits.answer_bytes_max:
+            text = f"the answer would have {len(answer)} bytes (limit: {limits.answer_bytes_max})"
+            raise TooLarge(f"{text}; {_ASK_FOR_LESS}")
+        reading.give_back()
+        return Ended(answer, None, sorted(reading.masked), timelines.ids())
+    except ThaiyyalError as error:
+        reading.give_back()
+        failure = failure_of(0, error)
+    except (MemoryError, RecursionError):
+        text = f"this is too much to be computed with {limits.memory_bytes_max} bytes (memory_bytes_max)"
+        failure = failure_of(0, TooLarge(f"{text}; {_ASK_FOR_LESS}"))
+    except Exception as error:  # its text may have values, and goes nowhere
+        fault = "".join(traceback.format_tb(error.__traceback__)) + type(error).__name__
+        failure = failure_of(0, ThaiyyalError("this could not be computed; the leader's log says where"))
+    return Ended(b"", failure, [], timelines.ids(), fault)
+
+
+def main() -> None:
+    """Its argument is the id of the node's process."""
+    confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=limits.memory_bytes_max, open_files_max=64)
+    keep_memory_private()
+    os.nice(10)  # steps of executions, and the node itself, go first
+    logging.disable()  # what `log` steps say
+    gc.freeze()
+    timelines, plans = Timelines(), Plans()
+    write_to_node(Ready())
+    while True:
+        write_to_node(_carry_out(msgspec.msgpack.decode(read_from_node(), type=Asked), timelines, plans))
+
+
+if __name__ == "__main__":
+    main()
