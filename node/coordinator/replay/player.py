@@ -26,6 +26,7 @@ from node.coordinator.state.recordings import Rules
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import (
     Attempt,
+    Body,
     Definition,
     Execution,
     Phase,
@@ -37,7 +38,7 @@ from node.coordinator.state.state import (
     scope_at,
 )
 from node.values.references import ReferenceInvalid, find
-from workflow.messages import SegmentResult, Task
+from workflow.messages import SegmentResult, Spawn, StepError, Task
 
 
 class Unfit(Exception):
@@ -72,11 +73,48 @@ class Closed(NamedTuple):
     by_default: bool = True
 
 
+class LoopBegun(NamedTuple):
+    """For the first time, or anew. `kept`: the rounds of an earlier try that still count; None: all."""
+
+    segment: int
+    path: tuple[int, ...]
+    kept: frozenset[int] | None
+
+
+class RoundBegun(NamedTuple):
+    """Of a loop or a reminder. `outputs`: what it goes on from; None: it begins with nothing."""
+
+    body: int
+    path: tuple[int, ...]
+    item: bytes | None
+    outputs: dict[int, bytes] | None
+
+
+class RoundEnded(NamedTuple):
+    """With the rounds inside of it."""
+
+    body: int
+    path: tuple[int, ...]
+    is_well: bool
+
+
+class Redriven(NamedTuple):
+    """A dead letter goes again. `edited`: with this in the place of its input."""
+
+    segment: int
+    path: tuple[int, ...]
+    edited: bytes | None
+
+
+Passed = LoopBegun | RoundBegun | RoundEnded | Redriven
+
+
 class Seen(NamedTuple):
     """What a move has shown on its way that the execution may not keep."""
 
     ran: Ran | None
     closed: list[Closed]
+    passed: list[Passed]
 
 
 class Checkpoint(NamedTuple):
@@ -111,11 +149,13 @@ class _PayloadsOfThen(Payloads):
 class _Again(Transition):
     """One move being applied again."""
 
-    __slots__ = ("closed", "is_touched", "taken")
+    __slots__ = ("closed", "is_touched", "passed", "reopened", "taken")
 
     def __init__(self, state: State, move: AnyMove) -> None:
         super().__init__(state, no_effects(), move.at, 0.0)
         self.closed: list[Closed] = []
+        self.passed: list[Passed] = []
+        self.reopened: Scope | None = None
         self.is_touched = False
         self.taken: dict[tuple[int, int, tuple[int, ...]], list[Any]] = {}
         for each in reversed(move.taken or ()):
@@ -158,6 +198,46 @@ class _Again(Transition):
             self.closed[-1] = self.closed[-1]._replace(live=frozenset(live), by_default=by_default)
         super().resolved(x, program, scope, segment, live, by_default=by_default)
 
+    def spawn(self, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn) -> None:
+        if attempt.resume is None:
+            kept = (scope.kept or {}).get(attempt.segment)
+            rounds: frozenset[int] | None = frozenset()
+            if kept is not None and kept.digest == spawn.digest:
+                done = [index for index, result in enumerate(kept.results) if result]
+                rounds = frozenset([*done, *(kept.begun or ())]) if kept.outcome is None else None
+            self.passed.append(LoopBegun(attempt.segment, scope.path, rounds))
+        super().spawn(x, program, scope, attempt, spawn)
+
+    def open_segment(self, x: Execution, program: Program, scope: Scope, segment: int) -> None:
+        if scope.body and segment == program.roots[scope.body][0] and scope is not self.reopened:
+            self.passed.append(RoundBegun(scope.body, scope.path, scope.item, None))
+        super().open_segment(x, program, scope, segment)
+
+    def reopen(self, x: Execution, program: Program, scope: Scope) -> None:
+        if scope.body:
+            self.passed.append(RoundBegun(scope.body, scope.path, scope.item, dict(scope.outputs)))
+        self.reopened = scope
+        super().reopen(x, program, scope)
+
+    def body_ended(
+        self, x: Execution, program: Program, scope: Body, result: bytes, error: StepError | None
+    ) -> None:
+        self.passed.append(RoundEnded(scope.body, scope.path, error is None))
+        super().body_ended(x, program, scope, result, error)
+
+    def redrive_letter(
+        self,
+        x: Execution,
+        program: Program,
+        scope: Scope,
+        attempt: Attempt,
+        edited: bytes | None,
+        *,
+        keeps_key: bool = False,
+    ) -> None:
+        super().redrive_letter(x, program, scope, attempt, edited, keeps_key=keeps_key)
+        self.passed.append(Redriven(attempt.segment, scope.path, attempt.edited))
+
 
 class Player:
     """`x` is there from the first move on, and changes with each."""
@@ -195,7 +275,7 @@ class Player:
                 raise Unfit
         self.x.moves = number + 1
         self._state.deadletters.touched.clear()
-        return Seen(ran, t.closed)
+        return Seen(ran, t.closed, t.passed)
 
     def checkpoint(self) -> Checkpoint:
         """For `resume`."""
@@ -290,6 +370,8 @@ class Player:
             task = task_for(Ready(self.x, scope, attempt, attempt.number, program), None, self._rules.level)
             ran = Ran(task, command.result, command.node)
         command.apply(t)
+        if ran and scope and not ran.result.outputs.items() <= scope.outputs.items():  # they were refused
+            ran = ran._replace(result=replace(ran.result, outputs={}, timings={}))
         return ran
 
 

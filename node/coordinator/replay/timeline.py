@@ -12,7 +12,7 @@ from typing import Final, Literal, NamedTuple
 from msgspec.structs import replace
 
 from node.coordinator.engine import ExecutionEvent
-from node.coordinator.replay.player import Base, Checkpoint, Closed, Player, Ran, Seen, filled
+from node.coordinator.replay.player import Base, Checkpoint, Closed, Passed, Player, Ran, Seen, filled
 from node.coordinator.replay.source import AnyMove, Source, moves_of
 from node.coordinator.run.moves import Before, Image
 from node.coordinator.state.journal import Entry, Expansion, expand, steps_of
@@ -47,6 +47,7 @@ class Turn(NamedTuple):
     entries: int  # of the journal, after it
     ran: Ran | None
     closed: list[Closed]
+    passed: list[Passed]
 
 
 class Result(NamedTuple):
@@ -153,7 +154,7 @@ class Timeline:
         if self.exact_until is not None:
             return False
         last = self.entry_ends[len(journal) - 1]
-        self.turns.append(Turn(move, base, first, last, len(journal), seen.ran, seen.closed))
+        self.turns.append(Turn(move, base, first, last, len(journal), seen.ran, seen.closed, seen.passed))
         self._at = number
         self._note_results(seen, base.definition.program)
         if self._checkpoints:
@@ -207,6 +208,10 @@ class Timeline:
                 for step, value in scope.outputs.items():
                     if self._known.get((ids[step], scope.path)) != value:
                         found[step, scope.path] = value, "kept"
+            numbers = {id: step for step, id in enumerate(ids)} if turn.move.inherited else {}
+            for each in turn.move.inherited.settled if turn.move.inherited else ():
+                if each.value is not None and each.path:
+                    found[numbers[each.step], each.path] = each.value, "kept"
         told = {
             (event.step, event.path): event.seq
             for event in (self.events[turn.first - 1 : turn.last] if found else ())
