@@ -505,6 +505,8 @@ class PayloadEngine(ClusterEngine):
         tenant = getattr(answer, "tenant", tenant)
         if type(answer) is ExecutionView and answer.error is None and answer.steps is None:
             return await self._with_results(answer, is_own=is_own)
+        if (known := on_record.get()) is not None:  # the leader has opened these to compute it
+            known.update(getattr(answer, "on_record", ()))
         mapper = mapper_of(kind)
         values = [value for value, _ in values_in(answer, mapper)] if mapper is not None else []
         values = await self._filled_values(values, tenant) if any(map(_hides, values)) else []

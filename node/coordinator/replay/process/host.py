@@ -72,13 +72,16 @@ class Replays:
         Unavailable."""
         return (await self.compute(job))[0]
 
-    async def compute(self, job: Job[A], *, until: int | None = None) -> tuple[A, list[str]]:
-        """The same, and the masks that it was computed with. `until`: it looks at no later event, so the timeline of a
-        long execution that goes on need not be the newest."""
+    async def compute(
+        self, job: Job[A], *, until: int | None = None
+    ) -> tuple[A, list[str], list[tuple[bytes, str]]]:
+        """(the same, the masks that it was computed with, the rows and classes that are recorded as read). `until`: it
+        looks at no later event, so the timeline of a long execution that goes on need not be the newest."""
         found = await self._c.live_or_ended(job.id)
         if self._c.cluster_level() < RECORDING_LEVEL:
             raise too_early_to_record()
-        talk = Conversation(job, until, Supplies(self._c, self.surroundings, *found), self._note_inexact)
+        supplies = Supplies(self._c, self.surroundings, *found)
+        talk = Conversation(job, until, supplies, self._note_inexact)
         patience_ends = asyncio.get_running_loop().time() + limits.job_s_max
         try:
             seat = await self._take_seat(talk, patience_ends)
@@ -93,7 +96,8 @@ class Replays:
             talk.is_awaited = False
         if ended.failure is not None:
             raise error_of(ended.failure)
-        return msgspec.msgpack.decode(ended.answer, type=answer_of(type(job))), ended.masked
+        answer = msgspec.msgpack.decode(ended.answer, type=answer_of(type(job)))
+        return answer, ended.masked, sorted(supplies.on_record)
 
     async def _take_seat(self, talk: Conversation, patience_ends: float) -> _Seat:
         now, id = asyncio.get_running_loop().time, talk.job.id

@@ -54,7 +54,8 @@ class Supplies:
         self._found = x, plan
         self._tenant = x.tenant
         self._fetched = 0
-        self._seen: set[tuple[bytes, str]] = set()  # (row, class) that a record says the caller has read
+        self.on_record: set[tuple[bytes, str]] = set()
+        """(row, class) of what the caller is recorded to have seen."""
 
     async def of(self, want: m.Want) -> Supplied:
         """Raises errors of node/errors.py."""
@@ -109,8 +110,10 @@ class Supplies:
 
     async def _unlocked(self, locks: list[Lock], tenant: str) -> Unlocked:
         reads = {lock: {(lock.row[:ROW_BYTES], name) for name in lock.classes} for lock in locks}
-        unlocked = await unlock(self._c, tenant, locks, {lock for lock in locks if reads[lock] <= self._seen})
+        unlocked = await unlock(
+            self._c, tenant, locks, {lock for lock in locks if reads[lock] <= self.on_record}
+        )
         for lock, why in zip(locks, unlocked.whys, strict=True):
             if why is None:
-                self._seen |= reads[lock]
+                self.on_record |= reads[lock]
         return unlocked

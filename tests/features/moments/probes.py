@@ -1,0 +1,60 @@
+"""Jobs that show what a process does with them. It imports this module."""
+
+from __future__ import annotations
+
+import os
+import time
+from unittest.mock import patch
+
+from msgspec import Struct
+
+from node.coordinator.replay.jobs import Job, Reading
+from node.coordinator.replay.timeline import Timeline
+from node.errors import NotRecorded
+
+_seen: list[Timeline] = []
+
+
+class Probed(Struct):
+    pid: int
+    timeline: int  # the how-manyth of that process
+    last: int
+    is_nice: bool
+
+
+class Probe(Job[Probed], frozen=True):
+    """Its timeline takes `timeline_s` longer, and it `own_s`."""
+
+    timeline_s: float = 0.0
+    own_s: float = 0.0
+    also: str = ""
+
+    def answer(self, reading: Reading) -> Probed:
+        advance = Timeline.advance
+
+        def slowly(timeline: Timeline, moves_max: int) -> bool:
+            time.sleep(self.timeline_s)
+            return advance(timeline, moves_max)
+
+        with patch.object(Timeline, "advance", slowly):
+            timeline = reading.timeline(self.id)
+        if self.also:
+            reading.timeline(self.also)
+        time.sleep(self.own_s)
+        if timeline not in _seen:
+            _seen.append(timeline)
+        return Probed(os.getpid(), _seen.index(timeline), timeline.last, os.nice(0) > 0)
+
+
+class Fail(Job[int], frozen=True):
+    how: str
+
+    def answer(self, reading: Reading) -> int:
+        if self.how == "memory":
+            return len(bytearray(1 << 32))
+        if self.how == "fault":
+            raise KeyError("a value of the user's")
+        if self.how == "rule":
+            with patch.object(Timeline, "_first_wrong", return_value=1):
+                reading.timeline(self.id)
+        raise NotRecorded("not so far", last_event=4, exact_until=5)

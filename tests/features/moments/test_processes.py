@@ -1,0 +1,135 @@
+"""The processes that answer jobs: what they keep, and what happens at their bounds."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from node.caller import Caller, acting_as
+from node.cluster.wire import from_wire, to_wire
+from node.coordinator.replay.process import limits
+from node.errors import NotFound, NotRecorded, Overloaded, ThaiyyalError, TooLarge, places_of
+from tests.features.moments.probes import Fail, Probe
+from tests.level2_rig import Level2, level2
+from tests.marks_rig import step
+from workflow import codec
+
+SUM = {"nodes": [step("a", "expression", expression="1 + 2")]}
+WAITS = {
+    "nodes": [step("a", "wait_signal", name="a"), step("b", "wait_signal", name="b")],
+    "edges": [{"source": "a", "target": "b"}],
+}
+
+
+@pytest.fixture
+async def bench() -> AsyncIterator[Level2]:
+    async with level2() as found:
+        yield found
+
+
+async def waiting_at(bench: Level2, id: str, name: str) -> None:
+    async for event in bench.engine.events(id):
+        if event.step == name and "wait" in event.type:
+            return
+
+
+async def test_a_timeline_serves_until_its_execution_moves_and_only_those_who_may_read_it(
+    bench: Level2, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replays, id = bench.engine.replays, (await bench.start(WAITS)).id
+    await waiting_at(bench, id, "a")
+    assert replays.figures()["processes"] == 0
+    first = await replays.ask(Probe(id, timeline_s=0.25))
+    assert (first.pid != os.getpid(), first.is_nice) == (True, True)
+    assert await replays.ask(Probe(id)) == first
+
+    await bench.engine.signal(id, "a", codec.encode(1.0))
+    await waiting_at(bench, id, "b")
+    assert (await replays.compute(Probe(id), until=first.last - 1))[0] == first, "it was costly, and reaches"
+    later, _, _ = await replays.compute(Probe(id), until=first.last + 1)
+    assert (later.pid, later.timeline, later.last) == (first.pid, 1, len(await bench.engine.history(id)))
+
+    stranger = Caller("token:eve", "other", "admin", "token")
+    [own] = await bench.engine.start(
+        [bench.rig.request('{"nodes": [{"id": "a", "data": {"value": 1}}]}', tenant="other")], wait_s=10
+    )
+    for job in (Probe(id), Probe(own.id, also=id)):
+        with acting_as(stranger), pytest.raises(NotFound, match=id):
+            await replays.ask(job)
+    assert await replays.ask(Probe(id)) == later
+
+    async def nothing(*_: Any, **__: Any) -> list[Any]:
+        return []
+
+    monkeypatch.setattr(bench.engine.stores, "has_recording", nothing)
+    monkeypatch.setattr(bench.engine.stores, "recording", nothing)
+    assert (await replays.ask(Probe(id))).last == 0, "what the store has dropped is not shown"
+
+    await replays.end_idle(asyncio.get_running_loop().time() + 1)
+    with pytest.raises(ProcessLookupError):
+        os.kill(first.pid, 0)
+
+
+async def test_a_job_that_fails_says_how_and_the_next_one_is_answered(
+    bench: Level2, caplog: pytest.LogCaptureFixture
+) -> None:
+    replays, id = bench.engine.replays, (await bench.run(SUM)).id
+    with pytest.raises(NotRecorded) as raised:
+        await replays.ask(Fail(id, "rule"))
+    assert places_of(from_wire(to_wire(raised.value))) == {"last_event": 4, "exact_until": 5}
+    with pytest.raises(TooLarge, match="memory_bytes_max"):
+        await replays.ask(Fail(id, "memory"))
+    with pytest.raises(ThaiyyalError, match="the leader's log says where"):
+        await replays.ask(Fail(id, "fault"))
+    [fault] = [each.trace for each in caplog.records if getattr(each, "event", "") == "moments.fault"]
+    assert fault.endswith("KeyError")
+
+    os.kill((await replays.ask(Probe(id))).pid, signal.SIGKILL)
+    with pytest.raises(NotRecorded):
+        await replays.ask(Fail(id, "rule"))
+    told = [each.execution_id for each in caplog.records if getattr(each, "event", "") == "moments.inexact"]
+    assert (told, replays.figures()["inexact_total"]) == ([id], 1)
+
+
+async def test_a_slow_timeline_goes_on_a_slow_job_is_killed_and_a_third_at_once_is_refused(
+    bench: Level2, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replays = bench.engine.replays
+    a, b, c, slow = [(await bench.run(SUM)).id for _ in range(4)]
+    of_a, of_b = await asyncio.gather(replays.ask(Probe(a)), replays.ask(Probe(b)))
+    assert of_a.pid != of_b.pid
+    assert [(await replays.ask(Probe(id))).pid for id in (b, a)] == [of_b.pid, of_a.pid]
+
+    monkeypatch.setattr(limits, "turn_s_max", 0.05)
+    jobs = (Probe(a, own_s=0.5), Probe(b, own_s=0.5), Probe(c))
+    *_, third = await asyncio.gather(*map(replays.ask, jobs), return_exceptions=True)
+    assert (type(third), third.limit, replays.figures()["refused_total"]) == (
+        Overloaded,
+        "computations_max",
+        1,
+    )
+
+    monkeypatch.setattr(limits, "job_s_max", 0.6)
+    with pytest.raises(Overloaded, match="that goes on, so ask again"):
+        await replays.ask(Probe(slow, timeline_s=1.0))
+    monkeypatch.setattr(limits, "job_s_max", 10.0)
+    again = await replays.ask(Probe(slow, timeline_s=60))
+    assert again.last > 0
+
+    monkeypatch.setattr(limits, "job_s_max", 0.3)
+    with pytest.raises(TooLarge, match=r"within 0.3 s \(job_s_max\)"):
+        await replays.ask(Probe(slow, own_s=60))
+    with pytest.raises(ProcessLookupError):
+        os.kill(again.pid, 0)
+
+
+async def test_below_its_feature_level_nothing_is_recorded_and_no_process_starts() -> None:
+    async with level2(level=14) as bench:
+        with pytest.raises(NotRecorded, match="feature level 15"):
+            await bench.engine.replays.ask(Probe((await bench.run(SUM)).id))
+        assert bench.engine.replays.figures()["processes"] == 0
