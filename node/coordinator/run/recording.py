@@ -8,11 +8,21 @@ leaves it: always right, and as big as the execution is.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, TypeVarTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.run.moves import LEANS, About, Before, Commanded, Image, Move, RulesChanged, Taken
+from node.coordinator.run.moves import (
+    LEANS,
+    About,
+    Before,
+    Commanded,
+    Image,
+    Inherited,
+    Move,
+    RulesChanged,
+    Taken,
+)
 from node.coordinator.state.commands import Command
 from node.coordinator.state.levels import RECORDING_LEVEL
 from node.coordinator.state.program import Program
@@ -42,6 +52,7 @@ class Wanted(NamedTuple):
     entries: int
     migrations: int
     is_beside_move: bool  # which goes on, and may take more
+    inherited: Inherited | None = None
 
 
 def touch(t: Transition, x: Execution, by: Command | Move | None = None) -> None:
@@ -61,9 +72,19 @@ def touch(t: Transition, x: Execution, by: Command | Move | None = None) -> None
         if x.rules != rules.mark:
             x.rules = rules.mark
             _add(t, x, RulesChanged(t.now, None, rules.rules))
-        move = by if isinstance(by, Move) else Commanded(t.now, None, by)
+        move = by if isinstance(by, Move) else Commanded(t.now, None, _without_keys(by))
         t.fx.moves += ((x.recording, x.moves, move),)  # as `_add` does, without a call
         x.moves += 1
+
+
+def _without_keys(command: Any) -> Any:
+    """A report may bring the seed of a key and digests of subjects, which must be gone when their row is erased. Only
+    what goes through `outside` looks at them."""
+    result = getattr(command, "result", None)
+    if result is None or (result.marked is None and (result.wait is None or result.wait.key is None)):
+        return command
+    wait = result.wait and replace(result.wait, key=None)
+    return replace(command, result=replace(result, marked=None, wait=wait))
 
 
 def _add(t: Transition, x: Execution, move: Move) -> None:
@@ -71,14 +92,14 @@ def _add(t: Transition, x: Execution, move: Move) -> None:
     x.moves += 1
 
 
-def begin_recording(t: Transition, x: Execution) -> None:
+def begin_recording(t: Transition, x: Execution, inherited: Inherited | None = None) -> None:
     """Of a new execution, which has its number."""
     state = t.state
     if state.level >= RECORDING_LEVEL:
         if state.rules.level != state.level or state.rules.limits is not state.limits:
             state.rules = rules_in_force(state.level, state.limits)
         x.recording, x.moves, x.rules = x.number, 0, state.rules.mark
-        t.images[x.recording] = Wanted(x, 0, 0, False)
+        t.images[x.recording] = Wanted(x, 0, 0, False, inherited)
 
 
 def outside(
@@ -115,12 +136,14 @@ def take_images(t: Transition) -> None:
     if state.rules.level != state.level or state.rules.limits is not state.limits:
         state.rules = rules_in_force(state.level, state.limits)
     wanted, t.images = t.images, {}
-    for x, entries, migrations, _ in wanted.values():
+    for x, entries, migrations, _, inherited in wanted.values():
         entries = entries if migrations == times_migrated(x) else 0  # else they all have other numbers
         x.rules = state.rules.mark
         image = replace(_leaning(x, state.definitions[x.plan].program), journal=x.journal[entries:])
         letters = list(state.deadletters.of_execution(x.id))
-        _add(t, x, Image(t.now, None, state.rules.rules, encode_execution(image), entries, letters))
+        _add(
+            t, x, Image(t.now, None, state.rules.rules, encode_execution(image), entries, letters, inherited)
+        )
 
 
 def note_before(t: Transition, x: Execution, *, is_migration: bool) -> None:
