@@ -26,7 +26,9 @@ def store(tmp_path: Path) -> Iterator[HistoryStore]:
 
 
 def flush(store: HistoryStore, record: bytes, at: float = 0.0, number: int = 1) -> None:
-    ended = Finished(cast(Any, SimpleNamespace(finished_at=2.0, recording=0)), cast(Any, None), at)
+    ended = Finished(
+        cast(Any, SimpleNamespace(finished_at=2.0, number=number, recording=0)), cast(Any, None), at
+    )
     job = FlushJob(State(), index=1, term=1, ended=[ended], accepted_before=0)
     job.finished = [FinishedRow(number, "x", "failed", "w", 1.0, 1.0, 2.0, {}, None, 1, 1, b"plan", record)]
     store.write(job)
