@@ -21,7 +21,6 @@ import sqlite3
 import statistics
 import tempfile
 import time
-import zipfile
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -33,7 +32,7 @@ from benchmarks import analytics_month
 from benchmarks.cost import Variant, cpu_us
 from benchmarks.engine_run import register
 from benchmarks.node_under_test import Node, running_nodes
-from benchmarks.nodes_from import ROOT
+from benchmarks.nodes_from import ROOT, released
 from benchmarks.report import children_of, machine, print_table
 from benchmarks.workloads import Workload, effectful_chain, one_task
 from thaiyyal.credentials import local_access
@@ -84,10 +83,12 @@ async def wait_taken(node: Node) -> None:
 
 
 @contextlib.asynccontextmanager
-async def loaded(tree: Path, workload: Workload, folder: Path | None = None) -> AsyncIterator[Node]:
+async def loaded(
+    tree: Path, workload: Workload, folder: Path | None = None, *, warm_up: int = 1000
+) -> AsyncIterator[Node]:
     async with running_nodes(nodes=1, data_parent=folder, slots="1", tree=tree) as node:
         await register(node, workload)
-        await Variant(tree).burst(node, workload, 1000)
+        await Variant(tree).burst(node, workload, warm_up)
         yield node
 
 
@@ -123,12 +124,8 @@ async def pair(before: Path, rounds: int, *, is_first: bool) -> tuple[float, flo
 
 
 async def throughput(chosen: argparse.Namespace) -> Rows:
-    with tempfile.TemporaryDirectory() as folder:
-        [wheel] = (ROOT / "tests" / "data" / "releases").glob(f"*-{WITHOUT}-*.whl")
-        with zipfile.ZipFile(wheel) as files:
-            files.extractall(folder)
-        (Path(folder) / "benchmarks").symlink_to(ROOT / "benchmarks")
-        pairs = [await pair(Path(folder), chosen.rounds, is_first=at % 2 == 0) for at in range(chosen.pairs)]
+    with released(WITHOUT) as before:
+        pairs = [await pair(before, chosen.rounds, is_first=at % 2 == 0) for at in range(chosen.pairs)]
     ratios = [here / there for here, there, *_ in pairs]
     here, there, keeper_us, node_us, left = map(statistics.mean, zip(*pairs, strict=True))
     return [

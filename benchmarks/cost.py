@@ -41,13 +41,15 @@ class Variant:
     options: Sequence[str] = ()
     costs: list[list[float]] = field(default_factory=list)
 
-    async def burst(self, node: Node, workload: Workload, executions: int) -> None:
+    async def burst(
+        self, node: Node, workload: Workload, executions: int, in_flight: int = IN_FLIGHT
+    ) -> None:
         """Load, and its price."""
         wait_s, status = (0.0, 202) if workload.name == "w4" else (WAIT_S, 200)
         request = post("/v1/executions", start_body(workload, wait_s=wait_s))
         load = Load(request, statuses=(status,), must_hold=workload.holds)
         before = [cpu_us(pid) for pid in node.pids]
-        await load.run(node.host, node.port, in_flight=IN_FLIGHT, requests=executions)
+        await load.run(node.host, node.port, in_flight=in_flight, requests=executions)
         after = [cpu_us(pid) for pid in node.pids]
         self.costs.append([(b - a) / executions for a, b in zip(before, after, strict=True)])
 

@@ -21,7 +21,6 @@ import os
 import signal
 import tempfile
 import time
-import zipfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from statistics import median
@@ -33,7 +32,7 @@ from graphql import build_schema, execute_sync, parse
 
 from benchmarks.cost import Variant, cpu_us, take_turns
 from benchmarks.node_under_test import Node, running_nodes
-from benchmarks.nodes_from import ROOT
+from benchmarks.nodes_from import ROOT, released
 from benchmarks.report import children_of, machine, print_table, process_use
 from benchmarks.workloads import one_task
 from node.graphql.jobs import conversation
@@ -178,12 +177,8 @@ async def furnished() -> AsyncIterator[Asking]:
 
 
 async def feed(rounds: int) -> Rows:
-    with tempfile.TemporaryDirectory() as folder:
-        [wheel] = (ROOT / "tests" / "data" / "releases").glob(f"*-{WITHOUT_FEED}-*.whl")
-        with zipfile.ZipFile(wheel) as files:
-            files.extractall(folder)
-        (Path(folder) / "benchmarks").symlink_to(ROOT / "benchmarks")
-        here, there = Variant(ROOT), Variant(Path(folder))
+    with released(WITHOUT_FEED) as before:
+        here, there = Variant(ROOT), Variant(before)
         for order in ([here, there], [there, here]) * 4:  # equal processes differ by some percent, too
             some = [Variant(each.tree) for each in order]
             await take_turns(some, one_task(2), nodes=1, rounds=3 * rounds, executions=256)

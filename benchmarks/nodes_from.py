@@ -15,6 +15,9 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import zipfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -87,3 +90,14 @@ def _steps_only() -> Path:
     for name in ("benchmarks", "examples", "tests"):
         (folder / name).symlink_to(ROOT / name)
     return folder
+
+
+@contextmanager
+def released(version: str) -> Iterator[Path]:
+    """A tree that nodes of an earlier release run from, with the steps of these benchmarks."""
+    with tempfile.TemporaryDirectory() as folder:
+        [wheel] = (ROOT / "tests" / "data" / "releases").glob(f"*-{version}-*.whl")
+        with zipfile.ZipFile(wheel) as files:
+            files.extractall(folder)
+        (Path(folder) / "benchmarks").symlink_to(ROOT / "benchmarks")
+        yield Path(folder)
