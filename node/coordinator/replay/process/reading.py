@@ -121,9 +121,12 @@ class ReadingOfNode:
 
     def _removed_packages(self, payload: bytes) -> Packages:
         for kept in self._used.values():
-            for base in (kept.timeline, *(turn.base for turn in kept.timeline.turns)):
-                if base.definition.payload == payload:
-                    return stand_ins_for(payload, base.definition.plan)
+            for definition in (
+                kept.timeline.definition,
+                *(turn.base.definition for turn in kept.timeline.turns),
+            ):
+                if definition.payload == payload:
+                    return stand_ins_for(payload, definition.plan)
         return {}
 
     def opened(self, encoded: bytes) -> Value:

@@ -21,12 +21,13 @@ from node.coordinator.replay.process import limits
 from node.coordinator.replay.process.messages import Asked, Ended, Ready
 from node.coordinator.replay.process.reading import Plans, ReadingOfNode
 from node.coordinator.replay.process.timelines import Timelines
-from node.errors import ThaiyyalError, TooLarge
+from node.errors import ExpressionInvalid, ThaiyyalError, TooLarge
 from node.failure import failure_of
 from node.framing import read_from_node, write_to_node
 from thaiyyal.host.limits import confine, keep_memory_private
 
 _ASK_FOR_LESS: Final = "ask for a part of the value"
+_MASKS_MAX: Final = 5  # in the text of an error
 
 
 def _carry_out(asked: Asked, timelines: Timelines, plans: Plans) -> Ended:
@@ -43,6 +44,10 @@ def _carry_out(asked: Asked, timelines: Timelines, plans: Plans) -> Ended:
         return Ended(answer, None, sorted(reading.masked), timelines.ids())
     except ThaiyyalError as error:
         reading.give_back()
+        if (
+            isinstance(error, ExpressionInvalid) and reading.masked
+        ):  # it may be right, for who sees the values
+            error.message += f"; masks have stood for values: {' '.join(sorted(reading.masked)[:_MASKS_MAX])}"
         failure = failure_of(0, error)
     except (MemoryError, RecursionError):
         text = f"this is too much to be computed with {limits.memory_bytes_max} bytes (memory_bytes_max)"
