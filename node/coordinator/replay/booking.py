@@ -6,6 +6,7 @@ What the history tells stands at its event. What it does not tell, as of a loop 
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterator
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -14,15 +15,19 @@ from node.coordinator.replay.answers import RoundStatus
 from node.coordinator.replay.ledger import Edit, Ledger, Path, Round, Run, Write
 from node.coordinator.replay.player import LoopBegun, Passed, Ran, RoundBegun, RoundEnded
 from node.coordinator.replay.timeline import Result, Timeline
-from node.coordinator.run.moves import About, Image
+from node.coordinator.run.moves import About, Image, Spawned
+from node.coordinator.run.values import NIL
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Body, Execution, Scope, Stage, scopes_of
+from node.values.references import fields_of, object_of
+from workflow import codec
 from workflow.level2.plan import ITEM
 
 _SHARING_TYPES: Final = frozenset(
     {"variable", "counter", "accumulator", "context_variable", "context_constant"}
 )
 _CHILD: Final = "child "
+_OUTER: Final = codec.encode("outer")
 
 _ledgers: Final[WeakKeyDictionary[Timeline, Ledger]] = WeakKeyDictionary()
 
@@ -43,6 +48,27 @@ def loops_of_steps(program: Program) -> dict[str, str]:
     """For each step the innermost loop around it; "" for none."""
     ids = program.plan.step_ids
     return {ids[step]: loop_of_body(program, each.scope) for each in program.segments for step in each.steps}
+
+
+def depth_of(loops: dict[str, str], step: str) -> int:
+    """How many loops are around it."""
+    return 1 + depth_of(loops, loops[step]) if loops[step] else 0
+
+
+def step_of(loops: dict[str, str], event: ExecutionEvent) -> str | None:
+    """That which stands in the round of an event: the failure of a loop names the step inside that is to blame."""
+    step = event.step if event.step in loops else None
+    while step is not None and depth_of(loops, step) > len(event.path):
+        step = loops[step]
+    return step
+
+
+def _half_done(scope: Scope) -> Iterator[Body]:
+    """The rounds that a fork goes on with, once their loops do."""
+    for kept in (scope.kept or {}).values():
+        for body in (kept.begun or {}).values():
+            yield body
+            yield from _half_done(body)
 
 
 class _Booking:
@@ -80,6 +106,8 @@ class _Booking:
                 self._note_span(event)
         if isinstance(turn.move, Image):
             self._book_image(self._timeline.after(self._number), results)
+            if turn.move.inherited is not None:
+                self._book_items(turn.move.inherited.spawned)
         else:
             if turn.ran is not None:
                 self._book_report(turn.ran, results)
@@ -132,7 +160,8 @@ class _Booking:
         for loop, path in self._spans:
             self._round(loop, path)
         rounds = {}
-        for scope in sorted(scopes_of(x), key=lambda scope: len(scope.path)):
+        scopes = [*scopes_of(x), *(_half_done(x) if self._number == 0 else ())]
+        for scope in sorted(scopes, key=lambda scope: len(scope.path)):
             round = None
             if isinstance(scope, Body):
                 round = self._round(loop_of_body(self._program, scope.body), scope.path)
@@ -152,6 +181,15 @@ class _Booking:
         for round in [round for each in self._open.values() for round in each if round not in rounds]:
             seq = self._spans.get((round.loop, round.path), (0, self._turn.first))[1]
             self._end(round, seq, "cancelled" if round in was_open else "completed")
+
+    def _book_items(self, spawns: list[Spawned]) -> None:
+        """Of the rounds that a fork has brought."""
+        for each in sorted(spawns, key=lambda each: len(each.path)):
+            rounds = self._rounds[each.step, each.path]
+            for index, item in enumerate(each.spawn.items, each.first):
+                if (round := rounds.get(index)) is not None:
+                    outer = _OUTER, (None if round.outer is None else round.outer.item) or NIL
+                    round.item = object_of([*(fields_of(item) or ()), outer]) if each.spawn.is_bare else item
 
     def _book_attempts(self, scope: Scope) -> None:
         for segment, attempt in scope.attempts.items():
@@ -174,7 +212,7 @@ class _Booking:
     # ---- rounds
 
     def _note_span(self, event: ExecutionEvent) -> None:
-        loop, path = self._loops.get(event.step or "", ""), event.path
+        loop, path = self._loops.get(step_of(self._loops, event) or "", ""), event.path
         while loop and path:
             self._spans[loop, path] = self._spans.get((loop, path), (event.seq,))[0], event.seq
             loop, path = self._loops[loop], path[:-1]

@@ -212,6 +212,8 @@ class _Again(Transition):
         if scope.body and segment == program.roots[scope.body][0] and scope is not self.reopened:
             self.passed.append(RoundBegun(scope.body, scope.path, scope.item, None))
         super().open_segment(x, program, scope, segment)
+        if (attempt := scope.attempts.get(segment)) is not None and attempt.edited is not None:  # of a fork
+            self.passed.append(Redriven(segment, scope.path, attempt.edited))
 
     def reopen(self, x: Execution, program: Program, scope: Scope) -> None:
         if scope.body:

@@ -16,11 +16,11 @@ from workflow.steps.base import RunState
 from workflow.values import Value
 
 _NAMES: Final = {"variable": "variables", "context_variable": "context", "context_constant": "context"}
-ALL: Final = ("accumulator", "context", "counter", "variables")
 
 
 class Shared:
-    """What steps share after one write. `unknown`: those of ALL that a step has changed whose result is masked."""
+    """What steps share after one write. `touched`: which of `variables`, `context`, `counter` and `accumulator` steps
+    have had to do with; `unknown`: those of them for which that was a step whose result is masked."""
 
     def __init__(self, state: RunState) -> None:
         """`state`: as the execution began."""
@@ -44,8 +44,10 @@ class Shared:
         if write.result is None:
             brought = opened(write.brought)
             if type(brought) is list:  # else it is masked, and the results that were brought tell the same
+                constants = state.context_consts  # they have the inputs, which a fork may have changed
                 state.decode(codec.encode(brought))
-                self.unknown = frozenset()
+                state.context_consts, state.context = constants, constants | state.context_vars
+                self.unknown &= {"context"}
             return
         name = _NAMES.get(write.type, write.type)
         self.touched |= {name}

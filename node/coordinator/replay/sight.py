@@ -11,7 +11,7 @@ from copy import copy
 from datetime import UTC, datetime
 from typing import Final, NamedTuple, cast
 
-from node.coordinator.replay.booking import ledger_of, loops_of_steps
+from node.coordinator.replay.booking import depth_of, ledger_of, loops_of_steps, step_of
 from node.coordinator.replay.jobs import Reading
 from node.coordinator.replay.ledger import Edit, Path, Round, Run, Write, outwards
 from node.coordinator.replay.player import Base
@@ -109,7 +109,7 @@ class Sight:
         if step is not None and step not in loops:
             raise RequestInvalid(f"step: at event {seq} the workflow has no step {step!r}")
         where = f"the loop {loops[step]}" if step is not None and loops[step] else "the execution"
-        if step is not None and path is not None and len(path) < _depth(loops, step):
+        if step is not None and path is not None and len(path) < depth_of(loops, step):
             raise RequestInvalid(
                 f"path: step {step} stands in {where}: name a round of that, or leave `path` out"
             )
@@ -122,20 +122,21 @@ class Sight:
     ) -> Place | None:
         """As `place`, at an event that can be shown. None: there is no such place then."""
         loops, event = self.loops(seq), self.timeline.events[seq - 1]
-        own_loop = loops.get(event.step or "")
+        own_step = step_of(loops, event)
+        own_loop = loops.get(own_step or "")
         own = self.ledger.round(own_loop, event.path, seq) if own_loop else None
         if step is None:
             round = own if path is None else self._round_at(seq, path, own, {loops.get(id) for id in named})
             if path and round is None:
                 return None
-            return Place(seq, round, event.step if round is own and event.step in loops else None)
+            return Place(seq, round, own_step if round is own else None)
         if step not in loops:
             return None
         loop = loops[step]
         if not loop:
             round = None
         elif path is not None:
-            round = self.ledger.round(loop, path[: _depth(loops, step)], seq)
+            round = self.ledger.round(loop, path[: depth_of(loops, step)], seq)
         else:
             around = [each for each in outwards(own) if each is not None and each.loop == loop]
             round = around[0] if around else self._last_round(seq, loop, step, own)
@@ -364,10 +365,6 @@ class _Results(Mapping[str, Value]):
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
-
-
-def _depth(loops: dict[str, str], step: str) -> int:
-    return 1 + _depth(loops, loops[step]) if loops[step] else 0
 
 
 def _bound(plan: Plan | None, given: dict[str, Value]) -> dict[str, Value]:
