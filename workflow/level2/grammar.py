@@ -164,10 +164,10 @@ def fields_read_in(text: str, roots: Collection[str]) -> list[tuple[str, Referen
     return found
 
 
-def _parsed(text: str) -> tuple[_Parser, Closure]:
+def _parsed(text: str) -> tuple[Parser, Closure]:
     if len(text) > TEXT_MAX:
         raise ExpressionError(f"the expression has {len(text)} characters, over the limit of {TEXT_MAX}")
-    parser = _Parser(text)
+    parser = Parser(text)
     try:
         return parser, parser.whole()
     except ExpressionError as error:
@@ -207,7 +207,7 @@ def _in_brackets(text: str, position: int) -> str:
     return f'{root}["{word[0] if word else text[position]}"]'
 
 
-class _Parser:
+class Parser:
     """Recursive descent; each method returns the closure of what it read."""
 
     def __init__(self, text: str) -> None:
@@ -229,6 +229,10 @@ class _Parser:
 
     def join(self, run: Closure, sign: str, *parts: Closure) -> Closure:
         self.joined[run] = Joined(sign, parts)
+        return run
+
+    def part(self, run: Closure, start: int, field: str | None) -> Closure:
+        """A path that begins at the token `start` takes a field; None: what stands in brackets. For `noting.py`."""
         return run
 
     # --- tokens
@@ -389,7 +393,7 @@ class _Parser:
             if token.value == "[":
                 index = self.choice()
                 self.expect("]")
-                run = _element(run, index, token.position)
+                run = self.part(_element(run, index, token.position), start, None)
                 continue
             name = self.take()
             if name.kind != "name":
@@ -403,6 +407,7 @@ class _Parser:
                     if links == 1:
                         self.words.add((self.tokens[start].value, word))
                 run = _field(run, name.value, name.position, meant, optional=token.value == "?.")
+                run = self.part(run, start, name.value)
         return run
 
     def word_at(self, name: Token) -> str:
