@@ -34,6 +34,8 @@ from workflow.codec import CodecError, rewritten_for_older
 
 T = TypeVar("T")
 
+_WITH_TEXTS: Final = (str, Struct, list, dict)  # a union that is made for each field costs more than the look
+
 
 def callers_tenant() -> str:
     """Whose things a request sees and changes."""
@@ -192,7 +194,7 @@ def _mapped(found: Any, by: Callable[[str], str]) -> Any:
         changed = {}
         for name in found.__struct_fields__:
             value = getattr(found, name)
-            if isinstance(value, str | Struct | list | dict):
+            if isinstance(value, _WITH_TEXTS):
                 new = _mapped(value, by)
                 if new is not value:
                     changed[name] = new
