@@ -22,7 +22,7 @@ from node.cluster.questions import Question
 from node.coordinator.replay.process.host import too_early_to_record
 from node.coordinator.state.levels import RECORDING_LEVEL
 from node.features.moments.openapi import SCHEMAS as SCHEMAS
-from node.features.moments.questions import GetMoment, GetOrigin, GetValue
+from node.features.moments.questions import GetMoment, GetOrigin, GetValue, MomentFound
 from node.features.moments.render import moment_json, origin_json, value_found_json
 from node.rights.permissions import Permission
 from node.values.fields import mapper_of, values_in
@@ -36,6 +36,7 @@ path_depth_max: Final = 100
 _NUMBER_MAX: Final = 10**15 - 1
 _NUMBER: Final = "[0-9]{1,15}"
 _PATH: Final = rf"({_NUMBER}(\.{_NUMBER}){{0,{path_depth_max - 1}}})?"
+_STEP_BYTES: Final = 1024  # of values, which take as long to be written as one step
 _PROBLEMS: Final = (400, 404, 409, 413, 422, 429, 503)
 
 Number = Annotated[int, Meta(ge=0, le=_NUMBER_MAX)]
@@ -143,4 +144,6 @@ async def _answered(call: Call, question: Question[A], render: Callable[[A], byt
     mapper = mapper_of(type(found))
     assert mapper is not None
     size = sum(len(value) for value, _ in values_in(found, mapper))
+    if isinstance(found, MomentFound):
+        size += _STEP_BYTES * len(found.moment.view.steps or ())
     return Reply(await aside(size, partial(render, found)))

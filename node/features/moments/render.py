@@ -19,7 +19,9 @@ def moment_json(found: MomentFound) -> bytes:
     children = {(child.step, child.path): child.id for child in moment.children}
     more = {
         "steps": [
-            step_object(step) | _if_any(child=children.get((step.id, tuple(step.path))))
+            step_object(step) | {"child": children[step.id, step.path]}
+            if (step.id, step.path) in children
+            else step_object(step)
             for step in moment.view.steps or ()
         ],
         "at": moment.at,

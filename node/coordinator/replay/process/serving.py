@@ -62,7 +62,7 @@ def main() -> None:
     """Its argument is the id of the node's process."""
     confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=limits.memory_bytes_max, open_files_max=64)
     keep_memory_private()
-    os.nice(10)  # steps of executions, and the node itself, go first
+    os.nice(5)  # steps of executions, and the node itself, go first
     logging.disable()  # what `log` steps say
     gc.freeze()
     timelines, plans = Timelines(), Plans()
