@@ -54,8 +54,8 @@ class ShowMoment(Job[Moment], frozen=True):
             )
         step_values = None
         if self.step is not None:
-            errors = (each.error for each in steps if each.id == self.step and each.path == of_step.path)
-            step_values = values_of_step(sight, of_step, next(errors, None))
+            own = (each for each in steps if each.id == self.step and each.path == of_step.path)
+            step_values = values_of_step(sight, of_step, next(own, None))
         variables, state, unknown = _shared(sight, place)
         rounds = [round for round in sight.ledger.rounds if round.is_there(seq)]
         changed, changed_more = changes_at(sight, seq)

@@ -12,8 +12,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from node.coordinator.engine import ExecutionEvent, ExecutionView, StepView
-from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.replay.ledger import Path
+from node.coordinator.replay.long_views import view_with_steps
 from node.coordinator.replay.timeline import Timeline
 from node.coordinator.state.journal import Entry, Kind, operation_of, steps_of, timings_of
 from node.coordinator.state.program import Program
@@ -43,7 +43,7 @@ def standing_at(timeline: Timeline, seq: int, outputs: dict[int, bytes]) -> Stan
     signals = before.signals if before is not None and (is_within or x.status) else x.signals
     if is_within:
         x = _within(timeline, seq, before, x, program)
-    view = view_of(replace(x, outputs=outputs), program.plan, nobody_runs, steps=True)
+    view = view_with_steps(timeline, replace(x, outputs=outputs), program.plan)
     is_between = is_within and event.type != "step_dead_lettered"  # what goes on is yet to be told
     if (view.status == "queued" and not x.gate) or (view.status == "waiting" and is_between):
         view = replace(view, status="running" if seq > 1 else "queued")

@@ -7,24 +7,26 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from node.coordinator.engine import StepView
 from node.coordinator.replay.answers import Got, StepValues
 from node.coordinator.replay.changes import field_name
 from node.coordinator.replay.sight import Place, Sight
 from workflow.level2.grammar import fields_read_in
 from workflow.level2.plan import ITEM
 from workflow.level2.templates import Data
-from workflow.messages import StepError
 from workflow.plan import StepPlan
 from workflow.references import ReferenceFinder, texts_in
 
 GOT_MAX: Final = 200
 
 _ROOTS: Final = ("inputs", "variables", "context", "loop", "index")
+_BEYOND_ERRORS: Final = ("running", "completed", "skipped")
+"""The error that the view of such a step has is of an attempt before."""
 _AT_LEVEL_1: Final = re.compile(r"\b(variables|context)\.(\w+)", re.ASCII)
 
 
-def values_of_step(sight: Sight, place: Place, error: StepError | None) -> StepValues:
-    """Of the step of the place. `error`: as its view has it."""
+def values_of_step(sight: Sight, place: Place, view: StepView | None) -> StepValues:
+    """Of the step of the place."""
     assert place.step is not None
     run, result = sight.ledger.run(place.round, place.step, place.seq), sight.result(place, place.step)
     if run is not None and run.edit == sight.edit(place):  # else it is about to run with another input
@@ -33,6 +35,7 @@ def values_of_step(sight: Sight, place: Place, error: StepError | None) -> StepV
         result = None  # of the attempt before
     got = list(islice(_got(sight, place), GOT_MAX))
     gave = None if result is None else result.value
+    error = None if view is None or view.status in _BEYOND_ERRORS else view.error
     return StepValues(place.step or "", place.path, got, gave, error, sight.edit(place) is not None)
 
 
