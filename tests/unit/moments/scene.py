@@ -1,0 +1,131 @@
+"""Real workflows on the real state machine and runner code, with a witness: what a person then asks of them."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from node.coordinator.leader.views import nobody_runs, view_of
+from node.coordinator.replay.evaluating import Evaluate, FindFirst
+from node.coordinator.replay.moment import ShowMoment
+from node.coordinator.run import commands as c
+from node.coordinator.run.apply import apply
+from node.coordinator.state.journal import expand
+from node.coordinator.state.state import encode_execution
+from tests.features.migrations.play import Play, compiled
+from tests.replaying import Witness, WitnessReading
+from workflow import codec
+from workflow.steps.base import HttpResponse
+from workflow.values import from_json, to_json
+
+
+class Answers:
+    """The services of a test: by the end of a URL what they answer, in turn; the last for ever. A number is a
+    status."""
+
+    def __init__(self, **answers):
+        self.answers = {name: list(each) for name, each in answers.items()}
+
+    def url(self, name):
+        return f"http://127.0.0.1/{name}"
+
+    async def __call__(self, request):
+        left = self.answers.get(request.url.rpartition("/")[2], [{}])
+        answer = left.pop(0) if len(left) > 1 else left[0]
+        status, body = (answer, {}) if type(answer) is int else (200, answer)
+        return HttpResponse(status, {"content-type": "application/json"}, json.dumps(body).encode())
+
+
+class Kept(WitnessReading):
+    """Keeps timelines and plans, as the process of a node does; notes what is opened."""
+
+    def __init__(self, witness):
+        super().__init__(witness)
+        self.timelines, self.seen, self.masks = {}, [], {}
+
+    def timeline(self, id):
+        if id not in self.timelines:
+            self.timelines[id] = super().timeline(id)
+        return self.timelines[id]
+
+    def plan(self, payload):
+        return compiled(payload)[1]
+
+    def opened(self, encoded):
+        self.seen.append(encoded)
+        return self.masks.get(encoded) or super().opened(encoded)
+
+
+class Scene(Play):
+    """`live`: by the number of its events, the view that execution x had first with so many."""
+
+    def __init__(self, *versions, http=None, seed=0, watches=True):
+        super().__init__(http or Answers(), seed)
+        self.witness, self.live, self.watches = Witness(), {}, watches
+        self.reading = Kept(self.witness)
+        self._services = replace(self._services, now=lambda: datetime.fromtimestamp(self.now, UTC))
+        self.machine.do = self._apply
+        self.register(*versions)
+
+    def _apply(self, command):
+        self.now += 0.001
+        fx = apply(self.state, c.Batch(self.now, 0.5, 0, [command]))
+        self.reading.timelines.clear()
+        if self.watches or fx.finished:
+            self.witness.note(self.state, fx)
+        else:
+            for each in fx.moves:
+                self.witness.moved[each[0]].append(each)
+        for x in [x for x in fx.touched if x.id == "x" and self.watches]:
+            plan = self.state.definitions[x.plan].plan
+            self.live.setdefault(len([*expand(x.journal, plan)]), view_of(x, plan, nobody_runs, steps=True))
+        return fx
+
+    async def played(self, **inputs):
+        self.start(**inputs)
+        await self.run()
+        return self
+
+    def retry(self):
+        return self.do(c.Revive("x", encode_execution(self.x()), "ann", "", ""))
+
+    def redrive(self, edited):
+        self.do(c.RedriveLetters(list(self.state.deadletters.letters), codec.encode(from_json(edited))))
+
+    def seq(self, type, step=None, path=None, nth=0):
+        """Of an event."""
+        found = [e for e in self.events() if (e.type, e.step) == (type, step) and path in (None, e.path)]
+        return found[nth].seq
+
+    def at(self, at=None, path=None, step=None):
+        return self.reading.ask(ShowMoment("x", at, path, step))
+
+    def value(self, expression, at=None, path=None, step=None):
+        return plain(self.reading.ask(Evaluate("x", expression, at, path, step)).value)
+
+    def first(self, expression, at=None, path=None, step=None):
+        return self.reading.ask(FindFirst("x", expression, at, path, step))
+
+
+def plain(encoded):
+    return None if encoded is None else to_json(codec.decode(encoded))
+
+
+def results(moment):
+    return {id: plain(value) for id, value in moment.view.node_results.items()}
+
+
+def statuses(moment):
+    return {
+        step.id + "".join(f"[{index}]" for index in step.path): step.waits_for or step.status
+        for step in moment.view.steps
+    }
+
+
+def changed(moment):
+    return {each.name: (plain(each.before), plain(each.after)) for each in moment.changed}
+
+
+def got(moment):
+    return {each.name: plain(each.value) for each in moment.step_values.got}

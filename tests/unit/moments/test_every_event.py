@@ -1,0 +1,112 @@
+"""Drawn executions: at every event the moment agrees with the history, and with what a reader saw of the live one."""
+
+from __future__ import annotations
+
+import os
+import random
+
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.leader.views import nobody_runs, view_of
+from node.coordinator.replay import long_views
+from node.coordinator.replay.moment import ShowMoment
+from node.coordinator.replay.sight import Sight
+from tests.features.migrations.test_every_moment import agreeing, differing, drawn, valid
+from tests.unit.coordinator.test_recording import wander
+from tests.unit.moments.scene import Answers, Kept, Scene, plain
+
+IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+TOLD = {
+    "step_started": {"running"},
+    "step_completed": {"completed"},
+    "step_skipped": {"skipped"},
+    "step_failed": {"failed", "outcome_unknown"},
+    "step_waiting": {"waiting"},
+    "step_dead_lettered": {"waiting"},
+    "step_scheduled": {"queued", "waiting"},
+}
+ENDS = {f"execution_{status}": status for status in ("completed", "failed", "cancelled", "terminated")}
+
+
+def check_event(moment):
+    event, view = moment.event, moment.view
+    assert view.status == ENDS[event.type] if event.type in ENDS else view.status not in ENDS.values()
+    assert (view.finished_at is not None) == (event.type in ENDS)
+    assert moment.path == event.path
+    found = [step.status for step in view.steps if (step.id, step.path) == (event.step, event.path)]
+    is_of_loop = event.detail.get("place", "").count("[") > len(event.path)  # under the name of a step in it
+    if event.type in TOLD and not is_of_loop:
+        assert len(found) == 1
+        is_over = event.detail.get("waits_for") == "loop" and found == ["queued"]  # all its rounds were kept
+        assert found[0] in TOLD[event.type] or is_over, event
+    if event.type == "step_completed":
+        assert event.step in view.node_results
+
+
+def calmed(view):
+    """Without a scheduler, a reader takes an execution for queued until its first report."""
+    return replace(view, status="running") if view.status == "queued" else view
+
+
+@pytest.mark.parametrize("seed", range(120 if IS_SOAK else 6))
+async def test_each_moment_of_a_drawn_workflow_is_what_a_reader_saw_and_what_its_steps_saw(seed):
+    rng, http = random.Random(seed), Answers(refuses=[400])
+    old = valid(drawn, rng, http)
+    new = valid(differing if seed % 2 else agreeing, rng, http, old)
+    scene = Scene(old, new, http=http, seed=seed)
+    scene.start()
+    for _ in range(rng.randrange(30)):
+        await scene.step()
+    if seed % 3 and not scene.x().status:
+        await scene.migrate()
+    await scene.run()
+    assert scene.at().view == scene.view()
+    for event in reversed(scene.events()):
+        moment = scene.at(event.seq, step=event.step if event.type == "step_completed" else None)
+        check_event(moment)
+        if event.seq in scene.live:
+            assert calmed(scene.at(event.seq, ()).view) == calmed(scene.live[event.seq]), event
+        for each in moment.changed:
+            if each.after is not None:
+                assert scene.value(each.name, event.seq, each.path) == plain(each.after), each.name
+        if event.type == "step_completed":
+            check_step(scene, moment)
+
+
+def check_step(scene, moment):
+    """The expression of a step gives its result once more; each name of what it got gives that."""
+    event, values = moment.event, moment.step_values
+    sight = Sight(scene.reading, "x")
+    step = sight.step(sight.place(event.seq, None, None))
+    if step.type == "expression":
+        assert scene.value(step.step.data["expression"], event.seq - 1) == plain(values.gave)
+    if step.type == "counter":
+        assert plain(moment.state)["counter"] == plain(values.gave)["value"]
+    for each in values.got:
+        assert scene.value(each.name, event.seq - 1) == plain(each.value)
+
+
+@pytest.mark.parametrize("seed", range(80 if IS_SOAK else 6))
+def test_whatever_happens_each_event_shows_what_it_tells_and_the_last_is_the_execution(seed):
+    witness = wander(seed).witness
+    reading = Kept(witness)
+    for x, definition in witness.latest.values():
+        definition.payload = b""  # its steps have no data: as if that were not kept any more
+        for at in range(1, reading.timeline(x.id).last + 1):
+            check_event(reading.ask(ShowMoment(x.id, at)))
+        if x.status:
+            assert reading.ask(ShowMoment(x.id)).view == view_of(x, definition.plan, nobody_runs, steps=True)
+
+
+@pytest.mark.parametrize("seed", range(20 if IS_SOAK else 2))
+def test_views_are_the_same_whether_the_beginning_of_the_journal_is_read_again_or_not(seed, monkeypatch):
+    witness = wander(seed).witness
+    reading = Kept(witness)
+    jobs = []
+    for x, definition in witness.latest.values():
+        definition.payload = b""
+        jobs += [ShowMoment(x.id, at) for at in range(reading.timeline(x.id).last, 0, -1)]
+    whole = [job.answer(reading).view for job in jobs]
+    monkeypatch.setattr(long_views, "ENTRIES_APART", 4)
+    assert [job.answer(reading).view for job in jobs] == whole
