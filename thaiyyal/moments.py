@@ -12,7 +12,7 @@ the event counts. All three only read, so they are repeated like any call.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypedDict
 from urllib.parse import quote
 
@@ -62,6 +62,7 @@ class StepValues:
     gave: Any
     has_result: bool
     error: Mapping[str, Any] | None
+    edited: bool = False  # somebody has given its dead letter another input
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +107,7 @@ class Origin:
 
     `name` is an expression that gives it in `execution` at `event`, in the round `path`, as `step` sees it. `more`: its
     sources are cut short, ask for its own origin; `again`: they stand at another line. Without `has_value` the value is
-    not known, or too big.
+    not known, or too big. `raw` is the line as the API sent it; of the first, the whole answer.
     """
 
     name: str
@@ -160,7 +161,7 @@ class MomentCalls:
         """See Client.origin."""
         body = _body(expression, **where)
         answer = await self._connection.call("POST", _route(execution_id, "origin"), body=body)
-        return origin_of(answer["origin"])
+        return replace(origin_of(answer["origin"]), raw=answer)
 
 
 def moment_of(item: Mapping[str, Any]) -> Moment:
@@ -208,7 +209,13 @@ def _change(item: Mapping[str, Any]) -> Change:
 def _step_values(item: Mapping[str, Any]) -> StepValues:
     got = {each["name"]: each.get("value") for each in item["got"]}
     return StepValues(
-        item["step"], tuple(item["path"]), got, item.get("gave"), "gave" in item, item.get("error")
+        item["step"],
+        tuple(item["path"]),
+        got,
+        item.get("gave"),
+        "gave" in item,
+        item.get("error"),
+        bool(item.get("edited")),
     )
 
 

@@ -21,7 +21,7 @@ from cli.debug.stepper import Reply, Stepper
 from cli.files import take_standard_input
 from cli.forks import Wish, fork, fork_options
 from cli.hints import with_node
-from cli.output import print_json_line
+from cli.output import note, print_json_line
 from cli.questions import ask
 from thaiyyal.client import ApiError, ClientError, Unreachable, WaitsForAgreement
 
@@ -137,6 +137,9 @@ class Dialogue:
             print_json_line(reply.document)
         else:
             say(reply.lines)
+        if isinstance(order, Ask) and not self._as_json:
+            for line in wording.masked_lines(reply.document):
+                note(line)
 
     def _fork(self, order: Fork) -> None:
         @click.command(help="Start a new execution from this event, or from before STEP.")

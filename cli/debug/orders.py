@@ -141,13 +141,14 @@ def completions(before: str, begun: str, *, steps: Iterable[str], inputs: Iterab
     if len(words) == 1 and words[0] in ("goto", "into", "show"):
         known = [f'"{step}"' if step.isdigit() or step == "last" else step for step in steps]
     else:
-        known = [_field("node", step) for step in steps] + [_field("inputs", name) for name in inputs]
+        known = [field_of("node", step) for step in steps] + [field_of("inputs", name) for name in inputs]
         if not words:
             known += [f"{command} " for command in HELP]
     return sorted({word for word in known if word.startswith(begun) and word.isprintable()})
 
 
-def _field(of: str, name: str) -> str:
+def field_of(of: str, name: str) -> str:
+    """`node.total`, or `node["my step"]`."""
     return f"{of}.{name}" if name.isascii() and name.isidentifier() else f'{of}["{name}"]'
 
 

@@ -67,9 +67,7 @@ class Stepper:
                 return await self._first(client, expression)
             case Ask("origin", expression):
                 origin = await client.origin(self.place.execution, expression, **self._where())
-                return Reply(
-                    wording.origin_lines(origin, self.width), {"at": self.moment.at, "origin": origin.raw}
-                )
+                return Reply(wording.origin_lines(origin, self.width), origin.raw)
         found = await client.evaluate(self.place.execution, order.expression, **self._where())
         whole = order.what == "print"
         return Reply(
@@ -159,6 +157,13 @@ class Stepper:
         else:  # the node knows whether there is such a round
             end = places.events_of(events, Named(round.step, round.path[:-1]))[-1]
             inside = Place(self.place.execution, end.seq, round.path)
+        within = self.place.within
+        if (
+            within is not None
+            and round.path[: len(within.path)] != within.path
+            and len(round.path) == len(within.path)
+        ):
+            return await self._arrive(client, inside, self._ways_out)  # beside the present round, not in it
         return await self._arrive(client, inside, [*self._ways_out, self.place])
 
     async def _show(self, client: Client, target: Named | None) -> Reply:
@@ -182,9 +187,12 @@ class Stepper:
         if found.at is None:
             last, problem = found.raw.get("last_event", self.moment.last_event), found.raw.get("problem")
             place = "" if where["path"] is None else f" in round {wording.named('', where['path'])}"
-            raise CannotDo(f"it holds{place} at no event up to {last}" + (f": {problem}" if problem else ""))
+            said = f"it holds{place} at no event up to {last}" + (f": {problem}" if problem else "")
+            raise CannotDo("; ".join([said, *wording.masked_lines(found.raw)]))
         is_own = found.event is not None and found.event.path == found.path
-        return await self._go(client, Place(execution, found.at, None if is_own else found.path))
+        reply = await self._go(client, Place(execution, found.at, None if is_own else found.path))
+        masked = {"masked": found.raw["masked"]} if "masked" in found.raw else {}
+        return Reply(reply.lines, {**reply.document, **masked})
 
     async def _go(self, client: Client, place: Place) -> Reply:
         """Within this execution. Rounds that do not have the event are left."""
@@ -202,7 +210,7 @@ class Stepper:
         moment = await client.at(
             place.execution, "last" if seq is None else seq, path=place.path, step=place.step
         )
-        lines = [wording.event_line(moment, self.width)]
+        lines = wording.event_lines(moment, self.width)
         if place.execution != self.place.execution:
             now = await client.get(place.execution)
             first, *others = wording.heading(now, moment)

@@ -1,7 +1,7 @@
 """Answers as lines for people. Pure.
 
-`width` is that of the terminal: values are shortened to it. None: nothing is shortened. Whatever a node has sent is
-text: no control character of it reaches the screen.
+`width` is that of the terminal: values are shortened to it. None: only those of an origin are. Whatever a node has sent
+is text: no control character of it reaches the screen.
 """
 
 from __future__ import annotations
@@ -12,17 +12,21 @@ from typing import Any, Final
 
 from rich.cells import cell_len, set_cell_size
 
-from cli.debug.orders import HELP
-from cli.output import SYMBOLS, json_text, note_of, value_text
+from cli.debug.orders import HELP, field_of
+from cli.output import SYMBOLS, json_text, note_of, some, value_text
 from thaiyyal.client import ApiError, Execution, NotRecorded, Step
 from thaiyyal.moments import Change, Moment, Origin, StepValues
 
 _EVENT_COLUMNS: Final = 36  # of an event with its step: what has changed stands one below the other
 _LABEL_COLUMNS: Final = 10
 _FROM_OUTSIDE: Final = frozenset({"answer", "signal", "given", "edited", "error"})
-# Of a step in a loop so many rounds are listed, and of an event so many changes.
-_listed_max: Final = 12
+_listed_max: Final = 12  # changes of an event
+_rounds_max: Final = 5  # of a step in a loop
+_told_max: Final = 4  # lines below an event that one has moved to
 _value_columns_min: Final = 12  # less says nothing
+_origin_columns: Final = (
+    120  # without a screen an origin is laid out as for so many: it has the same value often
+)
 
 
 def named(step: str | None, path: Sequence[int]) -> str:
@@ -69,14 +73,17 @@ def reach_text(last_event: int, exact_until: int | None) -> str:
     return f"{shown}: the execution has no recording, or has it no more"
 
 
-def event_line(moment: Moment, width: int | None) -> str:
-    """`31  step_completed discount[2]   total: 12 → -3`."""
-    event = moment.event
-    what = escaped(f"{moment.at}  {event.type} {named(event.step, event.path)}".rstrip())
-    if moment.path != event.path:
-        what += f" · in round {named('', moment.path)}" if moment.path else " · outside of loops"
-    told = [note_of(event)] + [_change_text(change, event.step, width) for change in moment.changed]
-    return fitted(f"{what:{_EVENT_COLUMNS}} {', '.join(filter(None, told))}".rstrip(), width)
+def event_lines(moment: Moment, width: int | None) -> list[str]:
+    """`31  step_completed discount[2]   total: 12 → -3`; where that does not fit, a line for each change."""
+    what, note = _event_text(moment)
+    told = [_change_text(change, moment.event.step, width) for change in moment.changed]
+    told = [escaped(text) for text in (note, *told) if text]
+    line = f"{what:{_EVENT_COLUMNS}} {', '.join(told)}".rstrip()
+    if width is None or cell_len(line) <= width:
+        return [line]
+    if len(told) > _told_max:
+        told[_told_max - 1 :] = [f"and {len(told) - _told_max + 1} more: `show`"]
+    return [fitted(text, width) for text in (what, *(f"    {text}" for text in told))]
 
 
 def value_lines(value: Any) -> list[str]:
@@ -109,12 +116,17 @@ def moment_lines(moment: Moment, width: int | None) -> list[str]:
         rows.append(("changed", "and more"))
     if execution.status == "completed":
         rows.append(("result", short(execution.final_output, width)))
-    return [event_line(moment, width), *_labelled(rows, width), *_step_lines(moment, width)]
+    return [
+        fitted("  ".join(_event_text(moment)).rstrip(), width),
+        *_labelled(rows, width),
+        *_step_lines(moment, width),
+    ]
 
 
 def step_lines(values: StepValues, width: int | None) -> list[str]:
     """What a step got and gave."""
-    rows = [("step", named(values.step, values.path)), *_pairs("got", values.got, width)]
+    edited = ", with an input that somebody has edited" if values.edited else ""
+    rows = [("step", named(values.step, values.path) + edited), *_pairs("got", values.got, width)]
     if values.has_result:
         rows.append(("gave", short(values.gave, width)))
     if values.error is not None:
@@ -126,11 +138,15 @@ def step_lines(values: StepValues, width: int | None) -> list[str]:
 
 def origin_lines(origin: Origin, width: int | None) -> list[str]:
     """A line for each value, below it those that it was made of."""
-    rows = list(_origin_rows(origin, origin.execution, 0, width))
-    column = max(cell_len(left) for left, _ in rows)
-    if width is not None:
-        column = min(column, width // 2)
+    rows = list(_origin_rows(origin, origin.execution, 0, width or _origin_columns))
+    column = min(max(cell_len(left) for left, _ in rows), (width or _origin_columns) // 2)
     return [fitted(f"{left}{' ' * (column - cell_len(left))}  {text}".rstrip(), width) for left, text in rows]
+
+
+def masked_lines(answer: Mapping[str, Any]) -> list[str]:
+    """What has to be known of an answer that was computed without some values."""
+    masks = answer.get("masked")
+    return [escaped(f"computed with {some(masks)} in place of values that you do not see")] if masks else []
 
 
 def help_lines() -> list[str]:
@@ -160,9 +176,18 @@ def refusal_lines(error: ApiError, expression: str | None, width: int | None) ->
     ]
     if error.code == "no_such_route":
         lines.append("The node may be of an earlier release than this command: upgrade it first.")
-    elif error.what_to_do and error.last_event is None:
+    elif error.what_to_do and error.last_event is None and error.code != "request_invalid":
         lines.append(error.what_to_do)
     return [escaped(line) for line in lines]
+
+
+def _event_text(moment: Moment) -> tuple[str, str]:
+    """Which it is, and what it says beside that."""
+    event = moment.event
+    what = escaped(f"{moment.at}  {event.type} {named(event.step, event.path)}".rstrip())
+    if moment.path != event.path:
+        what += f" · in round {named('', moment.path)}" if moment.path else " · outside of loops"
+    return what, str(event.detail.get("name", "")) if event.type == "signal_received" else note_of(event)
 
 
 def _escape(character: str) -> str:
@@ -179,7 +204,7 @@ def _caret(expression: str, position: int, width: int | None) -> list[str]:
 
 def _change_text(change: Change, step: str | None, width: int | None) -> str:
     """What is of the event's own `step` goes without its name."""
-    name, own = change.name, f"node.{step}"
+    name, own = change.name, field_of("node", step or "")
     if step is not None and (name == own or name.startswith((f"{own}.", f"{own}["))):
         name = name.removeprefix(own).removeprefix(".")
     before = (
@@ -219,11 +244,11 @@ def _step_lines(moment: Moment, width: int | None) -> list[str]:
     rows = []
     for step_id, steps in by_id.items():
         steps.sort(key=lambda step: (not _is_seen(step, moment), step.status in ("completed", "skipped")))
-        for step in sorted(steps[:_listed_max], key=lambda step: step.path):
+        for step in sorted(steps[:_rounds_max], key=lambda step: step.path):
             name = escaped(f"{SYMBOLS.get(step.status, '·')} {named(step.id, step.path)}")
             rows.append((name, f"{step.status:9}  {_step_text(step, moment, width)}"))
-        if len(steps) > _listed_max:
-            rows.append((escaped(f"  {step_id}[…]"), f"and {len(steps) - _listed_max:,} more"))
+        if len(steps) > _rounds_max:
+            rows.append((escaped(f"  {step_id}[…]"), f"and {len(steps) - _rounds_max:,} more"))
     column = max((len(name) for name, _ in rows), default=0)
     return [fitted(f"{name:{column}}  {text}".rstrip(), width) for name, text in rows]
 
@@ -237,23 +262,27 @@ def _step_text(step: Step, moment: Moment, width: int | None) -> str:
         return short(moment.execution.node_results[step.id], width)
     if step.error is not None:
         return step.error.message
+    if step.waits_for == "loop":
+        return "for its rounds"
     return f"for {step.waits_for}" if step.waits_for else f"child {step.child}" if step.child else ""
 
 
-def _origin_rows(line: Origin, above: str, depth: int, width: int | None) -> Iterator[tuple[str, str]]:
+def _origin_rows(line: Origin, above: str, depth: int, width: int) -> Iterator[tuple[str, str]]:
     """(value and label, text); `above` is the execution of the line above."""
-    value = short(line.value, width and max(_value_columns_min, width // 4)) if line.has_value else "?"
+    value = short(line.value, max(_value_columns_min, width // 4)) if line.has_value else "?"
     label = named(line.step, line.path) if line.step and line.kind != "input" else line.name
     text = "" if line.text == label else line.text
+    if line.kind == "constant" and not text:
+        text = "a constant of the definition"
+    if line.kind in ("step", "python") and line.name != f"node.{line.step}":
+        text += f": {line.name}"  # which part of its result
     if line.kind in _FROM_OUTSIDE:
         text = f"event {line.came or line.event}: {text}"
     if line.execution != above:
         text = f"in {line.execution}: {text}"
-    if line.again:
-        text = f"(as above) {text}"
-    indent = "    " if width is None or width >= 120 else "  "
-    yield escaped(f"{indent * depth}{value}  {label}"), escaped(text)
+    indent = "    " if width >= _origin_columns else "  "
+    yield escaped(f"{indent * depth}{value}  {label}"), "see its other line" if line.again else escaped(text)
     for source in line.sources:
         yield from _origin_rows(source, line.execution, depth + 1, width)
     if line.more:
-        yield f"{indent * (depth + 1)}…", escaped(f"more at event {line.event}: origin {line.name}")
+        yield f"{indent * (depth + 1)}…", escaped(f"more by: goto {line.event}, origin {line.name}")
