@@ -169,6 +169,8 @@ def _item(sight: Sight, round: Round, keys: Path, value: Value, results: Results
         if number == 0:
             return Read(sight, place, ("input", *keys), value)
         return _of_round(sight, place, number - 1, keys, value, results)
+    if place.run is None and sight.timeline.record.origin is not None:
+        return results.kept_item(sight, line, round, keys)
     making = results.making(sight, place, None)
     trace = items_of(making).at((number, *keys))
     return results.judged(replace(line, text=f"an item of {round.loop}"), sight, place, making, trace)

@@ -118,8 +118,10 @@ def _taken_of(timeline: Timeline, equal: list[int], began: int, ended: int) -> i
 
 def as_given(line: Found, timeline: Timeline, result: Result) -> Found | None:
     """Where the history says that a person has given this result."""
-    turn = timeline.turns[result.turn]
+    turn, name = timeline.turns[result.turn], result.step + "".join(f"[{index}]" for index in result.path)
     for event in timeline.events[turn.first - 1 : turn.last]:
+        if event.type == "execution_forked" and name in event.detail.get("given", ()):
+            return line.being("given", f"given when this was forked from execution {timeline.record.origin}")
         if (event.step, event.path) != (result.step, result.path):
             continue
         if event.type == "dead_letter_resolved":

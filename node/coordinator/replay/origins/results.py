@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Final
 
 from node.coordinator.engine import ExecutionEvent
+from node.coordinator.replay.ledger import Round
 from node.coordinator.replay.origins import outside
 from node.coordinator.replay.origins.clues import (
     OF_THE_MOMENT,
@@ -268,6 +269,24 @@ class Results:
             except ThaiyyalError:
                 return None
         return found
+
+    def kept_item(self, sight: Sight, line: Found, round: Round, keys: Path) -> Found:
+        """Of a loop that had begun when its execution was forked."""
+        origin = sight.timeline.record.origin or ""
+        text = f"an item of {round.loop}, kept from execution {origin}"
+        try:
+            other = self._sights.of(origin)
+        except ThaiyyalError as error:
+            return line.being("kept", f"{text}, which cannot be looked into: {error}")
+        for each in reversed(other.ledger.by_path.get(round.path, ())):
+            if (
+                each.loop == round.loop
+                and each.item
+                and same(part_of(other.opened(each.item), ("item", *keys)), line.value)
+            ):
+                place = Place(min(each.began, other.timeline.last), each)
+                return line.being("kept", text, Read(other, place, ("item", *keys), line.value))
+        return line.being("kept", f"{text}, where its round has not begun")
 
     def failure_in(self, sight: Sight, path: tuple[int, ...], loop: str) -> ExecutionEvent | None:
         """The last of a step in that round of a loop."""

@@ -259,7 +259,9 @@ def _reduce(making: Making) -> Trace:
     found = start
     for index in range(len(_each(array))):
         found = making.of_element(text, array, index, accumulator=found)
-    return making.giving(text, [array], result=found, final_value=found, initial_value=start)
+    return making.giving(
+        text, [array], result=found, final_value=found, initial_value=making.field("initial_value")
+    )
 
 
 def _selecting(making: Making) -> Trace:
