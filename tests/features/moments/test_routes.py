@@ -190,3 +190,17 @@ def test_nothing_tells_of_a_marked_value_but_to_who_may_see_it_and_to_nobody_onc
     eventually(lambda: "erased" in admin.inputs({"id": id})["email"], timeout_s=60, what="the erasure")
     assert "erased" in admin.post(f"{path}/evaluate", expression="inputs.email")["value"]
     assert not re.search("xyzzy|de8937", everything(admin))
+
+
+@pytest.mark.skipif(not IS_SOAK, reason="it waits for every voter to scrub its files")
+def test_what_is_sealed_afterwards_is_not_shown_from_what_a_process_has_kept(cluster):
+    admin = Person(cluster.leader())
+    viewer = viewer_of(cluster, admin)
+    admin.register("late", flow(step("echo", "expression", expression="inputs.who")))
+    path = f"/v1/executions/{admin.run('late', {'who': ANN})['id']}/at/last"
+    assert viewer.get(path)["final_output"] == ANN
+    with cluster.leader().client() as client:
+        client.marks.put("late", subjects=["inputs.who"])
+        assert client.marks.reseal("late").sealed == 1
+    with pytest.raises(Refused, match="409 not_recorded"):
+        viewer.get(path)
