@@ -81,12 +81,15 @@ def test_what_was_resealed_reads_the_same_and_is_in_no_file(served: NodeProcess)
         client.marks.put("all", subjects=["inputs.who"], inputs={"big": "health"})
         assert client.marks.reseal("all", dry_run=True).sealed == 3
         assert [viewer("GET", path) for path in paths] == before
+        assert get(served, ids[0], "/at/1")["inputs"]["who"] == WHO
         done = run_cli("data", "reseal", "all", node=served)
         assert (done.returncode, done.stdout) == (0, "3 executions sealed\n"), done.stderr
         assert "backups made before still have the old values" in done.stderr
         assert found_in_files(served.data_dir, WHO) == []
         assert [served.request("GET", path) for path in paths] == before
         assert WHO not in json.dumps([viewer("GET", path) for path in [*paths, "/v1/executions"]])
+        with pytest.raises(HTTPError, match="409"):
+            get(served, ids[0], "/at/1")
         assert viewer("GET", paths[2])["inputs"] == {"who": "[personal]", "big": "[health]", "amount": 40}
         again = client.marks.reseal("all")
         assert (again.sealed, again.unchanged) == (0, 3)

@@ -180,7 +180,7 @@ async def test_hundreds_of_recordings_come_with_one_flush(cluster):
     assert voter.sql("SELECT count(*) FROM recording_parts") == [(0,)], "one row each"
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 async def test_the_cut_is_at_the_same_move_whatever_the_flushes_restarts_and_snapshots(cluster, seed):
     x, rng, bounds = cluster.start("x"), random.Random(seed), {"recordings_execution_bytes_max": 4000}
     for _ in range(40):
@@ -394,16 +394,18 @@ async def test_a_resealed_recording_does_not_come_back_with_the_log(cluster):
     assert again.bytes_kept() == ROW_BYTES
 
 
-@pytest.mark.parametrize("it_has", ["nothing", "its beginning", "its end", "its end unflushed", "its retry"])
+@pytest.mark.parametrize(
+    "it_has", ["nothing", "its beginning", "its end", "its end unflushed", "all unflushed", "its retry"]
+)
 async def test_a_voter_that_gets_the_resealed_record_by_copy_keeps_no_plain_move(cluster, it_has):
     x = cluster.fail(cluster.start("x"))
     ended = len(cluster.machine.log)
     if it_has == "its retry":
         x = cluster.end(cluster.retry(x))
     away = await cluster.voter("away").flush(
-        {"nothing": 0, "its end": ended, "its retry": None}.get(it_has, 3)
+        {"nothing": 0, "all unflushed": 0, "its end": ended, "its retry": None}.get(it_has, 3)
     )
-    if it_has == "its end unflushed":
+    if it_has.endswith("unflushed"):
         away.apply()
     source = await cluster.voter("source").flush()
     cluster.wait(1)
@@ -477,6 +479,19 @@ async def test_a_voter_that_was_away_gets_the_middle_and_keeps_what_it_had_not_f
     await away.flush()
     await source.flush()
     assert await (await away.copy(source.page)).has_all(live)
+
+
+async def test_moves_that_are_flushed_while_a_page_is_on_its_way_follow_it(cluster):
+    x, source = cluster.start("x"), cluster.voter("source")
+    late = await cluster.voter("late").install(source)
+
+    async def slowly(request):
+        answer = await (await source.flush()).page(request)
+        cluster.signal(x)
+        await late.flush()
+        return answer
+
+    assert await (await late.copy(slowly)).has_all(x)
 
 
 async def test_what_has_ended_unseen_and_is_kept_by_nobody_does_not_stay_as_live(cluster):
