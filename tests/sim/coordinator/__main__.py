@@ -5,6 +5,7 @@ python -m tests.sim.coordinator --seeds 1000 [--first 0]  # a soak
 python -m tests.sim.coordinator --schedules --seeds 1000  # with schedules, and faults when they are due
 python -m tests.sim.coordinator --questions --seeds 1000  # with approvals that remind, and faults of the leader
 python -m tests.sim.coordinator --prices --seeds 1000     # with steps that reserve, and a price list
+python -m tests.sim.coordinator --crowds --seeds 1000     # with full slots, rates, breakers and dead letters
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from pathlib import Path
 from tests.sim.coordinator.asking_world import AskingWorld
 from tests.sim.coordinator.cluster_mutants import MUTANTS
 from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
+from tests.sim.coordinator.crowded_world import CrowdedWorld
 from tests.sim.coordinator.priced_world import PricedWorld
 from tests.sim.coordinator.scheduled_world import ScheduledWorld
 
@@ -33,13 +35,14 @@ def main() -> int:
     parser.add_argument("--schedules", action="store_true")
     parser.add_argument("--questions", action="store_true")
     parser.add_argument("--prices", action="store_true")
+    parser.add_argument("--crowds", action="store_true")
     mutants = {mutant.name: mutant for mutant in MUTANTS}
     parser.add_argument(
         "--mutant", choices=mutants, metavar="NAME", help="break a rule of cluster_mutants.py"
     )
     options = parser.parse_args()
     kind = ScheduledWorld if options.schedules else AskingWorld if options.questions else ClusterWorld
-    kind = PricedWorld if options.prices else kind
+    kind = PricedWorld if options.prices else CrowdedWorld if options.crowds else kind
     if not options.mutant:
         return play(options, kind)
     mutant = mutants[options.mutant]
@@ -75,6 +78,7 @@ def play(options: argparse.Namespace, kind: type[ClusterWorld]) -> int:
             crashes=world.crashes,
             faults=sum(world.faults.values()),
             applies=checks.applies,
+            states=checks.recordings.seen["states"],
             virtual_s=round(world.ended_at),
             failed=sum(checks.failures.values()),
         )

@@ -7,7 +7,7 @@ At each run of a step: a write's attempt runs once; its runs are no more than it
 begin while an earlier one still runs on a node that never stood still; a timer is over no sooner than asked for, and no
 date comes early by one wrong clock.
 At the end: each acknowledged start is there, once, with the right result; cancels and signals were not lost; nothing
-had to be rescued.
+had to be rescued; each state of each recorded execution is computed again, byte for byte, from each voter's history.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from node.coordinator.state.state import executions_without_next_step
 from node.features.executions.questions import GetHistory
 from node.worker.messages import TaskFrame, TaskKey
 from tests.sim.coordinator.processes import Process
+from tests.sim.coordinator.recording_checks import Recordings
 from tests.sim.coordinator.workflows import right_wall
 from tests.unit.coordinator.plans import image
 from workflow.messages import SegmentResult
@@ -70,6 +71,7 @@ class Checks:
         self.at_once: dict[TaskKey, set[str]] = {}  # who runs an attempt that may be hedged
         self.hedged = 0
         self.failures: Counter[str] = Counter()
+        self.recordings = Recordings()
         self._stores: list[Any] = []
         self._seen: set[tuple[int, float]] = set()
 
@@ -90,6 +92,7 @@ class Checks:
 
         def applied(batch: c.Batch, fx: Effects) -> None:
             self._batch(batch, fx)
+            self.recordings.applied(fx)
             on_applied(batch, fx)
 
         def takes_wall_time(last_applied: float) -> None:

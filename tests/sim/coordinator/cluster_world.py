@@ -452,7 +452,17 @@ class ClusterWorld:
         await self._until(self._at_rest, CALM_S, "everything has ended and all replicas agree")
         await self.checks.at_the_end()
         await self.judge()
+        await self._check_recordings()
         self.ended_at = self.loop.time()
+
+    async def _check_recordings(self) -> None:
+        for name in self.voters:
+            node = self.nodes[name]
+            assert node.coordinator is not None
+            assert node.process is not None
+            stores = node.coordinator.stores
+            await self._until(lambda stores=stores: stores.is_whole, 60.0, f"{name} has the whole history")
+            await self.checks.recordings.check(name, stores)
 
     # ---- what worlds of another kind have besides
 
@@ -872,7 +882,8 @@ def simulate(
         seconds = faults_s if faults_s is not None else random.Random(seed).choice([4.0, 8.0, 12.0])
         try:
             async with asyncio.timeout(1000):
-                await world.play(seconds)
+                with world.checks.recordings.watching():
+                    await world.play(seconds)
         finally:
             for node in world.nodes.values():
                 if node.process is not None and node.process.alive:

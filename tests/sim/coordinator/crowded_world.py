@@ -1,0 +1,68 @@
+"""A cluster whose executions get in each other's way, under every fault: full slots, rates, a breaker that opens and
+closes, dead letters, pauses. All of it is what a recording has to know (`recording_checks.py`).
+
+`python -m tests.sim.coordinator --crowds --seed 7` repeats a run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from node.coordinator.run import commands as c
+from node.coordinator.state.levels import RECORDING_LEVEL
+from tests.sim.coordinator.cluster_world import ClusterWorld
+from workflow.messages import Concurrency, RateLimit, StepPolicy
+
+
+class CrowdedWorld(ClusterWorld):
+    option = " --crowds"
+    clients = (12, 25)
+
+    def __init__(self, seed: int, directory: Path) -> None:
+        super().__init__(seed, directory)
+        self._own = rng = random.Random(f"{seed}/crowds")
+        plans = self.workflows.plans
+        for name, plan in plans.items():
+            segments = []
+            for segment in plan.segments:
+                policy = segment.policy or StepPolicy()
+                if segment.effect != "wait" and segment.body is None:
+                    policy = replace(
+                        policy,
+                        concurrency=rng.choice([None, Concurrency(1), Concurrency(2)]),
+                        rate=rng.choice([None, None, RateLimit(3.0)]),
+                        on_exhausted="fail" if segment.effect == "write" else "dead_letter",
+                    )
+                segments.append(replace(segment, policy=policy))
+            plans[name] = replace(plan, segments=tuple(segments))
+
+    async def prepare(self) -> None:
+        await self._until(
+            lambda: self.leader().coordinator.cluster_level() >= RECORDING_LEVEL, 20.0, "the level is raised"
+        )
+        self.spawn(self._operate())
+
+    async def _operate(self) -> None:
+        """During the faults anything; then only what lets executions go on."""
+        rng = self._own
+        while True:
+            await asyncio.sleep(rng.uniform(0.1, 0.8))
+            leader = self.leader()
+            if leader is None or leader.coordinator is None:
+                continue
+            state = leader.coordinator.replica.state
+            commands = [c.Resume(x.id, "ann", "", "") for x in state.executions.values() if x.paused]
+            if state.deadletters.letters:
+                commands.append(c.RedriveLetters(list(state.deadletters.letters)))
+            is_open = any(row.state == "open" for row in state.breakers.rows.values())
+            if not self.calm or is_open:
+                to = "auto" if self.calm else rng.choice(["open", "auto"])
+                commands.append(c.ForceBreaker("default", "step", "", to, "ann", "to see"))
+            if not self.calm and state.executions:
+                commands.append(c.Pause(rng.choice(list(state.executions)), "ann", "", ""))
+            for command in commands:
+                await self.ask(leader, lambda _, to=leader.coordinator, each=command: to.propose(each), 2.0)

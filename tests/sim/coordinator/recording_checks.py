@@ -1,0 +1,72 @@
+"""Each state that an execution has had, held against what is computed of it from each voter's history.db."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import contextmanager
+from unittest import mock
+
+from msgspec.msgpack import encode as encode_move
+
+from node.coordinator.replay.source import Source
+from node.coordinator.replay.timeline import Timeline
+from node.coordinator.run import moves as m
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.state import encode_execution
+from node.coordinator.state.tables import encode
+from tests.replaying import differing
+
+
+class Recordings:
+    def __init__(self):
+        self.states = {}  # recording -> its moves so far -> the execution, encoded
+        self.moves = {}  # (recording, number) -> the move, encoded
+        self.ends = {}  # recording -> (record, definition)
+        self.seen = Counter()  # kinds of moves and of answers from outside, and "states"
+
+    @contextmanager
+    def watching(self):
+        """A batch may have several moves of one execution: each one's state is noted before the next changes it."""
+        touch = Transition.touch
+
+        def noting(t, x, by=None):
+            if by is not None and x.recording and x.recording not in t.images:
+                self._note_state(x)
+            touch(t, x, by)
+
+        with mock.patch.object(Transition, "touch", noting):
+            yield
+
+    def applied(self, fx):
+        """By any replica, also once more after a restart."""
+        for recording, number, move in fx.moves:
+            encoded = encode_move(move)
+            if (recording, number) not in self.moves:
+                self.seen[type(move.command if isinstance(move, m.Commanded) else move).__name__] += 1
+                self.seen.update(m.About(each.about).name for each in move.taken or ())
+            assert self.moves.setdefault((recording, number), encoded) == encoded, "replicas record otherwise"
+        for x in fx.touched:
+            if x.recording:
+                self._note_state(x)
+        for ended in fx.finished:
+            if ended.execution.recording:
+                self.ends[ended.execution.recording] = encode_execution(ended.execution), ended.definition
+
+    def _note_state(self, x):
+        encoded = encode_execution(x)
+        known = self.states.setdefault(x.recording, {}).setdefault(x.moves, encoded)
+        assert known == encoded, f"{x.id} has changed without a move: {differing(encoded, known)}"
+
+    async def check(self, name, stores):
+        """When all has ended, and this voter's history is whole."""
+        for recording, (record, definition) in self.ends.items():
+            parts = await stores.recording(recording)
+            timeline = Timeline(Source(record, encode(definition.plan), definition.payload, parts))
+            assert timeline.advance(1_000_000)
+            x = timeline.record
+            found = len(timeline.turns), timeline.last, timeline.exact_until
+            assert found == (x.moves, len(timeline.events), None), f"{name} of {x.id}: {found}"
+            for moves, live in sorted(self.states[recording].items()):
+                computed = encode_execution(timeline.after(moves - 1))
+                assert computed == live, f"{name}: {x.id} after {moves} moves: {differing(computed, live)}"
+                self.seen["states"] += 1
