@@ -69,6 +69,8 @@ export interface Step {
   finished_at: string | null
   error: StepError | null
   waits_for: string | null
+  /** In a moment: the execution that it has started. */
+  child?: string
   usage?: Usage | null
 }
 
@@ -182,6 +184,8 @@ export class Problem extends Error {
     detail: string,
     readonly advice = "",
     readonly places: Place[] = [],
+    /** All of the document: some codes have fields of their own. */
+    readonly fields: Record<string, unknown> = {},
   ) {
     super(detail)
   }
@@ -441,6 +445,7 @@ async function problemOf(response: Response): Promise<Problem> {
     problem.detail ?? response.statusText,
     problem.what_to_do,
     problem.problems,
+    problem,
   )
 }
 

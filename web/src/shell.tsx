@@ -7,6 +7,7 @@ import { cameBack } from "./login"
 import { Dialog, Messages, say } from "./parts/basics"
 import { Form } from "./parts/Form"
 import { Palette } from "./parts/Palette"
+import { isTyping } from "./parts/typing"
 import { useQuery } from "./live"
 import { PAGES } from "./pages"
 import { go, href, useRoute } from "./route"
@@ -50,14 +51,6 @@ function useTheme(): [Theme, () => void] {
     setTheme(next)
   }
   return [theme, turn]
-}
-
-function isTyping(event: Event) {
-  const [target] = event.composedPath() // of a field in a shadow root, the event's target is the box around it
-  return (
-    target instanceof HTMLElement &&
-    (target.isContentEditable || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName))
-  )
 }
 
 /** g then a letter goes to a page, / to the filter, Ctrl-K opens the palette. */

@@ -1,7 +1,7 @@
 /** How one page reads what may be marked. Each answer with an opened value costs a record, so pages poll with masks even
  * after *Show*, and ask for values only when a new mask has come. These are in memory only, and go with the reader. */
 
-import { ask, type Asking, type Json } from "../api"
+import { ask, type Asking, type Json, sent } from "../api"
 import { fromJson } from "../json"
 import { isClass, learnClasses, mayOpen } from "./classes"
 import { mapped, type Mask, masksIn, mayHaveMasks } from "./masks"
@@ -60,6 +60,11 @@ export class Reader {
       return whole as T
     }
     return mapped(value, (_, place) => (wanted.has(place) ? opened.get(place)!.value : undefined)) as T
+  }
+
+  /** Of a question that has a body. Nothing polls these, so after *Show* values are asked for at once. */
+  async post<T>(path: string, body: unknown, signal?: AbortSignal): Promise<T> {
+    return (await this.answer(path, { ...sent(body), signal, reason: this.reason })).value as T
   }
 
   private async answer(path: string, asking: Asking, ticking?: RegExp) {

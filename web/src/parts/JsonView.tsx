@@ -1,14 +1,16 @@
 /** A value as a tree. Branches are drawn when they are opened, and long ones in pieces: a value of megabytes is fine. */
 
-import { createContext, useContext, useEffect, useState } from "react"
+import { Route } from "lucide-react"
+import { createContext, type ReactNode, useContext, useEffect, useState } from "react"
 import type { Json } from "../api"
 import { type Held, partsIn, save, storedAt, storedLabels, storedValue } from "../files"
-import { bytes, count, several } from "../format"
+import { brief, bytes, count, several } from "../format"
 import { isFile, isLongNumber, isStored } from "../json"
 import { Masked } from "../masks/Masked"
 import { useReader } from "../masks/Showing"
 import { CopyButton, say } from "./basics"
 import { FileView, HeldView, SaveButton } from "./FileView"
+import { hasChangesIn, memberOf, type Trace } from "./traced"
 
 /** Who may only answer a question gets its big values at an address of the question. */
 export const StoredAt = createContext(storedAt)
@@ -16,13 +18,31 @@ export const StoredAt = createContext(storedAt)
 const PIECE = 100
 const TEXT_PIECE = 2000
 
-export function JsonView({ value, open = 2, name = "value" }: { value: Json; open?: number; name?: string }) {
+interface JsonViewProps {
+  value: Json
+  open?: number
+  name?: string
+  /** With it, parts that have changed are marked, and a click on one asks where it comes from. */
+  trace?: Trace
+}
+
+export function JsonView({ value, open = 2, name = "value", trace }: JsonViewProps) {
   return (
     <div className="json" tabIndex={0} role="region" aria-label={name}>
       <span className="copy">
+        {trace && (
+          <button
+            className="icon quiet"
+            aria-label={`Origin of ${trace.name}`}
+            title={`Origin of ${trace.name}`}
+            onClick={() => trace.onAsk(trace.name)}
+          >
+            <Route size={13} />
+          </button>
+        )}
         <CopyButton label={`Copy ${name} as JSON`} text={() => JSON.stringify(value, null, 2)} />
       </span>
-      <Value value={value} open={open} />
+      <Value value={value} open={open} trace={trace} />
     </div>
   )
 }
@@ -33,25 +53,82 @@ export function FilesOf({ value }: { value: Json | undefined }) {
   return partsIn(value, isOne, 20).map((part, place) => <Value key={place} value={part} open={0} />)
 }
 
-function Value({ value, open }: { value: Json; open: number }) {
-  const { reason } = useReader()
-  if (value === null || typeof value === "boolean") return <b className="word">{String(value)}</b>
-  if (typeof value === "number") return <b className="number">{value}</b>
-  if (isLongNumber(value)) return <b className="number">{value.rawJSON}</b>
-  if (typeof value === "string") return <Text text={value} />
-  if (isFile(value)) return <FileView file={value} />
-  if (isStored(value) && value.bytes !== undefined)
-    return <Stored key={`${value.$payload} ${reason}`} name={value.$payload} size={value.bytes} />
-  return <Branch value={value} open={open} />
+interface ValueProps {
+  value: Json
+  open: number
+  trace?: Trace
 }
 
-function Text({ text }: { text: string }) {
+function Value({ value, open, trace }: ValueProps) {
+  const { reason } = useReader()
+  const plain = (look: string, text: string) => (
+    <>
+      <Asks trace={trace} className={look}>
+        {text}
+      </Asks>
+      <Mark trace={trace} />
+    </>
+  )
+  if (value === null || typeof value === "boolean") return plain("word", String(value))
+  if (typeof value === "number") return plain("number", String(value))
+  if (isLongNumber(value)) return plain("number", value.rawJSON)
+  if (typeof value === "string") return <Text text={value} trace={trace} />
+  if (isFile(value))
+    return (
+      <>
+        <FileView file={value} />
+        <Mark trace={trace} />
+      </>
+    )
+  if (isStored(value) && value.bytes !== undefined)
+    return (
+      <Stored key={`${value.$payload} ${reason}`} name={value.$payload} size={value.bytes} trace={trace} />
+    )
+  return <Branch value={value} open={open} trace={trace} />
+}
+
+/** No `button`: its text could neither be marked nor break across lines. */
+function Asks({ trace, className, children }: { trace?: Trace; className: string; children: ReactNode }) {
+  if (!trace) return <b className={className}>{children}</b>
+  return (
+    <b
+      className={className}
+      role="button"
+      tabIndex={0}
+      title={`Origin of ${trace.name}`}
+      onClick={({ currentTarget }) => {
+        const marked = getSelection()
+        if (!marked?.toString() || !currentTarget.contains(marked.focusNode)) trace.onAsk(trace.name)
+      }}
+      onKeyDown={(event) => {
+        if (event.key !== "Enter" && event.key !== " ") return
+        event.preventDefault()
+        trace.onAsk(trace.name)
+      }}
+    >
+      {children}
+    </b>
+  )
+}
+
+/** `isClosed`: what has changed inside is not seen. */
+function Mark({ trace, isClosed = false }: { trace?: Trace; isClosed?: boolean }) {
+  if (!trace) return null
+  const change = trace.changes.get(trace.name)
+  if (!change) return isClosed && hasChangesIn(trace.changes, trace.name) && <mark>changed inside</mark>
+  return (
+    <mark>{change.before === undefined ? "new" : <Masked text={`was ${brief(change.before, 40)}`} />}</mark>
+  )
+}
+
+function Text({ text, trace }: { text: string; trace?: Trace }) {
   const [shown, setShown] = useState(TEXT_PIECE)
   return (
     <>
-      <b className="text">
+      <Asks trace={trace} className="text">
         <Masked text={text.slice(0, shown)} quote='"' />
-      </b>
+      </Asks>
+      <Mark trace={trace} />
       {text.length > shown && (
         <button className="link" onClick={() => setShown(shown * 10)}>
           {count(text.length - shown)} more characters
@@ -62,7 +139,7 @@ function Text({ text }: { text: string }) {
 }
 
 /** A big value stays in the payload store until somebody wants it; of a file, its name is told before. */
-function Stored({ name, size }: { name: string; size: number }) {
+function Stored({ name, size, trace }: { name: string; size: number; trace?: Trace }) {
   const address = useContext(StoredAt)(name)
   const reader = useReader()
   const [found, setFound] = useState<{ value: Json } | { file: Held }>()
@@ -73,7 +150,12 @@ function Stored({ name, size }: { name: string; size: number }) {
     storedLabels(address, stop.signal, reader.reason).then(setLabels, () => {}) // it can be loaded all the same
     return () => stop.abort()
   }, [address, reader])
-  if (found) return "file" in found ? <HeldView held={found.file} /> : <Value value={found.value} open={1} />
+  if (found)
+    return "file" in found ? (
+      <HeldView held={found.file} />
+    ) : (
+      <Value value={found.value} open={1} trace={trace} />
+    )
   const load = async ({ isSaved = false } = {}) => {
     setLoading(true)
     try {
@@ -102,18 +184,27 @@ function Stored({ name, size }: { name: string; size: number }) {
   )
 }
 
-function Branch({ value, open }: { value: Json[] | { [key: string]: Json }; open: number }) {
+function Branch({ value, open, trace }: ValueProps & { value: Json[] | { [key: string]: Json } }) {
   const entries = Object.entries(value)
   const isList = Array.isArray(value)
   const [isOpen, setOpen] = useState(open > 0 && entries.length <= PIECE)
   const [shown, setShown] = useState(PIECE)
   const [left, right] = isList ? "[]" : "{}"
-  if (!entries.length) return <span>{left + right}</span>
+  if (!entries.length)
+    return (
+      <>
+        <span>{left + right}</span>
+        <Mark trace={trace} />
+      </>
+    )
   if (!isOpen)
     return (
-      <button className="link" aria-expanded="false" onClick={() => setOpen(true)}>
-        {left} {several(entries.length, isList ? "item" : "field")} {right}
-      </button>
+      <>
+        <button className="link" aria-expanded="false" onClick={() => setOpen(true)}>
+          {left} {several(entries.length, isList ? "item" : "field")} {right}
+        </button>
+        <Mark trace={trace} isClosed />
+      </>
     )
   return (
     <>
@@ -125,12 +216,20 @@ function Branch({ value, open }: { value: Json[] | { [key: string]: Json }; open
       >
         {left}
       </button>
+      <Mark trace={trace} />
       <ul>
-        {entries.slice(0, shown).map(([key, item]) => (
-          <li key={key}>
-            <span className="key">{isList ? key : `${key}:`}</span> <Value value={item} open={open - 1} />
-          </li>
-        ))}
+        {entries.slice(0, shown).map(([key, item]) => {
+          const part = trace && { ...trace, name: memberOf(trace.name, isList ? Number(key) : key) }
+          const isWhole = typeof item === "object" && item !== null && !isLongNumber(item) // asked about by its key
+          return (
+            <li key={key}>
+              <Asks trace={isWhole ? part : undefined} className="key">
+                {isList ? key : `${key}:`}
+              </Asks>{" "}
+              <Value value={item} open={open - 1} trace={part} />
+            </li>
+          )
+        })}
         {entries.length > shown && (
           <li>
             <button className="link" onClick={() => setShown(shown + PIECE * 5)}>

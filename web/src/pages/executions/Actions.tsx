@@ -1,18 +1,15 @@
 /** What can be done with an execution as a whole. */
 
 import { GitFork, Pause, Pencil, Play, RotateCcw, Square } from "lucide-react"
-import { useState } from "react"
+import { lazy, Suspense, useState } from "react"
 import { at, type Definition, ENDED, holdsMessage, type Execution, type Json, post } from "../../api"
-import { sentAhead } from "../../files"
-import { sendable } from "../../json"
-import { checkUnmasked, hasMasks } from "../../masks/classes"
 import { ShowButton } from "../../masks/Showing"
 import { attempt, Dialog } from "../../parts/basics"
-import { JsonField, Level } from "../../parts/Fields"
-import { Form, useKey } from "../../parts/Form"
+import { Form } from "../../parts/Form"
 import { TextArea } from "../../parts/TextArea"
-import { go, href } from "../../route"
+import { href } from "../../route"
 import { useMay } from "../../session"
+import type { ForkProps } from "./ForkDialog"
 import { SignalDialog } from "./SignalDialog"
 
 interface ActionsProps {
@@ -80,7 +77,7 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
         <StopDialog execution={execution} onClose={() => setDialog(undefined)} onDone={onDone} />
       )}
       {dialog === "fork" && (
-        <ForkDialog
+        <Fork
           execution={execution}
           inputs={inputs}
           definition={definition}
@@ -128,71 +125,11 @@ function StopDialog({
   )
 }
 
-interface ForkProps {
-  execution: Execution
-  inputs: Json
-  definition: Definition | undefined
-  step: string | undefined
-  onClose: () => void
-}
+const ForkDialog = lazy(() => import("./ForkDialog"))
 
-/** A new execution with the results of everything that does not follow the chosen step. */
-export function ForkDialog({ execution, inputs, definition, step, onClose }: ForkProps) {
-  const steps = definition?.nodes?.map(({ id }) => id) ?? []
-  const targets = new Set(definition?.edges?.map(({ target }) => target))
-  const [from, setFrom] = useState(
-    step ?? execution.error?.node ?? steps.find((id) => !targets.has(id)) ?? "",
-  )
-  const [before] = useState(() => sendable(inputs ?? {}))
-  const [edited, setEdited] = useState<Json | undefined>(before)
-  const keyOf = useKey()
-  const fork = async () => {
-    const isSame = JSON.stringify(edited) === JSON.stringify(before)
-    if (!isSame) checkUnmasked(edited, before)
-    const body = {
-      from_step: from,
-      ...(isSame ? {} : { inputs: await sentAhead(edited ?? {}) }),
-      reason: "from the console",
-    }
-    const made = await post<Execution>(at("executions", execution.id, "fork"), {
-      ...body,
-      key: keyOf(body),
-    })
-    go(["executions", made.id])
-    return "Forked"
-  }
-  return (
-    <Dialog title="Fork: run again from a step" onClose={onClose}>
-      <Form work={fork} onDone={onClose}>
-        <p>
-          A new execution takes over the results of everything that does not follow this step. This one stays
-          as it is.
-        </p>
-        <div className="field">
-          <label htmlFor="from">From step</label>
-          <select id="from" required value={from} onChange={(event) => setFrom(event.target.value)}>
-            {steps.map((id) => (
-              <option key={id}>{id}</option>
-            ))}
-          </select>
-        </div>
-        <Level value={definition?.language === 2 ? 2 : 1}>
-          <JsonField
-            label="Inputs"
-            value={edited}
-            onChange={setEdited}
-            isStructure
-            hint={
-              hasMasks(before)
-                ? "Left as they are, the fork gets the values behind the masks. To change one input it needs them all."
-                : undefined
-            }
-          />
-        </Level>
-        <footer>
-          <button className="primary">Fork</button>
-        </footer>
-      </Form>
-    </Dialog>
-  )
-}
+/** Its dialog, which is fetched when it is opened. */
+export const Fork = (props: ForkProps) => (
+  <Suspense>
+    <ForkDialog {...props} />
+  </Suspense>
+)

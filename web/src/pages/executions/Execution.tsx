@@ -1,16 +1,9 @@
 /** One execution: its graph in colour, its timeline, its history, and what can be done about it. */
 
-import { useEffect, useMemo, useRef, useState } from "react"
-import {
-  at,
-  ENDED,
-  holdsMessage,
-  type Definition,
-  type Execution,
-  type HistoryEvent,
-  type Workflow,
-} from "../../api"
-import { duration, fullMoment, moment, ms, shortId } from "../../format"
+import { GitFork } from "lucide-react"
+import { lazy, Suspense, useEffect, useMemo, useRef, useState } from "react"
+import { at, ENDED, holdsMessage, type Definition, type Execution, type Workflow } from "../../api"
+import { duration, fullMoment, moment, ms, shortId, words } from "../../format"
 import { Canvas } from "../../graph/Canvas"
 import { edgeLook, portTaken } from "../../graph/FlowEdge"
 import { portOf } from "../../graph/layout"
@@ -20,15 +13,26 @@ import { CopyButton, Empty, ExecutionId, Fact, ProblemNote, StatusMark, Tabs } f
 import { JsonView } from "../../parts/JsonView"
 import { versionAt } from "../../releases/labels"
 import { go, href, refine, useRoute } from "../../route"
-import { Actions } from "./Actions"
+import { useMay } from "../../session"
+import { Actions, Fork } from "./Actions"
 import { Compare } from "./Compare"
 import { History } from "./History"
 import { Logs } from "./Logs"
-import { byStep, criticalPath, replay, withPresent } from "./replay"
+import type { Sought } from "./moments/shapes"
+import { Slider } from "./moments/Slider"
+import { bodiesOf, inRound, roundFor } from "./moments/stepping"
+import { useMoment } from "./moments/useMoment"
+import { usePlace } from "./moments/usePlace"
+import { Holdings } from "./moments/Values"
+import { byStep, criticalPath, keyOf, replay, withPresent } from "./replay"
 import { StepPanel } from "./StepPanel"
 import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
 import { Why } from "./Why"
+
+const Origin = lazy(() => import("./moments/Origin"))
+
+const NARROW = "(max-width: 760px)"
 
 const TABS = [
   ["timeline", "Timeline"],
@@ -36,6 +40,7 @@ const TABS = [
   ["logs", "Logs"],
   ["data", "Input and result"],
   ["compare", "Compare"],
+  ["origin", "Origin"], // once a value has been asked about
 ] as const
 type Tab = (typeof TABS)[number][0]
 
@@ -66,7 +71,10 @@ function useDefinition(
 export function ExecutionPage({ id }: { id: string }) {
   const { query } = useRoute()
   const reader = useReader()
-  const [seq, setSeq] = useState<number>()
+  const [place, moveTo] = usePlace()
+  const [sought, setSought] = useState<Sought>()
+  const [isForking, setForking] = useState(false)
+  const mayFork = useMay("executions:operate")
   const {
     data: execution,
     error,
@@ -76,10 +84,28 @@ export function ExecutionPage({ id }: { id: string }) {
   const { events, isWhole } = useHistory(id, execution && isLive, reload, reader)
   const { definition, inputs } = useDefinition(id, execution)
   const now = useNow(isLive ? 500 : 60_000)
-  const tab = (query.get("tab") ?? (execution && holdsMessage(execution) ? "data" : "timeline")) as Tab
-  const chosen = query.get("step") ?? undefined
+  const tabs = TABS.filter(([name]) => name !== "origin" || sought)
+  const tab: Tab =
+    tabs.find(([name]) => name === query.get("tab"))?.[0] ??
+    (execution && holdsMessage(execution) ? "data" : "timeline")
+  const chosen = place.step
 
-  const past = seq !== undefined && events.length > 0 && seq < events.at(-1)!.seq
+  // The present of a live execution is not computed: each of its events would ask for that anew.
+  const wanted = place.at ?? (chosen && !isLive ? "last" : undefined)
+  const sight = useMoment(
+    id,
+    execution?.id === id && wanted ? { at: wanted, step: chosen, round: place.round } : undefined,
+    execution?.finished_at ?? "live",
+  )
+  // For an instant graph and panel stay at the moment before, and say so: then all of them change together.
+  const held = sight.isAsking && !sight.isSlow ? sight.moment : undefined
+  const isEnd = sight.moment?.at === sight.moment?.events
+  const computed = held ?? (place.at !== undefined || isEnd ? sight.moment : undefined)
+  const seq = held?.at ?? place.at
+  const past = seq !== undefined && (seq !== events.length || !isWhole || isLive)
+  const step = chosen && (held?.step_values?.step ?? chosen)
+  const ofStep = computed?.step_values?.step === step ? computed : undefined
+  const round = ofStep?.step_values?.path ?? (sight.isUnrecorded ? undefined : place.round)
   const migrations = useMemo(() => events.filter(({ type }) => type === "execution_migrated"), [events])
   /** The version that it had at the moment that is shown, if it has left that. */
   const earlier = past && Number(migrations.find((one) => one.seq > seq)?.detail?.from_version)
@@ -88,11 +114,16 @@ export function ExecutionPage({ id }: { id: string }) {
     { live: false },
   )
   const drawn = then?.workflow ?? definition
+  const bodies = useMemo(() => bodiesOf(drawn), [drawn])
+  const stepsThen = past ? (computed?.at === seq ? computed?.steps : undefined) : execution?.steps
   const states = useMemo(() => {
     const found = replay(events, past ? seq : Infinity, drawn && new Set(drawn.nodes?.map(({ id }) => id)))
-    return past || !execution?.steps ? found : withPresent(found, execution.steps)
-  }, [events, past, seq, execution, drawn])
-  const shown = useMemo(() => byStep(states), [states])
+    return stepsThen ? withPresent(found, stepsThen) : found
+  }, [events, past, seq, stepsThen, drawn])
+  const shown = useMemo(
+    () => byStep(chosen && place.round ? inRound(states, bodies, chosen, place.round) : states),
+    [states, bodies, chosen, place.round?.join()],
+  )
   const critical = useMemo(
     () => (isLive || past || !definition ? new Set<string>() : criticalPath(states, definition.edges ?? [])),
     [definition, isLive, past, states],
@@ -124,7 +155,23 @@ export function ExecutionPage({ id }: { id: string }) {
       <ProblemNote problem={error} />
     )
   const skipped = [...shown.values()].filter(({ status }) => status === "skipped").length
-  const event = past ? events.find((one) => one.seq === seq) : events.at(-1)
+  const event = events[(place.at ?? events.length) - 1]
+  const choose = (step: string | undefined, path?: number[]) =>
+    moveTo({
+      step,
+      round: path?.length
+        ? path
+        : step && chosen && place.round
+          ? roundFor(bodies, chosen, place.round, step)
+          : undefined,
+    })
+  const goToEvent = (at: number | undefined, ended?: string) =>
+    moveTo({ at, round: undefined, step: chosen && (ended ?? chosen) })
+  const showOrigin = (next: Sought) => {
+    setSought(next)
+    refine({ tab: "origin" })
+    if (matchMedia(NARROW).matches) choose(undefined) // its panel would cover the answer
+  }
   return (
     <div className="page fixed execution">
       <header className="top">
@@ -187,7 +234,7 @@ export function ExecutionPage({ id }: { id: string }) {
         ))}
       </dl>
       {reader.isOpen && <ProblemNote problem={error} />}
-      <Why execution={execution} onChoose={(step) => refine({ step })} />
+      <Why execution={execution} onChoose={choose} />
       <div className="split">
         <section className="stage" aria-label="Graph">
           <div className="canvas">
@@ -196,7 +243,7 @@ export function ExecutionPage({ id }: { id: string }) {
                 key={`${id} ${then?.version ?? execution.workflow_version}`}
                 definition={drawn}
                 chosen={chosen}
-                onChoose={(step) => refine({ step })}
+                onChoose={choose}
                 look={(step) => {
                   const one = shown.get(step)
                   return {
@@ -208,20 +255,27 @@ export function ExecutionPage({ id }: { id: string }) {
                     isCritical: critical.has(step),
                   }
                 }}
-                edgeClass={(edge) => edgeClass(edge, execution, shown, leadsTo)}
+                edgeClass={(edge) => edgeClass(edge, (past && computed) || execution, shown, leadsTo)}
               />
             )}
           </div>
           <Slider
             events={events}
-            seq={past ? seq : undefined}
-            event={event}
-            onMove={setSeq}
+            seq={place.at}
+            onMove={goToEvent}
             isLive={isLive}
-          />
+            sight={sight}
+            onOrigin={showOrigin}
+          >
+            {mayFork && (
+              <button disabled={!event || !definition || sight.isUnrecorded} onClick={() => setForking(true)}>
+                <GitFork size={14} aria-hidden="true" /> Fork from here…
+              </button>
+            )}
+          </Slider>
           <div className="below">
             <Tabs
-              tabs={TABS}
+              tabs={tabs}
               chosen={tab}
               onChoose={(next) => refine({ tab: next })}
               label="About this execution"
@@ -239,21 +293,36 @@ export function ExecutionPage({ id }: { id: string }) {
                   isLive={isLive && !past}
                   chosen={chosen}
                   critical={critical}
-                  onChoose={(step) => refine({ step })}
+                  onChoose={choose}
                 />
               )}
               {tab === "history" && (
-                <History events={events} isWhole={isWhole} current={seq} onChoose={setSeq} />
+                <History
+                  events={events}
+                  isWhole={isWhole}
+                  current={place.at}
+                  onChoose={(at) => goToEvent(at)}
+                />
               )}
-              {tab === "logs" && <Logs id={id} isLive={isLive} onChoose={(step) => refine({ step })} />}
-              {tab === "data" && (
+              {tab === "logs" && <Logs id={id} isLive={isLive} onChoose={choose} />}
+              {tab === "origin" && sought && (
+                <Suspense>
+                  <Origin sought={sought} seq={place.at} />
+                </Suspense>
+              )}
+              {tab === "data" && past && computed && (
+                <div className={sight.isSlow ? "outdated" : ""}>
+                  <Holdings moment={computed} onOrigin={showOrigin} />
+                </div>
+              )}
+              {tab === "data" && !(past && computed) && (
                 <div className="columns">
                   <section>
                     <h3>Inputs</h3>
                     <JsonView value={inputs ?? null} name="inputs" />
                   </section>
                   <section>
-                    <h3>Result</h3>
+                    <h3>Result{past && " at the end"}</h3>
                     <JsonView value={execution.final_output} name="result" />
                   </section>
                 </div>
@@ -269,19 +338,42 @@ export function ExecutionPage({ id }: { id: string }) {
             </div>
           </div>
         </section>
-        {chosen && (
+        {step && (
           <StepPanel
-            key={chosen}
-            step={chosen}
+            key={step}
+            step={step}
             execution={execution}
             definition={drawn}
             inputs={inputs ?? null}
             states={states}
-            onClose={() => refine({ step: undefined })}
+            bodies={bodies}
+            sight={sight}
+            moment={ofStep}
+            place={place}
+            path={round}
+            latest={isLive && place.at === undefined ? events.length || undefined : undefined}
+            lastEvent={events.length}
+            onGo={moveTo}
+            onOrigin={showOrigin}
+            onClose={() => choose(undefined)}
             onDone={reload}
           />
         )}
       </div>
+      {isForking && event && (
+        <Fork
+          execution={execution}
+          inputs={inputs ?? null}
+          definition={drawn}
+          step={chosen}
+          path={round}
+          event={{
+            seq: event.seq,
+            told: `${words(event.type)} ${keyOf(event.step ?? "", event.path)}`.trim(),
+          }}
+          onClose={() => setForking(false)}
+        />
+      )}
     </div>
   )
 }
@@ -307,39 +399,4 @@ function edgeClass(
   }
   const look = edgeLook(portOf(edge), source, { status: shown.get(edge.target)?.status })
   return look === "taken" && leadsTo.get(edge.target) === edge.source ? "taken critical" : look
-}
-
-interface SliderProps {
-  events: HistoryEvent[]
-  seq: number | undefined
-  event: HistoryEvent | undefined
-  onMove: (seq: number | undefined) => void
-  isLive: boolean
-}
-
-function Slider({ events, seq, event, onMove, isLive }: SliderProps) {
-  const last = events.at(-1)?.seq ?? 1
-  return (
-    <div className="slider">
-      <input
-        type="range"
-        min={1}
-        max={last}
-        value={seq ?? last}
-        aria-label="State after event"
-        aria-valuetext={event ? `${event.seq}: ${event.type} ${event.step ?? ""}` : undefined}
-        onChange={({ target }) => onMove(Number(target.value) >= last ? undefined : Number(target.value))}
-      />
-      <output>
-        {event && (
-          <>
-            {event.seq}/{last} · {moment(event.time)} · {event.type.replaceAll("_", " ")} {event.step}
-          </>
-        )}
-      </output>
-      {seq !== undefined && (
-        <button onClick={() => onMove(undefined)}>{isLive ? "Back to live" : "To the end"}</button>
-      )}
-    </div>
-  )
 }

@@ -10,10 +10,17 @@ import { Dialog, Fold, More, StatusMark } from "../../parts/basics"
 import { JsonField } from "../../parts/Fields"
 import { Form } from "../../parts/Form"
 import { JsonView } from "../../parts/JsonView"
+import { canonical, memberOf } from "../../parts/traced"
 import { href } from "../../route"
 import { nameOf, useMay } from "../../session"
-import { ForkDialog } from "./Actions"
+import { Fork } from "./Actions"
 import { StepLogs } from "./Logs"
+import { Rounds } from "./moments/Rounds"
+import type { Moment, Sought } from "./moments/shapes"
+import { type Bodies, isWithin } from "./moments/stepping"
+import type { Sight } from "./moments/useMoment"
+import type { Place } from "./moments/usePlace"
+import { traceOf } from "./moments/Values"
 import { Refused } from "./Refused"
 import { byStep, keyOf, type StepState, type States } from "./replay"
 import { useWhy } from "./Why"
@@ -24,37 +31,62 @@ interface StepPanelProps {
   definition: Definition | undefined
   inputs: Json
   states: States
+  bodies: Bodies
+  sight: Sight
+  /** The moment that is shown, if it has the values of this step. */
+  moment: Moment | undefined
+  place: Place
+  /** The round that is shown; none: all of them. */
+  path: number[] | undefined
+  /** Of a live execution whose present is shown: its latest event. */
+  latest: number | undefined
+  lastEvent: number
+  onGo: (place: Place) => void
+  onOrigin: (sought: Sought) => void
   onClose: () => void
   onDone: () => void
 }
 
-export function StepPanel({ step, execution, definition, inputs, states, onClose, onDone }: StepPanelProps) {
+export function StepPanel(props: StepPanelProps) {
+  const {
+    step,
+    execution,
+    definition,
+    inputs,
+    states,
+    sight,
+    moment: then,
+    place,
+    path,
+    latest,
+    onGo,
+  } = props
+  const { onClose, onDone } = props
   const [skipping, setSkipping] = useState<StepState>()
   const [isForking, setForking] = useState(false)
   const node = definition?.nodes?.find(({ id }) => id === step)
-  const sources = [
-    ...new Set(definition?.edges?.filter(({ target }) => target === step).map(({ source }) => source)),
-  ]
-  const results = execution.node_results
-  // At an earlier event there was less than there is now.
-  const settled = new Set(
-    [...states.values()]
-      .filter(({ status }) => ["completed", "skipped"].includes(status))
-      .map(({ id }) => id),
-  )
-  const given = sources.filter((source) => settled.has(source) && source in results)
-  const usage = execution.steps?.find(({ id, path }) => id === step && !path.length)?.usage
-  const all = [...states.values()].filter(({ id }) => id === step)
+  const usage = (then ?? execution).steps?.find((one) => one.id === step && !one.path.length)?.usage
+  const ofStep = [...states.values()].filter(({ id }) => id === step)
+  const all = path?.length ? ofStep.filter((state) => isWithin(state.path, path)) : ofStep
+  const child = then?.steps?.find(
+    (one) => one.id === step && `${one.path}` === `${then.step_values?.path}`,
+  )?.child
   const main = byStep(new Map(all.map((state) => [keyOf(state.id, state.path), state]))).get(step)
   const refusals = useWhy(execution.id)?.refused?.filter((refusal) => refusal.step === step) ?? []
   const canOperate = useMay("executions:operate")
   const canFork = canOperate && ["completed", "failed"].includes(main?.status ?? "")
   const skippable = ENDED.has(execution.status) ? ["failed"] : ["waiting", "queued"]
-  const stuck = canOperate ? all.find(({ status }) => skippable.includes(status)) : undefined
+  const stuck =
+    canOperate && (place.at === undefined || place.at === props.lastEvent)
+      ? all.find(({ status }) => skippable.includes(status))
+      : undefined
   return (
     <aside className="panel" aria-label={`Step ${step}`}>
       <header>
-        <h2>{step}</h2>
+        <h2>{keyOf(step, path)}</h2>
+        {then && (place.at !== undefined || then.at < then.events) && (
+          <span className="tag">at event {then.at}</span>
+        )}
         <button className="icon quiet" aria-label="Close the step" onClick={onClose}>
           <X size={16} />
         </button>
@@ -72,6 +104,31 @@ export function StepPanel({ step, execution, definition, inputs, states, onClose
           </button>
         )}
       </p>
+      {sight.near &&
+        !sight.isUnrecorded &&
+        (then || place.at !== undefined || place.round) &&
+        latest === undefined && (
+          <Rounds
+            step={step}
+            path={place.round ?? path ?? []}
+            bodies={props.bodies}
+            states={states}
+            near={sight.near}
+            onGo={onGo}
+          />
+        )}
+      {latest !== undefined && (
+        <p className="line">
+          <button className="link" onClick={() => onGo({ at: latest })}>
+            Hold this moment, for rounds and origins
+          </button>
+        </p>
+      )}
+      {child && main?.waitsFor !== `child ${child}` && (
+        <p className="note">
+          Has started <Linked text={`child ${child}`} />
+        </p>
+      )}
       {main?.waitsFor && (
         <p className="note">
           Waits for <Linked text={main.waitsFor} />
@@ -80,28 +137,7 @@ export function StepPanel({ step, execution, definition, inputs, states, onClose
       {Number(node?.data?.needed) > 1 && <Agreed states={all} needed={Number(node?.data?.needed)} />}
       <Refused refusals={refusals} />
       {all.some(({ failures }) => failures.length) && <Failures states={all} />}
-      <Fold title="Output" open>
-        {settled.has(step) && step in results ? (
-          <JsonView value={results[step]} name="output" />
-        ) : (
-          <p className="hint">
-            {all.some(({ path }) => path.length)
-              ? "Each round has its own: the result of the loop has them all."
-              : "Nothing yet."}
-          </p>
-        )}
-      </Fold>
-      <Fold title={`Input${given.length > 1 ? `: ${given.length} values` : ""}`} open>
-        {given.map((source) => (
-          <div key={source}>
-            <h3>from {source}</h3>
-            <JsonView value={results[source]} name={`input from ${source}`} open={1} />
-          </div>
-        ))}
-        {!given.length && (
-          <p className="hint">{sources.length ? "Nothing has arrived yet." : "It begins the workflow."}</p>
-        )}
-      </Fold>
+      <GotAndGave {...props} />
       <Fold title={`Attempts${all.length > 1 ? `, in ${all.length} rounds` : ""}`} open={all.length === 1}>
         <Spans states={all} />
         {usage && <Used usage={usage} />}
@@ -118,11 +154,12 @@ export function StepPanel({ step, execution, definition, inputs, states, onClose
         </Fold>
       )}
       {isForking && (
-        <ForkDialog
+        <Fork
           execution={execution}
           inputs={inputs}
           definition={definition}
           step={step}
+          path={path}
           onClose={() => setForking(false)}
         />
       )}
@@ -135,6 +172,81 @@ export function StepPanel({ step, execution, definition, inputs, states, onClose
         />
       )}
     </aside>
+  )
+}
+
+interface Got {
+  title: string
+  name?: string // its expression
+  value: Json
+}
+
+/** Those of the moment. Without one, what the execution has now, where that is what the page shows or all there is. */
+function GotAndGave({ step, execution, definition, states, sight, moment, place, onOrigin }: StepPanelProps) {
+  const edges = definition?.edges?.filter(({ target }) => target === step)
+  const sources = [...new Set(edges?.map(({ source }) => source))]
+  const values = moment?.step_values
+  const isPresent =
+    !values && (sight.isUnrecorded || (place.at === undefined && !(place.round && sight.isAsking)))
+  const results = isPresent ? execution.node_results : {}
+  // At an earlier event there was less than there is now.
+  const isThere = (id: string) =>
+    id in results && ["completed", "skipped"].includes(states.get(id)?.status ?? "")
+  const titleOf = (name: string) => {
+    const isOne = sources.length === 1
+    const source = sources.find((id) => name === (isOne ? "input" : memberOf("node", id)))
+    return source ? `from ${source}` : name
+  }
+  const got: Got[] = values
+    ? values.got.map(({ name, value }) => ({ title: titleOf(canonical(name)), name: canonical(name), value }))
+    : sources.filter(isThere).map((source) => ({ title: `from ${source}`, value: results[source] }))
+  const gave = values ? values.gave : isThere(step) ? results[step] : undefined
+  const trace = (name?: string, seenBy?: string) =>
+    moment && name ? traceOf(moment, name, onOrigin, seenBy) : undefined
+  const lacking =
+    !values &&
+    !isPresent &&
+    (sight.isAsking ? "Computing…" : "Not known: the line below the slider says why.")
+  const isInRounds = !values && [...states.values()].some(({ id, path }) => id === step && path.length)
+  const isOutdated = sight.isSlow && !!values
+  return (
+    <div className={isOutdated ? "outdated" : ""} aria-busy={sight.isAsking}>
+      <Fold title="Output" open>
+        {gave !== undefined ? (
+          <JsonView value={gave} name="output" trace={trace(memberOf("node", step))} />
+        ) : (
+          <p className="hint">
+            {lacking ||
+              (isInRounds
+                ? "Each round has its own: the result of the loop has them all."
+                : values?.error
+                  ? "Nothing: it has failed."
+                  : "Nothing yet.")}
+          </p>
+        )}
+      </Fold>
+      <Fold title={`Input${got.length > 1 ? `: ${got.length} values` : ""}`} open>
+        {values?.edited && <p className="note">Somebody has edited this input, in a dead letter.</p>}
+        {got.map(({ title, name, value }) => (
+          <div key={title}>
+            <h3>
+              {name && <code>{name}</code>} {title !== name && title}
+            </h3>
+            <JsonView
+              value={value}
+              name={title === name ? name : `input ${title}`}
+              open={1}
+              trace={trace(name, step)}
+            />
+          </div>
+        ))}
+        {!got.length && (
+          <p className="hint">
+            {lacking || (sources.length ? "Nothing has arrived yet." : "It begins the workflow.")}
+          </p>
+        )}
+      </Fold>
+    </div>
   )
 }
 

@@ -15,7 +15,7 @@ interface TimelineProps {
   isLive: boolean
   chosen: string | undefined
   critical: ReadonlySet<string>
-  onChoose: (step: string) => void
+  onChoose: (step: string, path: number[]) => void
 }
 
 export function Timeline({ states, now, isLive, chosen, critical, onChoose }: TimelineProps) {
@@ -72,7 +72,7 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
                 className={classes.filter(Boolean).join(" ")}
                 style={{ transform: `translateY(${start}px)` }}
               >
-                <button className="link" onClick={() => onChoose(state.id)} title={key}>
+                <button className="link" onClick={() => onChoose(state.id, state.path)} title={key}>
                   {key}
                 </button>
                 <span className="track">

@@ -2,6 +2,7 @@
 
 import type { Json } from "../../../api"
 import { isFile, isLongNumber, isStored, sizeOf } from "../../../json"
+import { isName } from "../../../parts/traced"
 
 export type Path = (string | number)[]
 export type Names = Record<string, Json | undefined>
@@ -25,7 +26,7 @@ export function partOf(value: Json | undefined, key: string | number): Json | un
   return isObject(value) && Object.hasOwn(value, key) ? value[key] : undefined
 }
 
-export const isName = (key: string) => /^[A-Za-z_][A-Za-z0-9_]*$/.test(key)
+export { isName }
 
 /** Within JSON single quotes need no escapes. */
 export const quoted = (key: string, quote = '"') =>

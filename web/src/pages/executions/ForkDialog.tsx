@@ -1,0 +1,232 @@
+/** A new execution that takes over results of this one: all that do not follow a step, or all that there were at an
+ * event. */
+
+import { useMemo, useState } from "react"
+import { at, type Definition, type Execution, type Json, post } from "../../api"
+import { sentAhead } from "../../files"
+import { sendable } from "../../json"
+import { useQuery } from "../../live"
+import { checkUnmasked, hasMasks } from "../../masks/classes"
+import { Dialog } from "../../parts/basics"
+import { JsonField, Level } from "../../parts/Fields"
+import { Form, useKey } from "../../parts/Form"
+import { CheckField, SelectField, TextField } from "../../parts/SimpleFields"
+import { optionsOf, type Versions, versionsAt } from "../../releases/PinField"
+import { go } from "../../route"
+import { useMay } from "../../session"
+import { ForecastView, useForecast } from "./moments/Forecast"
+import { keyOf } from "./replay"
+
+export interface ForkProps {
+  execution: Execution
+  inputs: Json
+  definition: Definition | undefined
+  step: string | undefined
+  /** The round of `step`. */
+  path?: number[]
+  /** From this event, and not from a step; `told`: what happened there. */
+  event?: { seq: number; told: string }
+  onClose: () => void
+}
+
+interface Given {
+  key: number
+  step: string
+  value: Json | undefined
+}
+
+export default function ForkDialog({
+  execution,
+  inputs,
+  definition,
+  step,
+  path,
+  onClose,
+  ...props
+}: ForkProps) {
+  const [event] = useState(props.event) // a live execution goes on meanwhile
+  const steps = definition?.nodes?.map(({ id }) => id) ?? []
+  const targets = new Set(definition?.edges?.map(({ target }) => target))
+  const [from, setFrom] = useState(
+    step ?? execution.error?.node ?? steps.find((id) => !targets.has(id)) ?? "",
+  )
+  const [before] = useState(() => sendable(inputs ?? {}))
+  const [edited, setEdited] = useState<Json | undefined>(before)
+  const [results, setResults] = useState<Given[]>([])
+  const [version, setVersion] = useState("")
+  const [isPaused, setPaused] = useState(false)
+  const round = from === step && path?.length ? path : undefined
+
+  const body = useMemo(
+    () => async () => {
+      const isSame = JSON.stringify(edited) === JSON.stringify(before)
+      if (!isSame) checkUnmasked(edited, before)
+      const given: [string, Json][] = []
+      for (const one of results) given.push([one.step.trim(), await sentAhead(one.value ?? null)])
+      return {
+        ...(event ? { at: event.seq } : { from_step: from, path: round }),
+        ...(!isSame && { inputs: await sentAhead(edited ?? {}) }),
+        ...(given.length && { results: Object.fromEntries(given) }),
+        ...(version && { version: Number(version) }),
+        ...(isPaused && { paused: true }),
+        reason: "from the console",
+      }
+    },
+    [event, from, round?.join(), edited, before, results, version, isPaused],
+  )
+  const lacking = lackOf(edited, results)
+  const isTried = !!(event || round) // a step in a round stands for the event before it
+  const forecast = useForecast(execution.id, isTried && !lacking ? body : undefined)
+  const keyFor = useKey()
+  const fork = async () => {
+    const sent = await body()
+    const made = await post<Execution>(at("executions", execution.id, "fork"), { ...sent, key: keyFor(sent) })
+    go(["executions", made.id])
+    return "Forked"
+  }
+  const inputsField = (
+    <JsonField
+      label="Inputs"
+      value={edited}
+      onChange={setEdited}
+      isStructure
+      hint={
+        hasMasks(before)
+          ? "Left as they are, the fork gets the values behind the masks. To change one input it needs them all."
+          : undefined
+      }
+    />
+  )
+  return (
+    <Dialog
+      title={event ? `Fork from event ${event.seq}` : "Fork: run again from a step"}
+      onClose={onClose}
+      wide={!!event}
+    >
+      <Form work={fork} onDone={onClose}>
+        <p>
+          A new execution takes over{" "}
+          {event
+            ? `what was settled at this event (${event.told})`
+            : "the results of everything that does not follow this step"}
+          . This one stays as it is.
+        </p>
+        <Level value={definition?.language === 2 ? 2 : 1}>
+          {event ? (
+            <div className="forking">
+              <div>
+                {inputsField}
+                <Results
+                  results={results}
+                  onChange={setResults}
+                  steps={steps}
+                  first={step ? keyOf(step, path) : ""}
+                />
+                <VersionField execution={execution} version={version} onText={setVersion} />
+                <CheckField
+                  label="Start paused"
+                  value={isPaused}
+                  onChange={setPaused}
+                  hint="Nothing runs until you resume it."
+                />
+              </div>
+              <ForecastView {...forecast} lacking={lacking} />
+            </div>
+          ) : (
+            <>
+              <SelectField
+                label="From step"
+                required
+                value={from}
+                onText={setFrom}
+                options={steps.map((id) => [id, id === step ? keyOf(id, path) : id])}
+              />
+              {inputsField}
+              {isTried && <ForecastView {...forecast} lacking={lacking} />}
+            </>
+          )}
+        </Level>
+        <footer>
+          <button className="primary" disabled={isTried && !forecast.own?.answer}>
+            Fork
+          </button>
+        </footer>
+      </Form>
+    </Dialog>
+  )
+}
+
+/** Why there is nothing to try yet. */
+function lackOf(inputs: Json | undefined, results: Given[]): string {
+  if (inputs === undefined) return "Write the inputs as a JSON object; {} is none."
+  if (results.some(({ step, value }) => !step.trim() || value === undefined))
+    return "Each result needs its step and its value."
+  if (new Set(results.map(({ step }) => step.trim())).size < results.length) return "A step has two results."
+  return ""
+}
+
+interface ResultsProps {
+  results: Given[]
+  onChange: (results: Given[]) => void
+  steps: string[]
+  /** The step that is looked at. */
+  first: string
+}
+
+function Results({ results, onChange, steps, first }: ResultsProps) {
+  const change = (one: Given, changes: Partial<Given>) =>
+    onChange(results.map((each) => (each === one ? { ...one, ...changes } : each)))
+  const add = () =>
+    onChange([
+      ...results,
+      { key: (results.at(-1)?.key ?? 0) + 1, step: results.length ? "" : first, value: undefined },
+    ])
+  return (
+    <>
+      {results.map((one, place) => (
+        <fieldset key={one.key} className="given">
+          <legend>Given result {place + 1}</legend>
+          <TextField
+            label="Step"
+            autoFocus
+            value={one.step}
+            onText={(step) => change(one, { step })}
+            options={steps}
+            hint="In a loop with its round: discount[2]"
+          />
+          <JsonField label="Result" rows={2} value={one.value} onChange={(value) => change(one, { value })} />
+          <button
+            type="button"
+            className="link"
+            onClick={() => onChange(results.filter((each) => each !== one))}
+          >
+            Remove
+          </button>
+        </fieldset>
+      ))}
+      <p>
+        <button type="button" onClick={add}>
+          Give a result
+        </button>{" "}
+        <small>in place of running a step</small>
+      </p>
+    </>
+  )
+}
+
+function VersionField(props: { execution: Execution; version: string; onText: (version: string) => void }) {
+  const { workflow_id: id, workflow_version: own } = props.execution
+  const mayChoose = useMay("workflows:read") && !!own
+  const { data } = useQuery<Versions>(mayChoose ? versionsAt(id) : null, { live: false })
+  return (
+    mayChoose && (
+      <SelectField
+        label="Version"
+        value={props.version}
+        onText={props.onText}
+        options={[["", "The same definition"], ...optionsOf(undefined, data?.versions ?? [])]}
+        hint="From the first difference on, steps run again."
+      />
+    )
+  )
+}

@@ -1,0 +1,120 @@
+/** Where a value comes from: what made it, what that has read, and so on. Each line leads to its moment. */
+
+import { useEffect, useMemo, useRef, useState } from "react"
+import { at } from "../../../api"
+import { brief, shortId } from "../../../format"
+import { Masked } from "../../../masks/Masked"
+import { useReader } from "../../../masks/Showing"
+import { ProblemNote } from "../../../parts/basics"
+import { href } from "../../../route"
+import { keyOf } from "../replay"
+import { useLatest } from "./latest"
+import type { OriginLine, Sought } from "./shapes"
+import { queryOf } from "./usePlace"
+import "./later.css"
+
+const KINDS: Record<string, string> = { expression: "computed", python: "code", runtime: "at run time" }
+
+interface OriginProps {
+  sought: Sought
+  /** The event that the page shows. */
+  seq: number | undefined
+}
+
+export default function Origin({ sought, seq }: OriginProps) {
+  const heading = useRef<HTMLHeadingElement>(null)
+  useEffect(() => {
+    heading.current?.focus() // the keys go on from here
+    heading.current?.closest("[role=tabpanel]")?.scrollIntoView({ block: "nearest" }) // on a phone
+  }, [sought])
+  return (
+    <section className="origin" aria-label="Origin">
+      <h3 ref={heading} tabIndex={-1}>
+        Origin of <code>{sought.expression}</code> at event {sought.at}
+        {sought.path.length > 0 && `, in round ${sought.path.join(".")}`}
+      </h3>
+      <Asked sought={sought} page={{ id: sought.execution, seq }} isWhole />
+    </section>
+  )
+}
+
+interface Page {
+  id: string
+  seq: number | undefined
+}
+
+/** `isWhole`: with the line of the value itself, not only what it is made of. */
+function Asked({ sought, page, isWhole = false }: { sought: Sought; page: Page; isWhole?: boolean }) {
+  const reader = useReader()
+  const question = useMemo(() => {
+    const { execution, ...body } = sought
+    return (signal: AbortSignal) =>
+      reader.post<{ origin: OriginLine }>(at("executions", execution, "origin"), body, signal)
+  }, [sought, reader])
+  const { outcome } = useLatest(question)
+  if (outcome?.question !== question || outcome.isPassing)
+    return (
+      <p className="hint" role="status">
+        {outcome?.isPassing ? "Waiting for the cluster…" : "Following it back…"}
+      </p>
+    )
+  if (!outcome.answer) return <ProblemNote problem={outcome.problem} />
+  const { origin } = outcome.answer
+  return <Lines lines={isWhole ? [origin] : origin.from} page={page} />
+}
+
+const Lines = ({ lines, page }: { lines: OriginLine[]; page: Page }) =>
+  lines.length > 0 && (
+    <ul>
+      {lines.map((line, place) => (
+        <Line key={place} line={line} page={page} />
+      ))}
+    </ul>
+  )
+
+function Line({ line, page }: { line: OriginLine; page: Page }) {
+  const { name, value, kind, text, execution, path, event } = line
+  const step = line.step ?? undefined
+  const [further, setFurther] = useState<Sought>()
+  const isHere = execution === page.id
+  const place = queryOf({ at: event || 1, step, round: path })
+  return (
+    <li>
+      <a
+        href={href(["executions", execution], { ...place, tab: isHere ? "origin" : step ? "" : "data" })}
+        aria-current={isHere && event === page.seq ? "location" : undefined}
+      >
+        <b className="mono">
+          {value === undefined ? (
+            "?"
+          ) : (
+            <Masked text={brief(value, 48)} quote={typeof value === "string" ? '"' : ""} />
+          )}
+        </b>{" "}
+        <code className="name">{name}</code> <span className="tag">{KINDS[kind] ?? kind}</span>{" "}
+        {text !== name && (
+          <span className={kind === "expression" ? "how mono" : "how"}>
+            <Masked text={text} />
+          </span>
+        )}{" "}
+        <small>
+          {line.read_as && line.read_as !== name && `read as ${line.read_as} · `}
+          {!!line.via?.length && `via ${line.via.join(", ")} · `}
+          {!!line.came && line.came !== event && `came at event ${line.came} · `}
+          {line.again && "unfolded at another line · "}
+          {!isHere && `execution ${shortId(execution)} · `}
+          {step && `${keyOf(step, path)} · `}event {event || 1}
+        </small>
+      </a>
+      {further ? <Asked sought={further} page={page} /> : <Lines lines={line.from} page={page} />}
+      {line.more && !further && (
+        <button
+          className="link"
+          onClick={() => setFurther({ execution, expression: name, at: event, path, step })}
+        >
+          Follow {name} further
+        </button>
+      )}
+    </li>
+  )
+}

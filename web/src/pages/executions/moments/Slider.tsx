@@ -1,0 +1,147 @@
+/** Through the events of an execution, by hand or by keys; below it, what the event has changed. */
+
+import { ChevronLeft, ChevronRight } from "lucide-react"
+import { type ReactNode, useEffect, useRef } from "react"
+import type { HistoryEvent } from "../../../api"
+import { moment as clock, words } from "../../../format"
+import { Masked } from "../../../masks/Masked"
+import { isTyping } from "../../../parts/typing"
+import { keyOf } from "../replay"
+import type { Sought } from "./shapes"
+import { stepFrom } from "./stepping"
+import { toldChange, toldProblem, toldReach } from "./told"
+import type { Sight } from "./useMoment"
+
+const CHANGES_MAX = 6 // more do not fit into a line
+
+interface SliderProps {
+  events: HistoryEvent[]
+  /** None: the present. */
+  seq: number | undefined
+  /** `step`: the one that has ended there, after a move by a whole step. */
+  onMove: (seq: number | undefined, step?: string) => void
+  isLive: boolean
+  sight: Sight
+  onOrigin: (sought: Sought) => void
+  children: ReactNode
+}
+
+export function Slider({ events, seq, onMove, isLive, sight, onOrigin, children }: SliderProps) {
+  const last = Math.max(events.length, sight.near?.events ?? 0, 1)
+  const here = Math.min(seq ?? last, last)
+  const event = events[here - 1] ?? (sight.moment?.at === here ? sight.moment.event : undefined)
+  const range = useRef<HTMLInputElement>(null)
+  const moveTo = (next: number, step?: string) => onMove(next >= last ? undefined : Math.max(next, 1), step)
+  const move = (way: 1 | -1, isWholeStep: boolean) => {
+    if (!events.length) return
+    const ended = isWholeStep ? stepFrom(events, here, way) : undefined
+    moveTo(isWholeStep ? (ended?.seq ?? (way < 0 ? 1 : last)) : here + way, ended?.step)
+  }
+  useEffect(() => {
+    const onKey = (pressed: KeyboardEvent) => {
+      const way = pressed.key === "ArrowLeft" ? -1 : pressed.key === "ArrowRight" ? 1 : 0
+      if (!way || pressed.defaultPrevented || pressed.ctrlKey || pressed.metaKey || pressed.altKey) return
+      if (isTyping(pressed) && pressed.target !== range.current) return
+      if (document.querySelector("dialog[open], [role=tab]:focus")) return
+      pressed.preventDefault()
+      move(way, pressed.shiftKey)
+    }
+    addEventListener("keydown", onKey)
+    return () => removeEventListener("keydown", onKey)
+  })
+  const told = event && `${words(event.type)} ${event.step ? keyOf(event.step, event.path) : ""}`
+  const button = (way: 1 | -1, name: string, Icon: typeof ChevronLeft) => (
+    <button
+      className="icon quiet"
+      aria-label={name}
+      title={`${name}; with Shift, a whole step`}
+      aria-keyshortcuts={way < 0 ? "ArrowLeft" : "ArrowRight"}
+      onClick={({ shiftKey }) => move(way, shiftKey)}
+    >
+      <Icon size={16} />
+    </button>
+  )
+  return (
+    <div className="slider" role="group" aria-label="Moment">
+      <div className="rail">
+        {button(-1, "One event back", ChevronLeft)}
+        <input
+          ref={range}
+          type="range"
+          min={1}
+          max={last}
+          value={here}
+          aria-label="State after event"
+          aria-valuetext={event && `${here}: ${told}`}
+          onChange={({ target }) => moveTo(Number(target.value))}
+        />
+        {button(1, "One event on", ChevronRight)}
+      </div>
+      <div className="actions">
+        <button disabled={seq === undefined} onClick={() => onMove(undefined)}>
+          {isLive ? "Back to live" : "To the end"}
+        </button>
+        {children}
+      </div>
+      <div className="told">
+        <output>
+          {event && (
+            <>
+              {here}/{last} · {clock(event.time)} · <b>{told}</b>
+            </>
+          )}
+        </output>
+        <Remark sight={sight} seq={seq} onOrigin={onOrigin} />
+      </div>
+    </div>
+  )
+}
+
+function Remark({ sight, seq, onOrigin }: Pick<SliderProps, "sight" | "seq" | "onOrigin">) {
+  const { moment, problem, isAsking } = sight
+  if (problem) {
+    const text = toldProblem(problem, isAsking)
+    return (
+      <span role="status" title={text}>
+        {!isAsking && problem.isPassing && (
+          <button className="link" onClick={sight.again}>
+            Try again
+          </button>
+        )}{" "}
+        {text}
+      </span>
+    )
+  }
+  if (sight.isSlow) return <span role="status">Computing this moment…</span>
+  if (seq === undefined)
+    return moment && moment.last_event < moment.events && !isAsking ? (
+      <span role="status">{toldReach(moment.last_event, moment.exact_until)}.</span>
+    ) : (
+      <span className="keys">
+        <kbd>←</kbd> <kbd>→</kbd> one event, with <kbd>Shift</kbd> one step
+      </span>
+    )
+  if (moment?.at !== seq) return null
+  const { id: execution, at, changed } = moment
+  return (
+    <ul className="mono" aria-label="Changed by this event">
+      {changed.slice(0, CHANGES_MAX).map((change) => (
+        <li key={keyOf(change.name, change.path)}>
+          {change.after === undefined ? (
+            change.name
+          ) : (
+            <button
+              className="link"
+              title="Where it comes from"
+              onClick={() => onOrigin({ execution, expression: change.name, at, path: change.path })}
+            >
+              {change.name}
+            </button>
+          )}{" "}
+          <Masked text={toldChange(change)} />
+        </li>
+      ))}
+      {(changed.length > CHANGES_MAX || moment.changed_more) && <li>and more</li>}
+    </ul>
+  )
+}

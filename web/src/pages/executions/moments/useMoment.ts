@@ -1,0 +1,78 @@
+/** The state at an event, as the node computes it. */
+
+import { useEffect, useMemo, useState } from "react"
+import { at, type Problem } from "../../../api"
+import { useReader } from "../../../masks/Showing"
+import { type Question, useLatest } from "./latest"
+import type { Moment } from "./shapes"
+
+/** So long the picture of the moment before stays as it is, with its own number: most answers come sooner. */
+const PATIENCE_MS = 400
+
+export interface Wanted {
+  at: number | "last"
+  step?: string
+  round?: number[]
+}
+
+export interface Sight {
+  /** The one that is wanted; while `isAsking`, one that was wanted before. */
+  moment?: Moment
+  isAsking: boolean
+  isSlow: boolean
+  problem?: Problem
+  /** There are no values of this moment, and there will be none. */
+  isUnrecorded: boolean
+  /** The last answer, also after a refusal: it knows the rounds that there are. */
+  near?: Moment
+  again: () => void
+}
+
+/** `edition` changes when the same question may have another answer: the execution was retried, or has ended. */
+export function useMoment(id: string, wanted: Wanted | undefined, edition: string): Sight {
+  const reader = useReader()
+  const [tries, setTries] = useState(0)
+  const [bound, setBound] = useState<{ edition: string; problem: Problem }>()
+  const last = bound?.edition === edition ? Number(bound.problem.fields.last_event ?? 0) : Infinity
+  const isBeyond = !!wanted && (wanted.at === "last" ? last === 0 : wanted.at > last)
+  const query = new URLSearchParams({
+    ...(wanted?.step && { step: wanted.step }),
+    ...(wanted?.round?.length && { path: wanted.round.join(".") }),
+  })
+  const path = wanted && !isBeyond && `${at("executions", id, "at", `${wanted.at}`)}?${query}`
+  const question = useMemo(
+    () =>
+      path ? Object.assign((signal: AbortSignal) => reader.get<Moment>(path, signal), { reader }) : undefined,
+    [path, reader, tries, wanted?.at === "last" && edition],
+  )
+  const { outcome, answered } = useLatest(question)
+  const own = outcome?.question === question ? outcome : undefined
+  const isAsking = !!question && (!own || !!own.isPassing)
+  useEffect(() => {
+    if (outcome?.problem?.code === "not_recorded") setBound({ edition, problem: outcome.problem })
+  }, [outcome])
+
+  const [slowAfter, setSlowAfter] = useState<{ outcome: unknown }>()
+  useEffect(() => {
+    if (!isAsking) return setSlowAfter(undefined)
+    const timer = setTimeout(() => setSlowAfter({ outcome: answered }), PATIENCE_MS)
+    return () => clearTimeout(timer)
+  }, [isAsking, answered])
+
+  // What Show has opened goes with its reader.
+  const isOfReader = (asked?: Question<Moment>) => (asked as typeof question)?.reader === reader
+  const near = isOfReader(answered?.question) ? answered!.answer : undefined
+  const [left, setLeft] = useState<Moment>() // it was off the screen since, and does not come back
+  const moment = !question ? undefined : !isAsking ? own?.answer : near === left ? undefined : near
+  if (!moment && near !== left) setLeft(near)
+  const problem = isBeyond ? bound!.problem : (isAsking && outcome?.isPassing ? outcome : own)?.problem
+  return {
+    moment,
+    isAsking,
+    isSlow: isAsking && !!slowAfter && slowAfter.outcome === answered,
+    problem,
+    isUnrecorded: problem?.code === "not_recorded",
+    near,
+    again: () => setTries(tries + 1),
+  }
+}
