@@ -26,7 +26,7 @@ ENTRIES_APART: Final = 256
 
 
 class _Beginning(NamedTuple):
-    count: int
+    length: int
     plan: ControlPlan
     view: ExecutionView
     by_path: dict[Path, list[int]]  # places of its entries
@@ -43,7 +43,7 @@ def view_with_steps(timeline: Timeline, x: Execution, plan: ControlPlan) -> Exec
     if count <= 0 or x.status or any(map(_is_retry, rest)):  # an end and a retry tell of all rounds
         return view_of(x, plan, nobody_runs, steps=True)
     beginning = _beginnings.get(timeline)
-    if beginning is None or beginning.count != count or beginning.plan is not plan:
+    if beginning is None or beginning.length != count or beginning.plan is not plan:
         beginning = _beginnings[timeline] = _beginning_of(x, plan, count)
     paths = {entry.path for entry in rest} | {scope.path for scope in scopes_of(x)}
     earlier = [

@@ -75,7 +75,7 @@ def _within(
     turn, at = timeline.turns[number], bisect_left(timeline.entry_ends, seq)
     since = timeline.turns[number - 1].entries if number else 0
     journal = after.journal[: at + 1]
-    told = {_task_of(entry, program) for entry in journal[since:]}
+    told = {_task_of(entry, program): entry for entry in journal[since:]}
     untold = {_task_of(entry, program) for entry in after.journal[at + 1 :]}
     new = _attempts_of(after)
     old = (
@@ -84,8 +84,8 @@ def _within(
         else {key: new[key] for key in new.keys() - untold if number}
     )
     attempts = {key: attempt for key, attempt in old.items() if key not in told}
-    for key in told:
-        attempt = new.get(key) or (old.get(key) if key in untold else None)
+    for key, entry in told.items():
+        attempt = new.get(key) or (_passing(entry) or old.get(key) if key in untold else None)
         if attempt is not None:
             attempts[key] = attempt
     if seq < timeline.entry_ends[at]:
@@ -113,6 +113,19 @@ def _within(
         error=earlier.error if is_live else None,
         paused=after.paused if will.isdisjoint(("execution_paused", "execution_resumed")) else earlier.paused,
     )
+
+
+def _passing(entry: Entry) -> Attempt | None:
+    """What an entry says of an attempt that the same move ends."""
+    if entry.kind == Kind.SCHEDULED:
+        return Attempt(entry.segment, failures=entry.attempt - 1)
+    if entry.kind == Kind.LOOP:
+        return Attempt(entry.segment, stage=Stage.LOOP)
+    if entry.kind == Kind.WAITING:
+        kind, _, name = (entry.text or "").partition(" ")
+        stage = {"signal": Stage.SIGNAL, "child": Stage.CHILD}.get(kind, Stage.TIMER)
+        return Attempt(entry.segment, stage=stage, name=name)
+    return None
 
 
 def _task_of(entry: Entry, program: Program) -> tuple[int, Path]:
