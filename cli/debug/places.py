@@ -36,11 +36,21 @@ def events_of(events: Sequence[Event], step: Named) -> list[Event]:
 
 def events_within(events: Sequence[Event], round: Named) -> list[Event]:
     """Of one round of a loop, and of the rounds in it. Empty where the history only sums the loop up."""
-    of_loop = events_of(events, Named(round.step, round.path[:-1]))
-    if not of_loop:
-        return []
-    end = of_loop[-1].seq if of_loop[-1].type in ("step_completed", "step_failed") else len(events)
-    return [event for event in events[of_loop[0].seq : end] if event.path[: len(round.path)] == round.path]
+    return [event for event in _during(events, round) if event.path[: len(round.path)] == round.path]
+
+
+def last_progress(events: Sequence[Event], round: Named) -> Event | None:
+    """Where the loop of this round is summed up: the last event that counts its rounds."""
+    told = reversed(_during(events, round))
+    return next(
+        (event for event in told if (event.type, event.path) == ("loop_progress", round.path[:-1])), None
+    )
+
+
+def end_of_loop(events: Sequence[Event], round: Named) -> Event | None:
+    """Of that which has this round; None: it has not ended."""
+    own = events_of(events, Named(round.step, round.path[:-1]))
+    return own[-1] if own and own[-1].type in ("step_completed", "step_failed") else None
 
 
 def moved_within(events: Sequence[Event], round: Named, at: int, by: int) -> int:
@@ -86,10 +96,7 @@ def steps_in(events: Sequence[Event]) -> list[str]:
 
 def is_loop(events: Sequence[Event], step: Named) -> bool:
     """Whether it has begun to make rounds."""
-    return any(
-        event.type == "loop_progress" or event.detail.get("waits_for") == "loop"
-        for event in events_of(events, step)
-    )
+    return any(event.detail.get("waits_for") == "loop" for event in events_of(events, step))
 
 
 def loop_around(events: Sequence[Event], path: tuple[int, ...], at: int) -> Named:
@@ -110,6 +117,12 @@ def child_of(events: Sequence[Event], step: Named, at: int) -> str | None:
 def starter_of(events: Sequence[Event], child: str) -> Event | None:
     """At which a step began to wait for this execution."""
     return next((event for event in events if _child(event) == child), None)
+
+
+def _during(events: Sequence[Event], round: Named) -> Sequence[Event]:
+    """All events from the begin of the round's loop to its end."""
+    own, end = events_of(events, Named(round.step, round.path[:-1])), end_of_loop(events, round)
+    return events[own[0].seq : None if end is None else end.seq] if own else ()
 
 
 def _child(event: Event) -> str | None:

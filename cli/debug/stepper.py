@@ -81,8 +81,11 @@ class Stepper:
         if self.moment.path:
             events = await self._events(client)
             round = places.loop_around(events, self.moment.path, self.moment.at)
-            at = places.events_of(events, Named(round.step, round.path[:-1]))[-1].seq
-            return await self._arrive(client, Place(self.place.execution, at), [])
+            if (end := places.end_of_loop(events, round)) is not None:
+                return await self._arrive(client, Place(self.place.execution, end.seq), [])
+            return await self._arrive(
+                client, Place(self.place.execution, self.moment.at, round.path[:-1]), []
+            )
         parent = self.moment.execution.parent
         if parent is None:
             raise CannotDo("this is in no round of a loop, and in no child execution")
@@ -154,9 +157,10 @@ class Stepper:
     async def _into_round(self, client: Client, events: Sequence[Event], round: Named) -> Reply:
         if own := places.events_within(events, round):
             inside = Place(self.place.execution, own[0].seq, within=round)
-        else:  # the node knows whether there is such a round
-            end = places.events_of(events, Named(round.step, round.path[:-1]))[-1]
-            inside = Place(self.place.execution, end.seq, round.path)
+        elif progress := places.last_progress(events, round):  # the node knows whether there is such a round
+            inside = Place(self.place.execution, progress.seq, round.path)
+        else:
+            raise CannotDo(f"the loop {round.step} has begun no round {wording.named('', round.path)}")
         within = self.place.within
         if (
             within is not None

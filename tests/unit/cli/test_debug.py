@@ -84,7 +84,8 @@ TOLD: list[tuple[str, str, tuple[int, ...], dict[str, Any]]] = [
     ("step_waiting", "later", (), LOOP),
     ("step_waiting", "call", (1,), {"waits_for": "child one"}),
     ("step_waiting", "call", (1,), {"waits_for": "child two"}),
-    ("loop_progress", "big", (), {"steps": ["tiny"]}),
+    ("step_waiting", "big", (), LOOP),
+    ("loop_progress", "after_big", (), {"steps": ["tiny"]}),
 ]
 EVENTS = [
     Event(seq, "", kind, step, path, None, detail) for seq, (kind, step, path, detail) in enumerate(TOLD, 1)
@@ -107,6 +108,11 @@ def test_a_step_without_its_round_is_that_of_the_nearest() -> None:
         places.meant(EVENTS, Named("work", (4,)), ())
     with pytest.raises(CannotDo, match="did you mean work"):
         places.meant(EVENTS, Named("wrok"), ())
+
+
+def test_a_round_of_a_loop_that_is_summed_up_is_seen_at_its_last_progress() -> None:
+    assert places.last_progress(EVENTS, Named("big", (1500,))) == EVENTS[-1]
+    assert places.last_progress(EVENTS, Named("outer", (7,))) is None
 
 
 def test_of_several_children_of_a_step_that_of_the_moment_is_entered() -> None:
