@@ -25,7 +25,7 @@ from workflow.errors import StepFailed
 from workflow.graph import inputs_of, is_satisfied
 from workflow.inputs import bind_inputs, numbers_of_level
 from workflow.level2.beginnings import beginning_of
-from workflow.level2.plan import ITEM
+from workflow.level2.plan import ITEM, context_names
 from workflow.messages import SegmentResult, Spawn, StepError, Task, Wait, steps_to_run
 from workflow.plan import Plan, StepPlan, compile_plan
 from workflow.steps.base import RunState, Services, Suspend
@@ -343,13 +343,15 @@ class _SegmentRun:
         for index, encoded in task.inputs.items():
             state.results[steps[index].id] = codec.decode(encoded)
         is_trial = GIVEN in plan.definition.step_types
-        if (task.state is None or plan.level == 2 or is_trial) and (
+        if (task.state is None or plan.level == 2 or is_trial or task.has_new_inputs) and (
             task.context is not None or plan.definition.inputs
         ):
             given = codec.decode(task.context) if task.context is not None else None
             state.inputs = self._bound(take_given(state, given) if is_trial else given)
         if task.state is not None:
             state.decode(task.state)
+            if task.has_new_inputs:
+                _renew_context(plan, state)
         else:
             for name, value in state.inputs.items():
                 state.set_context(name, value, constant=True)
@@ -442,6 +444,16 @@ class _SegmentRun:
             digest,
             is_bare,
         )
+
+
+def _renew_context(plan: Plan, state: RunState) -> None:
+    """`context` has the inputs of this execution, but for the constants that steps have set."""
+    own = {
+        name for step in plan.steps if step.type == "context_constant" for name in context_names(step.step)
+    }
+    kept = {name: value for name, value in state.context_consts.items() if name in own}
+    state.context_consts = {**state.inputs, **kept}
+    state.context = {**state.context_consts, **state.context_vars}
 
 
 def _digest_of(items: Sequence[bytes], *, is_bare: bool) -> bytes:

@@ -52,6 +52,7 @@ class Task(Struct, frozen=True, array_like=True):
     heartbeat: bytes | None = None  # details of the previous attempt's last heartbeat
     trace: str = ""  # of the execution, a text of the cluster's own; "": it is not traced
     level: int = 1  # feature level of the cluster: below 2, results are for release 0.1.0 too
+    has_new_inputs: bool = False  # of a fork: `state` was begun with others; from feature level 15 on
 
 
 def steps_to_run(task: Task, steps: tuple[int, ...]) -> tuple[int, ...]:

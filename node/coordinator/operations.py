@@ -76,9 +76,64 @@ class Fork(Struct, frozen=True, array_like=True, tag=6):
     keys: dict[str, str] | None = None
     digest: Plain = b""
     row: Plain = b""  # an encoded NewKey, where the other one has marked values
+    at: int | None = (
+        None  # the state after this event, in the place of `step`; from feature level 15 on, as the rest
+    )
+    path: tuple[int, ...] = ()  # the round of `step`
+    workflow: Plain | None = None  # another definition
+    version: int | None = None  # another version of its workflow
+    is_paused: bool = False
+
+    @property
+    def needs_recording(self) -> bool:
+        """Is it certain that the record of the other one will not do?"""
+        return self.at is not None or bool(self.path) or self.workflow is not None or self.version is not None
+
+    @property
+    def is_new(self) -> bool:
+        """Does it say anything that members below feature level 15 would pass over?"""
+        return self.needs_recording or self.is_paused
 
 
 Operation = Pause | Resume | Terminate | Retry | Skip | Fork
+
+
+class KeptResult(Struct, frozen=True, array_like=True):
+    """`stale`: what it has read, and the fork has otherwise, as expressions. `given`: by whoever forks."""
+
+    step: str
+    path: tuple[int, ...]
+    stale: list[str]
+    given: bool
+
+
+class StepAhead(Struct, frozen=True, array_like=True):
+    """`certain`: it runs unless something fails. `expected`: that, or the origin has run it there."""
+
+    step: str
+    path: tuple[int, ...]
+    certain: bool
+    expected: bool
+
+
+class SentBefore(Struct, frozen=True, array_like=True):
+    """A write, or the start of a child. `event`: of the origin; None: its history does not tell it."""
+
+    step: str
+    path: tuple[int, ...]
+    event: int | None
+
+
+class Forecast(Struct, frozen=True, array_like=True):
+    """What a fork would do. `at` None: it is from a step, with all that does not follow that."""
+
+    origin: str
+    at: int | None
+    kept: list[KeptResult]
+    runs: list[StepAhead]
+    writes_again: list[SentBefore]
+    counts: dict[str, int]
+    lines: list[str]
 
 
 class Reason(Struct, frozen=True, kw_only=True, array_like=True):

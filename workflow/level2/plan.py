@@ -69,6 +69,12 @@ def compile_layout(definition: Definition) -> Layout:
     return _Compiler(definition).compile()
 
 
+def context_names(step: Step) -> list[str | None]:
+    """Those that a `context_variable` or a `context_constant` step sets."""
+    data = step.data or {}
+    return [value.get("name") for value in data.get("context_values") or ()] or [data.get("context_name")]
+
+
 def gather(sources: Sequence[tuple[str, str | None]], results: Mapping[str, Value]) -> list[Value] | None:
     """The inputs of a step: the results that live edges bring, in the order of the edges. None when it is skipped.
 
@@ -474,10 +480,7 @@ class _Compiler:
         if step.type in _ADDING_TYPES:
             return {f"the {step.type}": True}
         if step.type in _CONTEXT_TYPES:
-            names = [value["name"] for value in data.get("context_values") or ()] or [
-                data.get("context_name")
-            ]
-            return dict.fromkeys([f"context {name!r}" for name in names], True)
+            return dict.fromkeys([f"context {name!r}" for name in context_names(step)], True)
         return {}
 
     def _order_shared_state(self, order: Sequence[str]) -> list[tuple[str, str]]:
@@ -553,7 +556,7 @@ class _Compiler:
             for kind, root in (("variable", "variables"), ("context", "context")):
                 if root not in expression.names:
                     continue
-                fields = _fields_read(expression.text, root)
+                fields = fields_read(expression.text, root)
                 names = [f"any {kind}"] if fields is None else [f"{kind} {field!r}" for field in fields]
                 if fields is not None and writers is not None:
                     names = [name for name in names if name in writers]
@@ -823,7 +826,7 @@ def _adds(step: Step) -> bool:
     return step.type == "accumulator" or (step.type == "counter" and not begins_anew)
 
 
-def _fields_read(text: str, root: str) -> set[str] | None:
+def fields_read(text: str, root: str) -> set[str] | None:
     """Fields of `root` that an expression reads by name; None when it may read any."""
     fields = re.findall(rf"\b{root}\s*\??\.\s*([A-Za-z_$][A-Za-z0-9_$]*)", text)
     return set(fields) if len(fields) == len(re.findall(rf"\b{root}\b", text)) else None

@@ -83,7 +83,7 @@ class PayloadEngine(ClusterEngine):
         of its answer."""
         tenant = getattr(question, "tenant", None) or callers_tenant()
         fork = getattr(question, "operation", None)
-        if isinstance(question, Change) and isinstance(fork, Fork):
+        if isinstance(fork, Fork):
             answer = await self._fork(question, fork, tenant)
         else:
             answer = await super().ask(await self._closed(question, tenant), stale=stale)
@@ -420,7 +420,7 @@ class PayloadEngine(ClusterEngine):
             value = await aside(size, partial(sealer.seal, value))
         return await self._cut(value, tenant) if len(value) > VALUE_INLINE_MAX else value
 
-    async def _fork(self, question: Change[A], fork: Fork, tenant: str) -> A:
+    async def _fork(self, question: Question[A] | Change[A], fork: Fork, tenant: str) -> A:
         """A start of its own. When its inputs are sealed, the leader asks for the keys of the workflow's policies."""
         inputs, results = fork.inputs, fork.results
         sealer = await self._opening.sealer_for_new(tenant)
@@ -430,7 +430,8 @@ class PayloadEngine(ClusterEngine):
         marker = sealer or (await self._marking.marker(tenant) if entry is not None else None)
         digest = marker.digest(asked) if marker is not None else b""
         kept = {step: await self._stored(value, tenant, marked=marked) for step, value in results.items()}
-        await self._marking.entered(entry, list(results.values()))
+        if isinstance(question, Change):  # else it is a dry run
+            await self._marking.entered(entry, list(results.values()))
         fork = msgspec.structs.replace(fork, results=kept, digest=digest)
         given = None if inputs is None else self._opening.for_members(inputs)
         inputs = None if given is None else await self._named(given, tenant)
@@ -567,7 +568,7 @@ def _with_slot(request: StartRequest, sealer: Sealer | None) -> StartRequest:
     return msgspec.structs.replace(request, slot=sealer.mark("key", request.slot))
 
 
-def _of_fork(question: Change[A], fork: Fork) -> Change[A]:
+def _of_fork(question: Question[A] | Change[A], fork: Fork) -> Question[A] | Change[A]:
     return msgspec.structs.replace(question, operation=fork)
 
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.run.marking import marks_of, why_closed
-from node.coordinator.state.state import Attempt, Execution, State
+from node.coordinator.state.state import Attempt, Execution, State, values_of
 from node.errors import Conflict, RequestInvalid
 from node.values.class_keys import ClassKeys, ClassSealer
 from node.values.fields import Plain
@@ -143,7 +143,7 @@ def forked_key(state: State, origin: Execution, fork: Execution, key: NewKey | N
         return None
     if key is None:
         raise _marks_needed()
-    if not fork.outputs and fork.shared is None and fork.context != origin.context:
+    if fork.context != origin.context and not any(values_of(replace(fork, context=None))):
         return key
     if len(origin.key_rows) >= fork_origins_max:
         raise Conflict(

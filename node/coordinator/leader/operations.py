@@ -5,56 +5,33 @@ Part of the coordinator, in a file of its own: it uses the coordinator's parts.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-import msgspec
 from msgspec.structs import replace
 
 from node.caller import current_caller
 from node.coordinator.engine import ExecutionView
-from node.coordinator.leader.marking import check_given, forked_key
+from node.coordinator.leader.forks import check_not_refused, definition_again, fork
 from node.coordinator.leader.starts import makes_tokens
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.operations import Fork, Operation, Pause, Resume, Retry, Skip, Terminate
 from node.coordinator.run import commands as c
-from node.coordinator.run.commands.executions import MESSAGE_REFUSED
-from node.coordinator.run.operations import cannot_skip, cannot_stand_in, forked, is_repetition, segment_of
-from node.coordinator.state.effects import Accepted
+from node.coordinator.run.operations import cannot_skip, cannot_stand_in, is_repetition, segment_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import (
     Execution,
     Stage,
-    decode_execution,
     encode_execution,
     scope_at,
     times_migrated,
 )
-from node.coordinator.state.tables import encode as encode_control
-from node.errors import Conflict, NotFound, RequestInvalid, TooLarge
-from node.rights.permissions import Permission
-from node.telemetry.trace_ids import from_outside
-from node.values.binding import bind_beside_references
-from node.values.policy_keys import given_keys, keys_or_shared
-from node.values.references import ReferenceInvalid
-from node.values.sealed import is_opaque
-from workflow.messages import ControlPlan, NewKey
-from workflow.packages.pins import missing_text
-from workflow.state_uses import StateUse
+from node.errors import Conflict, NotFound, TooLarge
+from workflow.messages import ControlPlan
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
-
-
-def _check_not_refused(x: Execution) -> None:
-    """Raises Conflict where steps would run with inputs that their workflow does not take."""
-    if x.starter is not None and x.error is not None and x.error.code == MESSAGE_REFUSED and not x.error.node:
-        raise Conflict(
-            f"the inputs of execution {x.id} were refused: fork it with others, or mend the schedule or the workflow "
-            f"and then `thaiyyal-node schedules run {x.starter.name} --delivery {x.id}`"
-        )
 
 
 class Operating:
@@ -80,7 +57,7 @@ class Operating:
             case Skip():
                 return await self._skip(id, operation, key)
             case Fork():
-                return await self._fork(id, operation, key)
+                return await fork(self._c, id, operation, key)
         try:
             x: Execution = await self._c.propose(command, size=len(by) + len(claimed_by) + len(reason))
         except NotFound:
@@ -122,7 +99,7 @@ class Operating:
             raise Conflict(
                 f"execution {id} is {ended.status}; only a failed one is retried (fork it instead)"
             )
-        _check_not_refused(ended)
+        check_not_refused(ended)
         if len(ended.journal) > self._c.settings.limits.journal_max:
             raise Conflict(f"the history of execution {id} is too long to go on (limit journal_max); fork it")
         step, value = -1, b""
@@ -163,17 +140,9 @@ class Operating:
         """Propose it, with the definition of `source` when that is not in the state."""
         if size > self._c.settings.value_bytes_max:
             raise TooLarge(f"execution {source.id} holds {size} bytes (limit value_bytes_max)")
-        for pin in plan.packages:
-            if pin not in self._c.state.packages:
-                raise Conflict(f"execution {source.id} cannot run again: {missing_text(pin)}")
-        first: c.PutDefinition | None = None
-        if not self._c._leader.has_definition(source.plan):
-            try:
-                payload = await self._c.fetch_plan(source.plan)
-            except NotFound:
-                raise Conflict(f"the definition of execution {source.id} is not kept any more") from None
-            first = c.PutDefinition(source.plan, payload, encode_control(plan))
-            size += len(payload) + len(first.control)
+        first = await definition_again(self._c, source, plan)
+        if first is not None:
+            size += len(first.payload) + len(first.control)
         return await self._c.propose(command, size=size, first=first)
 
     @staticmethod
@@ -224,82 +193,3 @@ class Operating:
             if taken is not None:
                 leader.put_back(taken)
         return self._c._view(x)
-
-    # ---- fork -------------------------------------------------------------------------------------------------
-
-    async def _fork(self, id: str, operation: Fork, key: str) -> ExecutionView:
-        known = self._c.replica.state.executions.get(operation.id)
-        if known is not None:
-            return self._c._view(known)
-        try:
-            ended, plan = await self._c._ended(operation.id)
-            return view_of(ended, plan, nobody_runs)
-        except NotFound:
-            pass  # as it should be
-        origin, plan = await self._c.live_or_ended(id)
-        self._c.rights.check_workflow(origin.workflow_id, also=Permission.START)
-        origin = decode_execution(encode_execution(origin))  # a copy of this moment
-        self._check_room(origin)
-        inputs = operation.inputs
-        if inputs is None:
-            _check_not_refused(origin)
-        program = Program(plan)
-        state_uses: tuple[StateUse, ...] = ()
-        if inputs is not None or (program.level > 1 and any(s.shared_state for s in program.segments)):
-            compiled = await self._c._definitions.compiled(await self._c.fetch_plan(origin.plan), origin.plan)
-            state_uses = compiled.state_uses
-            if inputs is not None and compiled.bind is not None:
-                try:
-                    inputs = bind_beside_references(compiled.bind, inputs)
-                except ReferenceInvalid as error:
-                    raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
-        results = {
-            name: await self._c.signalling.stand_in(origin, program, plan.step_ids.index(name), value)
-            for name, value in operation.results.items()
-            if name in plan.step_ids
-        }
-        x = forked(
-            origin,
-            program,
-            operation.step,
-            id=operation.id,
-            inputs=inputs,
-            results={**operation.results, **results},
-            state_uses=state_uses,
-            trace=from_outside(operation.trace, with_state=self._c.cluster_level() >= 2),
-        )
-        if isinstance(x, str):
-            raise Conflict(x)
-        await self._c.signalling.check_fork(origin, x, program, results)
-        x.by_admin = x.by_admin or makes_tokens(self._c, current_caller())
-        if operation.keys is not None:
-            x.keys = given_keys(program.keys, operation.keys, operation.inputs, inputs) or None
-        elif inputs is None and x.context is not None and is_opaque(x.context):
-            x.keys = origin.keys  # of the same inputs, which cannot be read here
-        elif program.keys:
-            x.keys = keys_or_shared(program.keys, x.context, x.tenant, x.id)
-        values = [operation.inputs, sorted(operation.results.items())]
-        asked = msgspec.msgpack.encode(
-            [id, operation.step, *([operation.digest] if operation.digest else values)]
-        )
-        by, claimed_by = self._c.asker(operation.by)
-        given = msgspec.msgpack.decode(operation.row, type=NewKey) if operation.row else None
-        if operation.inputs is not None or operation.results:
-            check_given(self._c.replica.state, origin, plan, given, has_results=bool(operation.results))
-        row = forked_key(self._c.replica.state, origin, x, given)
-        command = c.Fork(
-            operation.id,
-            encode_execution(x),
-            operation.step,
-            x.tenant,
-            by,
-            operation.reason,
-            key if key and not key.startswith("~") else None,  # ~: made up by the node that was asked
-            hashlib.sha256(asked).digest()[:16],
-            claimed_by,
-            row,
-        )
-        answer: Accepted = await self._propose(command, x, plan, len(command.record))
-        if answer.execution is not None:
-            return self._c._view(answer.execution)
-        return await self._c._ended_view(answer.id)

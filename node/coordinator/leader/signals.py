@@ -120,10 +120,14 @@ class Signalling:
             definition = self._c.replica.state.definitions.get(plan)
             if definition is None:
                 return None
-            if len(self._known) >= known_max:
-                self._known.clear()
-            self._known[plan] = awaited_in(definition.program, definition.payload)
+            self.learn(definition.program, definition.payload)
         return self._known[plan]
+
+    def learn(self, program: Program, payload: bytes) -> None:
+        """For `awaited`, also of a definition that the state has not got yet."""
+        if len(self._known) >= known_max:
+            self._known.clear()
+        self._known[program.plan.hash] = awaited_in(program, payload)
 
     def takers(self, x: Execution, plan: ControlPlan, name: str) -> Sequence[str]:
         """Ids of the steps that may take a signal."""
@@ -422,13 +426,13 @@ class Signalling:
             others = [name for name in results if ids.index(name) not in after]
             if not has_other_inputs and not others:
                 continue
-            if await self._was_decided(origin, program, step, value):
+            if await self.was_decided(origin, program, step, value):
                 what = "inputs" if has_other_inputs else f"a result of {others[0]}"
                 raise Conflict(
                     f"step {ids[step]} was decided, and not for {what} like these: fork from {ids[step]}, or before it"
                 )
 
-    async def _was_decided(self, x: Execution, program: Program, step: int, value: bytes) -> bool:
+    async def was_decided(self, x: Execution, program: Program, step: int, value: bytes) -> bool:
         """Has somebody decided this step, or one that it holds: of its loop, of a sub-workflow?"""
         type_, segment = program.plan.step_types[step], program.segment_of(step)
         has_body = program.segments[segment].body is not None and program.segments[segment].steps[0] == step
@@ -460,14 +464,14 @@ class Signalling:
                 return True
             inner = Program(plan)
             for each, output in child.outputs.items():
-                if await self._was_decided(child, inner, each, output):
+                if await self.was_decided(child, inner, each, output):
                     return True
         if starts_others and x.origin is not None:  # a fork has the result of the loop, and not its history
             with contextlib.suppress(NotFound):
                 origin, plan = await self._c.live_or_ended(x.origin)
                 if plan.hash != program.plan.hash:
                     return True  # one of them has migrated since: its loop may have been another
-                return await self._was_decided(origin, program, step, value)
+                return await self.was_decided(origin, program, step, value)
         return False
 
     async def _opened(self, x: Execution, value: bytes) -> bytes:

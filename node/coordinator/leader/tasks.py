@@ -9,7 +9,7 @@ from node.coordinator.engine import DRAFT
 from node.coordinator.run.doubts import key_end
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.levels import LEVEL
-from node.coordinator.state.state import Execution, Scope, parent_scope
+from node.coordinator.state.state import Execution, Scope, parent_scope, steps_given
 from node.telemetry.trace_ids import below, execution_span
 from node.values.references import fields_of, object_of
 from workflow import codec
@@ -34,8 +34,9 @@ def task_for(ready: Ready, deadline_s: float | None, level: int = LEVEL) -> Task
     if needs or attempt.edited is not None:
         inputs, item = inputs_of(ready)
     has_state = program.segments[segment].shared_state
-    if x.migrated is not None:
-        inputs |= {step: x.outputs[step] for step in x.migrated.given if step in program.step_sets[segment]}
+    if x.migrated is not None or x.brought is not None or scope.brought:
+        given = program.step_sets[segment].intersection(steps_given(x, scope, segment))
+        inputs |= {step: scope.outputs[step] for step in sorted(given) if step in scope.outputs}
         has_state = has_state or program.level == 1
     return Task(
         x.id,
@@ -53,6 +54,7 @@ def task_for(ready: Ready, deadline_s: float | None, level: int = LEVEL) -> Task
         attempt.heartbeat,
         below(x.trace, execution_span(x.id, x.generation)) if x.trace else "",
         level,
+        x.has_new_inputs,
     )
 
 

@@ -23,7 +23,7 @@ from node.values.marked import ROW_BYTES, Classes, Lock, joined
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-__all__ = ["NO_KEY", "Read", "Unlocked", "reads_of", "unlock"]
+__all__ = ["NO_KEY", "Read", "Unlocked", "closed_class", "reads_of", "unlock"]
 
 NO_KEY: Final = "no key"
 _decode_read: Final = msgspec.msgpack.Decoder(Read).decode
@@ -95,6 +95,16 @@ def _why_closed(
     return (
         "reason needed" if not caller.reason and any(each and each.needs_reason for each in classes) else None
     )
+
+
+def closed_class(coordinator: Coordinator, rows: Collection[bytes]) -> str:
+    """A class of these rows that the caller may not see; "": there is none."""
+    caller = current_caller()
+    names = joined(*[row.classes for id in rows if (row := coordinator.state.key_rows.get(id)) is not None])
+    for name in names:
+        if caller is not None and not _may(coordinator, caller, Permission.DATA_READ, Thing("Class", name)):
+            return name
+    return ""
 
 
 def _may(coordinator: Coordinator, caller: Caller, permission: Permission, thing: Thing) -> bool:

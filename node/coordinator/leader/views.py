@@ -16,7 +16,7 @@ from node.coordinator.engine import (
 from node.coordinator.run.rounds import PROGRESS
 from node.coordinator.state.deadletters import letter_id
 from node.coordinator.state.journal import MIGRATED, Entry, Kind, measured, operation_of, timings_of, told
-from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of
+from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of, steps_given
 from node.coordinator.state.usage import decode_usage, together
 from node.tenants import name_of
 from workflow.messages import ControlPlan, StepError, Usage
@@ -262,8 +262,8 @@ def _read_attempts(
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
             steps = plan.segments[attempt.segment].steps
-            if x.migrated is not None:
-                steps = tuple([step for step in steps if step not in x.migrated.given])
+            if given := steps_given(x, scope, attempt.segment):
+                steps = tuple([step for step in steps if step not in given])
             step = steps[-1] if attempt.stage == Stage.DEAD else steps[0]
             state = found.setdefault((step, scope.path), _Step())
             state.attempt = attempt.failures + 1

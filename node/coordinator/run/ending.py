@@ -165,7 +165,7 @@ def finish(t: Transition, x: Execution, status: str) -> None:
     state.deadletters.drop_execution(x.id)
     if status != "failed":  # what has failed may be retried, and then goes on with these
         x.shared = None
-        x.kept = None
+        x.kept = x.brought = None
         x.signals = None
         x.signal_ids = None
     x.scopes = None

@@ -138,7 +138,7 @@ def may_leave_budget(state: State, x: Execution, now: float) -> bool:
     if x.gate != Gate.BUDGET or state.budgets.stopping(line_of(x), now):
         return False
     program = state.definitions[x.plan].program
-    if program.pace is None or x.origin is not None:
+    if program.pace is None or _passes_own_gates(x):
         return True
     key = key_under(program.pace, program, x.tenant, x.workflow_id, x.keys)
     return not state.keyed.is_crowded((x.tenant, f"policy:{key[1]}"), now, state.limits.keyed)
@@ -148,10 +148,15 @@ def leave_budget(t: Transition, x: Execution, program: Program) -> None:
     """It goes on as if it were accepted now."""
     leave_gate(t, x)
     t.limit_time(x)
-    if x.origin is not None:
+    if _passes_own_gates(x):
         t.reopen(x, program, x)
     else:
         _begin_own(t, x, program)
+
+
+def _passes_own_gates(x: Execution) -> bool:
+    """A fork from a step does; one from an event waits there as any start."""
+    return x.origin is not None and x.brought is None
 
 
 def _begin_own(t: Transition, x: Execution, program: Program) -> None:

@@ -22,6 +22,7 @@ from node.coordinator.state.state import (
     Stage,
     bytes_begun,
     parent_scope,
+    spawned,
 )
 from workflow import codec
 from workflow.messages import Spawn, StepError
@@ -79,7 +80,9 @@ def spawn(
         started=0,
         running=0,
         done=0,
-        failed=0,
+        failed=len(kept.failed_at or ()),
+        failed_at=kept.failed_at,
+        last_error=kept.last_error,
         max_concurrency=max(spawn.max_concurrency, 1),
         tolerated_failures=spawn.tolerated_failures,
         carry=spawn.carry,
@@ -253,7 +256,7 @@ def forget_loop(t: Transition, x: Execution, scope: Scope, segment: int) -> None
 
 
 def _bytes_kept(kept: Kept) -> int:
-    return sum(map(len, kept.results)) + kept.begun_bytes + len(kept.outcome or b"")
+    return sum(map(len, (*kept.results, *spawned(kept)))) + kept.begun_bytes + len(kept.outcome or b"")
 
 
 def put_by(t: Transition, x: Execution, program: Program, scope: Body) -> None:
@@ -274,7 +277,9 @@ def put_by(t: Transition, x: Execution, program: Program, scope: Body) -> None:
 
 def has_begun(scope: Body) -> bool:
     """Has it done anything that another try need not, or must not, do anew?"""
-    return bool(scope.doubts or scope.kept) or any(p & PHASE_MASK == Phase.DONE for p in scope.phases)
+    return bool(scope.doubts or scope.kept or scope.brought) or any(
+        p & PHASE_MASK == Phase.DONE for p in scope.phases
+    )
 
 
 def put_aside(

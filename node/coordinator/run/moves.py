@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from node.coordinator.state.deadletters import DeadLetter
 from node.coordinator.state.recordings import Rules
-from workflow.messages import Usage
+from workflow.messages import Spawn, Usage
 
 LEANS: Final = b""
 """In place of a value that the record has."""
@@ -113,6 +113,40 @@ class RulesChanged(Move, tag=8):
     rules: Rules
 
 
+class Settled(Struct, frozen=True, array_like=True, gc=False):
+    """A step has its result. `value` None: it was skipped within its task. `ports`: which it has taken and which not,
+    where its value cannot be read by everybody."""
+
+    step: str
+    path: tuple[int, ...]
+    value: bytes | None
+    ports: dict[str, bool] | None = None
+
+
+class Spawned(Struct, frozen=True, array_like=True):
+    """A loop has asked for rounds. The first of them has the index `first` in its path."""
+
+    step: str
+    path: tuple[int, ...]
+    first: int
+    spawn: Spawn
+
+
+class Shared(Struct, frozen=True, array_like=True):
+    """The state that steps share, as a task has reported it: with the changes of these further steps."""
+
+    value: bytes
+    steps: list[str]
+
+
+class Inherited(Struct, frozen=True, array_like=True):
+    """What a fork has of its origin, and its record does not keep. It belongs to the fork."""
+
+    settled: list[Settled]
+    spawned: list[Spawned]
+    states: list[Shared]
+
+
 class Image(Move, tag=9):
     """The execution as a command has left it that has no move of its own: a fork, a retry, a migration, what happens
     before the first step, what features do. Its journal lacks the first `entries`, which are as they were."""
@@ -121,6 +155,7 @@ class Image(Move, tag=9):
     record: bytes
     entries: int
     letters: list[DeadLetter]
+    inherited: Inherited | None = None  # of a fork, as it begins
 
 
 class Before(Move, tag=10):

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from node.coordinator.run.brought import has_rounds_ahead, open_brought
 from node.coordinator.run.gate import LATE_TIMER
 from node.coordinator.run.marking import use_rows
 from node.coordinator.run.moves import About
@@ -142,6 +143,9 @@ def bring(t: Transition, x: Execution, definition: Definition) -> None:
 
 def open_roots(t: Transition, x: Execution, program: Program) -> None:
     """Open the root scope of an execution that may begin."""
+    if x.brought is not None:
+        t.reopen(x, program, x)
+        return
     for segment in program.roots[0]:
         t.open_segment(x, program, x, segment)
 
@@ -157,7 +161,10 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
     scheduled = Entry(Kind.SCHEDULED, t.now, segment, scope.path, 1)
     if x.migrated is not None:
         attempt.number += x.migrated.times << TRY_BITS
-        scheduled = replace(scheduled, steps=steps_left(x, program, segment))
+        scheduled = replace(scheduled, steps=steps_left(x, program, scope, segment))
+    if scope.brought and segment in scope.brought:
+        open_brought(t, x, program, scope, attempt)
+        return
     if scope.body:
         t.note(x, program, scope, scheduled)
     else:  # the usual case, without a call
@@ -192,6 +199,10 @@ def make_ready_again(t: Transition, x: Execution, program: Program, scope: Scope
 
 def may_run(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
     """Nothing but workers is waited for."""
+    if scope.kept and has_rounds_ahead(scope, attempt):
+        attempt.due = t.now
+        t.park(x, scope, attempt, Stage.TIMER)
+        return
     if program.writes[attempt.segment]:
         queue = program.queues[attempt.segment]
         if t.outside(About.WINDOW, _is_window_full, x, scope, attempt, queue):

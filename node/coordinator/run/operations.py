@@ -127,31 +127,44 @@ def forked(
             or (e.kind == Kind.OPERATION and _skipped(e, program) in kept)
         )
     ]
+    return replace(
+        blank_fork(origin),
+        id=id,
+        phases=phases,
+        outputs=outputs,
+        context=inputs if inputs is not None else origin.context,
+        journal=journal,
+        shared=origin.shared if needs_state or (program.level == 1 and kept) else None,
+        chosen=chosen or None,
+        trace=trace,
+        has_new_inputs=origin.has_new_inputs,
+    )
+
+
+def blank_fork(origin: Execution) -> Execution:
+    """What every fork has of its origin, whatever it keeps."""
     return Execution(
         body=0,
         path=(),
-        phases=phases,
+        phases=bytearray(),
         unresolved=0,
         joins={},
-        outputs=outputs,
+        outputs={},
         attempts={},
         item=None,
-        id=id,
+        id="",
         number=0,
         plan=origin.plan,
         workflow_id=origin.workflow_id,
         workflow_version=origin.workflow_version,
         created_at=0.0,
-        context=inputs if inputs is not None else origin.context,
+        context=origin.context,
         priority=origin.priority,
         tags=origin.tags,
         tenant=origin.tenant,
-        journal=journal,
-        shared=origin.shared if needs_state or (program.level == 1 and kept) else None,
+        journal=[],
         timeout_s=origin.timeout_s,
-        chosen=chosen or None,
         origin=origin.id,
-        trace=trace,
         started_by=origin.started_by,
         by_admin=origin.by_admin,
     )

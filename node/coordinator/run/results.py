@@ -138,7 +138,7 @@ def record_end(
         None,
         duration_s(result),
         attempt.take_used(),
-        None if x.migrated is None else steps_left(x, program, attempt.segment),
+        steps_left(x, program, scope, attempt.segment) if x.migrated is not None or scope.brought else None,
         attempt.node,
         attempt.waits,
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from node.coordinator.run.brought import has_rounds_ahead, rest_of_wait, take_up_rounds
 from node.coordinator.run.counting import decided_value
 from node.coordinator.run.decisions import APPROVAL, waiting_for
 from node.coordinator.run.marking import may_borrow
@@ -13,7 +14,7 @@ from node.coordinator.state.asked import DECIDED, TIMED_OUT
 from node.coordinator.state.journal import Entry, Kind
 from node.coordinator.state.keyed import KeyedFull
 from node.coordinator.state.program import Program
-from node.coordinator.state.state import Attempt, Execution, Scope, Stage
+from node.coordinator.state.state import Attempt, Execution, Scope, Stage, steps_left
 from node.values.marked import lending, lock_of
 from workflow import codec
 from workflow.durations import format_duration
@@ -32,6 +33,8 @@ def wait(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
     t.drop_resume(x, attempt)
     attempt.number += 1  # a second report of the attempt that asked for the wait is stale
     text = wait.kind if wait.name is None else f"{wait.kind} {wait.name}"
+    if scope.brought:
+        wait = rest_of_wait(t, scope, attempt, wait)
     t.start_clock(program, attempt)
     if wait.kind in _KEYED_WAITS:
         if not _ask_keyed(t, x, program, scope, attempt, wait):
@@ -155,9 +158,13 @@ def fire(t: Transition, x: Execution, program: Program, scope: Scope, attempt: A
             t.may_run(x, program, scope, attempt)
         return
     if stage == Stage.BACKOFF:
-        again = Entry(Kind.SCHEDULED, t.now, attempt.segment, scope.path, attempt.failures + 1)
+        steps = steps_left(x, program, scope, attempt.segment) if scope.brought else None
+        again = Entry(Kind.SCHEDULED, t.now, attempt.segment, scope.path, attempt.failures + 1, steps=steps)
         t.note(x, program, scope, again)
         t.make_ready(x, program, scope, attempt)
+        return
+    if scope.kept and has_rounds_ahead(scope, attempt):
+        take_up_rounds(t, x, program, scope, attempt)
         return
     t.note(x, program, scope, Entry(Kind.FIRED, t.now, attempt.segment, scope.path))
     t.resume(x, program, scope, attempt, value)

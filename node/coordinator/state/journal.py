@@ -93,7 +93,7 @@ def steps_of(entry: Entry, plan: ControlPlan) -> Steps:
     return tuple([(step, plan.step_ids[step]) for step in plan.segments[entry.segment].steps])
 
 
-def operation_entry(at: float, event: str, *, path: tuple[int, ...] = (), **about: Any) -> Entry:
+def operation_entry(at: float, /, event: str, *, path: tuple[int, ...] = (), **about: Any) -> Entry:
     """What an operator did. Empty texts are left out; `step` is the id of a step. What begins with _ is not shown."""
     kept = {"event": event} | {name: value for name, value in about.items() if value not in ("", None)}
     return Entry(Kind.OPERATION, at, path=path, text=_encode_about(kept).decode())

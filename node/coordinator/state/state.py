@@ -46,7 +46,7 @@ from node.coordinator.state.tables import Columns, Rows, Single, Stored, Table, 
 from node.coordinator.state.usage import UsageTable
 from node.coordinator.state.vault import Vault
 from node.coordinator.state.workflows import NO_DRAW, Deleted, Workflows
-from workflow.messages import ControlPlan, Marks, Size, StepError
+from workflow.messages import ControlPlan, Marks, Size, Spawn, StepError
 
 ScopeKey = tuple[int, tuple[int, ...]]  # (body, loop path)
 AttemptKey = tuple[str, int, tuple[int, ...], int]  # (execution, segment, loop path, attempt)
@@ -133,6 +133,26 @@ class Kept(Struct, array_like=True):
         None  # all ended, and the step failed afterwards: what it is given in place of another run
     )
     begun_bytes: int = 0  # of values in `begun`
+    spawn: Spawn | None = (
+        None  # of a fork's origin: it goes on with these items; from level 15 on, as the next three
+    )
+    items_before: int = 0  # see `Attempt`
+    failed_at: list[int] | None = None  # items whose failure was tolerated: they count as ended
+    last_error: StepError | None = None
+
+
+class Brought(Struct, array_like=True, frozen=True):
+    """What a segment had behind it at the event that its execution was forked from: see run/brought.py."""
+
+    given: tuple[int, ...] = ()  # its first steps that have their results: a task gets them
+    left_s: float | None = None  # of its wait
+    until: float | None = None  # wall time
+    expires_s: float | None = None  # left of its timeout_s
+    failures: int = 0
+    backoff_s: float | None = None
+    resume: bytes | None = None  # as the next two: see `Attempt`
+    edited: bytes | None = None
+    items_before: int = 0
 
 
 class Decided(Struct, array_like=True, frozen=True):
@@ -236,6 +256,7 @@ class Body(_Run, array_like=True):
     kept: dict[int, Kept] | None = None
     doubts: dict[int, str] | None = None
     is_summed: bool = False  # its steps leave no entries in the history when all goes well
+    brought: dict[int, Brought] | None = None  # by segment; from feature level 15 on
 
 
 class Parent(Struct, array_like=True, frozen=True):
@@ -325,6 +346,10 @@ class Execution(_Run, array_like=True, kw_only=True):
     )
     moves: int = 0  # in its recording
     rules: int = 0  # mark of those that its recording has noted last
+    brought: dict[int, Brought] | None = (
+        None  # by segment; None: it is no fork that passes gates as a start does
+    )
+    has_new_inputs: bool = False  # `shared` was begun with others, by the execution that it was forked from
 
 
 Scope = Execution | Body
@@ -657,9 +682,16 @@ def times_migrated(execution: Execution) -> int:
     return 0 if execution.migrated is None else execution.migrated.times
 
 
-def steps_left(execution: Execution, program: Program, segment: int) -> Steps | None:
-    """For an entry of the journal: those of a segment that run, where they are not all."""
+def steps_given(execution: Execution, scope: Scope, segment: int) -> tuple[int, ...]:
+    """Steps that have their result, by a migration or a fork, though their segment is not done: those of this one are
+    among them."""
     given = execution.migrated.given if execution.migrated is not None else ()
+    return given + scope.brought[segment].given if scope.brought and segment in scope.brought else given
+
+
+def steps_left(execution: Execution, program: Program, scope: Scope, segment: int) -> Steps | None:
+    """For an entry of the journal: those of a segment that run, where they are not all."""
+    given = steps_given(execution, scope, segment)
     if program.step_sets[segment].isdisjoint(given):
         return None
     ids = program.plan.step_ids
@@ -699,9 +731,16 @@ def values_of(execution: Execution) -> Iterator[bytes]:
     yield from _values_kept(execution)
 
 
+def spawned(kept: Kept) -> tuple[bytes, ...]:
+    """The values of its spawn."""
+    return () if kept.spawn is None else (*kept.spawn.items, kept.spawn.carry or b"")
+
+
 def _values_kept(scope: Scope) -> Iterator[bytes]:
+    for brought in scope.brought.values() if scope.brought else ():
+        yield from filter(None, (brought.resume, brought.edited))
     for kept in (scope.kept or {}).values():
-        yield from filter(None, kept.results)
+        yield from filter(None, (*kept.results, *spawned(kept)))
         if kept.outcome is not None:
             yield kept.outcome
         for begun in (kept.begun or {}).values():

@@ -10,7 +10,7 @@ from node.coordinator.run.counting import IN_CLEAR
 from node.coordinator.state.asked import Asked
 from node.coordinator.state.deadletters import BY_POLICY
 from node.coordinator.state.journal import Entry, Kind, operation_entry, operation_of
-from node.coordinator.state.state import Execution, Kept, Scope, bytes_begun, held_bytes
+from node.coordinator.state.state import Brought, Execution, Kept, Scope, bytes_begun, held_bytes
 from node.features.marks.recipes import Recipe, StepRecipe
 from node.features.marks.values import Resealer
 from node.values.marked import Classes, Lock
@@ -116,6 +116,10 @@ class Record:
             said = await self._sealer.opened(value) if step.failure != step.result else None
             is_failure = isinstance(said, dict) and said.get("failed_step") == step.id
             scope.outputs[at] = await self._sealer.value(value, step.failure if is_failure else step.result)
+        if scope.brought:  # a retry of this fork waits anew, and computes the items of its loops
+            scope.brought = {segment: Brought(each.given) for segment, each in scope.brought.items()}
+        if scope.kept:
+            scope.kept = {at: replace(kept, spawn=None) for at, kept in scope.kept.items() if kept.digest}
         for segment, kept in (scope.kept or {}).items():
             await self._loop(self._recipe.first_steps[segment], kept)
 

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import json
 from functools import cached_property
 from typing import Any
 
@@ -11,9 +10,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.state.program import Program
-from workflow.level2.types import SHAPES
+from workflow.meanings import meaning_of
 from workflow.messages import Edge, StepPolicy
-from workflow.plan import Plan, StepPlan
+from workflow.plan import Plan
 
 Sources = tuple[tuple[str, str | None], ...]
 """(step, port) of the edges into a step."""
@@ -59,30 +58,12 @@ def bridge_of(old: Plan, new: Plan) -> Bridge:
 
 def _meanings(plan: Plan) -> dict[str, object]:
     """What each step does; not on which nodes, nor what its box is called."""
-    written, found = plan.definition.written, {}
+    found: dict[str, object] = {}
     for segment in plan.segments:
         for step in [plan.steps[index] for index in segment.steps]:
             policy = step.step.policy if plan.level == 1 else segment.policy  # that has those of guards
-            found[step.id] = (
-                step.type,
-                plan.definition.package_of(step.step),
-                _settings(plan, step),
-                replace(policy or StepPolicy(), labels={}),
-                written.steps.get(step.id),
-                written.item_subjects.get(step.id),
-            )
-    return dict(found)
-
-
-def _settings(plan: Plan, step: StepPlan) -> str:
-    raw = step.step.raw if step.step.raw is not None else step.step.data
-    is_built_in = plan.level == 1 or step.type in SHAPES
-    said = {
-        name: value
-        for name, value in (raw or {}).items()
-        if name != "label" and not (is_built_in and name.startswith("_"))
-    }
-    return json.dumps(said, sort_keys=True, default=repr)
+            found[step.id] = meaning_of(plan, step), replace(policy or StepPolicy(), labels={})
+    return found
 
 
 def _ports(plan: Plan) -> Ports:

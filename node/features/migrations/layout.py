@@ -29,6 +29,7 @@ class Past:
         self._x, self._old = x, versions.old
         self._chosen = frozenset(x.chosen or ())
         self.settled = set(x.migrated.given if x.migrated is not None else ())
+        self.settled.update(*[each.given for each in (x.brought or {}).values()])
         for segment in versions.old.root:
             if x.phases[versions.old.program.local[segment.index]] & PHASE_MASK in (
                 Phase.DONE,

@@ -23,6 +23,7 @@ from node.coordinator.state.state import (
     PHASE_MASK,
     Attempt,
     Body,
+    Brought,
     Execution,
     Gate,
     Kept,
@@ -151,6 +152,8 @@ def _renumber(x: Execution, versions: Versions, fit: Fit) -> None:
     x.outputs = {versions.steps[step]: value for step, value in fit.past.results.items()}
     x.kept = x.kept and {at: kept for at, kept in x.kept.items() if at in fit.places}
     x.doubts = x.doubts and {at: end for at, end in x.doubts.items() if at in fit.places}
+    if x.brought:
+        x.brought = _brought_along(x.brought, versions)
     numbers.by_segment(x, fit.places.__getitem__)
     bodies = [numbers.body(body) for body in (x.scopes or {}).values()]
     x.scopes = {(body.body, body.path): body for body in bodies} or None
@@ -160,6 +163,19 @@ def _renumber(x: Execution, versions: Versions, fit: Fit) -> None:
     x.unresolved += sum([body.body in program.reminders and len(body.path) == 1 for body in bodies])
     for segment in x.attempts:
         x.phases[program.local[segment]] |= Phase.OPEN
+
+
+def _brought_along(brought: dict[int, Brought], versions: Versions) -> dict[int, Brought]:
+    """Of a fork's root, for the tasks that are the same in both. The results among it are in `Migrated.given`."""
+    old, new, found = versions.old, versions.new, {}
+    for segment, each in brought.items():
+        steps = old.program.segments[segment].steps
+        ids = [old.ids[step] for step in steps]
+        if all(id in new.numbers and id not in versions.changed for id in ids):
+            target = new.program.segments[versions.segment(segment)]
+            if not target.scope and [new.ids[step] for step in target.steps] == ids:
+                found[target.index] = replace(each, given=())
+    return found
 
 
 class _Numbers:
@@ -202,6 +218,11 @@ class _Numbers:
             outputs={versions.steps[step]: value for step, value in old.outputs.items()},
             chosen=old.chosen and [versions.edges[at] if at >= 0 else ~place(~at) for at in old.chosen],
         )
+        if old.brought:
+            body.brought = {
+                place(at): replace(each, given=tuple([versions.steps[step] for step in each.given]))
+                for at, each in old.brought.items()
+            }
         for at in segments:
             body.phases[after.local[place(at)]] = old.phases[before.local[at]]
         self.by_segment(body, place)

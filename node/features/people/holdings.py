@@ -15,7 +15,7 @@ from msgspec import json as msgspec_json
 from node.coordinator.state.asked import Asked
 from node.coordinator.state.deadletters import DeadLetter, letter_id
 from node.coordinator.state.journal import Kind, operation_of
-from node.coordinator.state.state import Attempt, Execution, Kept, Loop, Scope, State, scopes_of
+from node.coordinator.state.state import Attempt, Execution, Kept, Loop, Scope, State, scopes_of, spawned
 from node.values.fields import Plain
 from node.values.references import array_of, fields_of, object_of, text_element, text_of_element
 from workflow.messages import ControlPlan, StepError
@@ -137,8 +137,11 @@ def _of_scope(scope: Scope, plan: ControlPlan) -> Iterator[Piece]:
         yield from _of_attempt(attempt, plan, scope.path)
     for segment, kept in (scope.kept or {}).items():
         yield from _of_loop(kept, plan, _step_of(plan, segment), scope.path)
-        if kept.outcome:
-            yield Piece("state", _step_of(plan, segment), kept.outcome, scope.path)
+        for value in filter(None, (kept.outcome, *spawned(kept))):
+            yield Piece("state", _step_of(plan, segment), value, scope.path)
+    for segment, brought in (scope.brought or {}).items():
+        for value in filter(None, (brought.resume, brought.edited)):
+            yield Piece("state", _step_of(plan, segment), value, scope.path)
 
 
 def _of_attempt(attempt: Attempt, plan: ControlPlan, path: tuple[int, ...]) -> Iterator[Piece]:

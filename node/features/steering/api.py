@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Annotated, Any, Final, get_args
 
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from node.api.bodies import (
     AnyValue,
@@ -15,6 +15,7 @@ from node.api.bodies import (
     LoopPath,
     OperationBody,
     ShortText,
+    WorkflowObject,
     encoded,
     encoded_inputs,
     encoded_value,
@@ -33,7 +34,7 @@ from node.api.openapi.schema import (
     Json,
     object_of,
 )
-from node.api.problems import ApiError
+from node.api.problems import ApiError, invalid_value
 from node.api.questions import Signal, SignalTo
 from node.api.refusals import KeepsRefusals, StepRefusal
 from node.api.render import execution_reply, time_or_null, time_text
@@ -41,10 +42,23 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.short_ids import execution_id_of
+from node.caller import DRY_RUN, acting_as
 from node.coordinator.engine import Status
-from node.coordinator.operations import Fork, Operation, Pause, Reason, Resume, Retry, Skip, Terminate, Why
-from node.errors import Problem, ThaiyyalError
-from node.features.steering.questions import Cancel, ExplainExecution, Operate
+from node.coordinator.operations import (
+    Forecast,
+    Fork,
+    Operation,
+    Pause,
+    Reason,
+    Resume,
+    Retry,
+    Skip,
+    Terminate,
+    Why,
+)
+from node.coordinator.state.levels import RECORDING_LEVEL
+from node.errors import Conflict, Problem, ThaiyyalError
+from node.features.steering.questions import Cancel, ExplainExecution, ForecastFork, Operate
 from node.rights.permissions import Permission
 from node.rights.step_schema import STEP_THINGS
 from node.telemetry.trace_ids import current_trace
@@ -83,9 +97,11 @@ class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ForkBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """`POST /v1/executions/{id}/fork`. `inputs` replaces the inputs; `results` results of steps before `from_step`."""
+    """`POST /v1/executions/{id}/fork`: from the state after the event `at`, or from a step, in a loop with its `path`.
+    `inputs` replaces the inputs; `results` gives results, named like `discount[2]` in a loop. `workflow` or `version`
+    is another definition. `dry_run` says what would be kept and run."""
 
-    from_step: ShortText
+    from_step: ShortText | None = None
     inputs: InputsObject | UnsetType = UNSET
     results: (
         Annotated[Raw, Meta(description="Results by step id.", extra_json_schema={"type": "object"})]
@@ -94,6 +110,12 @@ class ForkBody(Struct, frozen=True, forbid_unknown_fields=True):
     reason: Because = ""
     by: By = ""
     key: ShortText | None = None
+    at: Annotated[int, Meta(ge=1, le=2**31 - 1)] | None = None
+    path: LoopPath = []
+    workflow: WorkflowObject | UnsetType = UNSET
+    version: Annotated[int, Meta(ge=1, le=2**31 - 1)] | None = None
+    paused: bool = False
+    dry_run: bool = False
 
 
 _EXECUTION: Final = {200: "Execution", 202: "Execution"}
@@ -207,26 +229,72 @@ async def skip(call: Call) -> AnyReply:
     "POST /v1/executions/{id}/fork",
     "forkExecution",
     Permission.OPERATE,
-    _EXECUTION,
+    {200: "ForkAnswer", 202: "Execution"},
     body=ForkBody,
     marked=into_execution("results"),
-    problems=CHANGES_WITH_CONTENT,
+    problems=tuple(sorted({*CHANGES_WITH_CONTENT, 429})),
     thing=FOUND,
     row="executions id",
 )
 async def fork(call: Call) -> AnyReply:
-    """Start an execution with the results that this one had before a step; this one is kept."""
+    """Start an execution with the results that this one had at an event, or before a step; this one is kept.
+
+    A dry run answers 200 with what would be kept and run, and waits for nobody's agreement.
+    """
     fields = await call.read(ForkBody)
+    _check_fork(fields)
     inputs = None if fields.inputs is UNSET else encoded_inputs(bytes(fields.inputs), "inputs") or _EMPTY
     results: dict[str, bytes] = {}
     if fields.results is not UNSET:
         given = read_json_object(bytes(fields.results), "results")
         results = {name: encoded(value, f"results.{name}") for name, value in given.items()}
-    new_id = new_execution_id()
-    operation = Fork(new_id, fields.from_step, inputs, results, fields.by, fields.reason, current_trace.get())
+    operation = Fork(
+        new_execution_id(),
+        fields.from_step or "",
+        inputs,
+        results,
+        fields.by,
+        fields.reason,
+        current_trace.get(),
+        at=fields.at,
+        path=tuple(fields.path),
+        workflow=None if fields.workflow is UNSET else bytes(fields.workflow),
+        version=fields.version,
+        is_paused=fields.paused,
+    )
+    if (operation.is_new or fields.dry_run) and call.node.level() < RECORDING_LEVEL:
+        raise Conflict(
+            f"a fork with `at`, `path`, `workflow`, `version`, `paused` or `dry_run` needs feature level "
+            f"{RECORDING_LEVEL} of the cluster: upgrade all nodes first"
+        )
     key = idempotency_key_of(call, fields.key)
-    view = await call.ask(Operate(await execution_id_of(call), operation, key=key or ""))
-    return execution_reply(view, is_new=True)
+    if fields.dry_run and call.caller.asks:
+        call.caller = replace(call.caller, agreed=(DRY_RUN,))
+    with acting_as(call.caller):
+        if operation.workflow is not None:
+            await call.check_sent_along()
+        id = await execution_id_of(call)
+        if fields.dry_run:
+            return Reply(as_json(_forecast_object(await call.ask(ForecastFork(id, operation)))))
+        return execution_reply(await call.ask(Operate(id, operation, key=key or "")), is_new=True)
+
+
+def _check_fork(fields: ForkBody) -> None:
+    """Raises ApiError for what the types of its fields do not say."""
+    if fields.at is None and fields.from_step is None:
+        text = "give `from_step`, or `at`: the number of an event"
+        raise ApiError("missing_field", text, problems=[Problem(path="from_step", message=text)])
+    if fields.at is not None and fields.from_step is not None:
+        raise invalid_value("at", "`at` and `from_step` are both given; send one of them")
+    if fields.path and fields.from_step is None:
+        raise invalid_value("path", "goes with `from_step` only: an event has its own round")
+    if fields.workflow is not UNSET and fields.version is not None:
+        raise invalid_value("version", "`workflow` and `version` are both given; send one of them")
+
+
+def _forecast_object(forecast: Forecast) -> dict[str, Any]:
+    lists = ("kept", "runs", "writes_again")
+    return asdict(forecast) | {name: [asdict(each) for each in getattr(forecast, name)] for name in lists}
 
 
 @_operation("POST /v1/executions/{id}/signals/{name}", "signalExecution", SignalBody, "payload")
@@ -285,7 +353,36 @@ def _reason_object(reason: Reason) -> dict[str, Any]:
     }
 
 
+def _places(description: str, more: dict[str, Json]) -> Json:
+    items = object_of({"step": TEXT, "path": {"type": "array", "items": COUNT}} | more)
+    return {"type": "array", "description": f"{description} At most 1,000.", "items": items}
+
+
+_EVENT: Final[Json] = {"type": ["integer", "null"], "minimum": 1}
+_FLAG: Final[Json] = {"type": "boolean"}
 SCHEMAS: Final[dict[str, Json]] = {
+    "ForkAnswer": {
+        "oneOf": [{"$ref": f"#/components/schemas/{name}"} for name in ("Execution", "ForkForecast")]
+    },
+    "ForkForecast": object_of(
+        {
+            "origin": TEXT,
+            "at": _EVENT | {"description": "Null: from a step, with all that does not follow it."},
+            "kept": _places(
+                "Results. `stale`: what one has read, and the fork has otherwise.",
+                {"stale": {"type": "array", "items": TEXT}, "given": _FLAG},
+            ),
+            "runs": _places(
+                "`certain`: unless something fails. `expected`: that, or the origin has run it there.",
+                {"certain": _FLAG, "expected": _FLAG},
+            ),
+            "writes_again": _places(
+                "Writes and children of `runs` that the origin had too.", {"event": _EVENT}
+            ),
+            "counts": object_of(dict.fromkeys(("kept", "stale", "runs", "writes_again"), COUNT)),
+            "lines": {"type": "array", "items": TEXT, "description": "The same for people."},
+        }
+    ),
     "Why": object_of(
         {
             "execution_id": TEXT,
@@ -325,5 +422,5 @@ SCHEMAS: Final[dict[str, Json]] = {
                 ),
             },
         }
-    )
+    ),
 }

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 
 from node.cluster.questions import Change, OnceKey, Question
 from node.coordinator.engine import ExecutionView
-from node.coordinator.operations import Operation, Why
+from node.coordinator.leader.forks import forecast
+from node.coordinator.operations import Forecast, Fork, Operation, Why
 from node.errors import Conflict
 
 if TYPE_CHECKING:
@@ -22,6 +23,18 @@ class ExplainExecution(Question[Why], frozen=True):
 
     async def answer(self, leader: Coordinator) -> Why:
         return await leader.why(self.execution_id)
+
+
+class ForecastFork(Question[Forecast], frozen=True):
+    """What this fork would keep and run. From feature level 15 on."""
+
+    method = "engine.fork"
+    asked_by = "any node"
+    execution_id: str
+    operation: Fork
+
+    async def answer(self, leader: Coordinator) -> Forecast:
+        return await forecast(leader, self.execution_id, self.operation)
 
 
 class Cancel(Change[ExecutionView], frozen=True, tag=1):

@@ -14,6 +14,7 @@ from tests.scenario.level2.test_running import edges, node
 from workflow import codec
 
 FORK = "f" * 26
+UNRECORDED = 14  # the last feature level at which a fork has nothing but the record of its origin
 ALONE = {"policy": {"priority": 5}}  # a task of its own
 
 
@@ -60,7 +61,7 @@ async def test_a_fork_from_where_it_failed_has_the_variables_and_the_counter() -
     ],
 )
 async def test_a_fork_that_would_lack_shared_state_is_told_where_to_begin(writer, reader, name) -> None:
-    async with level2() as it:
+    async with level2(level=UNRECORDED) as it:
         done = await it.end((await it.start(row(TEN, writer, reader))).id)
         with pytest.raises(
             Conflict, match=f"step last reads {name} as step first has left it.*fork from first"
@@ -71,7 +72,7 @@ async def test_a_fork_that_would_lack_shared_state_is_told_where_to_begin(writer
 
 
 async def test_what_was_counted_behind_the_step_is_not_taken_along() -> None:
-    async with level2() as it:
+    async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(row(TEN, counts("one"), counts("two"), DIVIDE))).id)
         with pytest.raises(Conflict, match="fork from one"):
             await it.engine.operate(failed.id, Fork(FORK, "two", inputs=BY_TWO))
@@ -92,7 +93,7 @@ async def test_a_fork_that_sets_what_it_reads_needs_no_earlier_state(name: str) 
 async def test_other_inputs_are_not_hidden_by_those_in_the_state() -> None:
     """The state has the inputs that it was begun with, as context constants."""
     use = node("use", "expression", expression="variables.rate * context.by")
-    async with level2() as it:
+    async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(row(TEN, sets("keep", "rate"), DIVIDE, use))).id)
         with pytest.raises(Conflict, match=r"step use reads inputs as context.*fork from keep"):
             await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
@@ -113,7 +114,7 @@ def branching(*ways: str) -> dict[str, Any]:
 
 async def test_a_variable_that_only_one_branch_sets_anew_is_taken_along() -> None:
     flow = branching("big.true>five", "again>use", "big.false>use")
-    async with level2() as it:
+    async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(flow)).id)
         await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
         assert output(await it.end(FORK)) == 10
@@ -146,7 +147,7 @@ async def test_a_constant_does_not_take_the_place_of_a_context_variable() -> Non
         node(kind, f"context_{kind}", context_name="n", context_value=kind)
         for kind in ("variable", "constant")
     )
-    async with level2() as it:
+    async with level2(level=UNRECORDED) as it:
         done = await it.run(row(one, other, node("use", "expression", expression="context.n")))
         assert output(done) == "variable"
         with pytest.raises(Conflict, match="fork from variable"):

@@ -37,7 +37,7 @@ from node.coordinator.run.commands.members import (
     SetNamedClient,
     SetTrust,
 )
-from node.coordinator.run.commands.operations import Fork, Pause, Resume, Revive, SkipStep, Terminate
+from node.coordinator.run.commands.operations import Fork, ForkAt, Pause, Resume, Revive, SkipStep, Terminate
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
 from node.coordinator.run.commands.questions import Say
 from node.coordinator.run.commands.reads import RecordRead
@@ -115,6 +115,7 @@ __all__ = [
     "ForceBreaker",
     "ForgetCallKeys",
     "Fork",
+    "ForkAt",
     "GoAhead",
     "Grant",
     "Held",

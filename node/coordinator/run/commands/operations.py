@@ -6,16 +6,21 @@ first time, and changes nothing. What does not fit the state is refused with a t
 
 from __future__ import annotations
 
+from typing import Any
+
 from node.coordinator.run.marking import give_row, why_closed
+from node.coordinator.run.moves import Inherited
 from node.coordinator.run.operations import asked, cannot_skip, is_repetition, remember, segment_of
 from node.coordinator.run.request_keys import no_room_for_key, remember_key, repeated
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Told
 from node.coordinator.state.effects import Accepted, Answer, Refused
 from node.coordinator.state.journal import Entry, Kind, operation_entry
+from node.coordinator.state.levels import RECORDING_LEVEL
 from node.coordinator.state.members import Paused
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import (
+    PHASE_MASK,
     Execution,
     Phase,
     decode_execution,
@@ -220,26 +225,81 @@ class Fork(Command, frozen=True, tag=36):
         answer = repeated(state, self) if self.key is not None else None
         answer = answer or no_room_for_key(state, self)
         answer = answer or t.refusal_by_budget(x.tenant, x.workflow_id, x.priority)
+        answer = answer or self._refusal(t, x, definition.program)
         if answer is not None:
             return answer
         if closed := why_closed(state, x.key_rows or ()):
             return Refused("conflict", f"execution {x.origin} cannot be forked: {closed}")
         remember_key(state, self)
         x.created_at = t.now
-        entry = operation_entry(t.now, "execution_forked", origin=x.origin, step=self.step, **asked(self))
+        entry = operation_entry(t.now, "execution_forked", origin=x.origin, **self._about(), **asked(self))
         entries = [Entry(Kind.ACCEPTED, t.now), entry]
         x.journal = entries + x.journal
         x.recording = 0
         t.bring(x, definition)
-        t.begin_recording(x)
         if self.row is not None:
             give_row(t, x, self.row, around=self.row.follows)
         t.note_asker(x)
-        t.begin_fork(x, definition.program)
+        self._begin(t, x, definition.program)
         return Accepted(x.id, x)
+
+    def _refusal(self, t: Transition, x: Execution, program: Program) -> Refused | None:
+        return None
+
+    def _about(self) -> dict[str, Any]:
+        return {"step": self.step}
+
+    def _begin(self, t: Transition, x: Execution, program: Program) -> None:
+        t.begin_recording(x)
+        t.begin_fork(x, program)
 
     def told(self) -> Told:
         return Told("forkExecution", self.id, f"step {self.step}")
+
+
+class ForkAt(Fork, frozen=True, tag=396):
+    """The same from an event (replay/forking/ makes the record), or held from its beginning. `at` None: the record is
+    that of a `Fork`."""
+
+    feature_level = RECORDING_LEVEL
+    at: int | None = None
+    is_paused: bool = False
+    kept: int = 0  # results, for the history
+    given: tuple[str, ...] = ()  # names of those that somebody has given
+    inherited: Inherited | None = None
+
+    def _refusal(self, t: Transition, x: Execution, program: Program) -> Refused | None:
+        if self.at is None:
+            return None
+        full = t.why_full(program, x.tenant, x.workflow_id, x.id, x.context, x.keys)
+        return Refused("overloaded", full, limit="concurrency.max") if full else None
+
+    def _about(self) -> dict[str, Any]:
+        if self.at is None:
+            return {"step": self.step}
+        return {"step": self.step, "at": self.at, "kept": self.kept, "given": self.given or None}
+
+    def _begin(self, t: Transition, x: Execution, program: Program) -> None:
+        t.begin_recording(x, self.inherited)
+        for each in self.inherited.settled if self.inherited else ():
+            t.refer(x, each.value or b"")
+        for loop in self.inherited.spawned if self.inherited else ():
+            for value in (*loop.spawn.items, loop.spawn.carry or b""):
+                t.refer(x, value)
+        if self.is_paused:
+            x.journal.append(operation_entry(t.now, "execution_paused", **asked(self)))
+            x.paused = Paused(t.now, self.by, self.reason, self.claimed_by)
+        if self.at is None:
+            t.begin_fork(x, program)
+            return
+        x.unresolved = sum([phase & PHASE_MASK == Phase.UNRESOLVED for phase in x.phases])
+        if not x.unresolved:
+            x.paused = None
+        t.limit_time(x)
+        t.begin(x, program)
+
+    def told(self) -> Told:
+        return Told("forkExecution", self.id, f"step {self.step}" if self.at is None else f"event {self.at}")
 
 
 def _live(t: Transition, id: str) -> Execution | Refused:

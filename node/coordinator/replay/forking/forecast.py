@@ -1,0 +1,214 @@
+"""What a fork will keep and run, for people: read from the very record that it would begin with."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from functools import cache
+from typing import Final, NamedTuple
+
+from node.coordinator.operations import Forecast, KeptResult, SentBefore, StepAhead
+from node.coordinator.replay.forking.flows import Flow, Path, Place, name_of
+from node.coordinator.replay.forking.keeping import Keeping
+from node.coordinator.replay.timeline import Timeline
+from node.coordinator.run.moves import Image
+from node.coordinator.state.state import LIVE, PHASE_MASK, Body, Stage, scopes_of
+from workflow.level2.plan import ITEM
+from workflow.messages import SegmentPlan
+
+forecast_items_max: Final = 1000
+"""Of each list; the counts are whole."""
+_NAMED_MAX: Final = 8  # in one sentence
+_BEGUN: Final = frozenset(
+    {"step_completed", "step_failed", "attempt_failed", "step_dead_lettered", "step_waiting"}
+)
+_CHILD: Final = "sub_workflow"
+
+
+class Changes(NamedTuple):
+    """What a kept result may have read of the origin's, and the fork has otherwise."""
+
+    inputs: Collection[str]
+    results: Collection[Place]
+
+
+def forecast_of(
+    timeline: Timeline, at: int | None, flow: Flow, keeping: Keeping, changes: Changes, notes: Sequence[str]
+) -> Forecast:
+    """`notes`: further lines."""
+    reading, begun = _Reading(flow, changes), _begun_in(timeline)
+    kept = [
+        KeptResult(*place, reading.stale(place), place in changes.results)
+        for place, each in keeping.settled.items()
+        if each.value is not None
+    ]
+    runs = list(_Ahead(flow, begun).steps(keeping.root, is_certain=True))
+    writes = [
+        SentBefore(each.step, each.path, begun[each.step, each.path])
+        for each in runs
+        if (each.step, each.path) in begun
+        and (flow.effect_of(each.step) == "write" or flow.steps[each.step].type == _CHILD)
+    ]
+    stale = [each for each in kept if each.stale]
+    going_on = dict.fromkeys([(each.step, each.path) for each in keeping.spawned])
+    old_items = [place for place in going_on if place not in keeping.settled and reading.stale(place)]
+    lines = [_keeps(len(kept), stale), _runs(runs) + _writes(flow, writes), *notes]
+    if old_items:
+        lines.append(
+            f"the items of {_listed(old_items)} stay as they were, though they come from what is changed"
+        )
+    most = forecast_items_max
+    counts = {"kept": len(kept), "stale": len(stale), "runs": len(runs), "writes_again": len(writes)}
+    if len(kept) > most:
+        kept.sort(key=lambda each: not (each.stale or each.given))
+    return Forecast(timeline.record.id, at, kept[:most], runs[:most], writes[:most], counts, lines)
+
+
+def _begun_in(timeline: Timeline) -> dict[Place, int | None]:
+    """Steps that the origin has run or may be running, at any time, with the last event that tells so."""
+    found: dict[Place, int | None] = {}
+    for turn in timeline.turns:  # of loops that are summed up the history tells nothing
+        ids = turn.base.definition.plan.step_ids
+        if turn.ran is not None:
+            result, path = turn.ran.result, turn.ran.task.path
+            found |= {(ids[step], path): None for step in result.timings if step < len(ids)}
+            if result.error is not None and result.error.node:
+                found[result.error.node, path] = None
+        elif isinstance(turn.move, Image) and turn.move.inherited is not None:
+            found |= {(each.step, each.path): None for each in turn.move.inherited.settled if each.value}
+    x, program = timeline.record, timeline.definition.program
+    for scope in scopes_of(x):
+        active = [segment for segment, attempt in scope.attempts.items() if attempt.stage == Stage.ACTIVE]
+        found |= {(program.last_steps[each], scope.path): None for each in (*active, *(scope.doubts or ()))}
+    return found | {
+        (each.step, each.path): each.seq for each in timeline.events if each.step and each.type in _BEGUN
+    }
+
+
+class _Reading:
+    """Which of the changes each step reads itself."""
+
+    def __init__(self, flow: Flow, changes: Changes) -> None:
+        self._flow, self._changes = flow, changes
+        self._of = cache(self._read_by)
+
+    def _read_by(self, id: str) -> tuple[list[str], list[tuple[str, int]]]:
+        flow, changes = self._flow, self._changes
+        read = flow.inputs_read(id) if changes.inputs else set()
+        inputs = [f"inputs.{name}" for name in changes.inputs if read is None or name in read]
+        steps = (
+            flow.results_read(id).intersection([step for step, _ in changes.results])
+            if changes.results
+            else ()
+        )
+        return inputs, [(step, len(flow.loops_around(step))) for step in sorted(steps)]
+
+    def stale(self, place: Place) -> list[str]:
+        given = self._changes.results
+        inputs, steps = ([], []) if place in given else self._of(place[0])
+        return inputs + [f"node.{step}" for step, depth in steps if (step, place[1][:depth]) in given]
+
+
+class _Ahead:
+    """Rounds that nobody knows yet are taken to be those of the origin."""
+
+    def __init__(self, flow: Flow, begun: Collection[Place]) -> None:
+        self._flow, self._begun = flow, begun
+        self._rounds: dict[Place, set[int]] = {}
+        for id, path in begun:
+            loops = flow.loops_around(id) if path and id in flow.numbers else []
+            for depth, loop in enumerate(loops[: len(path)]):
+                self._rounds.setdefault((loop, path[:depth]), set()).add(path[depth])
+
+    def steps(self, scope: Body, *, is_certain: bool) -> Iterator[StepAhead]:
+        """All that is not settled in a scope."""
+        flow, program = self._flow, self._flow.program
+        sure = {flow.ids[step] for step in scope.outputs} if program.level == 1 else {ITEM}
+        for segment in flow.scopes.get(scope.body, ()):
+            phase = scope.phases[program.local[segment.index]]
+            brought = (scope.brought or {}).get(segment.index)
+            left = () if phase & PHASE_MASK else segment.steps[len(brought.given) if brought else 0 :]
+            for step in left:
+                id = flow.ids[step]
+                sources = flow.steps[id].sources
+                is_reached = (
+                    program.level > 1 and step == left[0] and bool(phase & LIVE or step != segment.steps[0])
+                )
+                if (
+                    is_reached
+                    or not sources
+                    or any(port is None and source in sure for source, port in sources)
+                ):
+                    sure.add(id)
+                certain = is_certain and id in sure
+                if step == segment.steps[0] and (body := flow.loop_in(segment)) is not None:
+                    yield from self._loop(scope, segment, body)
+                yield StepAhead(id, scope.path, certain, certain or (id, scope.path) in self._begun)
+
+    def _loop(self, scope: Body, segment: SegmentPlan, body: int) -> Iterator[StepAhead]:
+        id = self._flow.ids[segment.steps[0]]
+        kept, rounds = (scope.kept or {}).get(segment.index), sorted(self._rounds.get((id, scope.path), ()))
+        if kept is None and not rounds:
+            yield from [
+                StepAhead(each, scope.path, False, False) for each in self._flow.program.steps_in(body)
+            ]
+        if kept is not None:
+            for index in [index for index, result in enumerate(kept.results) if not result]:
+                begun = (kept.begun or {}).get(index) or self._fresh(
+                    body, (*scope.path, kept.items_before + index)
+                )
+                yield from self.steps(begun, is_certain=True)
+            rounds = [each for each in rounds if each >= kept.items_before + len(kept.results)]
+        for index in rounds:
+            yield from self.steps(self._fresh(body, (*scope.path, index)), is_certain=False)
+
+    def _fresh(self, body: int, path: Path) -> Body:
+        size = self._flow.program.scope_size.get(body, 0)
+        return Body(body, path, bytearray(size), size, {}, {}, {}, None)
+
+
+def _keeps(count: int, stale: list[KeptResult]) -> str:
+    text = "keeps no result" if not count else f"keeps {count} result{'s' * (count > 1)}"
+    if not stale:
+        return text
+    names = dict.fromkeys([name for each in stale for name in each.stale])
+    read = [name.removeprefix("inputs.") if name[0] == "i" else f"result of {name[5:]}" for name in names]
+    places = _listed([(each.step, each.path) for each in stale])
+    return f"{text}, of which {places} {'has' if len(stale) == 1 else 'have'} read the old {_joined(read)}"
+
+
+def _runs(runs: list[StepAhead]) -> str:
+    parts = [
+        f"{verb} {_joined(names, ', ')}"
+        for verb, expected in (("runs", True), ("may run", False))
+        if (names := [name_of((each.step, each.path)) for each in runs if each.expected == expected])
+    ]
+    return "; ".join(parts) or "runs nothing"
+
+
+def _writes(flow: Flow, writes: list[SentBefore]) -> str:
+    text = ""
+    for is_child, one, several in (
+        (False, "is a write that the origin has sent too", "are writes that the origin has sent too"),
+        (True, "starts an execution as the origin has", "start executions as the origin has"),
+    ):
+        found = [each for each in writes if (flow.steps[each.step].type == _CHILD) == is_child]
+        events = [str(each.event) for each in found[:_NAMED_MAX] if each.event is not None]
+        if found:
+            text += f" · {_listed([(each.step, each.path) for each in found])} {one if len(found) == 1 else several}"
+            text += f" (event{'s' * (len(events) > 1)} {', '.join(events)})" if events else ""
+    return text
+
+
+def _listed(places: list[Place]) -> str:
+    return _joined([name_of(place) for place in places])
+
+
+def _joined(names: list[str], last: str = " and ") -> str:
+    if len(names) > _NAMED_MAX:
+        return f"{', '.join(names[:_NAMED_MAX])} and {len(names) - _NAMED_MAX} more"
+    return last.join(filter(None, (", ".join(names[:-1]), names[-1])))
+
+
+def changed_steps(ids: list[str]) -> str:
+    """A further line."""
+    return f"{_joined(ids)} {'is' if len(ids) == 1 else 'are'} new or changed in this definition"
