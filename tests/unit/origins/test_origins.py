@@ -1,13 +1,19 @@
 """Where a value came from, of real executions. Each line is also held against `evaluate` (rig.py)."""
 
+import msgspec
 import pytest
+from msgspec.structs import replace
 
+from node.coordinator.replay.forking.job import MakeFork
 from node.coordinator.replay.origins import steps, tree
 from node.coordinator.replay.origins.job import FindOrigin
 from node.coordinator.run import commands as c
+from node.coordinator.run.commands.operations import ForkAt
+from node.coordinator.run.moves import Inherited
 from node.coordinator.run.operations import forked
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.state import encode_execution
+from node.coordinator.state.state import decode_execution, encode_execution
+from node.coordinator.state.tables import encode
 from node.errors import ExpressionInvalid, NoSuchEvent
 from tests.features.migrations.play import LETTER, TENANT, signal, value
 from tests.marked import flow, step
@@ -391,6 +397,34 @@ async def test_what_a_fork_has_kept_leads_into_its_origin():
         "      1 | inputs.n | input",
         "  7 | node.b | given | given when this was forked from execution x",
         "  5 | inputs.n | input",
+    ]
+
+
+async def test_in_a_fork_from_the_middle_of_a_loop_kept_rounds_and_items_lead_into_its_origin():
+    runs = Runs()
+    each = step("each", "for_each", items="{{ inputs.all }}", max_concurrency=1)
+    await runs.through(flow(each, value("b", "item * inputs.n"), edges="each.item>b"), all=[1, 2, 3], n=10)
+    at = next(e.seq for e in runs.events() if (e.type, e.path) == ("step_completed", (1,)))
+    definition = runs.state.definitions[runs.x().plan]
+    inputs, results = encoded({"all": [1, 2, 3], "n": 100}), {"b[1]": encoded(7)}
+    job = MakeFork(
+        "x", definition.payload, encode(definition.plan), inputs, at, results=results, has_inputs=True
+    )
+    made = job.answer(runs.reading)
+    record = encode_execution(replace(decode_execution(made.record), id="y"))
+    inherited = msgspec.msgpack.decode(made.inherited, type=Inherited)
+    runs.do(ForkAt("y", record, "", TENANT, "ann", "", at=at, given=("b[1]",), inherited=inherited))
+    await runs.run()
+    assert runs.told("node.each.results", "y")[1:] == [
+        "  10 | node.b @0 | kept | kept from execution x",
+        "    10 | node.b @0 | expression | item * inputs.n",
+        "      1 | inputs.all[0] | input",
+        "      10 | inputs.n | input",
+        "  7 | node.b @1 | given | given when this was forked from execution x",
+        "  300 | node.b @2 | expression | item * inputs.n",
+        "    3 | item @2 | kept | an item of each, kept from execution x",
+        "      3 | inputs.all[2] | input",
+        "    100 | inputs.n | input",
     ]
 
 
