@@ -27,6 +27,7 @@ nav:
           - Test a workflow: how-to/test-a-workflow.md
           - Release changed Python code: how-to/release-code.md
           - Find out why something waits: how-to/why-it-waits.md
+          - Find where a wrong value came from: how-to/find-a-wrong-value.md
           - Fourteen examples: examples.md
       - Clusters:
           - Running a cluster: operations.md

@@ -1,0 +1,305 @@
+"""`debug` and `fork` as a person or a script uses them, on executions of the examples with a planted wrong value."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from tests import forks
+from tests.marked import node_options
+from tests.node_process import ROOT, NodeProcess, run_cli
+from tests.planted import FAULTS, Planted, definition, planted, see_through
+from tests.terminal import Screen
+from thaiyyal import ApiError, NotRecorded
+
+RECORDED_BYTES: Final = 65_536
+TYPED: Final = re.compile(r"^\d+> (.*)$", re.MULTILINE)
+CULPRITS: Final = {
+    "loop": r"extract +event \d+: answer of GET \S*/sales-paris\.csv",
+    "retry": r'"payed" +charge +event \d+: answer of POST \S*/charges',
+    "signal": r'"an@example.com" +answer\[0\] +event \d+: signal taken',
+    "child": r"extract +event \d+: answer of GET \S*/sales-rome\.csv",
+    "edited": r"800.* transfer\[1\] +event \d+: .*edited",
+}
+
+
+@pytest.fixture(scope="module")
+def five(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Planted]:
+    folder = tmp_path_factory.mktemp("planted")
+    with planted(
+        folder, *node_options(folder), "--limit", f"recordings_execution_bytes_max={RECORDED_BYTES}"
+    ) as made:
+        yield made
+
+
+def script(
+    running: NodeProcess, execution_id: str, *lines: str, as_json: bool = False, token: str = ""
+) -> tuple[int, str, str]:
+    """(status, standard output, standard error) of `debug` with these lines on its standard input."""
+    command = [*forks.AS_SCRIPT, "debug", execution_id, *(["--json"] if as_json else [])]
+    with (
+        tempfile.TemporaryFile("w+") as typed,
+        tempfile.TemporaryFile("w+") as out,
+        tempfile.TemporaryFile("w+") as err,
+    ):
+        typed.write("\n".join(lines))
+        typed.seek(0)
+        env = (
+            os.environ | {"THAIYYAL_NODE": running.address} | ({"THAIYYAL_API_TOKEN": token} if token else {})
+        )
+        status = forks.start(
+            command, cwd=ROOT, env=env, streams=[each.fileno() for each in (typed, out, err)]
+        ).wait(60)
+        out.seek(0)
+        err.seek(0)
+        return status, out.read(), err.read()
+
+
+def answers(running: NodeProcess, execution_id: str, *lines: str) -> list[Any]:
+    status, out, err = script(running, execution_id, *lines, as_json=True)
+    assert status == 0, err
+    return [json.loads(line) for line in out.splitlines()]
+
+
+def told(moment: Any) -> tuple[str, str | None, list[int]]:
+    return moment["event"]["type"], moment["event"].get("step"), moment["path"]
+
+
+def seq_of(five: Planted, name: str) -> int:
+    """The event at which the wrong value is there."""
+    fault = FAULTS[name]
+    wanted = ("step_completed", fault.step, fault.path)
+    return next(
+        each.seq
+        for each in five.client.history(five.ids[name])
+        if (each.type, each.step, each.path) == wanted
+    )
+
+
+def wait_shown(screen: Screen, pattern: str) -> None:
+    deadline = time.monotonic() + 30
+    while not re.search(pattern, screen.text()):
+        assert time.monotonic() < deadline, screen.text()
+        time.sleep(0.01)
+
+
+@pytest.mark.parametrize("name", FAULTS)
+def test_first_and_origin_find_the_planted_fault(five: Planted, name: str) -> None:
+    fault, at = FAULTS[name], seq_of(five, name)
+    lines = f"first {fault.shows}", fault.expression, f"origin {fault.expression}"
+    status, out, err = script(five.node, five.ids[name], *lines)
+    assert status == 0, err
+    assert out.startswith(f"{fault.workflow} v1 · completed · ")
+    assert f"\n{at}  step_completed {fault.step}" in out
+    assert f"\n{at}> {fault.expression}\n{json.dumps(fault.value)}\n" in out
+    assert re.search(CULPRITS[name], out.partition("> origin")[2]), out
+
+
+def test_a_person_at_a_terminal_finds_the_fault_with_tab_enter_and_a_slip(five: Planted) -> None:
+    at, screen = seq_of(five, "loop"), Screen(70)
+    env = {name: value for name, value in os.environ.items() if name not in ("COLUMNS", "LINES")}
+    env |= {"THAIYYAL_NODE": five.node.address, "TERM": "xterm", "INPUTRC": os.devnull}
+    process = forks.start(
+        [*forks.AS_SCRIPT, "debug", five.ids["loop"][-8:]], cwd=ROOT, env=env, streams=[screen.theirs] * 3
+    )
+    try:
+        wait_shown(screen, r"\n34>$")
+        for keys, shown in (
+            ("fir\tnode.conv\t.euros < 0\n", rf"(?s)step_completed convert\[2\].*-90.*\n{at}>$"),
+            ("origin node.convert.euros\n", rf"(?s)answer of GET.*\n{at}>$"),
+            ("1 + * 2\n", rf"\n  1 \+ \* 2\n      \^\n{at}>$"),
+            ("back\n", rf"\n{at - 1}>$"),
+            ("\n", rf"\n{at - 2}>$"),
+            ("\x1b[A\n", rf"\n{at - 3}>$"),
+            ("node.rows\n", rf"…\n{at - 3}>$"),
+        ):
+            screen.type(keys)
+            wait_shown(screen, shown)
+        os.kill(five.node.pid, signal.SIGSTOP)
+        try:
+            screen.type("goto 1\n")
+            wait_shown(screen, r"goto 1\n$")
+            process.send_signal(signal.SIGINT)
+            wait_shown(screen, rf"(?s)goto 1\n.*{at - 3}>$")
+        finally:
+            os.kill(five.node.pid, signal.SIGCONT)
+        screen.type("\x04")
+        assert process.wait(30) == 0
+    finally:
+        process.kill()
+        process.wait()
+        screen.close()
+    assert max(map(len, screen.text().splitlines())) <= 70
+
+
+def test_into_stays_within_a_round_and_enters_a_child_and_out_leads_back(five: Planted) -> None:
+    lines = ["into each_shop[1]", "next", "into", "goto convert[0]", "item.amount", "out", "next 99", "out"]
+    began, waits, child, _, amount, back, end, outside = answers(five.node, five.ids["child"], *lines)
+    assert [told(began), told(waits)] == [("step_scheduled", "sales", [1]), ("step_waiting", "sales", [1])]
+    assert (child["parent"], child["inputs"]["file"], amount["value"]) == (
+        began["id"],
+        "sales-rome.csv",
+        4550,
+    )
+    assert (back["id"], back["at"]) == (waits["id"], waits["at"])
+    assert told(end) == ("step_completed", "shop", [1])
+    assert told(outside) == ("execution_completed", None, [])
+    parent, loop = answers(five.node, child["id"], "out", "out")
+    assert (parent["at"], told(loop)) == (waits["at"], ("step_completed", "each_shop", []))
+
+
+@pytest.mark.parametrize(
+    ("line", "status", "said"),
+    [
+        ("next", 1, "this is the last event\n"),
+        ("goto 999", 4, "20"),
+        ("first node.charge.status == 'paid'", 1, "it holds at no event up to 20"),
+        ("orgin x", 4, "did you mean the command `origin`?"),
+        ("fork --inputs -", 2, "standard input can be one thing only"),
+    ],
+)
+def test_a_script_ends_at_its_first_failure(five: Planted, line: str, status: int, said: str) -> None:
+    ended, out, err = script(five.node, five.ids["retry"], "# why?", "", line, "back")
+    assert (ended, out.splitlines()[1:]) == (status, [f"20> {line}"])
+    assert said in err
+
+
+def test_one_event_is_shown_without_a_dialogue(five: Planted) -> None:
+    execution_id, at = five.ids["edited"], seq_of(five, "edited")
+    shown = run_cli("debug", execution_id, "--at", str(at), "--step", "transfer", node=five.node).stdout
+    assert re.search(r'\nitem +\[1\] \{.*"closed account"', shown)
+    assert re.search(r'input = \{.*"amount": 800', shown)
+    other = json.loads(
+        run_cli("debug", execution_id, "--at", str(at), "--path", "0", "--json", node=five.node).stdout
+    )
+    assert other == five.client.at(execution_id, at, path=[0]).raw
+    assert other["node_results"]["paid"]["amount"] == 120
+
+
+def test_a_live_execution_is_stepped_into_what_happens_meanwhile(five: Planted) -> None:
+    inputs = {"alarm": "fire", "on_call": ["ann@example.com"], "answer_within": "1h"}
+    execution_id = five.client.start(workflow_id="incident", inputs=inputs).id
+    next(
+        event
+        for event in five.client.events(execution_id)
+        if event.step == "answer" and event.type == "step_waiting"
+    )
+    screen, (reading, writing) = Screen(), os.pipe()
+    env = os.environ | {"THAIYYAL_NODE": five.node.address}
+    streams = [reading, screen.theirs, screen.theirs]
+    process = forks.start([*forks.AS_SCRIPT, "debug", execution_id], cwd=ROOT, env=env, streams=streams)
+    with open(writing, "w") as typed:
+        wait_shown(screen, "12 events so far")
+        see_through(five.client, execution_id)
+        typed.write("next\ngoto taken\n")
+    assert process.wait(30) == 0
+    os.close(reading)
+    screen.close()
+    assert re.search(r"(?s)13  signal_received.*step_completed taken", screen.text())
+
+
+def test_a_fork_from_the_dialogue_sends_what_its_dry_run_has_named(five: Planted, tmp_path: Path) -> None:
+    fixed = definition("etl")
+    fixed["nodes"][-1]["data"]["values"]["checked"] = True
+    (tmp_path / "fixed.json").write_text(json.dumps(fixed))
+    fork = f"""fork --workflow {tmp_path}/fixed.json --result 'convert[2]={{"item": "soap", "euros": 90}}'"""
+    before = len(five.services.calls)
+    lines = f"first {FAULTS['loop'].shows}", f"{fork} --dry-run", f"{fork} --paused"
+    _, forecast, [forked] = answers(five.node, five.ids["loop"], *lines)
+    assert [each["step"] for each in forecast["writes_again"]] == ["load"]
+    assert (forked["status"], len(five.services.calls)) == ("paused", before)
+    five.client.resume(forked["id"])
+    result = five.client.wait(forked["id"], timeout_s=30).final_output
+    assert (result["euros"], result["checked"]) == (177, True)
+    assert [call.method for call in five.services.calls[before:]] == ["PUT"]
+
+
+def test_the_client_forks_before_a_step_of_a_round_with_another_version(five: Planted) -> None:
+    fixed = definition("payouts")
+    fixed["nodes"][-1]["data"]["expression"] = "input.results.map(each => each.amount)"
+    version = five.client.register_workflow(fixed).version
+    forked = five.client.fork(five.ids["edited"], "paid", path=[1], version=version)
+    assert see_through(five.client, forked.id).final_output == [120, 800, 95]
+
+
+def test_the_errors_of_the_client_have_the_last_event_and_the_place(five: Planted) -> None:
+    with pytest.raises(ApiError) as beyond:
+        five.client.at(five.ids["retry"], 999)
+    with pytest.raises(ApiError) as wrong:
+        five.client.evaluate(five.ids["retry"], "1 + * 2")
+    assert (beyond.value.status, beyond.value.last_event, wrong.value.position) == (404, 20, 4)
+
+
+def test_a_recording_that_has_ended_early_is_stepped_through_as_far_as_it_reaches(five: Planted) -> None:
+    steps = [
+        {"id": "each", "type": "for_each", "data": {"items": "{{ range(12) }}", "max_concurrency": 1}},
+        {"id": "page", "type": "expression", "data": {"expression": "inputs.text + item"}},
+    ]
+    workflow = {
+        "language": 2,
+        "nodes": steps,
+        "edges": [{"source": "each", "sourceHandle": "item", "target": "page"}],
+    }
+    execution_id = five.client.run(workflow, inputs={"text": os.urandom(RECORDED_BYTES // 8).hex()}).id
+    reached = five.client.at(execution_id)
+    with pytest.raises(NotRecorded) as refused:
+        five.client.at(execution_id, reached.events)
+    assert refused.value.last_event == reached.at < reached.events
+    said = f"events 1 to {reached.at} can be shown: the recording ends there"
+    status, out, err = script(five.node, execution_id, "back", "next 99", "next")
+    assert (status, out.splitlines()[1], err) == (1, said, f"Error: {said}\n")
+
+
+def test_a_marked_value_is_a_mask_to_who_may_not_see_it_and_the_answer_says_so(five: Planted) -> None:
+    workflow = {
+        "language": 2,
+        "inputs": {"iban": {"type": "string", "class": "payment"}},
+        "nodes": [{"id": "order", "type": "set", "data": {"values": {"to": "{{ inputs.iban }}"}}}],
+    }
+    execution_id = five.client.run(workflow, inputs={"iban": "DE89 3704"}).id
+    token = five.client.access.create_token("reader", role="viewer").text or ""
+    lines = "show", "origin node.order", "length(inputs.iban)"
+    status, out, err = script(five.node, execution_id, *lines, token=token)
+    assert (status, "DE89" in out + err, 'iban = "[payment]"' in out) == (0, False, True), err
+    assert "computed with [payment] in place of" in err
+    assert 'iban = "DE89 3704"' in script(five.node, execution_id, "show")[1]
+
+
+def test_the_commands_of_the_guide_print_what_it_says(five: Planted, tmp_path: Path) -> None:
+    """docs/how-to/find-a-wrong-value.md as it stands, in one shell."""
+    guide = (ROOT / "docs" / "how-to" / "find-a-wrong-value.md").read_text()
+    (_, workflow), *blocks = re.findall(r"```(\w+)\n(.*?)```", guide, re.DOTALL)
+    (tmp_path / "order.json").write_text(workflow)
+    commands = ""
+    shown: list[str] = []
+    for kind, text in blocks:
+        if kind == "console":
+            command, _, printed = text.removeprefix("$ ").partition("\n")
+            text = f"printf '%s\\n' {shlex.join(TYPED.findall(printed))} | {command} > shown-{len(shown)}\n"
+            shown.append(printed)
+        commands += text
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    ran = subprocess.run(
+        ["/bin/bash", "-ec", commands],
+        cwd=tmp_path,
+        env=os.environ | {"PATH": path, "THAIYYAL_NODE": five.node.address},
+        capture_output=True,
+        text=True,
+        timeout=100,
+    )
+    assert ran.returncode == 0, ran.stderr
+    assert [(tmp_path / f"shown-{number}").read_text() for number in range(len(shown))] == shown
+    results = re.findall(r"^result +(\d+)$", ran.stdout, re.MULTILINE)
+    assert results == re.findall(r"Its result is (\d+)", guide) == ["47", "50"]
