@@ -7,7 +7,7 @@ journal up to the event, and for each task the attempt from before the move or f
 from __future__ import annotations
 
 from bisect import bisect_left
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -19,6 +19,7 @@ from node.coordinator.state.journal import Entry, Kind, operation_of, steps_of, 
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Body, Execution, Stage, scopes_of
 
+S = TypeVar("S", Execution, Body)
 _Attempts = dict[tuple[int, Path], Attempt]
 """By segment and path."""
 
@@ -85,7 +86,10 @@ def _within(
     )
     attempts = {key: attempt for key, attempt in old.items() if key not in told}
     for key, entry in told.items():
-        attempt = new.get(key) or (_passing(entry) or old.get(key) if key in untold else None)
+        attempt = new.get(key)
+        is_loop_told = entry.kind == Kind.LOOP and not number  # by a fork, which keeps its rounds
+        if is_loop_told or (attempt is None and key in untold):
+            attempt = _passing(entry) or old.get(key)
         if attempt is not None:
             attempts[key] = attempt
     if seq < timeline.entry_ends[at]:
@@ -97,15 +101,16 @@ def _within(
     for (segment, path), attempt in sorted(attempts.items(), key=lambda item: item[0]):
         by_scope.setdefault((program.scope_of[segment], path), {})[segment] = attempt
     root = by_scope.pop((0, ()), {})
+    bodies = ((before and before.scopes) or {}) | (after.scopes or {})
+    scopes = {key: _with(bodies.get(key) or _blank(*key), each) for key, each in by_scope.items()}
     is_live = before is not None and not before.status
     earlier = before if before is not None and is_live else after
     is_cancelling = any(entry.kind == Kind.CANCELLING for entry in journal[since:])
     will = {event.type for event in timeline.events[seq : turn.last]}
     return replace(
-        after,
+        _with(after, root),
         journal=journal,
-        attempts=root,
-        scopes={key: Body(*key, bytearray(), 0, {}, {}, each, None) for key, each in by_scope.items()},
+        scopes=scopes,
         active=sum([attempt.stage == Stage.ACTIVE for attempt in attempts.values()]),
         status="",
         finished_at=0.0,
@@ -113,6 +118,17 @@ def _within(
         error=earlier.error if is_live else None,
         paused=after.paused if will.isdisjoint(("execution_paused", "execution_resumed")) else earlier.paused,
     )
+
+
+def _blank(body: int, path: Path) -> Body:
+    return Body(body, path, bytearray(), 0, {}, {}, {}, None)
+
+
+def _with(scope: S, attempts: dict[int, Attempt]) -> S:
+    """While a fork tells the rounds of a loop that it has kept, the result of that loop is not among what it has."""
+    loops = {segment for segment, attempt in attempts.items() if attempt.stage == Stage.LOOP}
+    brought = scope.brought and {at: each for at, each in scope.brought.items() if at not in loops}
+    return replace(scope, attempts=attempts, brought=brought)
 
 
 def _passing(entry: Entry) -> Attempt | None:

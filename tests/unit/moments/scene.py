@@ -6,14 +6,19 @@ import json
 from dataclasses import replace
 from datetime import UTC, datetime
 
+import msgspec
+
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.replay.evaluating import Evaluate, FindFirst
+from node.coordinator.replay.forking.job import MakeFork
 from node.coordinator.replay.moment import ShowMoment
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
+from node.coordinator.run.moves import Inherited
 from node.coordinator.state.journal import expand
-from node.coordinator.state.state import encode_execution
-from tests.features.migrations.play import Play, compiled
+from node.coordinator.state.state import decode_execution, encode_execution
+from node.coordinator.state.tables import encode
+from tests.features.migrations.play import TENANT, Play, compiled
 from tests.replaying import Witness, WitnessReading
 from workflow import codec
 from workflow.steps.base import HttpResponse
@@ -60,9 +65,10 @@ class Kept(WitnessReading):
 class Scene(Play):
     """`live`: by the number of its events, the view that execution x had first with so many."""
 
-    def __init__(self, *versions, http=None, seed=0, watches=True):
+    def __init__(self, *versions, http=None, seed=0):
         super().__init__(http or Answers(), seed)
-        self.witness, self.live, self.watches = Witness(), {}, watches
+        self.witness, self.live = Witness(), {}
+        self.shown = "x"
         self.reading = Kept(self.witness)
         self._services = replace(self._services, now=lambda: datetime.fromtimestamp(self.now, UTC))
         self.machine.do = self._apply
@@ -72,12 +78,8 @@ class Scene(Play):
         self.now += 0.001
         fx = apply(self.state, c.Batch(self.now, 0.5, 0, [command]))
         self.reading.timelines.clear()
-        if self.watches or fx.finished:
-            self.witness.note(self.state, fx)
-        else:
-            for each in fx.moves:
-                self.witness.moved[each[0]].append(each)
-        for x in [x for x in fx.touched if x.id == "x" and self.watches]:
+        self.witness.note(self.state, fx)
+        for x in [x for x in fx.touched if x.id == "x"]:
             plan = self.state.definitions[x.plan].plan
             self.live.setdefault(len([*expand(x.journal, plan)]), view_of(x, plan, nobody_runs, steps=True))
         return fx
@@ -90,22 +92,35 @@ class Scene(Play):
     def retry(self):
         return self.do(c.Revive("x", encode_execution(self.x()), "ann", "", ""))
 
+    def fork(self, at, inputs=None):
+        """From here on the fork, y, is shown."""
+        definition = self.state.definitions[self.x().plan]
+        context = self.x().context if inputs is None else codec.encode(from_json(inputs))
+        job = MakeFork("x", definition.payload, encode(definition.plan), context, at, has_inputs=bool(inputs))
+        made = job.answer(self.reading)
+        record = encode_execution(msgspec.structs.replace(decode_execution(made.record), id="y"))
+        inherited = msgspec.msgpack.decode(made.inherited, type=Inherited)
+        self.do(c.ForkAt("y", record, "", TENANT, "ann", "", at=at, inherited=inherited))
+        self.shown = "y"
+
     def redrive(self, edited):
         self.do(c.RedriveLetters(list(self.state.deadletters.letters), codec.encode(from_json(edited))))
 
     def seq(self, type, step=None, path=None, nth=0):
         """Of an event."""
-        found = [e for e in self.events() if (e.type, e.step) == (type, step) and path in (None, e.path)]
+        found = [
+            e for e in self.events(self.shown) if (e.type, e.step) == (type, step) and path in (None, e.path)
+        ]
         return found[nth].seq
 
     def at(self, at=None, path=None, step=None):
-        return self.reading.ask(ShowMoment("x", at, path, step))
+        return self.reading.ask(ShowMoment(self.shown, at, path, step))
 
     def value(self, expression, at=None, path=None, step=None):
-        return plain(self.reading.ask(Evaluate("x", expression, at, path, step)).value)
+        return plain(self.reading.ask(Evaluate(self.shown, expression, at, path, step)).value)
 
     def first(self, expression, at=None, path=None, step=None):
-        return self.reading.ask(FindFirst("x", expression, at, path, step))
+        return self.reading.ask(FindFirst(self.shown, expression, at, path, step))
 
 
 def plain(encoded):

@@ -23,7 +23,6 @@ TOLD = {
     "step_skipped": {"skipped"},
     "step_failed": {"failed", "outcome_unknown"},
     "step_waiting": {"waiting"},
-    "step_dead_lettered": {"waiting"},
     "step_scheduled": {"queued", "waiting"},
 }
 ENDS = {f"execution_{status}": status for status in ("completed", "failed", "cancelled", "terminated")}
@@ -34,12 +33,15 @@ def check_event(moment):
     assert view.status == ENDS[event.type] if event.type in ENDS else view.status not in ENDS.values()
     assert (view.finished_at is not None) == (event.type in ENDS)
     assert moment.path == event.path
-    found = [step.status for step in view.steps if (step.id, step.path) == (event.step, event.path)]
+    steps = {(step.id, step.path): step for step in view.steps}
     is_of_loop = event.detail.get("place", "").count("[") > len(event.path)  # under the name of a step in it
-    if event.type in TOLD and not is_of_loop:
-        assert len(found) == 1
-        is_over = event.detail.get("waits_for") == "loop" and found == ["queued"]  # all its rounds were kept
-        assert found[0] in TOLD[event.type] or is_over, event
+    if event.type == "step_dead_lettered":
+        assert f"dead letter {event.detail['dead_letter']}" in [step.waits_for for step in view.steps]
+    elif event.type in TOLD and not is_of_loop:
+        status = steps[event.step, event.path].status
+        is_over = event.detail.get("waits_for") == "loop" and status == "queued"  # all its rounds were kept
+        is_stopped = status == "cancelled" and view.error is not None  # by a limit, which no event tells
+        assert status in TOLD[event.type] or is_over or is_stopped, event
     if event.type == "step_completed":
         assert event.step in view.node_results
 
@@ -74,10 +76,26 @@ async def test_each_moment_of_a_drawn_workflow_is_what_a_reader_saw_and_what_its
             check_step(scene, moment)
 
 
+@pytest.mark.parametrize("seed", range(120 if IS_SOAK else 4))
+async def test_a_fork_shows_what_it_has_kept_as_its_origin_did(seed):
+    rng, http = random.Random(seed), Answers(refuses=[400])
+    scene = await Scene(valid(drawn, rng, http), http=http, seed=seed).played()
+    scene.fork(rng.randint(3, len(scene.events())))
+    await scene.run()
+    assert scene.at().view == scene.view("y")
+    for event in scene.events("y"):
+        moment = scene.at(event.seq, step=event.step if event.type == "step_completed" else None)
+        check_event(moment)
+        assert (moment.item is not None) == bool(event.path), event
+        if event.type == "step_completed":
+            check_step(scene, moment)
+    assert {each.status for each in scene.at().rounds} <= {"completed", "failed"}
+
+
 def check_step(scene, moment):
     """The expression of a step gives its result once more; each name of what it got gives that."""
     event, values = moment.event, moment.step_values
-    sight = Sight(scene.reading, "x")
+    sight = Sight(scene.reading, scene.shown)
     step = sight.step(sight.place(event.seq, None, None))
     if step.type == "expression":
         assert scene.value(step.step.data["expression"], event.seq - 1) == plain(values.gave)

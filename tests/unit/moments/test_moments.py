@@ -374,3 +374,12 @@ async def test_beyond_its_recording_an_execution_says_how_far_that_reaches():
     scene.do(c.Cancel("nobody", ""))
     with pytest.raises(NotRecorded, match="no recording"):
         scene.first("true")
+
+
+async def test_a_fork_with_other_inputs_has_the_old_rounds_and_the_new_inputs():
+    scene = await Scene(order()).played()
+    scene.fork(scene.seq("step_completed", "discount", (1,)), {"voucher": 5})
+    await scene.run()
+    rounds = [scene.value("[item.total, node.discount.total]", path=(n,)) for n in range(4)]
+    assert (rounds, plain(scene.at(1).inputs)) == ([[30, 15], [27, 12], [12, 7], [40, 35]], {"voucher": 5})
+    assert results(scene.at(2)) == {}
