@@ -229,6 +229,9 @@ async def _target(coordinator: Coordinator, origin: Execution, own: Program, ope
     """Another one passes the checks of a start; one that is sent along has the rights of one that is."""
     state, caller, tenant = coordinator.replica.state, current_caller(), origin.tenant
     if operation.workflow is not None:
+        coordinator.rights.check_workflow(
+            origin.workflow_id, also=Permission.READ
+        )  # its steps get the values
         compiled = await coordinator._definitions.compiled(operation.workflow)
         request = StartRequest(
             execution_id=operation.id, workflow=operation.workflow, tenant=tenant, by=caller

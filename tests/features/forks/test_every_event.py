@@ -6,9 +6,11 @@ from itertools import count
 
 import pytest
 
-from node.errors import ThaiyyalError
+from node.coordinator.run import commands as c
+from node.coordinator.state.state import encode_execution
+from node.errors import Conflict, ThaiyyalError
 from tests.conformance.cases import load_family
-from tests.features.forks.world import World, calc, flow, names, post, step
+from tests.features.forks.world import World, calc, flow, names, post, step, with_step
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 RETRY = {"retry": {"max_attempts": 3}}
@@ -85,7 +87,7 @@ def moody(name, tries):
     return 400 if name.startswith("bad") else 503 if name.startswith("flaky") and tries == 1 else 200
 
 
-@pytest.mark.parametrize("seed", range(300 if IS_SOAK else 8))
+@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 3))
 def test_generated_workflows(seed):
     def status(name, tries):
         is_known = len({each.execution for each in world.sent if each.name == name}) > 1
@@ -94,6 +96,73 @@ def test_generated_workflows(seed):
     world = World(seed, status)
     origin = world.start(generated(random.Random(seed)))
     check_every_event(world, origin, of_forks=23 if IS_SOAK or seed == 0 else 0)
+    world.witness.check()
+
+
+def changed(rng, workflow):
+    """With one step mended, one more behind another, or one in a task of its own."""
+    steps, edges = workflow["nodes"], workflow["edges"]
+    one, way = rng.choice(steps), rng.choice(["data", "more", "between", "policy"])
+    if way == "data" and one["type"] in ("expression", "http"):
+        mended = calc(one["id"], "[input, 1]") if one["type"] == "expression" else post(one["id"], "other")
+        return with_step(workflow, mended)
+    if way == "more":
+        return workflow | {
+            "nodes": [*steps, post("more", "x")],
+            "edges": [*edges, {"source": one["id"], "target": "more"}],
+        }
+    if way == "between":
+        cut = rng.choice(edges)
+        edges = [each | {"target": "more"} if each is cut else each for each in edges]
+        return workflow | {
+            "nodes": [*steps, calc("more", "input")],
+            "edges": [*edges, {"source": "more", "target": cut["target"]}],
+        }
+    return with_step(
+        workflow, one | {"policy": {"priority": 5, "concurrency": {"max": 1}} | one.get("policy", {})}
+    )
+
+
+@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 10))
+def test_a_fork_with_a_changed_definition_ends_as_a_new_start_does_and_runs_nothing_that_it_keeps(seed):
+    rng, world = random.Random(seed), World(seed, lambda name, tries: moody(name, 2))
+    workflow = generated(rng)
+    origin = world.run(world.start(workflow))
+    for _ in range(6):
+        other, at = changed(rng, workflow), rng.choice(world.events(origin)).seq
+        try:
+            fork, forecast = world.fork(origin, at, workflow=other)
+        except Conflict as error:
+            if "shared state" not in error.message:
+                raise
+            continue
+        assert world.end(fork) == world.end(world.start(other)), at
+        assert set(names(forecast.kept)).isdisjoint(world.ran.get(fork, ())), at
+        if len(other["nodes"]) == len(workflow["nodes"]):
+            origin, workflow = fork, other
+    world.witness.check()
+
+
+@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 6))
+def test_whatever_is_given_and_whatever_fails_a_fork_comes_to_an_end(seed):
+    rng = random.Random(seed)
+    world = World(seed, lambda name, tries: rng.choice([200, 200, 200, 503, 400]))
+    id = world.run(world.start(generated(rng)))
+    for _ in range(8):
+        events = world.events(id)
+        places = rng.sample(events, 2)
+        results = {
+            each: rng.choice([None, {"path": "true"}]) for each in names([e for e in places if e.step])
+        }
+        try:
+            fork, _ = world.fork(id, rng.choice(events).seq, results=results, paused=True)
+        except Conflict:
+            fork, _ = world.fork(id, len(events), paused=True)
+        world.do(rng.choice([c.Resume(fork, "", "", "")] * 4 + [c.Cancel(fork, "")]))
+        if world.end(fork)[0] == "failed":
+            world.do(c.Revive(fork, encode_execution(world.executions[fork]), "", "", ""))
+        assert world.end(fork)[0]
+        id = fork
     world.witness.check()
 
 

@@ -22,6 +22,7 @@ from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.journal import expand
 from node.coordinator.state.levels import LEVEL
 from node.coordinator.state.state import Stage, State, decode_execution, encode_execution
+from node.features import schema
 from tests.replaying import Witness, WitnessReading
 from workflow import codec
 from workflow.execute import run_segment
@@ -94,7 +95,7 @@ class World:
     """`status(name, tries)` is what the server answers; it gives the body back. Tasks run in an order of chance."""
 
     def __init__(self, seed=0, status=lambda name, tries: 200):
-        self.state, self.witness, self.now = State(), Witness(), 1_800_000_000.0
+        self.state, self.witness, self.now = State(schema().tables), Witness(), 1_800_000_000.0
         self.state.level = LEVEL
         self.reading = _Reading(self.witness)
         self.executions, self.sent, self.ran = {}, [], {}

@@ -46,6 +46,7 @@ def forecast_of(
         SentBefore(each.step, each.path, begun[each.step, each.path])
         for each in runs
         if (each.step, each.path) in begun
+        and (each.step, each.path) not in keeping.resumed
         and (flow.effect_of(each.step) == "write" or flow.steps[each.step].type == _CHILD)
     ]
     stale = [each for each in kept if each.stale]

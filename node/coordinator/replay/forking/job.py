@@ -29,7 +29,7 @@ from node.coordinator.state.state import (
     decode_execution,
     encode_execution,
 )
-from node.errors import Conflict, NoSuchEvent, NotRecorded
+from node.errors import Conflict, NoSuchEvent, NotFound, NotRecorded
 from node.values.fields import Plain
 from node.values.marked import has_marks
 from node.values.references import fields_of, text_of_element
@@ -196,7 +196,7 @@ def _changed_inputs(reading: Reading, old: bytes | None, new: bytes | None) -> l
             return not (is_opaque(one) or is_opaque(other)) or repr(reading.opened(one)) != repr(
                 reading.opened(other)
             )
-        except Conflict:
+        except (Conflict, NotFound):  # its payload is gone
             return True
 
     names = [name for name in before | after if differs(before.get(name), after.get(name))]

@@ -124,6 +124,8 @@ class Past:
 
     def _cut_beginning(self, events: list[ExecutionEvent], at: int) -> None:
         """Without what the history of a fork tells after this event."""
+        self.ended.clear()
+        self.under_way.clear()
         for event in reversed(events[at:]):
             place = event.step or "", event.path
             if event.type in ("step_completed", "step_failed", "step_skipped"):

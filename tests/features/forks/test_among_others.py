@@ -1,0 +1,125 @@
+"""Forks from events where they meet migrations, budgets, agreements, older members and what is gone."""
+
+import random
+
+import pytest
+from msgspec.structs import replace
+
+from node.coordinator.run import commands as c
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.budgets import Terms
+from node.coordinator.state.commands import Own
+from node.coordinator.state.state import Gate
+from node.errors import Conflict, NotRecorded
+from node.features.cost.budgets.state import JudgeBudgets, LetGoHeld, PutBudget, Verdict
+from node.features.migrations.bridge import Versions, bridge_of
+from node.features.migrations.fitting import Fit
+from node.features.migrations.inputs import Given
+from node.features.migrations.moving import move
+from node.features.migrations.reasons import DoesNotFit
+from tests.decisions_rig import ask, deciding
+from tests.features.forks.test_every_event import IS_SOAK, generated, moody
+from tests.features.forks.test_keeping import ORDER, ordered
+from tests.features.forks.world import World, calc, flow
+
+ADA, EVE = "ada admins", "eve admins contractors"
+KEY = "default", "", "day"
+
+
+class Migrate(Own, frozen=True):
+    """One execution of which nothing runs."""
+
+    id: str
+    versions: Versions
+
+    def apply(self, t: Transition) -> None:
+        x = t.state.executions[self.id]
+        move(t, x, self.versions, Fit(t.state, x, self.versions, resend_unknown=False), Given(), 2)
+
+
+@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 5))
+def test_a_fork_migrates_and_is_forked_from_before_and_after_that(seed):
+    rng, world = random.Random(seed), World(seed, lambda name, tries: moody(name, 2))
+    workflow = generated(rng)
+    origin = world.run(world.start(workflow))
+    shifted = workflow | {"nodes": [calc("a", "0"), *workflow["nodes"]]}  # all its steps have other numbers
+    old, new = world.put(workflow), world.put(shifted)
+    programs = [world.state.definitions[each.plan].program for each in (old, new)]
+    end = world.end(world.start(shifted))
+    for event in rng.sample(world.events(origin)[:-1], 4):
+        fork, forecast = world.fork(origin, event.seq, paused=True)
+        if world.executions[fork].status:
+            continue
+        try:
+            world.do(Migrate(fork, Versions(*programs, bridge_of(old.whole(), new.whole()))))
+        except DoesNotFit:
+            continue
+        world.do(c.Resume(fork, "", "", ""))
+        assert world.end(fork) == end, event
+        assert len(world.sent_by(fork)) == len(forecast.writes_again), event
+        for later in rng.sample(world.events(fork), 3):
+            assert world.end(world.fork(fork, later.seq)[0]) == end, (event, later)
+    world.witness.check()
+
+
+def test_a_budget_holds_a_fork_in_the_middle_of_a_loop():
+    world = World()
+    origin = ordered(world)
+
+    def judge(status):
+        verdict = Verdict(KEY, world.state.budgets[KEY].revision, status, world.now + 1000, None)
+        world.do(JudgeBudgets(world.now, [verdict]))
+
+    world.do(PutBudget(KEY, Terms("1"), 0, "ann"))
+    judge("used_up")
+    fork, _ = world.fork(origin, world.event(origin, "step_started", "discount[2]"))
+    assert world.executions[world.run(fork)].gate == Gate.BUDGET
+    judge("free")
+    world.do(LetGoHeld([fork]))
+    assert (world.end(fork), world.sent_by(fork)) == (world.end(origin), ["basket[3]", "charge"])
+    world.witness.check()
+
+
+def test_a_recording_that_has_ended_early_is_forked_as_far_as_it_reaches_and_later_writes_are_named():
+    world = World()
+    origin = ordered(world)
+    del world.witness.moved[world.executions[origin].recording][4:]
+    last = world.witness.timeline(origin).last
+    with pytest.raises(NotRecorded, match=f"reaches to event {last}"):
+        world.make(origin, last + 1)
+    fork, forecast = world.fork(origin, last)
+    assert world.end(fork) == world.end(origin)
+    assert len(forecast.writes_again) == len(world.sent_by(fork)) == 4
+
+
+def test_the_refusal_says_that_the_definition_is_gone():
+    world = World()
+    x, definition = world.witness.latest[world.executions[ordered(world)].recording]
+    world.witness.latest[x.recording] = x, replace(definition, payload=b"")
+    with pytest.raises(Conflict, match=r"definition of execution x0 is not kept any more"):
+        world.make(x.id, 3, workflow=ORDER)
+
+
+async def forking(node):
+    body = {"workflow": flow([calc("one", "1")]), "wait_s": 20}
+    return f"/v1/executions/{(await ask(node, ADA, 'POST', '/v1/executions', body))[1]['id']}/fork"
+
+
+async def test_a_fork_waits_for_an_agreement_and_its_dry_run_does_not(tmp_path):
+    rule = 'forbid (principal in Group::"contractors", action == Action::"executions:operate", resource);'
+    async with deciding(tmp_path) as node:
+        path = await forking(node)
+        await ask(node, ADA, "PUT", "/v1/access/rules", {"text": f'@id("two") @agree("1 of finance") {rule}'})
+        status, forecast = await ask(node, EVE, "POST", path, {"at": 2, "dry_run": True})
+        assert (status, forecast["lines"]) == (200, ["keeps no result", "runs one"])
+        assert "waits_for" in (await ask(node, EVE, "POST", path, {"at": 2}))[1]
+        assert node.level2.engine.state.accepted == 1
+
+
+async def test_what_older_members_would_pass_over_waits_for_their_upgrade(tmp_path):
+    async with deciding(tmp_path, level=14) as node:
+        path = await forking(node)
+        for body in ({"at": 2}, {"from_step": "one", "paused": True}, {"from_step": "one", "dry_run": True}):
+            status, problem = await ask(node, ADA, "POST", path, body)
+            assert (status, "feature level 15" in problem["detail"]) == (409, True)
+        assert (await ask(node, ADA, "POST", path, {"from_step": "one"}))[0] < 300
