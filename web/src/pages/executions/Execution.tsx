@@ -99,8 +99,7 @@ export function ExecutionPage({ id }: { id: string }) {
   )
   // For an instant graph and panel stay at the moment before, and say so: then all of them change together.
   const held = sight.isAsking && !sight.isSlow ? sight.moment : undefined
-  const isEnd = sight.moment?.at === sight.moment?.events
-  const computed = held ?? (place.at !== undefined || isEnd ? sight.moment : undefined)
+  const computed = held ?? (place.at === undefined && sight.isAsking ? undefined : sight.moment)
   const seq = held?.at ?? place.at
   const past = seq !== undefined && (seq !== events.length || !isWhole || isLive)
   const step = chosen && (held?.step_values?.step ?? chosen)

@@ -9,7 +9,7 @@ import { isTyping } from "../../../parts/typing"
 import { keyOf } from "../replay"
 import type { Sought } from "./shapes"
 import { stepFrom } from "./stepping"
-import { toldChange, toldProblem, toldReach } from "./told"
+import { toldChange, toldProblem } from "./told"
 import type { Sight } from "./useMoment"
 
 const CHANGES_MAX = 6 // more do not fit into a line
@@ -114,9 +114,7 @@ function Remark({ sight, seq, onOrigin }: Pick<SliderProps, "sight" | "seq" | "o
   }
   if (sight.isSlow) return <span role="status">Computing this moment…</span>
   if (seq === undefined)
-    return moment && moment.last_event < moment.events && !isAsking ? (
-      <span role="status">{toldReach(moment.last_event, moment.exact_until)}.</span>
-    ) : (
+    return (
       <span className="keys">
         <kbd>←</kbd> <kbd>→</kbd> one event, with <kbd>Shift</kbd> one step
       </span>

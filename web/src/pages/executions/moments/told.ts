@@ -16,7 +16,7 @@ export const toldChange = ({ before, after }: Change, width = 24) =>
 export const changesIn = ({ changed }: Moment, path: number[]) =>
   new Map(changed.filter((one) => isWithin(path, one.path)).map((one) => [canonical(one.name), one]))
 
-export function toldReach(last: number, exactUntil: number | null | undefined): string {
+function toldReach(last: number, exactUntil: number | null | undefined): string {
   if (exactUntil)
     return `From event ${count(exactUntil)} on, what is computed differs from the history, so it is not shown`
   return last ? `The recording reaches to event ${count(last)}` : "This execution has no recording"

@@ -1,7 +1,7 @@
 /** The state at an event, as the node computes it. */
 
 import { useEffect, useMemo, useState } from "react"
-import { at, type Problem } from "../../../api"
+import { at, Problem } from "../../../api"
 import { useReader } from "../../../masks/Showing"
 import { type Question, useLatest } from "./latest"
 import type { Moment } from "./shapes"
@@ -10,6 +10,7 @@ import type { Moment } from "./shapes"
 const PATIENCE_MS = 400
 
 export interface Wanted {
+  /** `last`: the end of the history, and no event before it. */
   at: number | "last"
   step?: string
   round?: number[]
@@ -34,17 +35,26 @@ export function useMoment(id: string, wanted: Wanted | undefined, edition: strin
   const [tries, setTries] = useState(0)
   const [bound, setBound] = useState<{ edition: string; problem: Problem }>()
   const last = bound?.edition === edition ? Number(bound.problem.fields.last_event ?? 0) : Infinity
-  const isBeyond = !!wanted && (wanted.at === "last" ? last === 0 : wanted.at > last)
+  const isBeyond = !!wanted && (wanted.at === "last" ? last < Infinity : wanted.at > last)
   const query = new URLSearchParams({
     ...(wanted?.step && { step: wanted.step }),
     ...(wanted?.round?.length && { path: wanted.round.join(".") }),
   })
   const path = wanted && !isBeyond && `${at("executions", id, "at", `${wanted.at}`)}?${query}`
-  const question = useMemo(
-    () =>
-      path ? Object.assign((signal: AbortSignal) => reader.get<Moment>(path, signal), { reader }) : undefined,
-    [path, reader, tries, wanted?.at === "last" && edition],
-  )
+  const question = useMemo(() => {
+    if (!path) return undefined
+    const ask = async (signal: AbortSignal) => {
+      const found = await reader.get<Moment>(path, signal)
+      const { last_event, exact_until } = found
+      if (wanted.at === "last" && found.at < found.events)
+        throw new Problem(409, "not_recorded", "The end is not recorded.", "", [], {
+          last_event,
+          exact_until,
+        })
+      return found
+    }
+    return Object.assign(ask, { reader })
+  }, [path, reader, tries, wanted?.at === "last" && edition])
   const { outcome, answered } = useLatest(question)
   const own = outcome?.question === question ? outcome : undefined
   const isAsking = !!question && (!own || !!own.isPassing)

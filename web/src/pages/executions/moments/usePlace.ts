@@ -7,6 +7,7 @@ import { refine, useRoute } from "../../../route"
 import { pathIn, seqIn } from "./stepping"
 
 const WRITE_MS = 300
+const AT_ONCE_MAX = 5 // after a rest: clicks are not held back
 
 export interface Place {
   /** None: the present. */
@@ -29,15 +30,17 @@ export function usePlace(): [Place, (changes: Place) => void] {
   // What a link or the browser's buttons bring meanwhile counts more.
   const [ahead, setAhead] = useState<{ of: string; place: Place }>()
   const waiting = ahead?.of === address ? ahead.place : undefined
-  const writtenAt = useRef(-Infinity)
+  const freeAt = useRef(-Infinity)
   useEffect(() => {
     if (!waiting) return setAhead((now) => (now?.of === address ? now : undefined))
+    const from = location.hash.split("?")[0]
     const write = () => {
-      writtenAt.current = performance.now()
+      if (location.hash.split("?")[0] !== from) return // the page is being left
+      freeAt.current = Math.max(freeAt.current, performance.now() - AT_ONCE_MAX * WRITE_MS) + WRITE_MS
       refine(queryOf(waiting))
       flushSync(() => setAhead(undefined)) // the next key finds the page as its address has it
     }
-    const timer = setTimeout(write, writtenAt.current + WRITE_MS - performance.now())
+    const timer = setTimeout(write, Math.max(0, freeAt.current - performance.now()))
     return () => clearTimeout(timer)
   }, [waiting, address])
   const place = waiting ?? written
