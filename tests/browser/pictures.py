@@ -1,6 +1,6 @@
 """Make the pictures of docs/features/console.md: every page, light and dark, of a real cluster with a scene on it.
 
-    python -m tests.browser.pictures [docs/console [cost]]      # with `cost`: only those of that page
+    python -m tests.browser.pictures [docs/console [cost|moment]]      # with a name: only those of that page
 
 They are part of the documentation, and no test: look at each before it is committed.
 """
@@ -20,6 +20,7 @@ from node.identity.master_keys import new_key_text
 from tests.browser.asking import ask
 from tests.browser.conftest import CHROMIUM, WAIT_MS, login
 from tests.browser.cost_scene import PRICES, oversize, running_out, spending
+from tests.browser.moment_scene import event_of, place_order
 from tests.browser.scene import CUSTOMER, OPTIONS, fill, govern, plan, refund, release, trade
 from tests.browser.shop_scene import shop
 from tests.cluster_process import running_cluster
@@ -80,9 +81,36 @@ def master_key(folder: Path) -> tuple[str, str]:
 def main() -> None:
     folder = Path(sys.argv[1] if len(sys.argv) > 1 else "docs/console")
     folder.mkdir(parents=True, exist_ok=True)
-    if sys.argv[2:] != ["cost"]:
-        of_the_shop(folder)
-    of_cost(folder)
+    makers = {"shop": of_the_shop, "cost": of_cost, "moment": of_a_moment}
+    for name in sys.argv[2:] or makers:
+        makers[name](folder)
+
+
+def of_a_moment(folder: Path) -> None:
+    """A wrong value in a loop, and its origin."""
+    with (
+        tempfile.TemporaryDirectory() as data,
+        ledger() as sink,
+        running_cluster(Path(data), voters=1, options=("--allow-http", "--allow-localhost")) as cluster,
+        cluster.client() as client,
+        sync_playwright() as running,
+    ):
+        id, address = place_order(client, sink.url("charges")), cluster.leader().address
+        seq = event_of(client, id, "step_completed", "discount", 2)
+        browser = running.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        for theme in ("light", "dark"):
+            page = browser.new_page(
+                base_url=address, viewport=SIZE, color_scheme=theme, device_scale_factor=1.5
+            )
+            page.set_default_timeout(WAIT_MS)
+            page.goto(login(address))
+            page.locator("main h1").wait_for()
+            page.goto(f"/#/executions/{id}?at={seq}&step=discount")
+            page.get_by_title("Origin of node.discount.total").click()
+            page.get_by_role("region", name="Origin").get_by_role("link").first.wait_for()
+            page.wait_for_timeout(1000)
+            take(page, folder / f"moment-{theme}.webp")
+        browser.close()
 
 
 def of_cost(folder: Path) -> None:
