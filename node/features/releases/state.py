@@ -270,7 +270,8 @@ class CountSlow(Own, frozen=True, tag=307):
         for id in self.ids:
             x = t.state.executions.get(id)
             if x is not None and x.release:
-                t.touch(x)
+                t.state.changing(x)  # not `touch`: at a gate it would count as one that comes for a slot
+                t.want_image(x)
                 count_slow(t, x)
 
 

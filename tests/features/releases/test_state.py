@@ -4,16 +4,21 @@ import random
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands import workflows
 from node.coordinator.run.commands.workflows import Registering
 from node.coordinator.state.effects import Refused
+from node.coordinator.state.levels import RECORDING_LEVEL
 from node.coordinator.state.releases import Tally, Terms
+from node.coordinator.state.state import decode_execution
 from node.coordinator.state.workflows import Mover, draw_of, resolve
 from node.features.releases import judge
 from node.features.releases import state as r
-from tests.unit.coordinator.plans import Machine, chain, done, failed
+from tests.unit.coordinator.plans import Machine, chain, done, failed, put
+from tests.unit.coordinator.plans import start as starting
+from workflow.messages import Concurrency
 
 PLANS = [chain(count) for count in range(1, 6)]
 ANN = Mover("ann")
@@ -72,6 +77,21 @@ def test_each_execution_counts_once_and_only_those_of_the_label():
     m.report(xs["hung"], 0, failed())
     m.report(xs["late"], 0, done(PLANS[0], 0))
     assert judge.counted(m.state, "w", workflow.release)[1] == Tally(1, 1, 0, 1, 2, 1)
+
+
+@pytest.mark.parametrize("level", [RECORDING_LEVEL - 1, RECORDING_LEVEL])
+def test_one_that_is_counted_as_slow_at_its_gate_takes_no_slot_from_a_start_in_the_same_batch(level):
+    m, _ = releasing(10_000)
+    m.state.level = level
+    queueing = replace(chain(6), concurrency=Concurrency(1))
+    rejecting = replace(chain(7), concurrency=Concurrency(2, None, "reject"))
+    m.do(put(queueing), put(rejecting))
+    m.start(queueing, "runs", workflow_version=2, label="live")
+    waits = m.start(queueing, "waits", workflow_version=2, label="live")
+    fx = m.do(r.CountSlow(["waits"]), starting(rejecting, "new"))
+    assert not isinstance(fx.answers[1], Refused)
+    images = [move for recording, _, move in fx.moves if recording == waits.recording]
+    assert [decode_execution(each.record).release for each in images] == [0] * (level == RECORDING_LEVEL)
 
 
 def test_a_release_watches_one_more_interval_after_all_starts_have_moved():
