@@ -1,0 +1,45 @@
+"""A recording leans on the record, which retries and migrations change."""
+
+from node.coordinator.run import commands as c
+from node.coordinator.run.moves import Before
+from node.coordinator.state.state import encode_execution
+from tests.features.migrations.play import ALONE, signal, value
+from tests.features.migrations.test_rule import chain, shifted
+from tests.replaying import timeline_of
+from tests.unit.moments.scene import Scene
+
+
+def version(last):
+    return chain(value("a", "7"), signal("go"), value("b", "8", ALONE), signal("on"), value("c", last, ALONE))
+
+
+async def migrated_and_retried_twice():
+    scene, fails = Scene(), "inputs.n / 0"
+    second = shifted(version(fails))
+    scene.register(version(fails), second, {**second, "nodes": [value("B"), *second["nodes"]]})
+    scene.start(n=1)
+    for to, name in ((2, "go"), (3, "on")):
+        await scene.rest()
+        assert (await scene.migrate(to)).moved == 1
+        await scene.rest()
+        scene.send(name)
+    for _ in range(2):
+        await scene.run()
+        assert scene.x().status == "failed"
+        scene.do(c.Revive("x", encode_execution(scene.x()), "ann", "", ""))
+    await scene.run()
+    return scene
+
+
+async def test_wherever_it_is_cut_it_shows_the_states_of_then_or_none():
+    witness = (await migrated_and_retried_twice()).witness
+    assert witness.check()
+    [(recording, (x, definition))] = witness.latest.items()
+    moved, states = witness.moved[recording], witness.states[recording]
+    migrations = [number + 1 for _, number, move in moved if isinstance(move, Before) and move.control]
+    for count in range(len(moved)):
+        timeline = timeline_of(x, definition, moved[:count])
+        shown = count if count >= migrations[1] else migrations[0] if count >= migrations[0] else 0
+        assert (len(timeline.turns), timeline.exact_until) == (shown, None)
+        for moves in [moves for moves in states if moves <= shown]:
+            assert encode_execution(timeline.after(moves - 1)) == states[moves]
