@@ -48,6 +48,8 @@ class How:
     read: Callable[[Any, Asking], Reading[Any]] | None = None
     size: Callable[[Json], int] | None = None
     """For the cost, where `first` and `last` do not say it: how many objects it gives, beside those counted above."""
+    cost: int = 1
+    """Of each object that it reads."""
     is_first: bool = False
     """Nothing else is read before it has its value."""
 

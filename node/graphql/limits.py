@@ -19,6 +19,8 @@ subscription_bytes_max: Final = 64 * 1024
 """Of the variables of a subscription, which the node keeps for as long as that lasts."""
 LIST_SIZE: Final = 10
 """What the cost takes a list for that has no `first`."""
+COMPUTED_COST: Final = cost_max // LIST_SIZE
+"""Of what is computed from a recording: too much for a list without `first`, which may have any length."""
 
 # Of a query while it runs.
 query_s_max: Final = 10.0

@@ -147,6 +147,10 @@ TYPES: Final = {
     "NodePriceBody": "NodePrice",
     "PriceListMeter": "MeterPrice",
     "PriceListNode": "NodePrice",
+    "ForkForecastKept": "KeptResult",
+    "ForkForecastRun": "StepToRun",
+    "ForkForecastWritesAgain": "RepeatedWrite",
+    "MomentStepValuesGot": "MomentStepInput",
 }
 """By the schema, or by the name that its place gives it."""
 
@@ -154,6 +158,9 @@ PROPERTIES: Final = {
     ("Execution", "parent"): "parentId",
     ("Execution", "origin"): "originId",
     ("Workflow", "workflow"): "definition",
+    ("Moment", "id"): "executionId",  # caches would take all moments of an execution for one
+    ("OriginLine", "execution"): "executionId",
+    ("ForkForecast", "origin"): "originId",
 }
 """By schema and property."""
 

@@ -21,7 +21,7 @@ _READING: Final = frozenset({"executions:read", "workflows:read", "audit:read", 
 """Operations with these permissions change nothing, whatever their method."""
 _JSON: Final = "application/json"
 _EVENTS: Final = "application/cloudevents-batch+json"
-_IN_BODY: Final = "body."
+IN_BODY: Final = "body."
 
 
 class Operation:
@@ -91,8 +91,9 @@ class Operation:
             return
         arguments, self._convert = self._types.arguments(self._body, place)
         for prop, argument in arguments.items():
-            argument.out_name = _IN_BODY + prop
-            yield names.ARGUMENTS.get((self.name, prop)) or names.camel(prop), argument
+            argument.out_name = IN_BODY + prop
+            if prop not in without:
+                yield names.ARGUMENTS.get((self.name, prop)) or names.camel(prop), argument
 
     def request(self, given: Json, *, wants_masks: bool = False) -> Request:
         """Raises Failure."""
@@ -115,7 +116,7 @@ class Operation:
                 asked, body=msgspec.json.encode(given["events"]), content_type=_EVENTS
             )
         body = self._convert(
-            {name.removeprefix(_IN_BODY): value for name, value in given.items() if name.startswith(_IN_BODY)}
+            {name.removeprefix(IN_BODY): value for name, value in given.items() if name.startswith(IN_BODY)}
         )
         has_key = "idempotency_key" in body or "key" in body
         return msgspec.structs.replace(asked, body=msgspec.json.encode(body), has_key=has_key)

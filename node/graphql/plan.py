@@ -104,7 +104,10 @@ class Document:
             raise invalid(error) from None
         plan.cost = cost_of(plan, plan.root)
         if plan.cost > limits.cost_max:
-            found = f"the query costs {plan.cost}: the `first` of lists in lists are multiplied"
+            found = (
+                f"the query costs {plan.cost}: the `first` of lists in lists are multiplied, and what is computed "
+                f"from a recording counts as {limits.COMPUTED_COST}"
+            )
             raise refused(too_large(found, "cost_max", limits.cost_max, _LESS, plan.cost))
         return plan
 
@@ -316,5 +319,5 @@ def cost_of(plan: Plan, chosen: Chosen) -> int:
         else:
             usual = limits.LIST_SIZE if is_list_type(get_nullable_type(selected.definition.type)) else 1
             size = next((given[name] for name in _SIZES if given.get(name) is not None), usual)
-        cost += max(size, 1) * (is_read + below)
+        cost += max(size, 1) * (is_read * how.cost + below)
     return cost

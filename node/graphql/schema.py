@@ -6,7 +6,7 @@ from functools import cache
 
 from graphql import GraphQLField, GraphQLSchema, specified_directives
 
-from node.graphql import federation, live
+from node.graphql import federation, live, moments
 from node.graphql.failures import Json
 from node.graphql.links import Links
 from node.graphql.operations import operations_of
@@ -20,7 +20,8 @@ def schema_of(document: Json) -> GraphQLSchema:
     operations = operations_of(document, types)
     connections = Connections(types)
     links = Links(types, operations, connections)
-    by_hand = links.query()
+    by_hand = links.query() | moments.query(types, operations)
+    types.fields["Execution"]["moment"] = moments.of_execution(types, operations)
     roots: dict[bool, dict[str, GraphQLField]] = {True: {}, False: {}}
     for operation in sorted(operations.values(), key=lambda each: each.name):
         fields, name = roots[operation.is_query], operation.field_name
@@ -31,6 +32,7 @@ def schema_of(document: Json) -> GraphQLSchema:
         else:
             fields[name] = connections.field(operation) if operation.name in PAGED else operation.field()
     roots[False]["registerWorkflow"].type = links.version
+    roots[False] |= moments.mutation(types, operations)
     query = dict(sorted((roots[True] | by_hand | {"changesCursor": live.cursor_field()}).items()))
     query |= federation.query(types, links, cache(lambda: federation.text_of(schema)))
     schema = GraphQLSchema(

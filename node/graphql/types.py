@@ -1,7 +1,8 @@
 """Types of GraphQL for the JSON Schemas of the OpenAPI document.
 
-An object with properties is an object, one of several of them a union, a map a list of names and values, and whatever
-may be anything a `Value`. The schema of a property is only read here, when the type is made.
+An object with properties is an object, also one that extends another; one of several of them a union, a map a list of
+names and values, and whatever may be anything a `Value`. The schema of a property is only read here, when the type is
+made.
 """
 
 from __future__ import annotations
@@ -49,7 +50,11 @@ class Types:
     """Owner of all named types. `fields` of objects may be added to until a schema is made of them."""
 
     def __init__(self, schemas: Json) -> None:
-        self._schemas = schemas
+        self._schemas = dict(schemas)
+        self._bases: dict[tuple[str, str], str] = {}
+        """By schema and property: the schema that it has this from."""
+        for name in [name for name, each in schemas.items() if "allOf" in each]:
+            self._extend(name)
         self.fields: dict[str, dict[str, GraphQLField]] = {}
         self.interfaces: dict[str, list[GraphQLInterfaceType]] = {}
         self._named: dict[str, GraphQLNamedType] = {}
@@ -58,6 +63,15 @@ class Types:
         for (owner, prop), name in names.ENUMS.items():
             schema, _ = self.resolved(schemas[owner]["properties"][prop])
             self._enum(_choices(schema.get("items", schema)), name)
+
+    def _extend(self, name: str) -> None:
+        """One that is another one and more gets the properties of both, each with the type that it has there."""
+        (base, base_name), (more, _) = map(self.resolved, self._schemas[name]["allOf"])
+        self._bases |= {(name, prop): base_name for prop in base["properties"].keys() - more["properties"]}
+        self._schemas[name] = more | {
+            "properties": base["properties"] | more["properties"],
+            "required": base["required"] + more["required"],
+        }
 
     def resolved(self, schema: Json) -> tuple[Json, str]:
         """Without null and references, and the name that the document has for it, if any."""
@@ -111,9 +125,9 @@ class Types:
         made = self.object(name, {}, _about(schema, schema["properties"]))
         made.extensions["required"] = frozenset(schema.get("required", ()))
         for prop in schema["properties"]:
-            self.fields[name][names.PROPERTIES.get((place, prop)) or names.camel(prop)] = self.field(
-                schema, place, prop
-            )
+            base = self._bases.get((place, prop), place)
+            called = names.PROPERTIES.get((place, prop)) or names.PROPERTIES.get((base, prop))
+            self.fields[name][called or names.camel(prop)] = self.field(schema, base, prop)
         return made
 
     def field(self, owner: Json, place: str, prop: str) -> GraphQLField:

@@ -149,8 +149,11 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ("erasure", {"id": ids["erasure"]}),
         ("evaluateText", trial | {"text": "n is {{ inputs.n }}", "kind": "template"}),
         ("evaluateText", trial | {"text": "1 / 0", "kind": "expression"}),
+        ("evaluateAtMoment", {"id": ids["loop"], "expression": "[item, inputs]", "path": [1]}),
+        ("evaluateAtMoment", {"id": ids["loop"], "expression": "index == 1", "at": 2, "first": True}),
         ("executionDefinition", {"id": ids["labelled"]}),
         ("executions", {"status": "completed", "tag": "shop_id:7"}),
+        ("findOrigin", {"id": ids["loop"], "expression": "node.each"}),
         ("findPerson", {"subject": EMAIL}),
         ("history", {"id": ids["loop"]}),
         ("identity", {"workflow": "double", "step": "times"}),
@@ -159,6 +162,9 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ("marks", {"workflow": "calls"}),
         ("migration", {"id": "waits", "migration": ids["migration"]}),
         ("migrations", {"id": "waits"}),
+        *(("moment", {"id": ids[each]}) for each in ("fork", EMAIL)),
+        ("moment", {"id": ids["loop"], "path": [1], "step": "tell"}),
+        ("moment", {"id": ids["loop"], "at": 5, "path": []}),
         ("package", {"name": f"desk-{story.tenant}"}),
         ("personReads", {"subject": EMAIL}),
         ("planReach", {"text": 'permit (principal, action == Action::"connect", resource == Host::"a:1");'}),
@@ -426,13 +432,37 @@ def test_every_link_leads_to_what_the_routes_give(world: World, kind: str, name:
     linked, comparison, page = Linked(who), Comparison(who, MOVING), who.route(name, **given).sure()
     where, lines = ("approvals", page["approvals"]) if name == "decisions" else ("nodes", items_of(page))
     wanted = [linked.of(kind, each) for each in lines]
-    for link in sorted(LINKS[kind]):
+    for link in sorted(LINKS[kind] - {"moment"}):  # no query may have it for all: see below
         leads_to = fields_of(kind)[link].type
         size = {} if name == "decisions" else {"first": len(lines)}
         got = who.field(name, f"{{ {where} {{ {link} {all_of(leads_to)} }} }}", **given, **size).sure()[where]
         pairs = [(one[link], other[link]) for one, other in zip(got, wanted, strict=True)]
         none_of([each for pair in pairs for each in comparison.differences(leads_to, *pair, link)])
         assert any(one and (not is_connection(leads_to) or one["nodes"]) for one, _ in pairs), link
+
+
+def test_executions_lead_to_their_moments_as_many_as_a_query_may_have(world: World) -> None:
+    who, kind = world.stories[BY_FIELDS].viewer, fields_of("Execution")["moment"].type
+    selection = f"{{ nodes {{ id moment(at: 2) {all_of(kind)} }} }}"
+    found = who.field("executions", selection, first=9, status="completed").sure()["nodes"]
+    assert len(found) == 9
+    for each in found:
+        told = who.get(f"/v1/executions/{each['id']}/at/2")
+        none_of([*Comparison(who).differences(kind, each["moment"], told, each["id"])])
+    assert who.field("executions", selection, first=10).codes == {"too_large"}
+
+
+def test_a_refusal_about_a_moment_says_where_as_that_of_its_route_does(world: World) -> None:
+    story = world.stories[BY_FIELDS]
+    for name, given, prop in (
+        ("moment", {"at": 9999}, "last_event"),
+        ("evaluateAtMoment", {"expression": "1 + * 2"}, "position"),
+    ):
+        got, told = (
+            ask(name, id=story.ids["loop"], **given) for ask in (story.viewer.field, story.viewer.route)
+        )
+        problem = json.loads(told.text.partition(": ")[2])
+        assert (got.codes, json.loads(got.text)[0]["extensions"][prop]) == (told.codes, problem[prop])
 
 
 def test_a_step_has_the_lines_of_its_own_item_and_arguments_narrow_links_as_they_do_routes(

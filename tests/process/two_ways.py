@@ -34,7 +34,7 @@ Json = dict[str, Any]
 
 LINKS = {
     "Execution": {
-        *("events", "logs", "why", "definition", "workflow", "version"),
+        *("events", "logs", "why", "moment", "definition", "workflow", "version"),
         *("parent", "origin", "children", "deadLetters"),
     },
     "Step": {"logs"},
@@ -49,6 +49,11 @@ LINKS = {
 _RENAMED = {
     ("Execution", "parent"): "parentId",
     ("Execution", "origin"): "originId",
+    ("Moment", "id"): "executionId",
+    ("Moment", "parent"): "parentId",
+    ("Moment", "origin"): "originId",
+    ("OriginLine", "execution"): "executionId",
+    ("ForkForecast", "origin"): "originId",
     ("Workflow", "workflow"): "definition",
     ("WorkflowVersion", "workflow"): "definition",
 }
@@ -212,6 +217,11 @@ class Asker:
         method, path = route_of(name)
         entry = self.wire.paths[path][method.lower()]
         given = {argument.rstrip("_"): value for argument, value in given.items()}
+        if name == "moment":
+            given |= {"seq": given.pop("at", "last")}
+            given |= {"path": ".".join(map(str, given["path"]))} if "path" in given else {}
+        if name == "forecastFork":
+            given |= {"dry_run": True}
         target = re.sub(r"\{(\w+)\}", lambda part: quote(str(given.pop(part[1])), safe=""), path)
         known = [each["name"] for each in entry.get("parameters", ()) if each["in"] == "query"]
         if query := {each: _in_query(given.pop(each)) for each in known if each in given}:

@@ -53,7 +53,8 @@ class OriginBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 
 class EvaluateAtBody(OriginBody, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """As for `origin`. `first`: find the first event at which the expression holds, from `at` on."""
+    """`at`, `path` and `step` say where, as for the origin of a value. `first`: find the first event at which the
+    expression holds, from `at` on."""
 
     first: bool = False
 
@@ -69,7 +70,7 @@ class EvaluateAtBody(OriginBody, frozen=True, forbid_unknown_fields=True, kw_onl
             {"type": "string", "pattern": f"^{_PATH}$"},
             "A round of a loop, as 2 or 2.0; empty: outside all loops. Without it, that of the event.",
         ),
-        query("step", TEXT, "Adds `step_values`: what this step got and gave."),
+        query("step", TEXT, "Adds the values that this step got and gave."),
     ),
     problems=_PROBLEMS,
     thing=FOUND,

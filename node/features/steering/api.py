@@ -99,7 +99,7 @@ class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
 class ForkBody(Struct, frozen=True, forbid_unknown_fields=True):
     """`POST /v1/executions/{id}/fork`: from the state after the event `at`, or from a step, in a loop with its `path`.
     `inputs` replaces the inputs; `results` gives results, named like `discount[2]` in a loop. `workflow` or `version`
-    is another definition. `dry_run` says what would be kept and run."""
+    is another definition."""
 
     from_step: ShortText | None = None
     inputs: InputsObject | UnsetType = UNSET

@@ -127,6 +127,9 @@ def _sample(schema: dict[str, Any], rng: random.Random, faults: float, depth: in
             else _sample(each, rng, faults, depth + 1)
             for name, each in schema["properties"].items()
         }
+    if "allOf" in schema:
+        base, more = (_sample(each, rng, faults, depth) for each in schema["allOf"])
+        return base | more
     if choices := schema.get("anyOf") or schema.get("oneOf"):
         return _sample(rng.choice(choices), rng, faults, depth)
     if "enum" in schema:

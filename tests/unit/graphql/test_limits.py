@@ -90,6 +90,27 @@ def test_a_variable_cannot_bring_the_cost_over_its_limit_or_below_zero() -> None
     assert "cannot be below 0" in run(text, variables={"n": -5}).errors[0]["message"]
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "{ executions(first: 10) { nodes { moment { at } } } }",
+        "{ decisions { approvals { execution { moment { at } } } } }",
+        "subscription { changes { executions { moment { at } } } }",
+        *(
+            "{ " + " ".join(f'a{at}: {field}(id: "{at}"{more}) {{ at }}' for at in range(11)) + " }"
+            for field, more in (
+                ("moment", ""),
+                ("evaluateAtMoment", ', expression: "1", first: false'),
+                ("findOrigin", ', expression: "1"'),
+            )
+        ),
+    ],
+)
+def test_a_query_has_few_things_computed_from_recordings(text: str) -> None:
+    ran = run(text)
+    assert (ran.errors[0]["extensions"]["limit"], ran.asks) == ("cost_max", [])
+
+
 def test_a_list_of_nothing_makes_nothing_below_it_free() -> None:
     ran = run("{ executions(first: 0) { nodes { events(first: 20000) { nodes { seq } } } } }")
     assert ran.errors[0]["extensions"]["limit"] == "cost_max"

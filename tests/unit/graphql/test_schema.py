@@ -44,6 +44,9 @@ def resolved(given: dict) -> list[dict]:
     """What it may be, null aside."""
     if "$ref" in given:
         return resolved(SCHEMAS[given["$ref"].rpartition("/")[2]])
+    if "allOf" in given:
+        parts = [one for each in given["allOf"] for one in resolved(each)]
+        return [{"properties": {prop: it for each in parts for prop, it in each["properties"].items()}}]
     choices = [] if "properties" in given else given.get("anyOf") or given.get("oneOf") or []
     return [one for each in choices if each.get("type") != "null" for one in resolved(each)] or [given]
 
@@ -94,6 +97,7 @@ def test_every_parameter_and_every_property_of_a_body_is_an_argument() -> None:
         if body := entry.get("requestBody"):
             [given] = resolved(body["content"]["application/json"]["schema"])
             wanted |= {f"body.{prop}" for prop in given.get("properties", ())}
+        wanted -= {"body.dry_run"} if name == "forkExecution" else set()  # by the choice of the field
         assert wanted <= arguments, name
 
 
@@ -138,6 +142,10 @@ def test_each_property_of_each_answer_has_its_counterpart() -> None:
             properties, kind = answer.get("properties", {}), get_nullable_type(field.type)
             if "send_again" in properties and "id" not in properties:  # the error waits_for_agreement
                 continue
+            if name == "forkExecution" and (answer is SCHEMAS["ForkForecast"]) != (
+                kind.name == "ForkForecast"
+            ):
+                continue  # each answer has a field of its own
             if name in PAGED:
                 paged = PAGED[name]
                 found += lacking(properties[paged.items], kind.fields["nodes"].type, name, seen)
