@@ -33,6 +33,7 @@ from node.coordinator import engine as views
 from node.coordinator import feed, operations
 from node.coordinator.audit_log import index as audit_index
 from node.coordinator.leader import asking, marking, needs, unlocking
+from node.coordinator.replay.source import AnyMove
 from node.coordinator.run import commands
 from node.coordinator.state import (
     access,
@@ -58,7 +59,7 @@ from node.coordinator.state.connections import Connection
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.packages import KeptPackage
 from node.coordinator.state.releases import Counts
-from node.coordinator.state.store import audit, history, history_copy
+from node.coordinator.state.store import audit, history, history_copy, recording_rows
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.tables import Table
@@ -267,6 +268,8 @@ FAMILIES: Final[dict[str, Family]] = {
     "reports": Family((), (reporting._Wanted,)),
     "many": Family((), (engine.ManyCall,)),
     "feed": Family((), (feed.Piece, feed.Touched)),
+    "recordings": Family((AnyMove,), (recording_rows.RecordingsPage,)),
+    "forks": Family((), (operations.Fork, operations.Forecast, state.Kept, state.Brought)),
     "rules": Family((), (rights.RuleText, past.Past)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
     "gossip": Family((gossip.DatagramMessage, gossip.StreamMessage), (NodeMeta,)),
@@ -282,6 +285,11 @@ ELSEWHERE: Final = {
     "node.api.questions.Permitted",
     "node.coordinator.audit_log.segmenting.Asked",  # between a node and its own process
     "node.coordinator.audit_log.segmenting.Answer",
+    "node.coordinator.replay.process.messages.Chunk",
+    "node.coordinator.replay.process.messages.Given",
+    "node.coordinator.replay.source.Source",
+    "node.coordinator.run.moves.Move",  # what moves begin with
+    "node.coordinator.run.moves._OfStep",
     "node.coordinator.state.state._Run",  # what Execution and Body begin with
     "node.coordinator.state.commands.Command",  # and what commands do
     "node.coordinator.state.commands.Own",

@@ -25,6 +25,8 @@ import workflow
 from gossip.errors import Malformed
 from gossip.messages import decode_datagram, decode_stream
 from node.coordinator.run import commands
+from node.coordinator.run.moves import About
+from node.coordinator.state.recordings import Rules
 from node.features import schema
 from node.links.calls import Calls
 from node.links.settings import LinkClass, LinkSettings
@@ -143,6 +145,15 @@ def test_a_file_of_every_version_is_read(tmp_path: Path, name: str):
     entry = written[name]
     found = formats.FILES[name][1](tmp_path / name, bytes.fromhex(entry["bytes"]))
     assert_still_said(json.loads(json.dumps(found)), entry["is"], name)
+
+
+def test_what_a_recording_says_by_a_number_or_by_silence_keeps_its_meaning():
+    """No sample has these: rules leave their defaults out, and `Taken.about` is a plain number."""
+    rules = msgspec.msgpack.decode(msgspec.msgpack.encode([15]), type=Rules)
+    then = (15, 200_000, 3, 100, 1_000_000, 28 << 20, 10_000, 8 << 20, 30 * 86_400)
+    assert msgspec.structs.astuple(rules)[: len(then)] == then
+    names = "CHANCE SLOT RATE WINDOW BREAKER LETTER HOLD KEYED CHILD CHILD_END PROBLEM NODE_KIND"
+    assert [About[name] for name in names.split()] == list(range(1, 13))
 
 
 # ---- kinds that this version does not know
