@@ -92,7 +92,7 @@ class Things(NamedTuple):
             id = f"{TENANT}:month:{self.name}"
         if "/backfills/" in route.path:
             id = self.backfill
-        path = route.path.replace("{id}", quote(id))
+        path = route.path.replace("{id}", quote(id)).replace("{seq}", "last")
         if route.name == "getStatistics":  # figures move from part to part each minute
             path += "?parts=1"
         return re.sub(r"\{\w+\}", quote(self.name), path)
@@ -197,6 +197,8 @@ def body_of(route: Route, about: Things) -> Any:
         "startTrial": tried,
         "startExecution": start,
         "startExecutions": {"executions": [start]},
+        "evaluateAtMoment": {"expression": "inputs"},
+        "findOrigin": {"expression": "inputs"},
         "forkExecution": {"from_step": f"{about.name}-waits"},
         "registerWorkflow": {"id": about.name, "workflow": workflow},
         "putWorkflowLabel": {"version": 1},
