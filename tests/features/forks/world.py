@@ -176,7 +176,8 @@ class World:
 
         async def http(request):
             name = name_of((program.last_steps[task.segment], task.path))
-            self.sent.append(Sent(task.execution_id, name, task.idempotency_key))
+            if request.method != "GET":
+                self.sent.append(Sent(task.execution_id, name, task.idempotency_key))
             status = self.status(name, self.sent_by(task.execution_id).count(name))
             return HttpResponse(status, {"content-type": "application/json"}, request.body or b"{}")
 

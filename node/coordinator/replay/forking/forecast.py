@@ -10,7 +10,7 @@ from node.coordinator.operations import Forecast, KeptResult, SentBefore, StepAh
 from node.coordinator.replay.forking.flows import Flow, Path, Place, name_of
 from node.coordinator.replay.forking.keeping import Keeping
 from node.coordinator.replay.timeline import Timeline
-from node.coordinator.run.moves import Image
+from node.coordinator.run.moves import Image, Spawned
 from node.coordinator.state.state import LIVE, PHASE_MASK, Body, Stage, scopes_of
 from workflow.level2.plan import ITEM
 from workflow.messages import SegmentPlan
@@ -41,7 +41,7 @@ def forecast_of(
         for place, each in keeping.settled.items()
         if each.value is not None
     ]
-    runs = list(_Ahead(flow, begun).steps(keeping.root, is_certain=True))
+    runs = list(_Ahead(flow, begun, _inherited_loops(timeline)).steps(keeping.root, is_certain=True))
     writes = [
         SentBefore(each.step, each.path, begun[each.step, each.path])
         for each in runs
@@ -85,6 +85,12 @@ def _begun_in(timeline: Timeline) -> dict[Place, int | None]:
     }
 
 
+def _inherited_loops(timeline: Timeline) -> list[Spawned]:
+    """Of an origin that is a fork: its history does not tell of rounds that had failed before it."""
+    first = timeline.turns[0].move if timeline.turns else None
+    return first.inherited.spawned if isinstance(first, Image) and first.inherited is not None else []
+
+
 class _Reading:
     """Which of the changes each step reads itself."""
 
@@ -112,9 +118,12 @@ class _Reading:
 class _Ahead:
     """Rounds that nobody knows yet are taken to be those of the origin."""
 
-    def __init__(self, flow: Flow, begun: Collection[Place]) -> None:
+    def __init__(self, flow: Flow, begun: Collection[Place], loops_before: Sequence[Spawned]) -> None:
         self._flow, self._begun = flow, begun
         self._rounds: dict[Place, set[int]] = {}
+        for each in loops_before:
+            rounds = range(each.first, each.first + len(each.spawn.items))
+            self._rounds.setdefault((each.step, each.path), set()).update(rounds)
         for id, path in begun:
             loops = flow.loops_around(id) if path and id in flow.numbers else []
             for depth, loop in enumerate(loops[: len(path)]):
