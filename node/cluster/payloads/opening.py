@@ -17,6 +17,7 @@ from node.cluster.payloads.aside import aside
 from node.cluster.payloads.masking import keys_for_reader
 from node.cluster.questions import Ask
 from node.cluster.vault_keeper import VaultKeeper
+from node.coordinator.engine import StepView
 from node.coordinator.state.levels import LEVEL
 from node.errors import Forbidden, RequestInvalid, Unavailable
 from node.values.marked import (
@@ -190,6 +191,8 @@ def _mapped(found: Any, by: Callable[[str], str]) -> Any:
     """With `by` of each text that has TEXT_MARK; the same object when there is none."""
     if isinstance(found, str):
         return by(found) if TEXT_MARK in found else found
+    if type(found) is StepView and found.error is None and found.waits_for is None:  # one of thousands
+        return found
     if isinstance(found, Struct):
         changed = {}
         for name in found.__struct_fields__:

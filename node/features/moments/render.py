@@ -2,28 +2,26 @@
 
 from __future__ import annotations
 
-from typing import Any
+from functools import lru_cache
+from typing import Any, Final
 
-from msgspec import Raw
+from msgspec import Raw, json
 from msgspec.structs import replace
 
 from node.api.render import error_object, event_object, execution_json, step_object, value_json
 from node.api.replies import as_json
-from node.coordinator.replay.answers import StepValues
+from node.coordinator.engine import StepView
+from node.coordinator.replay.answers import Moment, StepValues
 from node.features.moments.questions import MomentFound, OriginFound, ValueFound
+
+_STEPS_KEPT_MAX: Final = 16_384  # some 15 MB
 
 
 def moment_json(found: MomentFound) -> bytes:
     """The object of an execution, and what a moment has more."""
     moment = found.moment
-    children = {(child.step, child.path): child.id for child in moment.children}
     more = {
-        "steps": [
-            step_object(step) | {"child": children[step.id, step.path]}
-            if (step.id, step.path) in children
-            else step_object(step)
-            for step in moment.view.steps or ()
-        ],
+        "steps": _steps(moment),
         "at": moment.at,
         "event": event_object(moment.event),
         "events": moment.events,
@@ -46,6 +44,26 @@ def moment_json(found: MomentFound) -> bytes:
         **_if_any(step_values=moment.step_values and _step_values(moment.step_values), masked=found.masked),
     }
     return execution_json(replace(moment.view, steps=None)).removesuffix(b"}\n") + b"," + as_json(more)[1:]
+
+
+def _steps(moment: Moment) -> list[Raw | dict[str, Any]]:
+    """From one event to the next nearly all are the same, and writing thousands anew would be most of the work."""
+    steps, children = moment.view.steps or (), {(each.step, each.path): each.id for each in moment.children}
+    is_kept = len(steps) <= _STEPS_KEPT_MAX
+    return [
+        step_object(step) | {"child": children[step.id, step.path]}
+        if children and (step.id, step.path) in children
+        else _plain_step(step)
+        if is_kept and step.error is None and step.waits_for is None
+        else step_object(step)
+        for step in steps
+    ]
+
+
+@lru_cache(_STEPS_KEPT_MAX)
+def _plain_step(step: StepView) -> Raw:
+    """Of one without an error and a wait: their texts may have values, which must not outlast the request."""
+    return Raw(json.encode(step_object(step)))
 
 
 def _step_values(values: StepValues) -> dict[str, Any]:

@@ -1,0 +1,26 @@
+"""What a node keeps of the moments that it has written."""
+
+from __future__ import annotations
+
+import json
+
+from node.api.render import step_object
+from node.features.moments import render
+from node.features.moments.questions import MomentFound
+from tests.features.migrations.play import ALONE, signal, value
+from tests.marked import flow, step
+from tests.unit.moments.scene import Scene
+
+
+async def test_a_step_is_written_once_unless_it_has_a_text_that_may_tell_of_a_value() -> None:
+    caught = step("no", "fail", message="private"), signal("go")
+    scene = Scene(flow(value("a", "1", ALONE), *caught, edges="a>no no.error>go"))
+    scene.start()
+    await scene.rest()
+    moment = scene.at()
+    render._plain_step.cache_clear()
+    for _ in range(2):
+        written = json.loads(render.moment_json(MomentFound(moment, [], [])))
+        assert written["steps"] == [step_object(each) for each in moment.view.steps]
+    kept = render._plain_step.cache_info()
+    assert (len(written["steps"]), kept.currsize, kept.hits) == (3, 1, 1)
