@@ -21,9 +21,9 @@ _PIECE_BYTES: Final = 256 * 1024  # copied in one turn of the loop
 
 async def started(module: str) -> Process:
     """Once it is ready. Raises Unavailable."""
-    try:
+    try:  # -P: a `workflow.py` in the folder where the node was started must not stand for ours
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", module, str(os.getpid())),
+            *(sys.executable, "-P", "-m", module, str(os.getpid())),
             stdin=PIPE,
             stdout=PIPE,
             env=environment_of_ours(),

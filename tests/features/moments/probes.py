@@ -5,14 +5,17 @@ from __future__ import annotations
 import os
 import time
 from unittest.mock import patch
+from weakref import WeakSet
 
 from msgspec import Struct
 
+from node.coordinator.replay.booking import _ledgers
 from node.coordinator.replay.jobs import Job, Reading
 from node.coordinator.replay.timeline import Timeline
 from node.errors import NotRecorded
 
 _seen: list[Timeline] = []
+_readings: WeakSet[Reading] = WeakSet()
 
 
 class Probed(Struct):
@@ -20,6 +23,7 @@ class Probed(Struct):
     timeline: int  # the how-manyth of that process
     last: int
     is_nice: bool
+    has_ledger: bool
 
 
 class Probe(Job[Probed], frozen=True):
@@ -43,7 +47,17 @@ class Probe(Job[Probed], frozen=True):
         time.sleep(self.own_s)
         if timeline not in _seen:
             _seen.append(timeline)
-        return Probed(os.getpid(), _seen.index(timeline), timeline.last, os.nice(0) > 0)
+        return Probed(os.getpid(), _seen.index(timeline), timeline.last, os.nice(0) > 0, timeline in _ledgers)
+
+
+class Linger(Job[int], frozen=True):
+    """How many readings of earlier jobs are still there. It leaves its own in a cycle."""
+
+    def answer(self, reading: Reading) -> int:
+        cycle: list[object] = [reading]
+        cycle.append(cycle)
+        _readings.add(reading)
+        return len(_readings) - 1
 
 
 class Fail(Job[int], frozen=True):

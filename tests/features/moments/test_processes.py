@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import sys
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from node.caller import Caller, acting_as
 from node.cluster.wire import from_wire, to_wire
+from node.coordinator.replay.origins.job import FindOrigin
 from node.coordinator.replay.process import limits
 from node.errors import NotFound, NotRecorded, Overloaded, ThaiyyalError, TooLarge, places_of
-from tests.features.moments.probes import Fail, Probe
+from tests.features.moments.probes import Fail, Linger, Probe
 from tests.level2_rig import Level2, level2
 from tests.marks_rig import step
 from workflow import codec
@@ -45,7 +48,7 @@ async def test_a_timeline_serves_until_its_execution_moves_and_only_those_who_ma
     await waiting_at(bench, id, "a")
     assert replays.figures()["processes"] == 0
     first = await replays.ask(Probe(id, timeline_s=0.25))
-    assert (first.pid != os.getpid(), first.is_nice) == (True, True)
+    assert (first.pid != os.getpid(), first.is_nice, first.has_ledger) == (True, True, True)
     assert await replays.ask(Probe(id)) == first
 
     await bench.engine.signal(id, "a", codec.encode(1.0))
@@ -126,6 +129,29 @@ async def test_a_slow_timeline_goes_on_a_slow_job_is_killed_and_a_third_at_once_
         await replays.ask(Probe(slow, own_s=60))
     with pytest.raises(ProcessLookupError):
         os.kill(again.pid, 0)
+
+
+async def test_a_process_starts_in_any_folder_follows_deep_expressions_and_keeps_nothing_of_a_job(
+    bench: Level2, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    replays, id = bench.engine.replays, (await bench.run(SUM)).id
+    (tmp_path / "workflow.py").write_text("raise SystemExit")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("sys.path", [path for path in sys.path if path])
+    assert [await replays.ask(Linger(id)) for _ in range(2)] == [0, 0]
+    origin = await replays.ask(FindOrigin(id, "[" * 62 + "node.a" + "]" * 62))
+    assert origin.lines[-1].name == "node.a"
+
+
+async def test_a_job_waits_for_the_process_that_has_just_computed_its_costly_timeline(
+    bench: Level2, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replays, id = bench.engine.replays, (await bench.run(SUM)).id
+    monkeypatch.setattr(limits, "turn_s_max", 0.05)
+    await replays.ask(Linger(id))
+    first = asyncio.create_task(replays.ask(Probe(id, timeline_s=0.1, own_s=1.0)))
+    await asyncio.sleep(0)
+    assert await replays.ask(Probe(id)) == await first
 
 
 async def test_below_its_feature_level_nothing_is_recorded_and_no_process_starts() -> None:

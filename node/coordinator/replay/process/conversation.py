@@ -33,6 +33,8 @@ class Conversation:
         """Else it gets nothing more: only a timeline that it has begun is of use to anybody."""
         self.computes = ""
         """The execution whose timeline is being computed."""
+        self.took_s: dict[str, float] = {}
+        """What the timelines have taken that are computed, by execution."""
         self.own_since = asyncio.get_running_loop().time()
         """Since when its own time would run, had it been in one piece."""
         self._until = until
@@ -56,6 +58,7 @@ class Conversation:
                     if isinstance(message, m.Computed):
                         if message.exact_until is not None:
                             self._on_inexact(self.computes, message.exact_until)
+                        self.took_s[self.computes] = now() - since
                         self.computes, self.own_since = "", self.own_since + now() - since
                         timeout.reschedule(self.own_since + limits.job_s_max)
                         continue

@@ -46,6 +46,11 @@ class _Seat:
     def has(self, id: str) -> bool:
         return id in self.kept or (self.busy is not None and self.busy.job.id == id)
 
+    def is_making(self, id: str) -> bool:
+        """That timeline; or it has just made it, and another process would take longer than the rest of this job."""
+        talk = self.busy
+        return talk is not None and (talk.computes == id or talk.took_s.get(id, 0.0) > limits.turn_s_max)
+
 
 def too_early_to_record() -> NotRecorded:
     """Why nothing can be shown below RECORDING_LEVEL."""
@@ -109,7 +114,7 @@ class Replays:
             while True:
                 free = [seat for seat in self._seats if seat.busy is None]
                 its = [seat for seat in self._seats if seat.has(id)]
-                is_coming = any(seat.busy and seat.busy.computes == id for seat in its)
+                is_coming = any(seat.is_making(id) for seat in its)
                 is_loyal = is_coming or (its and now() < began + _LOYAL_S)
                 if fitting := [seat for seat in free if seat in its or not is_loyal]:
                     seat = max(fitting, key=lambda seat: (seat in its, seat.process is not None))

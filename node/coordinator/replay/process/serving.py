@@ -12,6 +12,7 @@ import os
 import sys
 import traceback
 from importlib import import_module
+from itertools import count
 from typing import Any, Final
 
 import msgspec
@@ -28,6 +29,9 @@ from thaiyyal.host.limits import confine, keep_memory_private
 
 _ASK_FOR_LESS: Final = "ask for a part of the value"
 _MASKS_MAX: Final = 5  # in the text of an error
+_FRAMES_MAX: Final = 4000  # noting what an expression reads takes several times the frames of evaluating it
+_NEVER: Final = 2**30
+_JOBS_PER_COLLECTION: Final = 1024  # of all objects, which takes as long as the timelines are big
 
 
 def _carry_out(asked: Asked, timelines: Timelines, plans: Plans) -> Ended:
@@ -64,11 +68,15 @@ def main() -> None:
     keep_memory_private()
     os.nice(5)  # steps of executions, and the node itself, go first
     logging.disable()  # what `log` steps say
+    sys.setrecursionlimit(_FRAMES_MAX)
     gc.freeze()
+    gc.set_threshold(50_000, _NEVER, _NEVER)
     timelines, plans = Timelines(), Plans()
     write_to_node(Ready())
-    while True:
+    for number in count(1):
         write_to_node(_carry_out(msgspec.msgpack.decode(read_from_node(), type=Asked), timelines, plans))
+        # What the job has opened, and its keys, may lie in cycles. All that it made is in the young generations.
+        gc.collect(1 if number % _JOBS_PER_COLLECTION else 2)
 
 
 if __name__ == "__main__":

@@ -6,6 +6,7 @@ import time
 from collections import OrderedDict
 from typing import Final, NamedTuple
 
+from node.coordinator.replay.booking import ledger_of
 from node.coordinator.replay.process import limits
 from node.coordinator.replay.process.messages import Stamp
 from node.coordinator.replay.source import Source
@@ -34,11 +35,12 @@ class Kept(NamedTuple):
 
 
 def computed(source: Source, stamp: Stamp) -> Kept:
-    """To its end."""
+    """To its end, and with its ledger: in the time of a job that of a long one would never be done."""
     began = time.monotonic()
     timeline = Timeline(source)
     while not timeline.advance(10_000):
         pass
+    ledger_of(timeline)
     size = len(source.record) + len(source.payload) + sum(len(part.moves) for part in source.parts)
     now = time.monotonic()
     return Kept(timeline, stamp, size, now - began, now)
