@@ -105,7 +105,7 @@ def _size(encoded: bytes) -> int:
 
 def _of(sight: Sight, name: str, path: Path, before: Value, after: Value) -> Iterator[Changed]:
     for field, *values in _differences(name, before, after, _DEPTH_MAX):
-        old, new = [None if value is _NONE else sight.reading.sealed(value) for value in values]
+        old, new = [None if value is _NONE else sight.shown(value) for value in values]
         yield Changed(field, path, old, new)
 
 

@@ -8,8 +8,16 @@ from typing import Final
 
 from node.coordinator.replay.answers import Evaluated
 from node.coordinator.replay.jobs import Job, Reading
-from node.coordinator.replay.sight import OF_ROUND, OF_STATE, Place, Sight, reads_input
-from node.errors import ExpressionInvalid, RequestInvalid
+from node.coordinator.replay.sight import (
+    OF_ROUND,
+    OF_STATE,
+    SHOWN_PARTS_MAX,
+    Place,
+    Sight,
+    is_within,
+    reads_input,
+)
+from node.errors import ExpressionInvalid, RequestInvalid, TooLarge
 from workflow.codec import CodecError
 from workflow.level2.grammar import Compiled, compile_expression, references_in
 from workflow.level2.operators import kind_name
@@ -169,6 +177,8 @@ def _read_by(expression: Compiled, sight: Sight, place: Place) -> Hashable:
 
 def _answer(sight: Sight, place: Place, value: Value) -> Evaluated:
     timeline = sight.timeline
+    if not is_within(value, SHOWN_PARTS_MAX):
+        raise TooLarge(f"its value has {SHOWN_PARTS_MAX} fields and elements or more; ask for a part of it")
     try:
         sealed = sight.reading.sealed(value)
     except CodecError as error:

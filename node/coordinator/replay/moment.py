@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from functools import partial
 from heapq import nsmallest
+from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
@@ -102,7 +104,7 @@ def _inputs(sight: Sight, place: Place) -> bytes:
     if plan is None or not (plan.definition.inputs or GIVEN in plan.definition.step_types):
         return stored
     given, bound = sight.opened(stored), sight.first_state(place.seq).inputs
-    return stored if type(given) is not dict or given.keys() == bound.keys() else sight.reading.sealed(bound)
+    return stored if type(given) is not dict or given.keys() == bound.keys() else sight.shown(bound)
 
 
 def _shared(sight: Sight, place: Place) -> tuple[bytes, bytes, list[str]]:
@@ -110,14 +112,14 @@ def _shared(sight: Sight, place: Place) -> tuple[bytes, bytes, list[str]]:
     plan = sight.plan(place)
     if sight.write(place) is None and (plan is None or GIVEN not in plan.definition.step_types):
         return _EMPTY, _EMPTY, []
-    shared, sealed = sight.shared(place), sight.reading.sealed
+    shared = sight.shared(place)
     others: dict[str, Value] = {
         name: getattr(shared.state, name) for name in sorted(shared.touched - shared.unknown - {"variables"})
     }
-    return sealed(shared.state.variables), sealed(others), sorted(shared.unknown)
+    return sight.shown(shared.state.variables), sight.shown(others), sorted(shared.unknown)
 
 
-def _distance(round: Round | None, around: dict[Round | None, int]) -> tuple[bool, int]:
+def _distance(around: dict[Round | None, int], round: Round | None) -> tuple[bool, int]:
     """From the place looked at: first those that can be chosen from there, by their number."""
     return (
         (False, 0)
@@ -135,9 +137,9 @@ def _around(place: Place) -> dict[Round | None, int]:
 
 def _nearest(rounds: list[Round], place: Place) -> list[Round]:
     if len(rounds) > ROUNDS_MAX:
-        around = _around(place)
-        rounds = nsmallest(ROUNDS_MAX, rounds, key=lambda round: _distance(round, around))
-    return sorted(rounds, key=lambda round: (round.path, round.loop))
+        # They are in two runs, towards the place and away from it: that is merged at once, and a heap's worst case.
+        rounds = sorted(rounds, key=partial(_distance, _around(place)))[:ROUNDS_MAX]
+    return sorted(rounds, key=attrgetter("path", "loop"))
 
 
 def _children(sight: Sight, place: Place) -> list[Child]:
@@ -145,5 +147,5 @@ def _children(sight: Sight, place: Place) -> list[Child]:
     for (round, step), children in sight.ledger.children.items():
         child = latest(children, place.seq)
         if child is not None and (round is None or round.is_there(place.seq)):
-            found.append((_distance(round, around), Child(step, round.path if round else (), child[1])))
+            found.append((_distance(around, round), Child(step, round.path if round else (), child[1])))
     return [child for _, child in nsmallest(ROUNDS_MAX, found, key=lambda each: each[0])]

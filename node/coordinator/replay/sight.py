@@ -28,13 +28,23 @@ from workflow.level2.plan import ITEM
 from workflow.level2.scope import Scope
 from workflow.plan import Plan, StepPlan
 from workflow.steps.base import RunState, Services
-from workflow.trials.given import GIVEN, begin, take_given
-from workflow.values import Value
+from workflow.trials.given import GIVEN, INDEXES, begin, take_given
+from workflow.values import Bytes, Value
 
 OF_ROUND: Final = frozenset({"item", "index", "loop"})
 OF_STATE: Final = frozenset({"variables", "context"})
 _OF_EXECUTION: Final = frozenset({"inputs", "execution"})
 _ITEM_KEY: Final = codec.encode("item")
+
+SHOWN_PARTS_MAX: Final = 200_000
+"""Fields, elements and thousands of characters of a value that is put together for an answer. The node has to write
+each as JSON, beside all else that it does: millions would hold it up for seconds."""
+SHOWN_BYTES_MAX: Final = 8 * 1024 * 1024
+"""Of all those of one moment: as much as any answer has of big values."""
+TOO_BIG: Final = "[too big to be shown here]"
+"""Stands for one beyond these, and is among the masks."""
+_FIELDS_MAX: Final = 1000
+_SMALL_BYTES: Final = 256  # such a value is shown whatever came before it
 
 
 class Place(NamedTuple):
@@ -71,6 +81,7 @@ class Sight:
         self._thens: dict[bytes, _Then] = {}
         self._first_states: dict[bytes, RunState] = {}
         self._shared: tuple[RunState, Shared] | None = None  # the last one asked for, and what it began as
+        self._shown_bytes = 0
 
     # ---- places
 
@@ -206,6 +217,24 @@ class Sight:
             self._opened[encoded] = self.reading.opened(encoded)
         return self._opened[encoded]
 
+    def shown(self, value: Value) -> bytes:
+        """Sealed for a moment, which has to open however big a variable is. Of an object the fields that fit."""
+        if not self._fits(value):
+            self.reading.masked.add(TOO_BIG)
+            is_small_object = type(value) is dict and len(value) <= _FIELDS_MAX
+            fields = value.items() if is_small_object else ()
+            value = {name: each if self._fits(each) else TOO_BIG for name, each in fields} or TOO_BIG
+        return self.reading.sealed(value)
+
+    def _fits(self, value: Value) -> bool:
+        if not is_within(value, SHOWN_PARTS_MAX):
+            return False
+        size = len(codec.encode(value))
+        if size > _SMALL_BYTES and self._shown_bytes + size > SHOWN_BYTES_MAX:
+            return False
+        self._shown_bytes += size
+        return True
+
     def result(self, place: Place, step: str) -> Result | None:
         """That of a step in the round of the place, or in one around it. An edit does not change it."""
         if place.run is not None and step == place.step:
@@ -237,6 +266,9 @@ class Sight:
         found, edit = self.opened(place.round.item), self.edit(place)
         loop = {"item": None, "index": float(place.path[-1]), "outer": None}
         loop |= found if type(found) is dict else {"item": found}  # a mask
+        plan = self.plan(place)
+        if plan is not None and GIVEN in plan.definition.step_types:
+            loop = _at_indexes(loop, self.first_state(place.seq).given.get(INDEXES, ()))
         return loop | {"item": self.opened(edit.value)} if edit is not None and edit.source == ITEM else loop
 
     def item(self, place: Place) -> bytes | None:
@@ -247,7 +279,7 @@ class Sight:
         if edit is not None and edit.source == ITEM:
             return edit.value
         stored = dict(fields_of(place.round.item) or ()).get(_ITEM_KEY)
-        return stored or self.reading.sealed((self.loop(place) or {})["item"])
+        return stored or self.shown((self.loop(place) or {})["item"])
 
     def sources(self, place: Place) -> list[str]:
         """The steps whose results the edges bring to the step of the place, in their order; ITEM for the item."""
@@ -335,6 +367,19 @@ class Sight:
         return scope
 
 
+def is_within(value: Value, parts_max: int) -> bool:
+    """Has it fewer than so many fields, elements and thousands of characters? No more than these are looked at."""
+    left, waiting = parts_max, [value]
+    while waiting and left > 0:
+        each = waiting.pop()
+        if isinstance(each, list | dict):
+            left -= len(each)
+            waiting += () if left <= 0 else each.values() if isinstance(each, dict) else each
+        elif isinstance(each, str | Bytes):
+            left -= len(each if isinstance(each, str) else each.data) // 1000
+    return left > 0
+
+
 def reads_input(compiled: Compiled, place: Place) -> bool:
     """By its name, as the `item` of the root, or as a field of it."""
     others = compiled.names - OF_STATE - _OF_EXECUTION
@@ -365,6 +410,17 @@ class _Results(Mapping[str, Value]):
 
     def __len__(self) -> int:
         return sum(1 for _ in self)
+
+
+def _at_indexes(loop: dict[str, Value], indexes: Value) -> dict[str, Value]:
+    """In a trial a loop has one round, which stands for another: `trials.given.begin` tells its steps so."""
+    loops = [dict(loop)]
+    while type(outer := loops[0].get("outer")) is dict:
+        loops.insert(0, dict(outer))
+        loops[1]["outer"] = loops[0]
+    for each, index in zip(loops, indexes if type(indexes) in (list, tuple) else (), strict=False):
+        each["index"] = index
+    return loops[-1]
 
 
 def _bound(plan: Plan | None, given: dict[str, Value]) -> dict[str, Value]:

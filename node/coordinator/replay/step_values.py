@@ -36,6 +36,8 @@ def values_of_step(sight: Sight, place: Place, view: StepView | None) -> StepVal
     got = list(islice(_got(sight, place), GOT_MAX))
     gave = None if result is None else result.value
     error = None if view is None or view.status in _BEYOND_ERRORS else view.error
+    if result is not None and result.how == "failed" and view is not None and view.finished_at is None:
+        error = None  # it has got through since; what has failed is a later step of its task
     return StepValues(place.step or "", place.path, got, gave, error, sight.edit(place) is not None)
 
 
@@ -59,9 +61,9 @@ def _got(sight: Sight, place: Place) -> Iterator[Got]:
     values |= {} if loop is None else {"loop": loop, "index": loop["index"]}
     for root, field in fields:
         if root in values and field is None:
-            yield Got(root, sight.reading.sealed(values[root]))
+            yield Got(root, sight.shown(values[root]))
         elif field is not None and type(values.get(root)) is dict and field in values[root]:
-            yield Got(field_name(root, field), sight.reading.sealed(values[root][field]))
+            yield Got(field_name(root, field), sight.shown(values[root][field]))
 
 
 def _named_by(step: StepPlan, sight: Sight, place: Place) -> tuple[set[str], list[tuple[str, str | None]]]:

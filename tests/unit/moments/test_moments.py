@@ -5,12 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.replay import changes, moment
+from node.coordinator.replay import changes, moment, sight
 from node.coordinator.run import commands as c
-from node.errors import ExpressionInvalid, NoSuchEvent, NotRecorded, RequestInvalid
+from node.errors import ExpressionInvalid, NoSuchEvent, NotRecorded, RequestInvalid, TooLarge
 from tests.features.migrations.play import ALONE, LETTER, delay, signal, value
 from tests.marked import flow, step
 from tests.unit.moments.scene import Answers, Scene, changed, got, plain, results, statuses
+from tests.unit.origins.rig import Runs
+from workflow.steps.base import StepFailed, StepType
 
 BASKETS = [{"total": 30}, {"total": 27}, {"total": 12}, {"total": 40}]
 TWICE = {"policy": {"retry": {"max_attempts": 2}}}
@@ -198,6 +200,25 @@ async def test_what_a_failed_attempt_had_computed_is_there_and_its_counting_is_u
     assert (plain(scene.at(failed.at + 1).state), plain(scene.at().state)) == ({}, {"counter": 1})
 
 
+async def test_a_step_that_has_given_a_result_has_not_the_error_of_the_attempt_before():
+    calls = []
+
+    def flaky(*_):
+        calls.append(None)
+        if len(calls) == 1:
+            raise StepFailed("not yet", retryable=True)
+        return 2.0
+
+    types = {"flaky": StepType("flaky", (), "pure", flaky, needs_data=False)}
+    runs = Runs(lambda *_: (200 if len(calls) > 2 else 503, {}), step_types=types)
+    send = step("b", "http", {"policy": {"retry": {"max_attempts": 3}}}, url="http://127.0.0.1/b")
+    await runs.through(level1(step("a", "flaky"), send))
+    failed = [event.seq for event in runs.events("x") if event.type == "attempt_failed"]
+    first, second = [runs.reading.ask(moment.ShowMoment("x", at, step="a")).step_values for at in failed]
+    assert (first.gave, first.error.node) == (None, "a")
+    assert (plain(second.gave), second.error) == (2, None)
+
+
 async def test_an_edited_input_is_what_the_step_has_got_from_then_on():
     workflow = flow(value("a", "{amount: 80}", ALONE), post("pay", LETTER, body="{{ input }}"), edges="a>pay")
     scene = Scene(workflow, http=Answers(pay=[400, {}]))
@@ -312,6 +333,20 @@ async def test_a_search_goes_on_from_an_event_and_says_why_it_has_found_nothing(
     never = scene.first("node.discount.total > 99")
     assert (never.at, never.problem) == (None, "")
     assert "totl" in scene.first("node.discount.totl > 0").problem
+
+
+async def test_a_value_of_very_many_parts_is_refused_and_a_moment_opens_without_it(monkeypatch):
+    keep = [step(id, "variable", var_op="set", var_name=id) for id in ("many", "long", "few")]
+    made = value("a", "range(30)"), value("b", '"x".repeat(2000)'), value("c", "[1]")
+    scene = await Scene(flow(*made, *keep, edges="a>many many>b b>long long>c c>few")).played()
+    with pytest.raises(TooLarge, match="200000 fields and elements"):
+        scene.value("range(20).reduce((a, x) => [a, a], 1)")
+    assert scene.value("range(200).reduce((a, x) => [a], 1)")
+    monkeypatch.setattr(sight, "SHOWN_PARTS_MAX", 20)
+    monkeypatch.setattr(sight, "SHOWN_BYTES_MAX", 1000)
+    assert plain(scene.at().variables) == {"many": sight.TOO_BIG, "long": sight.TOO_BIG, "few": [1]}
+    assert changed(scene.at(scene.seq("step_completed", "many")))["variables.many"] == (None, sight.TOO_BIG)
+    assert scene.reading.masked == {sight.TOO_BIG}
 
 
 async def test_only_what_is_read_is_opened_and_that_once():

@@ -41,6 +41,7 @@ from workflow.plan import StepPlan
 from workflow.references import ReferenceFinder, texts_in
 from workflow.steps.base import Step
 from workflow.steps.registry import LEVEL1
+from workflow.trials.given import GIVEN, KEPT, PICK
 from workflow.values import Value
 
 _LOOKED_AT_MAX: Final = 100
@@ -48,6 +49,11 @@ _LOOKED_AT_MAX: Final = 100
 _OF_STATE: Final = re.compile(r"\b(variables?|context|const)\.([A-Za-z_][A-Za-z0-9_]*)")
 """As expressions and templates of level 1 name it."""
 _CONSTANTS: Final = frozenset({"number", "text_input", "boolean_input", "date_input", "datetime_input"})
+_OF_TRIALS: Final[dict[str, tuple[Kind, str]]] = {
+    GIVEN: ("given", "given to this trial: pinned, or computed before it began"),
+    KEPT: ("kept", "taken by this trial from an earlier execution"),
+    PICK: ("given", "the item that this trial was started for"),
+}
 
 
 class Results:
@@ -72,6 +78,8 @@ class Results:
         step, plan = sight.step(place), sight.plan(place)
         if step is None or plan is None:
             return line.being("unknown", "the definition that it has run by is not kept")
+        if step.type in _OF_TRIALS:
+            return line.being(*_OF_TRIALS[step.type])
         if result.how == "caught":
             line = line.being("error", f"the failure of this {step.type} step")
             if plan.level == 1 or place.run is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 from typing import Final
@@ -13,11 +14,10 @@ from node.coordinator.replay.origins.clues import Clue, Found, Part, Read, Sight
 from node.coordinator.replay.origins.lines import Line
 from node.coordinator.replay.origins.results import Results
 from node.coordinator.replay.origins.steps import ROUND, SHARED
-from node.coordinator.replay.sight import Sight
+from node.coordinator.replay.sight import Sight, is_within
 from node.errors import ThaiyyalError
-from workflow.level2.scope import ExpressionError, Scope
+from workflow.codec import CodecError
 from workflow.level2.traces import UNKNOWN
-from workflow.values import Value
 
 LINES_MAX: Final = 300
 DEPTH_MAX: Final = 16
@@ -91,12 +91,15 @@ class Tree:
 
     def _add(self, parent: int, found: Found, read_as: str, via: tuple[str, ...], *, more: bool) -> Line:
         size_max = VALUE_SIZE_MAX * (100 if parent < 0 else 1)
-        is_shown = found.value is not UNKNOWN and _is_within(found.value, size_max)
+        value = None
+        if found.value is not UNKNOWN and is_within(found.value, size_max):
+            with suppress(CodecError):  # nested too deeply
+                value = self._reading.sealed(found.value)
         text = " ".join(found.text.split())
         line = Line(
             parent,
             found.name,
-            self._reading.sealed(found.value) if is_shown else None,
+            value,
             found.kind,
             text if len(text) <= TEXT_CHARS_MAX else text[: TEXT_CHARS_MAX - 1] + "…",
             found.execution,
@@ -118,13 +121,3 @@ def _read_as(clue: Clue) -> str:
 
 def _identity(found: Found) -> tuple[object, ...]:
     return found.execution, found.name, found.step, found.path, found.event
-
-
-def _is_within(value: Value, size_max: int) -> bool:
-    scale = Scope({})
-    scale.work_left = size_max
-    try:
-        scale.weigh(value)
-    except ExpressionError:
-        return False
-    return True
