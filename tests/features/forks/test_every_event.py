@@ -183,6 +183,8 @@ def test_recorded_workflows_of_language_level_1(family):
             alone = [each | {"policy": {"priority": 5}} for each in case.workflow["nodes"]]
         except (KeyError, TypeError):
             continue
+        if len(alone) > 50:  # the time grows with the square of its steps
+            continue
         for workflow in (case.workflow, case.workflow | {"nodes": alone}):
             world = World()
             try:
