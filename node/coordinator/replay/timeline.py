@@ -146,7 +146,9 @@ class Timeline:
         before, first = (self.turns[-1].entries if self.turns else 0), self.last + 1
         try:
             seen = self._player.play(move, base)
-        except Exception:
+        except MemoryError:
+            raise  # that says nothing of the rule
+        except Exception:  # a rule that is not that of then may end anywhere
             self.exact_until = first
             return False
         journal = self._player.x.journal

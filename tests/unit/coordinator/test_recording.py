@@ -334,3 +334,10 @@ def test_a_recording_follows_the_level_and_the_limits_of_its_day():
     noted = [turn.move.rules for turn in timeline.turns if hasattr(turn.move, "rules")]
     assert [(rules.level, rules.journal_max) for rules in noted] == [(15, 200_000), (16, 5)]
     assert (timeline.record.error.code, timeline.exact_until) == ("history_too_long", None)
+
+
+def test_want_of_memory_is_not_blamed_on_the_rule(monkeypatch):
+    world = retried()
+    monkeypatch.setattr(Transition, "fire", lambda *_: bytearray(1 << 62))
+    with pytest.raises(MemoryError):
+        world.witness.timeline("x")
