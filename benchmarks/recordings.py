@@ -13,6 +13,7 @@ import contextlib
 import sqlite3
 import tempfile
 import time
+from datetime import datetime
 from pathlib import Path
 from statistics import median
 from typing import Any, Final
@@ -95,7 +96,8 @@ async def moments(chosen: argparse.Namespace) -> Rows:
         start = {"workflow": LOOP, "inputs": {"numbers": [1]}, "wait_s": 60}
         await _timed(node, "/v1/executions", start)  # compiled, and its runner is there
         _, ended = await _timed(node, "/v1/executions", start | {"inputs": {"numbers": list(range(ROUNDS))}})
-        ran_s, at = ended["duration_ms"] / 1000, f"/v1/executions/{ended['id']}"
+        began, finished = [datetime.fromisoformat(ended[name]) for name in ("started_at", "finished_at")]
+        ran_s, at = (finished - began).total_seconds(), f"/v1/executions/{ended['id']}"
         opened_s, last = await _timed(node, f"{at}/at/last")
         back_s = [(await _timed(node, f"{at}/at/{last['at'] - step}"))[0] for step in range(1, 400)]
         first = {"expression": f"node.double.total >= {2 * (ROUNDS - 1)}", "first": True}
