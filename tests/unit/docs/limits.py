@@ -35,11 +35,17 @@ from node.cluster.payloads.service import PayloadSettings
 from node.coordinator import feed, too_big
 from node.coordinator.leader import needs
 from node.coordinator.leader.remote import RemoteSettings
+from node.coordinator.replay import changes as differences
+from node.coordinator.replay import moment, sight, step_values
+from node.coordinator.replay.forking import forecast
+from node.coordinator.replay.origins import clues, tree
+from node.coordinator.replay.process import limits as replays
 from node.coordinator.run import asking as open_questions
 from node.coordinator.settings import FLOW_LIMITS
 from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.state import node_time, usage
 from node.coordinator.state.limits import Limits
+from node.coordinator.state.store import recording_rows
 from node.features.access.background import AccessServiceSettings
 from node.features.analytics import limits as analytics
 from node.features.analytics.exchange import limits as exchange
@@ -59,6 +65,7 @@ from node.features.graphql import changes, sockets
 from node.features.graphql import state as documents
 from node.features.login import api as login
 from node.features.members import api as members
+from node.features.moments import api as moments
 from node.features.packages import adding, folders
 from node.features.packages import state as packages
 from node.features.reach import state as reach
@@ -314,6 +321,45 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("jobs_of_caller_max", trials.jobs_of_caller_max, "the same of one caller"),
     ("answer_s_max", trials.answer_s_max, "such a process that says nothing for so long is ended"),
     ("fetched_bytes_max", trials.fetched_bytes_max, "of executions' values, for one such request"),
+    ("MOVES_MAX", recording_rows.MOVES_MAX, "of one recording; then its execution goes on unrecorded"),
+    (
+        "computations_max",
+        replays.computations_max,
+        "moments, origins and forks that the leader computes at once",
+    ),
+    ("waiting_max", replays.waiting_max, "requests that wait for their turn at that; more are refused"),
+    ("turn_s_max", replays.turn_s_max, "for such a turn; then the request is refused"),
+    (
+        "job_s_max",
+        replays.job_s_max,
+        "for one of them, beside computing its executions from their recordings",
+    ),
+    (
+        "timelines_s_max",
+        replays.timelines_s_max,
+        "for that; it goes on when the request is told to come back",
+    ),
+    ("memory_bytes_max", replays.memory_bytes_max, "address space of a process that computes moments"),
+    (
+        "timelines_max",
+        replays.timelines_max,
+        "executions that it keeps computed; then the one used longest ago goes",
+    ),
+    ("timeline_bytes_max", replays.timeline_bytes_max, "of their recordings; likewise"),
+    ("fetched_bytes_max", replays.fetched_bytes_max, "of big values, for one request about a moment"),
+    ("answer_bytes_max", replays.answer_bytes_max, "of its answer"),
+    ("expression_chars_max", moments.expression_chars_max, "of an expression at a moment"),
+    ("path_depth_max", moments.path_depth_max, "loops in each other, in the `path` of a moment"),
+    ("SHOWN_PARTS_MAX", sight.SHOWN_PARTS_MAX, "fields and elements of a value that is computed at a moment"),
+    ("SHOWN_BYTES_MAX", sight.SHOWN_BYTES_MAX, "of all such values of one answer"),
+    ("CHANGED_MAX", differences.CHANGED_MAX, "changes that a moment lists; then `changed_more`"),
+    ("ROUNDS_MAX", moment.ROUNDS_MAX, "rounds that a moment lists; `rounds_total` counts all"),
+    ("GOT_MAX", step_values.GOT_MAX, "values that a moment lists of what a step got"),
+    ("LINES_MAX", tree.LINES_MAX, "of the origin of a value; a line that is cut short has `more`"),
+    ("DEPTH_MAX", tree.DEPTH_MAX, "levels of these lines"),
+    ("PASSES_MAX", tree.PASSES_MAX, "results that an origin goes through"),
+    ("EXECUTIONS_MAX", clues.EXECUTIONS_MAX, "that an origin looks into"),
+    ("forecast_items_max", forecast.forecast_items_max, "of each list of a fork's dry run; `counts` has all"),
     ("document_bytes_max", graphql.document_bytes_max, "of a document of GraphQL"),
     ("tokens_max", graphql.tokens_max, "of a document of GraphQL"),
     ("depth_max", graphql.depth_max, "levels of a document of GraphQL"),
@@ -321,6 +367,7 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("fields_max", graphql.fields_max, "of a document of GraphQL, with its fragments written out"),
     ("mutations_max", graphql.mutations_max, "of a document of GraphQL"),
     ("cost_max", graphql.cost_max, "objects that a query of GraphQL may read"),
+    ("COMPUTED_COST", graphql.COMPUTED_COST, "of these, for each field that is computed from a recording"),
     ("variables_bytes_max", graphql.variables_bytes_max, "of its variables, each as often as it is used"),
     ("subscription_bytes_max", graphql.subscription_bytes_max, "of the variables of a subscription"),
     (
@@ -461,7 +508,7 @@ def written(name: str, value: Any) -> str:
     if isinstance(value, int | float):
         if "bytes_per_s" in name:
             return written("bytes", value) + " per s"
-        if "bytes" in name:
+        if "bytes" in name.lower():
             return _in_units(value, ((1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")), "bytes")
         if name.lower().endswith(("_s", "_s_max")) and "per_s" not in name:
             return _in_units(value, ((86_400, "d"), (3_600, "h"), (60, "min")), "s")
