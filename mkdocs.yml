@@ -49,6 +49,7 @@ nav:
       - GraphQL: graphql.md
       - Analytics: analytics.md
       - Resources and cost: cost.md
+      - Stepping through an execution: debugging.md
       - Metrics: metrics.md
       - Differences from the original engine: compatibility.md
       - Changes: changelog.md
