@@ -160,10 +160,9 @@ def refusal_lines(error: ApiError, expression: str | None, width: int | None) ->
     """What a node has refused; a wrong expression with a caret at its place."""
     if isinstance(error, NotRecorded):
         instead = "`thaiyyal-node history ID` and `thaiyyal-node get ID` show what is kept of every execution"
-        return [
-            reach_text(error.last_event or 0, error.exact_until),
-            *([] if error.last_event else [instead]),
-        ]
+        if error.last_event:
+            return [reach_text(error.last_event, error.exact_until)]
+        return [escaped(error.detail) or reach_text(0, error.exact_until), instead]
     detail = error.detail or error.title
     if expression is not None and detail.startswith("expression: "):
         said = escaped(detail.removeprefix("expression: "))
@@ -260,7 +259,7 @@ def _is_seen(step: Step, moment: Moment) -> bool:
 def _step_text(step: Step, moment: Moment, width: int | None) -> str:
     if _is_seen(step, moment) and step.id in moment.execution.node_results:
         return short(moment.execution.node_results[step.id], width)
-    if step.error is not None:
+    if step.error is not None and step.status != "completed":  # else it is of an attempt before the last
         return step.error.message
     if step.waits_for == "loop":
         return "for its rounds"
