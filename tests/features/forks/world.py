@@ -153,10 +153,11 @@ class World:
         )
         return self.do(command), made.forecast
 
-    def run(self, id, *, timers=True):
-        """Until it has ended, or waits for somebody."""
+    def run(self, id, *, timers=True, turns=-1):
+        """Until it has ended, or waits for somebody, or so many tasks and timers have had their turn."""
         x = self.executions[id]
-        while not x.status:
+        while not x.status and turns:
+            turns -= 1
             ready, due = outstanding(self.state)
             ready = [each for each in ready if each.execution is x]
             due = [each for each in due if each.key.id == id and (timers or each.due <= self.now)]

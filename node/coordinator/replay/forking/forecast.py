@@ -9,18 +9,16 @@ from typing import Final, NamedTuple
 from node.coordinator.operations import Forecast, KeptResult, SentBefore, StepAhead
 from node.coordinator.replay.forking.flows import Flow, Path, Place, name_of
 from node.coordinator.replay.forking.keeping import Keeping
+from node.coordinator.replay.forking.sent import begun_in, inherited_loops, untold_in
 from node.coordinator.replay.timeline import Timeline
-from node.coordinator.run.moves import Image, Spawned
-from node.coordinator.state.state import LIVE, PHASE_MASK, Body, Stage, scopes_of
+from node.coordinator.run.moves import Spawned
+from node.coordinator.state.state import LIVE, PHASE_MASK, Body
 from workflow.level2.plan import ITEM
 from workflow.messages import SegmentPlan
 
 forecast_items_max: Final = 1000
 """Of each list; the counts are whole."""
 _NAMED_MAX: Final = 8  # in one sentence
-_BEGUN: Final = frozenset(
-    {"step_completed", "step_failed", "attempt_failed", "step_dead_lettered", "step_waiting"}
-)
 _CHILD: Final = "sub_workflow"
 
 
@@ -35,17 +33,18 @@ def forecast_of(
     timeline: Timeline, at: int | None, flow: Flow, keeping: Keeping, changes: Changes, notes: Sequence[str]
 ) -> Forecast:
     """`notes`: further lines."""
-    reading, begun = _Reading(flow, changes), _begun_in(timeline)
+    reading, begun = _Reading(flow, changes), begun_in(timeline)
+    untold = untold_in(timeline)
     kept = [
         KeptResult(*place, reading.stale(place), place in changes.results)
         for place, each in keeping.settled.items()
         if each.value is not None
     ]
-    runs = list(_Ahead(flow, begun, _inherited_loops(timeline)).steps(keeping.root, is_certain=True))
+    runs = list(_Ahead(flow, begun, inherited_loops(timeline)).steps(keeping.root, is_certain=True))
     writes = [
-        SentBefore(each.step, each.path, begun[each.step, each.path])
+        SentBefore(each.step, each.path, begun.get((each.step, each.path)))
         for each in runs
-        if (each.step, each.path) in begun
+        if ((each.step, each.path) in begun or each.step in untold)
         and (each.step, each.path) not in keeping.resumed
         and (flow.effect_of(each.step) == "write" or flow.steps[each.step].type == _CHILD)
     ]
@@ -62,33 +61,6 @@ def forecast_of(
     if len(kept) > most:
         kept.sort(key=lambda each: not (each.stale or each.given))
     return Forecast(timeline.record.id, at, kept[:most], runs[:most], writes[:most], counts, lines)
-
-
-def _begun_in(timeline: Timeline) -> dict[Place, int | None]:
-    """Steps that the origin has run or may be running, at any time, with the last event that tells so."""
-    found: dict[Place, int | None] = {}
-    for turn in timeline.turns:  # of loops that are summed up the history tells nothing
-        ids = turn.base.definition.plan.step_ids
-        if turn.ran is not None:
-            result, path = turn.ran.result, turn.ran.task.path
-            found |= {(ids[step], path): None for step in result.timings if step < len(ids)}
-            if result.error is not None and result.error.node:
-                found[result.error.node, path] = None
-        elif isinstance(turn.move, Image) and turn.move.inherited is not None:
-            found |= {(each.step, each.path): None for each in turn.move.inherited.settled if each.value}
-    x, program = timeline.record, timeline.definition.program
-    for scope in scopes_of(x):
-        active = [segment for segment, attempt in scope.attempts.items() if attempt.stage == Stage.ACTIVE]
-        found |= {(program.last_steps[each], scope.path): None for each in (*active, *(scope.doubts or ()))}
-    return found | {
-        (each.step, each.path): each.seq for each in timeline.events if each.step and each.type in _BEGUN
-    }
-
-
-def _inherited_loops(timeline: Timeline) -> list[Spawned]:
-    """Of an origin that is a fork: its history does not tell of rounds that had failed before it."""
-    first = timeline.turns[0].move if timeline.turns else None
-    return first.inherited.spawned if isinstance(first, Image) and first.inherited is not None else []
 
 
 class _Reading:
@@ -116,7 +88,7 @@ class _Reading:
 
 
 class _Ahead:
-    """Rounds that nobody knows yet are taken to be those of the origin."""
+    """Rounds that nobody knows yet, and reminders, are taken to be those of the origin."""
 
     def __init__(self, flow: Flow, begun: Collection[Place], loops_before: Sequence[Spawned]) -> None:
         self._flow, self._begun = flow, begun
@@ -150,8 +122,9 @@ class _Ahead:
                 ):
                     sure.add(id)
                 certain = is_certain and id in sure
-                if step == segment.steps[0] and (body := flow.loop_in(segment)) is not None:
-                    yield from self._loop(scope, segment, body)
+                is_over = brought is not None and brought.resume is not None  # nobody is reminded of it
+                if step == segment.steps[0] and segment.body is not None and not is_over:
+                    yield from self._loop(scope, segment, segment.body)
                 yield StepAhead(id, scope.path, certain, certain or (id, scope.path) in self._begun)
 
     def _loop(self, scope: Body, segment: SegmentPlan, body: int) -> Iterator[StepAhead]:
