@@ -241,3 +241,23 @@ def test_a_decision_that_had_come_early_does_not_count_for_other_inputs():
     at = world.event(origin, "signal_received")
     assert world.end(world.fork(origin, at)[0])[0] == "completed"
     assert world.end(world.fork(origin, at, inputs={"sum": 9})[0])[0] == ""
+
+
+def test_a_write_of_a_round_that_had_failed_is_not_sent_again_when_the_loop_of_the_fork_is_retried():
+    refused = {"late[0]", "late[2]"}
+    world = World(status=lambda name, tries: 400 if name in refused else 200)
+    each = step("each", "for_each", items=[1, 2, 3], max_concurrency=1, tolerated_failures=1)
+    origin = world.run(world.start(flow([each, post("pay"), post("late")], "each.item>pay>late")))
+    fork = world.run(world.fork(origin, world.event(origin, "step_completed", "pay[1]"))[0])
+    refused.clear()
+    world.do(c.Revive(fork, encode_execution(world.executions[fork]), "", "", ""))
+    assert world.end(fork)[0] == "completed"
+    assert [name for name in world.sent_by(fork) if name.startswith("pay")] == ["pay[2]"]
+    world.witness.check()
+
+
+def test_a_definition_without_steps_is_forked_and_forked_to():
+    world = World()
+    empty = {"nodes": [], "edges": []}
+    assert world.end(world.fork(world.start(empty), 1)[0]) == ("completed", None, {})
+    assert world.end(world.fork(ordered(world), 9, workflow=empty)[0]) == ("completed", None, {})

@@ -232,7 +232,9 @@ def _kept_with_state(
 def _settled_in_root(flow: Flow, keeping: Keeping) -> set[str]:
     done = {id for id, path in keeping.settled if not path}
     segments = [
-        each for each in flow.scopes[0] if keeping.root.phases[flow.program.local[each.index]] & PHASE_MASK
+        each
+        for each in flow.scopes.get(0, ())
+        if keeping.root.phases[flow.program.local[each.index]] & PHASE_MASK
     ]
     return done.union([flow.ids[step] for each in segments for step in each.steps])
 

@@ -12,6 +12,7 @@ from node.coordinator.replay.forking.flows import Differences, Flow, Path, Place
 from node.coordinator.replay.forking.past import Past
 from node.coordinator.replay.jobs import Reading
 from node.coordinator.run.decisions import APPROVAL
+from node.coordinator.run.loops import has_begun
 from node.coordinator.run.moves import Settled, Spawned
 from node.coordinator.run.values import NIL
 from node.coordinator.state.journal import Entry, Kind, encode_timings
@@ -240,6 +241,8 @@ class Keeping:
                 kept.results[index] = ended.results[index]
                 if ended.results[index] == NIL and (ended.failed is None or index in ended.failed):
                     failed.append(index)
+                    if scope is not None and has_begun(scope):  # for another try of the loop
+                        begun[index] = scope
             elif scope is not None:
                 is_altered = is_altered or has_given
                 if scope.brought or scope.kept or any(each & PHASE_MASK for each in scope.phases):
