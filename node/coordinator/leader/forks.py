@@ -98,13 +98,8 @@ async def _payload_of(coordinator: Coordinator, x: Execution) -> bytes:
 async def fork(coordinator: Coordinator, id: str, operation: Fork, key: str) -> ExecutionView:
     """See Coordinator.operate."""
     state = coordinator.replica.state
-    known = state.executions.get(operation.id)
-    if known is not None:
-        return coordinator._view(known)
-    try:
-        return view_of(*await coordinator._ended(operation.id), nobody_runs)
-    except NotFound:
-        pass  # as it should be
+    if (there := await _made_before(coordinator, operation.id)) is not None:
+        return there
     origin, plan = await _origin(coordinator, id, operation)
     refusal = coordinator._refusal(origin.tenant)
     if refusal is not None:
@@ -145,10 +140,23 @@ async def fork(coordinator: Coordinator, id: str, operation: Fork, key: str) -> 
     else:
         first = definition_to_put(coordinator, compiled)
     size += len(first.payload) + len(first.control) if first is not None else 0
+    if made is not None and (there := await _made_before(coordinator, operation.id)) is not None:
+        return there  # by the same question, asked again while this one was computed
     answer: Accepted = await coordinator.propose(command, size=size, first=first)
     if answer.execution is not None:
         return coordinator._view(answer.execution)
     return await coordinator._ended_view(answer.id)
+
+
+async def _made_before(coordinator: Coordinator, id: str) -> ExecutionView | None:
+    """The command knows only of a fork that is live."""
+    known = coordinator.replica.state.executions.get(id)
+    if known is not None:
+        return coordinator._view(known)
+    try:
+        return view_of(*await coordinator._ended(id), nobody_runs)
+    except NotFound:
+        return None
 
 
 async def forecast(coordinator: Coordinator, id: str, operation: Fork) -> Forecast:

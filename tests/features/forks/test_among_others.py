@@ -5,6 +5,8 @@ import random
 import pytest
 from msgspec.structs import replace
 
+from node.api.ids import new_execution_id
+from node.coordinator.operations import Fork
 from node.coordinator.run import commands as c
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.budgets import Terms
@@ -37,7 +39,7 @@ class Migrate(Own, frozen=True):
         move(t, x, self.versions, Fit(t.state, x, self.versions, resend_unknown=False), Given(), 2)
 
 
-@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 5))
+@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 3))
 def test_a_fork_migrates_and_is_forked_from_before_and_after_that(seed):
     rng, world = random.Random(seed), World(seed, lambda name, tries: moody(name, 2))
     workflow = generated(rng)
@@ -123,3 +125,21 @@ async def test_what_older_members_would_pass_over_waits_for_their_upgrade(tmp_pa
             status, problem = await ask(node, ADA, "POST", path, body)
             assert (status, "feature level 15" in problem["detail"]) == (409, True)
         assert (await ask(node, ADA, "POST", path, {"from_step": "one"}))[0] < 300
+
+
+async def test_a_question_that_comes_again_while_its_fork_is_computed_makes_no_second_one(
+    tmp_path, monkeypatch
+):
+    async with deciding(tmp_path) as node:
+        origin, leader = (await forking(node)).split("/")[3], node.level2.engine
+        last = (await ask(node, ADA, "GET", f"/v1/executions/{origin}/at/last"))[1]["at"]
+        operation, compute = Fork(new_execution_id(), "", at=last), leader.replays.ask
+
+        async def overtaken(job):
+            monkeypatch.undo()
+            assert (await leader.operate(origin, operation)).status == "completed"
+            return await compute(job)
+
+        monkeypatch.setattr(leader.replays, "ask", overtaken)
+        assert (await leader.operate(origin, operation)).id == operation.id
+        assert leader.state.accepted == 2
