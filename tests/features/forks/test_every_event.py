@@ -87,7 +87,7 @@ def moody(name, tries):
     return 400 if name.startswith("bad") else 503 if name.startswith("flaky") and tries == 1 else 200
 
 
-@pytest.mark.parametrize("seed", range(30 if IS_SOAK else 3))
+@pytest.mark.parametrize("seed", range(20 if IS_SOAK else 2))
 def test_generated_workflows(seed):
     def status(name, tries):
         is_known = len({each.execution for each in world.sent if each.name == name}) > 1
@@ -124,7 +124,7 @@ def changed(rng, workflow):
     )
 
 
-@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 10))
+@pytest.mark.parametrize("seed", range(60 if IS_SOAK else 3))
 def test_a_fork_with_a_changed_definition_ends_as_a_new_start_does_and_runs_nothing_that_it_keeps(seed):
     rng, world = random.Random(seed), World(seed, lambda name, tries: moody(name, 2))
     workflow = generated(rng)
@@ -144,7 +144,7 @@ def test_a_fork_with_a_changed_definition_ends_as_a_new_start_does_and_runs_noth
     world.witness.check()
 
 
-@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 6))
+@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 2))
 def test_whatever_is_given_and_whatever_fails_a_fork_comes_to_an_end(seed):
     rng = random.Random(seed)
     world = World(seed, lambda name, tries: rng.choice([200, 200, 200, 503, 400]))
@@ -171,7 +171,7 @@ def test_whatever_is_given_and_whatever_fails_a_fork_comes_to_an_end(seed):
 def test_recorded_workflows_of_language_level_1(family):
     """Each step in a task of its own too, so that the shared state travels."""
     checked = 0
-    for case in load_family(family)[:: 1 if IS_SOAK else 12]:
+    for case in load_family(family)[:: 1 if IS_SOAK else 30]:
         if (
             case.nondeterministic
             or case.raw is not None

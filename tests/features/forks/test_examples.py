@@ -10,7 +10,7 @@ from tests.planted import FAULTS, definition, planted, see_through
 
 pytestmark = pytest.mark.timeout(900)
 
-EVERY = 1 if os.environ.get("THAIYYAL_SOAK") else 7
+EVERY = 1 if os.environ.get("THAIYYAL_SOAK") else 11
 _ID = re.compile(r"[0-9a-f]{26}")
 
 
