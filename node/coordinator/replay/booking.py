@@ -81,6 +81,8 @@ class _Booking:
         """Those that count, by loop and the path around it."""
         self._open: dict[Round | None, dict[Round, None]] = defaultdict(dict)  # by the round around
         self._steps: dict[Round | None, dict[str, None]] = defaultdict(dict)  # that have had a result
+        self._failed: set[tuple[str, Path]] = set()
+        """Rounds in which a step has failed for good. Others that do not end well were stopped."""
         self._write: Write | None = None
         self._undone: tuple[str, Write | None] | None = None
         """When this step is scheduled again, only the writes up to that one count."""
@@ -104,6 +106,9 @@ class _Booking:
         if turn.passed or isinstance(turn.move, Image):
             for event in self._events:
                 self._note_span(event)
+        for event in self._events:
+            if event.type == "step_failed" and (step := step_of(self._loops, event)) is not None:
+                self._failed.add((self._loops[step], event.path))
         if isinstance(turn.move, Image):
             self._book_image(self._timeline.after(self._number), results)
             if turn.move.inherited is not None:
@@ -150,9 +155,20 @@ class _Booking:
         elif isinstance(passed, RoundEnded):
             round = self._round(loop_of_body(self._program, passed.body), passed.path)
             seq = self._spans.get((round.loop, round.path), (0, turn.first))[1]
-            self._end(round, seq, "completed" if passed.is_well else "failed")
+            self._end(round, seq, "completed" if passed.is_well else self._ill_end(round))
+            self._failed.discard((round.loop, round.path))
         else:
             self._note_edit(passed.segment, passed.path, passed.edited)
+
+    def _ill_end(self, round: Round) -> RoundStatus:
+        """A history that is nearly full does not tell each failure of a loop that is summed up: its report does."""
+        ran = self._turn.ran
+        is_reported = (
+            ran is not None
+            and ran.result.error is not None
+            and ran.task.path[: len(round.path)] == round.path
+        )
+        return "failed" if is_reported or (round.loop, round.path) in self._failed else "cancelled"
 
     def _book_image(self, x: Execution, results: list[Result]) -> None:
         """Nobody has seen how it came to be so: it is held against what the ledger has."""

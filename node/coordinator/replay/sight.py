@@ -174,11 +174,13 @@ class Sight:
         return max(found, key=fit, default=None)
 
     def _last_round(self, seq: int, loop: str, step: str, own: Round | None) -> Round | None:
-        """That in which the step had its last result, or else that begun last; inside of `own` if there is one."""
+        """One in which the step has run without a result, else that of its last result, else that begun last; inside of
+        `own` if there is one."""
 
-        def fit(round: Round) -> tuple[bool, int, int]:
+        def fit(round: Round) -> tuple[bool, bool, int, int]:
             result = self.ledger.result(round, step, seq)
-            return own in outwards(round), 0 if result is None else result.turn + 1, round.turn
+            has_failed = result is None and self.ledger.run(round, step, seq) is not None
+            return own in outwards(round), has_failed, 0 if result is None else result.turn + 1, round.turn
 
         found = [each for each in self.ledger.rounds if each.loop == loop and each.is_there(seq)]
         return max(found, key=fit, default=None)

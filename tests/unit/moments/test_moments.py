@@ -168,6 +168,15 @@ async def test_a_loop_that_begins_anew_with_other_items_has_lost_its_rounds():
     assert [scene.value("node.send.try", at, (0,)) for at in (anew - 1, None)] == [1, 2]
 
 
+@pytest.mark.parametrize("at_once", [1, 4])
+async def test_only_the_round_with_the_failure_has_failed_and_its_step_is_seen_there(at_once):
+    loop = step("all", "for_each", items=[1, "x", 3, 4], max_concurrency=at_once)
+    workflow = flow(loop, value("a", "item * 2"), delay("later", "1s"), edges="all.item>a a>later")
+    seen = (await Scene(workflow).played()).at(step="a")
+    assert seen.path == (1,)
+    assert [each.path for each in seen.rounds if each.status == "failed"] == [(1,)]
+
+
 async def test_a_retried_execution_keeps_the_rounds_that_were_done():
     loop = step("all", "for_each", items=[1, 2], max_concurrency=1)
     workflow = flow(loop, value("a", "item", ALONE), post("send"), edges="all.item>a a>send")
