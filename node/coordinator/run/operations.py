@@ -90,7 +90,7 @@ def forked(
         return f"the workflow has no step {step!r}"
     segment = segment_of(program, ids.index(step))
     if program.scope_of[segment] != 0:
-        loop = program.last_steps[program.loop_of[program.scope_of[segment]]]
+        loop = ids[program.segments[program.loop_of[program.scope_of[segment]]].steps[0]]
         return f"step {step} is inside the loop {loop}: fork from {loop}"
     kept = _before(origin, program, segment)
     if (

@@ -111,7 +111,7 @@ def test_an_operator_takes_another_version_and_only_an_author_sends_a_definition
         ({"at": 1, "workflow": order("1 +")}, "422"),
         ({"at": 9, "results": {"discount": 1}}, r"409.*named like discount\[0\]"),
         ({"at": 9, "results": {"nobody[0]": 1}}, "409.*no step 'nobody'"),
-        ({"from_step": "discount"}, "409.*inside the loop.*`path`"),
+        ({"from_step": "discount"}, "409.*inside the loop each: fork from each.*`path`"),
         ({"from_step": "discount", "path": [7]}, r"409.*does not tell that discount\[7\] began"),
     ],
 )
