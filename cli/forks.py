@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 import click
 
 from cli.changes import by_option, reason_option, show_changed
-from cli.debug.orders import path_of
+from cli.debug.orders import Named, path_of, step_of
 from cli.debug.wording import escaped
 from cli.files import json_value, read_workflow_file, tell_warnings
 from cli.held import held_options
 from cli.options import Command, parse_pairs, workflow_files
 from cli.output import print_json
 from cli.questions import ask
+from thaiyyal.client import Client
 from thaiyyal.forks import ForkOptions
 
 
@@ -97,6 +99,9 @@ def fork_options(command: Command) -> Command:
 def fork(addresses: list[str], execution_id: str, wish: Wish, *, as_json: bool) -> None:
     """Start it and show it, or show what it would do."""
     options = _options(wish)
+    if wish.from_step is not None and wish.from_step.endswith("]") and wish.path is None:
+        meant = ask(addresses, partial(_meant, execution_id, wish.from_step))
+        wish, options["path"] = replace(wish, from_step=meant.step), meant.path
     if not wish.dry_run:
         execution = ask(addresses, lambda client: client.fork(execution_id, wish.from_step, **options))
         show_changed([(execution.id, execution)], as_json=as_json)
@@ -109,6 +114,12 @@ def fork(addresses: list[str], execution_id: str, wish: Wish, *, as_json: bool) 
         return
     for line in forecast.lines:
         click.echo(escaped(line))
+
+
+async def _meant(execution_id: str, text: str, client: Client) -> Named:
+    """`discount[2]` is a step in a round, unless a step has just this id."""
+    steps = (await client.get(execution_id, steps=True)).steps or ()
+    return Named(text) if any(step.id == text for step in steps) else step_of(text)
 
 
 def _options(wish: Wish) -> ForkOptions:

@@ -6,17 +6,30 @@ done at the wrong event.
 
 from __future__ import annotations
 
+import io
+import os
 import shutil
 import sys
-from collections.abc import Iterable
-from typing import Any, Final
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+from typing import Any, Final, cast
 
 import click
 
 from cli import exits
 from cli.agreements import tell_waits, what_next
 from cli.debug import wording
-from cli.debug.orders import Ask, CannotDo, Fork, Move, Order, completions, near_command, order_of
+from cli.debug.orders import (
+    Ask,
+    CannotDo,
+    Fork,
+    Move,
+    Order,
+    completions,
+    near_command,
+    order_of,
+    step_as_value,
+)
 from cli.debug.stepper import Reply, Stepper
 from cli.files import take_standard_input
 from cli.forks import Wish, fork, fork_options
@@ -24,6 +37,7 @@ from cli.hints import with_node
 from cli.output import note, print_json_line
 from cli.questions import ask
 from thaiyyal.client import ApiError, ClientError, Unreachable, WaitsForAgreement
+from workflow.source import encoding_of
 
 _line_chars_max: Final = 1 << 20  # of a script; a node takes far less of an expression
 
@@ -39,8 +53,27 @@ def say(lines: Iterable[str]) -> None:
         click.echo(line)
 
 
-def tell_failure(error: Exception, order: Order | None = None) -> int:
-    """On standard error; the exit status that it stands for."""
+def script_lines(stream: io.BufferedReader) -> Iterator[str]:
+    """Each as soon as it has come, in whatever Unicode a shell or an editor writes; but for empty ones and comments.
+    Raises CannotDo."""
+    encoding, mark_length = encoding_of(stream.peek(4))
+    stream.read(mark_length)
+    text = io.TextIOWrapper(stream, encoding, errors="replace")
+    try:
+        for number, line in enumerate(iter(lambda: text.readline(_line_chars_max + 1), ""), 1):
+            if len(line) > _line_chars_max:
+                raise CannotDo(f"line {number} has more than {_line_chars_max} characters")
+            if not (line := line.strip().removeprefix("\ufeff")) or line.startswith("#"):
+                continue
+            if "\ufffd" in line:
+                raise CannotDo(f"line {number} is not {encoding.upper()} text: save the script as UTF-8")
+            yield line
+    finally:
+        text.detach()
+
+
+def tell_failure(error: Exception, order: Order | None = None, steps: Collection[str] = ()) -> int:
+    """On standard error; the exit status that it stands for. `steps`: those that the order may have meant."""
     if isinstance(error, click.ClickException):
         lines, status = [wording.escaped(error.format_message())], error.exit_code
     elif isinstance(error, WaitsForAgreement):
@@ -49,7 +82,13 @@ def tell_failure(error: Exception, order: Order | None = None) -> int:
     elif isinstance(error, ApiError):
         expression = order.expression if isinstance(order, Ask) else None
         lines, status = wording.refusal_lines(error, expression, screen_width()), exits.REFUSED
-        if isinstance(order, Ask) and order.what == "value" and (near := near_command(order.expression)):
+        if (
+            isinstance(order, Ask)
+            and error.position == 0
+            and (hint := step_as_value(order.expression, steps))
+        ):
+            lines.append(hint)
+        elif isinstance(order, Ask) and order.what == "value" and (near := near_command(order.expression)):
             lines.append(f"did you mean the command `{near}`?")
     else:
         lines = [wording.escaped(str(error))]
@@ -90,21 +129,16 @@ class Dialogue:
     def run_script(self) -> int:
         """The lines of standard input, but for empty ones and comments. The exit status."""
         is_empty = True
-        while raw := sys.stdin.buffer.readline(_line_chars_max + 1):
-            if len(raw) > _line_chars_max:
-                return tell_failure(CannotDo(f"a line has more than {_line_chars_max} bytes"))
-            try:
-                line = raw.decode("utf-8-sig").strip()
-            except UnicodeDecodeError:
-                return tell_failure(CannotDo("the script is not UTF-8 text"))
-            if not line or line.startswith("#"):
-                continue
-            is_empty = False
-            if not self._as_json:
-                click.echo(self._stepper.prompt + wording.escaped(line))
-            status = self._take(line)
-            if status != exits.OK:
-                return status or exits.OK
+        try:
+            for line in script_lines(cast(io.BufferedReader, sys.stdin.buffer)):
+                is_empty = False
+                if not self._as_json:
+                    click.echo(self._stepper.prompt + wording.escaped(line))
+                status = self._take(line)
+                if status != exits.OK:
+                    return status or exits.OK
+        except CannotDo as error:
+            return tell_failure(error)
         return (self._take("show") or exits.OK) if is_empty else exits.OK
 
     def _take(self, line: str) -> int | None:
@@ -116,7 +150,7 @@ class Dialogue:
                 return None
             self._follow(order)
         except (CannotDo, ClientError, click.ClickException) as error:
-            return tell_failure(error, order)
+            return tell_failure(error, order, self._stepper.steps)
         if isinstance(order, Move):
             self._repeated = order
         return exits.OK
@@ -147,9 +181,16 @@ class Dialogue:
         def command(**options: Any) -> None:
             if options["from_step"] is None and options["at"] is None:
                 options["at"] = self._stepper.moment.at
+            if options["workflow"] is not None:  # no shell has read this line
+                options["workflow"] = os.path.expanduser(options["workflow"])
             wish = Wish(**options)
             try:
-                fork(self._addresses, self._stepper.place.execution, wish, as_json=self._as_json)
+                fork(
+                    self._addresses,
+                    self._stepper.place.execution,
+                    self._in_round(wish),
+                    as_json=self._as_json,
+                )
             except KeyboardInterrupt:
                 if not wish.dry_run:
                     click.echo(with_node("\nit may have started: `thaiyyal-node list` shows it"), err=True)
@@ -162,6 +203,15 @@ class Dialogue:
             return
         with context:
             command.invoke(context)
+
+    def _in_round(self, wish: Wish) -> Wish:
+        """A STEP without its round is that of the present one."""
+        moment = self._stepper.moment
+        if wish.path is None:
+            for step in moment.execution.steps or ():
+                if step.id == wish.from_step and step.path == moment.path[: len(step.path)]:
+                    return replace(wish, path=step.path)
+        return wish
 
     def _edit_lines(self) -> None:
         """What was typed is kept in no file: expressions may hold what is marked."""

@@ -6,6 +6,7 @@ A line whose first word is a command is that command; any other is an expression
 from __future__ import annotations
 
 import difflib
+import json
 import re
 import shlex
 from collections.abc import Iterable
@@ -28,7 +29,7 @@ HELP: Final = {
 }
 _SHORT: Final = {"n": "next", "b": "back", "p": "print", "q": "quit", "exit": "quit", "?": "help"}
 _NUMBER: Final = r"[0-9]{1,9}"
-_NAMED: Final = re.compile(rf"""(?:"([^"]+)"|'([^']+)'|(.+?))((?:\[{_NUMBER}\])*)""")
+_NAMED: Final = re.compile(rf"""(?:"([^"]+)"|'([^']+)'|(.+?)) *((?:\[{_NUMBER}\])*)""")
 
 
 class CannotDo(Exception):
@@ -104,7 +105,7 @@ def order_of(line: str) -> Order:
         case "into":
             return Into(_target(rest) if rest else None)
         case "show":
-            return Show(_named(rest) if rest else None)
+            return Show(step_of(rest) if rest else None)
         case "first" | "origin" | "print" as what if rest:
             return Ask(what, rest)
         case "fork":
@@ -113,7 +114,7 @@ def order_of(line: str) -> Order:
             except ValueError as error:
                 raise CannotDo(f"the options of fork are read as by a shell: {str(error).lower()}") from None
         case "help":
-            return "help"
+            return Fork(("--help",)) if rest == "fork" else "help"
         case "out" | "quit" as bare if not rest:
             return bare
         case known if known in HELP:
@@ -124,6 +125,23 @@ def order_of(line: str) -> Order:
 def near_command(expression: str) -> str | None:
     """The command that may have been meant by what has failed as an expression."""
     return next(iter(difflib.get_close_matches(expression.split()[0], HELP, n=1, cutoff=0.74)), None)
+
+
+def step_as_value(expression: str, steps: Iterable[str]) -> str | None:
+    """What to type in place of an expression that begins with the id of a step: `discount[2].total`."""
+    found = re.match(rf"(\w+)((?:\[{_NUMBER}\])*)", expression)
+    if found is None or found[1] not in steps:
+        return None
+    there = f", after `goto {found[0]}`" if found[2] else ""
+    return f"the result of that step is `{field_of('node', found[1])}`{there}"
+
+
+def step_of(text: str) -> Named:
+    """`charge`, `discount[2]`, `"12"[0]`. Raises CannotDo."""
+    found = _NAMED.fullmatch(text)
+    if found is None:
+        raise CannotDo("name a step, such as charge or discount[2]")
+    return Named(found[1] or found[2] or found[3], path_of(found[4]))
 
 
 def path_of(text: str) -> tuple[int, ...]:
@@ -149,7 +167,11 @@ def completions(before: str, begun: str, *, steps: Iterable[str], inputs: Iterab
 
 def field_of(of: str, name: str) -> str:
     """`node.total`, or `node["my step"]`."""
-    return f"{of}.{name}" if name.isascii() and name.isidentifier() else f'{of}["{name}"]'
+    return (
+        f"{of}.{name}"
+        if name.isascii() and name.isidentifier()
+        else f"{of}[{json.dumps(name, ensure_ascii=False)}]"
+    )
 
 
 def _number(text: str) -> int | None:
@@ -158,14 +180,7 @@ def _number(text: str) -> int | None:
 
 def _target(text: str) -> int | Named:
     number = _number(text)
-    return _named(text) if number is None else number
-
-
-def _named(text: str) -> Named:
-    found = _NAMED.fullmatch(text)
-    if found is None:
-        raise CannotDo("name a step, such as charge or discount[2]")
-    return Named(found[1] or found[2] or found[3], path_of(found[4]))
+    return step_of(text) if number is None else number
 
 
 def _misused(command: str, line: str) -> CannotDo:

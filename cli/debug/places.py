@@ -47,6 +47,12 @@ def last_progress(events: Sequence[Event], round: Named) -> Event | None:
     )
 
 
+def summed_at(events: Sequence[Event], progress: Event) -> int:
+    """The event that has all rounds of a loop whose last progress this is: one that has failed, or runs, has gone
+    on."""
+    return progress.seq if progress.detail.get("done") == progress.detail.get("items") else events[-1].seq
+
+
 def end_of_loop(events: Sequence[Event], round: Named) -> Event | None:
     """Of that which has this round; None: it has not ended."""
     own = events_of(events, Named(round.step, round.path[:-1]))
@@ -95,14 +101,14 @@ def steps_in(events: Sequence[Event]) -> list[str]:
 
 
 def is_loop(events: Sequence[Event], step: Named) -> bool:
-    """Whether it has begun to make rounds."""
-    return any(event.detail.get("waits_for") == "loop" for event in events_of(events, step))
+    """Whether it has begun to make rounds. Those of an approval are what it has to tell."""
+    return any(map(_opens_rounds, events_of(events, step)))
 
 
 def loop_around(events: Sequence[Event], path: tuple[int, ...], at: int) -> Named:
     """The round `path` with its loop: that which has begun last before the event `at`. Raises CannotDo."""
     for event in reversed(events[:at]):
-        if event.path == path[:-1] and event.step is not None and event.detail.get("waits_for") == "loop":
+        if event.path == path[:-1] and event.step is not None and _opens_rounds(event):
             return Named(event.step, path)
     raise CannotDo(f"the history does not tell whose round {named('', path)} is")
 
@@ -123,6 +129,10 @@ def _during(events: Sequence[Event], round: Named) -> Sequence[Event]:
     """All events from the begin of the round's loop to its end."""
     own, end = events_of(events, Named(round.step, round.path[:-1])), end_of_loop(events, round)
     return events[own[0].seq : None if end is None else end.seq] if own else ()
+
+
+def _opens_rounds(event: Event) -> bool:
+    return event.detail.get("waits_for") == "loop" or event.type.startswith("question_")
 
 
 def _child(event: Event) -> str | None:

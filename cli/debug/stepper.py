@@ -118,7 +118,9 @@ class Stepper:
             return await self._go(client, Place(self.place.execution, own[-1].seq))
         summed = places.summing_up(events, step.step)
         assert summed is not None
-        return await self._go(client, Place(self.place.execution, summed.seq, step.path, step.step))
+        return await self._go(
+            client, Place(self.place.execution, places.summed_at(events, summed), step.path, step.step)
+        )
 
     async def _into(self, client: Client, target: int | Named | None) -> Reply:
         events, event, at = await self._events(client), self.moment.event, self.moment.at
@@ -158,7 +160,7 @@ class Stepper:
         if own := places.events_within(events, round):
             inside = Place(self.place.execution, own[0].seq, within=round)
         elif progress := places.last_progress(events, round):  # the node knows whether there is such a round
-            inside = Place(self.place.execution, progress.seq, round.path)
+            inside = Place(self.place.execution, places.summed_at(events, progress), round.path)
         else:
             raise CannotDo(f"the loop {round.step} has begun no round {wording.named('', round.path)}")
         within = self.place.within
@@ -173,7 +175,9 @@ class Stepper:
     async def _show(self, client: Client, target: Named | None) -> Reply:
         if target is None:
             return Reply(wording.moment_lines(self.moment, self.width), self.moment.raw)
-        path = target.path or self.place.path
+        if (literal := wording.named(target.step, target.path)) in self.steps:
+            target = Named(literal)  # its id has brackets
+        path = target.path or self.place.path or None
         moment = await client.at(self.place.execution, self.moment.at, path=path, step=target.step)
         if moment.step_values is None:
             raise CannotDo(f"{wording.named(target.step, target.path)} has not begun at this event")
@@ -181,7 +185,7 @@ class Stepper:
 
     async def _first(self, client: Client, expression: str) -> Reply:
         execution, within = self.place.execution, self.place.within
-        where: Where = {"path": self.place.path}
+        where: Where = {"path": self.place.path or None}
         if within is not None:
             where = {
                 "path": within.path,

@@ -76,7 +76,7 @@ def reach_text(last_event: int, exact_until: int | None) -> str:
 def event_lines(moment: Moment, width: int | None) -> list[str]:
     """`31  step_completed discount[2]   total: 12 → -3`; where that does not fit, a line for each change."""
     what, note = _event_text(moment)
-    told = [_change_text(change, moment.event.step, width) for change in moment.changed]
+    told = [_change_text(change, moment, moment.event.step, width) for change in moment.changed]
     told = [escaped(text) for text in (note, *told) if text]
     line = f"{what:{_EVENT_COLUMNS}} {', '.join(told)}".rstrip()
     if width is None or cell_len(line) <= width:
@@ -111,7 +111,9 @@ def moment_lines(moment: Moment, width: int | None) -> list[str]:
     if moment.path:
         rows.append(("item", f"{named('', moment.path)} {short(moment.item, width)}"))
     rows += [("rounds", text) for text in _rounds(moment)]
-    rows += [("changed", _change_text(change, None, width)) for change in moment.changed[:_listed_max]]
+    rows += [
+        ("changed", _change_text(change, moment, None, width)) for change in moment.changed[:_listed_max]
+    ]
     if len(moment.changed) > _listed_max or moment.raw.get("changed_more"):
         rows.append(("changed", "and more"))
     if execution.status == "completed":
@@ -201,10 +203,12 @@ def _caret(expression: str, position: int, width: int | None) -> list[str]:
     return [fitted(f"  {before}{after}", width), f"  {' ' * cell_len(before)}^"]
 
 
-def _change_text(change: Change, step: str | None, width: int | None) -> str:
-    """What is of the event's own `step` goes without its name."""
+def _change_text(change: Change, moment: Moment, step: str | None, width: int | None) -> str:
+    """What is of the event's own `step` goes without its name; what is of another round says of which."""
     name, own = change.name, field_of("node", step or "")
-    if step is not None and (name == own or name.startswith((f"{own}.", f"{own}["))):
+    if change.path != moment.path[: len(change.path)]:
+        name += f" in {named('', change.path)}"
+    elif step is not None and (name == own or name.startswith((f"{own}.", f"{own}["))):
         name = name.removeprefix(own).removeprefix(".")
     before = (
         "" if change.is_new else f"{short(change.before, width and max(_value_columns_min, width // 5))} → "

@@ -226,6 +226,23 @@ def test_a_fork_from_the_dialogue_sends_what_its_dry_run_has_named(five: Planted
     assert [call.method for call in five.services.calls[before:]] == ["PUT"]
 
 
+def test_a_step_is_named_with_its_round_wherever_one_is_named(five: Planted) -> None:
+    lines = (
+        "fork convert[2] --dry-run",
+        "fork convert --path 2 --dry-run",
+        "goto convert[2]",
+        "fork convert --dry-run",
+    )
+    named, with_path, _, present = answers(five.node, five.ids["loop"], *lines)
+    assert named == with_path == present
+
+
+def test_a_step_whose_id_has_brackets_is_no_round(five: Planted) -> None:
+    workflow = {"language": 2, "nodes": [{"id": "x[0]", "type": "expression", "data": {"expression": "7"}}]}
+    shown, forecast = answers(five.node, five.client.run(workflow).id, "show x[0]", "fork x[0] --dry-run")
+    assert (shown["gave"], [each["step"] for each in forecast["runs"]]) == (7, ["x[0]"])
+
+
 def test_the_client_forks_before_a_step_of_a_round_with_another_version(five: Planted) -> None:
     fixed = definition("payouts")
     fixed["nodes"][-1]["data"]["expression"] = "input.results.map(each => each.amount)"

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import io
 from typing import Any
 
 import pytest
 from rich.cells import cell_len
 
 from cli.debug import places, wording
+from cli.debug.dialogue import script_lines
 from cli.debug.orders import (
     Ask,
     CannotDo,
@@ -21,6 +23,7 @@ from cli.debug.orders import (
     completions,
     order_of,
     path_of,
+    step_as_value,
 )
 from tests.unit.cli.conftest import Command
 from thaiyyal.client import ApiError, Event, NotRecorded
@@ -36,6 +39,8 @@ from thaiyyal.moments import origin_of
         ("goto last", Goto(None)),
         ('goto "12"[3]', Goto(Named("12", (3,)))),
         ("goto my step[2][0]", Goto(Named("my step", (2, 0)))),
+        ("goto discount [2]", Goto(Named("discount", (2,)))),
+        ("help fork", Fork(("--help",))),
         ("into", Into(None)),
         ("into 0", Into(0)),
         ("show 7", Show(Named("7"))),
@@ -68,7 +73,33 @@ def test_completion_offers_what_fits_the_place_in_the_line() -> None:
     known: Any = {"steps": ["discount", "7", "my-step", "bad\x1b[2J"], "inputs": ["voucher"]}
     assert completions("", "o", **known) == ["origin ", "out "]
     assert completions("goto ", "", **known) == ['"7"', "discount", "my-step"]
-    assert completions("first ", "n", **known) == ["node.discount", 'node["7"]', 'node["my-step"]']
+    assert completions("first ", "n", **known) == [
+        "node.discount",
+        'node["7"]',
+        'node["bad\\u001b[2J"]',
+        'node["my-step"]',
+    ]
+    assert completions("", "node", steps=['a"b'], inputs=()) == ['node["a\\"b"]']
+
+
+def test_a_step_that_is_typed_as_a_value_is_answered_with_its_expression() -> None:
+    assert step_as_value("discount[2].total", ["discount"]) == (
+        "the result of that step is `node.discount`, after `goto discount[2]`"
+    )
+    assert step_as_value("discounts", ["discount"]) is None
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_a_script_is_read_as_any_system_saves_it(encoding: str, end: str) -> None:
+    saved = end.join(["# why?", "", " goto größe ", "back"]).encode(encoding)
+    assert list(script_lines(io.BufferedReader(io.BytesIO(saved)))) == ["goto größe", "back"]
+
+
+def test_a_script_that_is_no_unicode_is_refused_at_its_line() -> None:
+    saved = "# größe\nback\ngoto größe".encode("cp1252")
+    with pytest.raises(CannotDo, match="line 3 is not UTF-8"):
+        list(script_lines(io.BufferedReader(io.BytesIO(saved))))
 
 
 LOOP = {"waits_for": "loop"}
@@ -100,6 +131,15 @@ def test_moves_within_a_round_pass_over_other_rounds_and_later_loops() -> None:
     assert [places.loop_around(EVENTS, (1,), at).step for at in (7, 10)] == ["outer", "later"]
 
 
+def test_reminders_are_rounds_of_their_approval() -> None:
+    told = [
+        Event(1, "", "question_reminded", "boss", (), None, {}),
+        Event(2, "", "step_scheduled", "tell", (0,), None, {}),
+    ]
+    assert places.is_loop(told, Named("boss"))
+    assert places.loop_around(told, (0,), 2) == Named("boss", (0,))
+
+
 def test_a_step_without_its_round_is_that_of_the_nearest() -> None:
     heres = [(), (1,), (1, 1)]
     assert [places.meant(EVENTS, Named("work"), here).path for here in heres] == [(0, 0), (1, 0), (1, 1)]
@@ -113,6 +153,10 @@ def test_a_step_without_its_round_is_that_of_the_nearest() -> None:
 def test_a_round_of_a_loop_that_is_summed_up_is_seen_at_its_last_progress() -> None:
     assert places.last_progress(EVENTS, Named("big", (1500,))) == EVENTS[-1]
     assert places.last_progress(EVENTS, Named("outer", (7,))) is None
+    told = [
+        Event(5, "", "loop_progress", "big", (), None, {"done": done, "items": 2000}) for done in (2000, 1000)
+    ]
+    assert [places.summed_at(EVENTS, each) for each in told] == [5, len(EVENTS)]
 
 
 def test_of_several_children_of_a_step_that_of_the_moment_is_entered() -> None:
