@@ -238,6 +238,24 @@ def test_on_a_phone_an_origin_leads_into_a_child(page: Page, shop: Shop) -> None
     line.click()
     expect(page.get_by_role("heading", name="fee", level=1)).to_be_visible()
     expect(value(page, "output")).to_have_text(re.compile("^8"))
+    page.go_back()
+    expect(line).to_be_visible()
+
+
+def test_an_origin_that_is_followed_further_goes_on_at_its_first_new_line(page: Page, shop: Shop) -> None:
+    many = flow(
+        step("each", "for_each", items=list(range(12))),
+        step("twice", "expression", expression="item * 2"),
+        step("all", "expression", expression="sum(input.results)"),
+        step("end", "expression", expression="input + 1"),
+        edges="each.item>twice each.done>all all>end",
+    )
+    page.goto(f"/#/executions/{shop.client.run(many).id}?step=end")
+    value(page, "output").get_by_role("button", name="133").click()
+    page.get_by_role("button", name="Follow node.each.results further").click()
+    line = value(page, "Origin").get_by_role("link", name="twice[10]")
+    expect(line).to_be_focused()
+    expect(line).to_be_in_viewport()
 
 
 def test_beyond_its_recording_an_execution_has_its_history_and_says_why(page: Page, shop: Shop) -> None:

@@ -23,6 +23,7 @@ import { Slider } from "./moments/Slider"
 import { bodiesOf, inRound, roundFor } from "./moments/stepping"
 import { useMoment } from "./moments/useMoment"
 import { usePlace } from "./moments/usePlace"
+import { useSought } from "./moments/useSought"
 import { Holdings } from "./moments/Values"
 import { byStep, criticalPath, keyOf, replay, withPresent } from "./replay"
 import { StepPanel } from "./StepPanel"
@@ -72,7 +73,7 @@ export function ExecutionPage({ id }: { id: string }) {
   const { query } = useRoute()
   const reader = useReader()
   const [place, moveTo] = usePlace()
-  const [sought, setSought] = useState<Sought>()
+  const [sought, setSought] = useSought(id, reader.isOpen)
   const [isForking, setForking] = useState(false)
   const mayFork = useMay("executions:operate")
   const {

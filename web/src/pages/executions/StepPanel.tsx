@@ -203,11 +203,11 @@ function GotAndGave({ step, execution, definition, states, sight, moment, place,
   const gave = values ? values.gave : isThere(step) ? results[step] : undefined
   const trace = (name?: string, seenBy?: string) =>
     moment && name ? traceOf(moment, name, onOrigin, seenBy) : undefined
+  const isInRounds = !values && [...states.values()].some(({ id, path }) => id === step && path.length)
   const lacking =
     !values &&
-    !isPresent &&
+    (!isPresent || (isInRounds && sight.isAsking)) &&
     (sight.isAsking ? "Computing…" : "Not known: the line below the slider says why.")
-  const isInRounds = !values && [...states.values()].some(({ id, path }) => id === step && path.length)
   const isOutdated = sight.isSlow && !!values
   return (
     <div className={isOutdated ? "outdated" : ""} aria-busy={sight.isAsking}>
@@ -242,7 +242,12 @@ function GotAndGave({ step, execution, definition, states, sight, moment, place,
         ))}
         {!got.length && (
           <p className="hint">
-            {lacking || (sources.length ? "Nothing has arrived yet." : "It begins the workflow.")}
+            {lacking ||
+              (isInRounds
+                ? "Each round has its own."
+                : sources.length
+                  ? "Nothing has arrived yet."
+                  : "It begins the workflow.")}
           </p>
         )}
       </Fold>

@@ -1,6 +1,6 @@
 /** Where a value comes from: what made it, what that has read, and so on. Each line leads to its moment. */
 
-import { useEffect, useMemo, useRef, useState } from "react"
+import { type ReactNode, useEffect, useMemo, useRef, useState } from "react"
 import { at } from "../../../api"
 import { brief, shortId } from "../../../format"
 import { Masked } from "../../../masks/Masked"
@@ -23,6 +23,7 @@ interface OriginProps {
 
 export default function Origin({ sought, seq }: OriginProps) {
   const heading = useRef<HTMLHeadingElement>(null)
+  const { origin, remark } = useOrigin(sought)
   useEffect(() => {
     heading.current?.focus() // the keys go on from here
     heading.current?.closest("[role=tabpanel]")?.scrollIntoView({ block: "nearest" }) // on a phone
@@ -33,7 +34,7 @@ export default function Origin({ sought, seq }: OriginProps) {
         Origin of <code>{sought.expression}</code> at event {sought.at}
         {sought.path.length > 0 && `, in round ${sought.path.join(".")}`}
       </h3>
-      <Asked sought={sought} page={{ id: sought.execution, seq }} isWhole />
+      {origin ? <Lines lines={[origin]} page={{ id: sought.execution, seq }} /> : remark}
     </section>
   )
 }
@@ -43,24 +44,26 @@ interface Page {
   seq: number | undefined
 }
 
-/** `isWhole`: with the line of the value itself, not only what it is made of. */
-function Asked({ sought, page, isWhole = false }: { sought: Sought; page: Page; isWhole?: boolean }) {
+/** The origin once it has come; until then, and in its place, a `remark`. */
+function useOrigin(sought: Sought | undefined): { origin?: OriginLine; remark?: ReactNode } {
   const reader = useReader()
   const question = useMemo(() => {
+    if (!sought) return undefined
     const { execution, ...body } = sought
     return (signal: AbortSignal) =>
       reader.post<{ origin: OriginLine }>(at("executions", execution, "origin"), body, signal)
   }, [sought, reader])
   const { outcome } = useLatest(question)
-  if (outcome?.question !== question || outcome.isPassing)
-    return (
+  if (!question) return {}
+  if (outcome?.question === question && !outcome.isPassing)
+    return outcome.answer ?? { remark: <ProblemNote problem={outcome.problem} /> }
+  return {
+    remark: (
       <p className="hint" role="status">
         {outcome?.isPassing ? "Waiting for the cluster…" : "Following it back…"}
       </p>
-    )
-  if (!outcome.answer) return <ProblemNote problem={outcome.problem} />
-  const { origin } = outcome.answer
-  return <Lines lines={isWhole ? [origin] : origin.from} page={page} />
+    ),
+  }
 }
 
 const Lines = ({ lines, page }: { lines: OriginLine[]; page: Page }) =>
@@ -76,10 +79,16 @@ function Line({ line, page }: { line: OriginLine; page: Page }) {
   const { name, value, kind, text, execution, path, event } = line
   const step = line.step ?? undefined
   const [further, setFurther] = useState<Sought>()
+  const { origin: whole, remark } = useOrigin(further)
+  const own = useRef<HTMLLIElement>(null)
+  useEffect(() => {
+    // The lines that were there stay, and the keys go on from the first new one.
+    if (whole) own.current?.querySelectorAll<HTMLElement>(":scope > ul > li > a")[line.from.length]?.focus()
+  }, [whole])
   const isHere = execution === page.id
   const place = queryOf({ at: event || 1, step, round: path })
   return (
-    <li>
+    <li ref={own}>
       <a
         href={href(["executions", execution], { ...place, tab: isHere ? "origin" : step ? "" : "data" })}
         aria-current={isHere && event === page.seq ? "location" : undefined}
@@ -106,7 +115,8 @@ function Line({ line, page }: { line: OriginLine; page: Page }) {
           {step && `${keyOf(step, path)} · `}event {event || 1}
         </small>
       </a>
-      {further ? <Asked sought={further} page={page} /> : <Lines lines={line.from} page={page} />}
+      <Lines lines={(whole ?? line).from} page={page} />
+      {remark}
       {line.more && !further && (
         <button
           className="link"

@@ -8,7 +8,7 @@ import { Masked } from "../../../masks/Masked"
 import { isTyping } from "../../../parts/typing"
 import { keyOf } from "../replay"
 import type { Sought } from "./shapes"
-import { stepFrom } from "./stepping"
+import { isWithin, stepFrom } from "./stepping"
 import { toldChange, toldProblem } from "./told"
 import type { Sight } from "./useMoment"
 
@@ -136,6 +136,7 @@ function Remark({ sight, seq, onOrigin }: Pick<SliderProps, "sight" | "seq" | "o
               {change.name}
             </button>
           )}{" "}
+          {!isWithin(moment.path, change.path) && `in ${keyOf("", change.path)} `}
           <Masked text={toldChange(change)} />
         </li>
       ))}
