@@ -46,7 +46,7 @@ def test_under_an_earlier_leader_no_new_option_of_a_fork_is_passed_over(tmp_path
             id = client.start(WAITS).id
             check_commands_say_what_to_do(cluster.nodes["w0"], id)
             assert client.fork(id, "go").raw["origin"] == id
-            assert len(client.list().items) == 2
+            assert len(client.list().executions) == 2
     finally:
         cluster.close()
 
