@@ -526,7 +526,10 @@ class Client:
         position: int | None = after
         while position is not None:
             path = f"/v1/executions/{_segment(execution_id)}/history"
-            answer = await self._connection.call("GET", path, query={"after": str(position)})
+            # The node goes through all earlier events for each page, so pages are as long as it allows.
+            answer = await self._connection.call(
+                "GET", path, query={"after": str(position), "limit": "10000"}
+            )
             events += [event_of(item) for item in answer["events"]]
             position = answer["next_after"]
         return tuple(events)

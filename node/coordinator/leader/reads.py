@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 _NO_NUMBER: Final = 1 << 62
+_EVENTS_AT_ONCE: Final = 2000  # of a history, between two turns of the loop
 _LIST_SLICE: Final = 1000  # executions that a list looks at in one turn of the loop: about 3 ms
 
 
@@ -299,7 +300,9 @@ async def history(
     """Events with `seq > after`. Raises NotFound."""
     x, plan = await coordinator.live_or_ended(execution_id)
     events: list[ExecutionEvent] = []
-    for event in Expansion(plan).feed(x.journal):
+    for event in Expansion(plan).feed(list(x.journal)):
+        if event.seq % _EVENTS_AT_ONCE == 0:
+            await asyncio.sleep(0)  # a late page of a long history would cost the leader its office
         if event.seq > after:
             events.append(event)
             if len(events) >= limit:

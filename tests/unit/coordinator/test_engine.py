@@ -205,6 +205,19 @@ async def test_lists_are_newest_first_with_cursors_over_live_and_history(tmp_pat
                 await rig.engine.list(cursor=no_cursor)
 
 
+async def test_a_late_page_of_a_history_leaves_the_loop_to_others(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.coordinator.leader.reads._EVENTS_AT_ONCE", 1)
+    async with running(tmp_path, {"plan": TWO}, behave=never) as rig:
+        (view,) = await rig.engine.start([rig.request()])
+        await settle()
+        count = len(await rig.engine.history(view.id))
+        reading, turns = asyncio.create_task(rig.engine.history(view.id, after=count)), 0
+        while not reading.done():
+            await asyncio.sleep(0)
+            turns += 1
+        assert (reading.result(), turns > count) == ([], True)
+
+
 async def test_history_and_events_tell_the_same_story_without_gaps(tmp_path):
     async with running(tmp_path, {"plan": TWO}, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
