@@ -657,6 +657,8 @@ def _meant(text: str, position: int, current: Value) -> str:
 
 
 def _known(names: list[str], current: Value, name: str) -> str:
+    if name == "node":
+        return "; name a step after it, as in node.total"
     fields = current if type(current) is dict else ()
     near = get_close_matches(name, [*names, "node", *fields], n=1)
     return f"; did you mean {near[0]!r}?" if near else f"; known here: {', '.join(sorted(names)[:12])}"

@@ -159,6 +159,7 @@ def test_an_expression_gives_its_value(text: str, value: Any) -> None:
         ('parseDate("1712031112345")', "Unix seconds are a number, not a text"),
         ('parseDate("Sat, 31 Jan 2026 12:00:00 CET")', "the zone 'CET' says no offset from UTC"),
         ("node.z.x", "step 'z' has no result"),
+        ("node", "unknown name 'node'; name a step after it"),
         ("now().x", "no field 'x': this is a date"),
         ("first-name", "the field 'first-name' is written input[\"first-name\"]"),
         ("inputs.first-name", "the field 'first-name' is written inputs[\"first-name\"]"),
