@@ -185,10 +185,11 @@ def test_a_held_key_has_one_request_under_way_and_no_value_stands_under_another_
     page: Page, shop: Shop
 ) -> None:
     first, wanted = shop.ended("discount", 3), shop.ended("discount", 1)
+    held: list[Route] = []
+    # Before the page: a request that follows a new route at once may pass it.
+    page.route(re.compile(rf"/at/(?!{first}\?)"), lambda route: held.append(route))
     page.goto(f"/#/executions/{shop.order}?at={first}&step=discount")
     expect_panel(page, "discount[3]", first)
-    held: list[Route] = []
-    page.route("**/at/*", lambda route: held.append(route))
     for _ in range(first - wanted):
         page.keyboard.down("ArrowLeft")
     page.keyboard.up("ArrowLeft")
