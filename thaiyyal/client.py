@@ -73,7 +73,7 @@ from thaiyyal.decisions import DecisionCalls, SyncDecisions
 from thaiyyal.drafts import DraftCalls, SyncDrafts
 from thaiyyal.erasure import ErasureCalls, SyncErasure
 from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
-from thaiyyal.forks import Forecast, ForkOptions
+from thaiyyal.forks import Forecast, ForkFrom, ForkOptions
 from thaiyyal.graphql import GraphQLAnswer, GraphQLCalls, GraphQLError
 from thaiyyal.held import AnswerLost, HeldCalls, NotDone, WhenHeld
 from thaiyyal.letters import LetterCalls, SyncLetters
@@ -464,14 +464,19 @@ class Client:
         execution_id: str,
         from_step: str | None = None,
         *,
+        inputs: Mapping[str, Any] | None = None,
+        results: Mapping[str, Any] | None = None,
+        reason: str = "",
+        by: str = "",
         dry_run: bool = False,
-        **options: Unpack[ForkOptions],
+        **how: Unpack[ForkFrom],
     ) -> Execution | Forecast:
         """A new execution with what this one had before a step (of the round `path`), or after the event `at`.
 
         `inputs` replace its inputs, `results` some results (`{"discount[2]": …}`), `workflow` or `version` its
         definition; `paused` starts it held. With `dry_run` nothing starts: the answer says what is kept and what runs.
         """
+        options = ForkOptions(inputs=inputs, results=results, reason=reason, by=by, **how)
         return await forks.fork(self._connection, execution_id, from_step, dry_run=dry_run, **options)
 
     async def at(
@@ -957,10 +962,15 @@ class SyncClient:
         execution_id: str,
         from_step: str | None = None,
         *,
+        inputs: Mapping[str, Any] | None = None,
+        results: Mapping[str, Any] | None = None,
+        reason: str = "",
+        by: str = "",
         dry_run: bool = False,
-        **options: Unpack[ForkOptions],
+        **how: Unpack[ForkFrom],
     ) -> Execution | Forecast:
         """See Client.fork."""
+        options = ForkOptions(inputs=inputs, results=results, reason=reason, by=by, **how)
         if dry_run:
             return self._wait(self._client.fork(execution_id, from_step, dry_run=True, **options))
         return self._wait(self._client.fork(execution_id, from_step, **options))

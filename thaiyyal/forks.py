@@ -13,16 +13,21 @@ from thaiyyal.starts import Payload, new_idempotency_key, payload_of
 from thaiyyal.uploads import fields_ahead
 
 
-class ForkOptions(TypedDict, total=False):
-    """See Client.fork."""
+class ForkFrom(TypedDict, total=False):
+    """Where a fork begins, and with which definition."""
 
     at: int | None
     path: Sequence[int]
-    inputs: Mapping[str, Any] | None
-    results: Mapping[str, Any] | None
     workflow: Payload | None
     version: int | None
     paused: bool
+
+
+class ForkOptions(ForkFrom, total=False):
+    """See Client.fork."""
+
+    inputs: Mapping[str, Any] | None
+    results: Mapping[str, Any] | None
     reason: str
     by: str
 
