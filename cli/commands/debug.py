@@ -15,6 +15,7 @@ from cli.debug.places import Place
 from cli.debug.stepper import Stepper
 from cli.debug.wording import moment_lines, step_lines
 from cli.forks import round_option
+from cli.held import held_options
 from cli.options import json_option, node_option
 from cli.output import note, print_json
 from cli.questions import ask
@@ -39,6 +40,7 @@ def _event(context: click.Context, parameter: click.Parameter, text: str | None)
 @round_option("Look into this round of loops, not into that of the event.")
 @click.option("--step", metavar="STEP", help="Show what this step got and gave, too.")
 @why_option
+@held_options
 @node_option
 @json_option
 @click.pass_context
