@@ -268,7 +268,7 @@ async def test_a_new_voter_copies_segments_and_is_complete_only_then(tmp_path, i
         new.set_history_sources(rig.leader.history_page, None)
         await rig.work()
         while not new.history_complete:
-            await (new._copier.copy_page() if new.stores.gap else new._copier.copy_audit())
+            await new._copier.copy_next()
         assert not new.segments_complete()
         rig.away.add("a")
         await rig.work()
