@@ -30,7 +30,9 @@ class Witness:
 
     def __init__(self):
         self.moved = defaultdict(list)
-        self.states = defaultdict(dict)  # recording -> its moves so far -> the execution, encoded
+        self.states = defaultdict(
+            dict
+        )  # recording -> (its moves so far, reports since) -> the execution, encoded
         self.latest = {}  # recording -> (execution, definition)
 
     def note(self, state, fx):
@@ -39,8 +41,8 @@ class Witness:
         ended = {each.execution.plan: each.definition for each in fx.finished}
         for x in fx.touched:
             if x.recording:
-                self.states[x.recording][x.moves] = encode_execution(x)
-                if x.recording not in self.latest or x.moves >= self.latest[x.recording][0].moves:
+                self.states[x.recording][x.moves, x.told] = encode_execution(x)
+                if x.recording not in self.latest or x.number >= self.latest[x.recording][0].number:
                     self.latest[x.recording] = x, ended.get(x.plan) or state.definitions[x.plan]
 
     def timeline(self, execution_id):
@@ -53,15 +55,30 @@ class Witness:
         for recording, (x, definition) in self.latest.items():
             timeline = timeline_of(x, definition, self.moved[recording])
             assert (timeline.exact_until, timeline.last) == (None, len(timeline.events)), x.id
-            assert len(timeline.turns) == x.moves
             states = self.states[recording]
-            for moves in [*sorted(states), *sorted(states, reverse=True)[:: max(len(states) // 8, 1)]]:
-                computed = encode_execution(timeline.after(moves - 1))
-                assert computed == states[moves], (
-                    f"{x.id} after {moves} moves: {differing(computed, states[moves])}"
+            turns = check_states(timeline, states)
+            for place in sorted(states, reverse=True)[:: max(len(states) // 8, 1)]:
+                assert encode_execution(timeline.after(turns[place])) == states[place], (
+                    f"{x.id}: back to {place}"
                 )
             count += len(states)
         return count
+
+
+def check_states(timeline, states):
+    """Each is computed, byte for byte. Returns the turns by (moves, reports since)."""
+    turns = {}
+    for turn in range(len(timeline.turns)):
+        x = timeline.after(turn)
+        place, computed = (x.moves, x.told), encode_execution(x)
+        turns[place] = turn
+        assert computed == states.get(place, computed), (
+            f"{x.id} at {place}: {differing(computed, states[place])}"
+        )
+    assert turns.keys() >= states.keys(), (
+        f"{timeline.record.id} never comes to {states.keys() - turns.keys()}"
+    )
+    return turns
 
 
 def differing(computed, live):

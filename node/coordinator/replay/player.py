@@ -19,7 +19,7 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command
 from node.coordinator.state.deadletters import DeadLetter
 from node.coordinator.state.effects import Ready, no_effects
-from node.coordinator.state.journal import Entry
+from node.coordinator.state.journal import Entry, Kind, timings_of
 from node.coordinator.state.payloads import Payloads
 from node.coordinator.state.program import Program
 from node.coordinator.state.recordings import Rules
@@ -37,6 +37,7 @@ from node.coordinator.state.state import (
     encode_execution,
     scope_at,
 )
+from node.coordinator.state.usage import decode_usage
 from node.values.references import ReferenceInvalid, find
 from workflow.messages import SegmentResult, Spawn, StepError, Task
 
@@ -149,7 +150,7 @@ class _PayloadsOfThen(Payloads):
 class _Again(Transition):
     """One move being applied again."""
 
-    __slots__ = ("closed", "is_touched", "passed", "reopened", "taken")
+    __slots__ = ("closed", "is_touched", "passed", "reopened")
 
     def __init__(self, state: State, move: AnyMove) -> None:
         super().__init__(state, no_effects(), move.at, 0.0)
@@ -157,9 +158,9 @@ class _Again(Transition):
         self.passed: list[Passed] = []
         self.reopened: Scope | None = None
         self.is_touched = False
-        self.taken: dict[tuple[int, int, tuple[int, ...]], list[Any]] = {}
+        self.answers = {}
         for each in reversed(move.taken or ()):
-            self.taken.setdefault((each.about, each.segment, each.path), []).append(each.answer)
+            self.answers.setdefault((each.about, each.segment, each.path), []).append(each.answer)
 
     def touch(self, x: Execution, by: Command | m.Move | None = None) -> None:
         self.is_touched = True
@@ -173,8 +174,17 @@ class _Again(Transition):
         attempt: Attempt,
         *more: Any,
     ) -> Any:
-        answers = self.taken.get((about, attempt.segment, scope.path)) if self.taken else None
+        return self.took(about, None, x, scope, attempt)
+
+    def took(self, about: m.About, answer: Any, x: Execution, scope: Scope, attempt: Attempt) -> Any:
+        answers = self.answers.get((about, attempt.segment, scope.path)) if self.answers else None
         return answers.pop() if answers else None
+
+    def record(self, x: Execution, move: m.Move) -> None:
+        """It is recorded already."""
+
+    def record_report(self) -> None:
+        """The same."""
 
     def tell_starter(self, x: Execution, starter: Starter) -> None:
         """Its table is not here."""
@@ -253,7 +263,7 @@ class Player:
 
     def play(self, move: AnyMove, base: Base) -> Seen:
         """The next move. Raises Unfit, and whatever a rule raises that is not the one of then."""
-        number = 0 if self._rules.level == 0 else self.x.moves
+        moves, told = (0, 0) if self._rules.level == 0 else (self.x.moves, self.x.told)
         self._payloads.named = base.record.payloads or ()
         if isinstance(move, m.Begun):
             self._begin_anew(move.rules, base)
@@ -275,7 +285,7 @@ class Player:
             ran = self._move(t, move, base)
             if not t.is_touched:
                 raise Unfit
-        self.x.moves = number + 1
+        self.x.moves, self.x.told = (moves, told + 1) if type(move) is Told else (moves + bool(told) + 1, 0)
         self._state.deadletters.touched.clear()
         return Seen(ran, t.closed, t.passed)
 
@@ -348,6 +358,12 @@ class Player:
                 return self._report(t, move.command, program)
             move.command.apply(t)
             return None
+        if isinstance(move, m.Granted):
+            found = [(at, path, scope_at(x, program, at, path)) for at, path in move.steps]
+            c.Grant(
+                [(x.id, at, path, scope.attempts[at].number) for at, path, scope in found if scope]
+            ).apply(t)
+            return None
         assert isinstance(move, m.LetIn | m.TurnedAway | m.Released | m.ChildEnded)
         scope = scope_at(x, program, move.segment, move.path)
         if scope is None or move.segment not in scope.attempts:
@@ -375,6 +391,31 @@ class Player:
         if ran and scope and not ran.result.outputs.items() <= scope.outputs.items():  # they were refused
             ran = ran._replace(result=replace(ran.result, outputs={}, timings={}))
         return ran
+
+
+class Told(m.Done, tag=0):
+    """One of the reports that `AsTold` counts. It is in no recording."""
+
+
+def as_told(x: Execution, entry: Entry, base: Base) -> Told:
+    """The report that has made this entry, the next of `x`. Raises Unfit."""
+    program = base.definition.program
+    if entry.kind != Kind.DONE or entry.path:
+        raise Unfit
+    segment = program.segment_of(entry.steps[0][0]) if entry.steps else entry.segment
+    timings, kept = timings_of(entry), base.record.outputs
+    steps = tuple(
+        [
+            at
+            for at in program.segments[segment].steps
+            if at in kept and (at in timings or kept[at] != x.outputs.get(at))
+        ]
+    )
+    usage = None if entry.usage is None else decode_usage(entry.usage)
+    held_us = usage.occupied[0].held_us if usage is not None and usage.occupied else 0
+    usage = usage and replace(usage, occupied=())
+    live = tuple([edge.number for edge in program.edges_out[segment] if edge.flow])  # it chooses none
+    return Told(entry.at, None, segment, steps, live, None, timings, usage, entry.node, held_us)
 
 
 def _completed(x: Execution, move: m.Done, base: Base) -> c.Completed:

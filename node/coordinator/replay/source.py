@@ -19,7 +19,6 @@ Recorded = (
     | c.Withdrawn
     | c.Held
     | c.TimerFired
-    | c.Grant
     | c.Cancel
     | c.Signal
     | c.Pause
@@ -36,6 +35,8 @@ Recorded = (
 AnyMove = (
     m.Begun
     | m.Done
+    | m.AsTold
+    | m.Granted
     | m.Commanded[Recorded]
     | m.LetIn
     | m.TurnedAway

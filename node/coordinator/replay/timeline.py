@@ -12,9 +12,19 @@ from typing import Final, Literal, NamedTuple
 from msgspec.structs import replace
 
 from node.coordinator.engine import ExecutionEvent
-from node.coordinator.replay.player import Base, Checkpoint, Closed, Passed, Player, Ran, Seen, filled
+from node.coordinator.replay.player import (
+    Base,
+    Checkpoint,
+    Closed,
+    Passed,
+    Player,
+    Ran,
+    Seen,
+    as_told,
+    filled,
+)
 from node.coordinator.replay.source import AnyMove, Source, moves_of
-from node.coordinator.run.moves import Before, Image
+from node.coordinator.run.moves import AsTold, Before, Image
 from node.coordinator.state.journal import Entry, Expansion, expand, steps_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import (
@@ -81,8 +91,10 @@ class Timeline:
         """In the order of their turns."""
         self.exact_until: int | None = None
         """The first event that comes out otherwise than the history has it."""
-        self._moves = moves_of(source.parts, self.record.moves)
-        self._bases = _bases(self._moves, Base(self.record, self.definition))
+        moves = moves_of(source.parts, self.record.moves)
+        self._is_whole = len(moves) == self.record.moves > 0
+        self._moves = _one_by_one([*moves, AsTold(0.0, None, self.record.told)] if self._is_whole else moves)
+        self._bases = _bases(self._moves, Base(self.record, self.definition), is_whole=self._is_whole)
         self._player = Player()
         self._at = -1  # the turn that the player is behind; -1: at none
         self._checkpoints: list[tuple[int, Checkpoint]] = []
@@ -105,7 +117,8 @@ class Timeline:
             return False
         if (
             self.exact_until is None
-            and len(self.turns) == self.record.moves > 0
+            and self._is_whole
+            and len(self.turns) == len(self._moves)
             and self.last < len(self.events)
         ):
             self.exact_until = self.last + 1
@@ -145,6 +158,8 @@ class Timeline:
         move, base = self._moves[number], self._bases[number]
         before, first = (self.turns[-1].entries if self.turns else 0), self.last + 1
         try:
+            if isinstance(move, AsTold):
+                move = as_told(self._player.x, self.record.journal[before], base)
             seen = self._player.play(move, base)
         except MemoryError:
             raise  # that says nothing of the rule
@@ -231,11 +246,16 @@ def _definition(control: bytes, payload: bytes) -> Definition:
     return Definition(payload, plan, Program(plan))
 
 
-def _bases(moves: list[AnyMove], last: Base) -> list[Base]:
+def _one_by_one(moves: list[AnyMove]) -> list[AnyMove]:
+    """Each once for each turn that it makes."""
+    return [move for move in moves for _ in range(move.count if isinstance(move, AsTold) else 1)]
+
+
+def _bases(moves: list[AnyMove], last: Base, *, is_whole: bool) -> list[Base]:
     """What each move leans on. Where the recording has ended early and that has changed since, there are fewer."""
     befores = [decode_execution(move.record) if isinstance(move, Before) else None for move in moves]
     base: Base | None = last
-    if len(moves) < last.record.moves:
+    if not is_whole:
         migrations = sum([isinstance(move, Before) and move.control != b"" for move in moves])
         if migrations < times_migrated(last.record) - _migrated_at_first(moves):
             base = None

@@ -36,7 +36,10 @@ def account(
     if usage is not None:
         state.usage.add(t.now, x.tenant, x.workflow_id, usage, limits, is_first=not x.started_at)
     if held_us and state.level >= COST_LEVEL:
-        kind = t.outside(About.NODE_KIND, _kind_of_node, x, scope, attempt) or ""
+        member = state.membership.members.get(attempt.node or "")
+        kind = kind_of(member.labels) if member is not None and member.labels else ""
+        if kind or t.answers:
+            kind = t.took(About.NODE_KIND, kind or None, x, scope, attempt) or ""
         size = size_of(program, attempt) if program.resources[attempt.segment] is not None else None
         held = Occupied(kind, held_us, size, is_lost)
         state.usage.occupy(t.now, x.tenant, x.workflow_id, held, limits)
@@ -46,8 +49,3 @@ def account(
     if attempt.used is not None:
         usage = together((decode_usage(attempt.used), usage))
     attempt.used = encode_usage(usage)
-
-
-def _kind_of_node(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> str | None:
-    member = t.state.membership.members.get(attempt.node or "")
-    return (kind_of(member.labels) or None) if member is not None and member.labels else None

@@ -4,6 +4,7 @@ They belong to their execution. Tags and field order are the format on disk: nev
 
 A recording **leans** on the record of its execution for what never changes there: how it was started, its inputs, and
 the results of the root's steps that are done. Where that does change, by a retry or a migration, `Before` keeps it.
+The usual report is not in it at all: the journal has all of it (`AsTold`).
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class About(IntEnum):
     NODE_KIND = 12  # the label `class` of the node that had the attempt
 
 
-class Taken(Struct, frozen=True, array_like=True):
+class Taken(Struct, frozen=True, array_like=True, gc=False):
     """One such answer, for the step of a segment under a loop path."""
 
     about: int
@@ -50,11 +51,15 @@ class Taken(Struct, frozen=True, array_like=True):
     answer: Any
 
 
-class Move(Struct, array_like=True, omit_defaults=True):
+class Move(Struct, array_like=True, omit_defaults=True, gc=False):
     """`at`: cluster time. `taken` is complete when the command is applied."""
 
     at: float
     taken: list[Taken] | None
+
+
+LATER: Final = Move(0.0, None)
+"""For `touch`: whoever calls it records the move, once it is known."""
 
 
 class Begun(Move, tag=1):
@@ -64,7 +69,7 @@ class Begun(Move, tag=1):
 
 
 class Done(Move, tag=2):
-    """The usual report: a segment of the root has results, which the record has."""
+    """A segment of the root has results, which the record has, and more than its entry in the journal tells."""
 
     segment: int
     steps: tuple[int, ...]
@@ -74,6 +79,19 @@ class Done(Move, tag=2):
     usage: Usage | None
     node: str | None
     held_us: int
+
+
+class AsTold(Move, tag=11):
+    """So many reports have come since the move before, each as the next entry of the journal tells it. Those behind
+    the last move are counted in the record."""
+
+    count: int
+
+
+class Granted(Move, tag=12):
+    """Writes above the window, by segment and loop path."""
+
+    steps: list[tuple[int, tuple[int, ...]]]
 
 
 class Commanded(Move, Generic[C], tag=3):

@@ -205,21 +205,18 @@ def may_run(t: Transition, x: Execution, program: Program, scope: Scope, attempt
         return
     if program.writes[attempt.segment]:
         queue = program.queues[attempt.segment]
-        if t.outside(About.WINDOW, _is_window_full, x, scope, attempt, queue):
+        granted = t.state.granted.get(queue, 0)
+        is_full = granted >= t.state.limits.write_window or queue in t.state.queued or None
+        if (is_full or t.answers) and t.took(About.WINDOW, is_full, x, scope, attempt):
             attempt.stage = Stage.QUEUED
             x.parked += 1
             t.state.queued[queue] = t.state.queued.get(queue, 0) + 1
             t.fx.ready.append(Ready(x, scope, attempt, attempt.number, program))
             return
-        t.state.granted[queue] = t.state.granted.get(queue, 0) + 1
+        t.state.granted[queue] = granted + 1
     attempt.stage = Stage.ACTIVE
     x.active += 1
     t.fx.ready.append(Ready(x, scope, attempt, attempt.number, program))
-
-
-def _is_window_full(t: Transition, x: Execution, scope: Scope, attempt: Attempt, queue: str) -> bool | None:
-    state = t.state
-    return state.granted.get(queue, 0) >= state.limits.write_window or queue in state.queued or None
 
 
 def grant(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:

@@ -8,15 +8,18 @@ leaves it: always right, and as big as the execution is.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 from msgspec.structs import replace
 
 from node.coordinator.run.moves import (
+    LATER,
     LEANS,
     About,
+    AsTold,
     Before,
     Commanded,
+    Done,
     Image,
     Inherited,
     Move,
@@ -26,7 +29,6 @@ from node.coordinator.run.moves import (
 from node.coordinator.state.commands import Command
 from node.coordinator.state.levels import RECORDING_LEVEL
 from node.coordinator.state.program import Program
-from node.coordinator.state.recordings import rules_in_force
 from node.coordinator.state.state import (
     PHASE_MASK,
     Attempt,
@@ -37,6 +39,7 @@ from node.coordinator.state.state import (
     times_migrated,
 )
 from node.coordinator.state.tables import encode
+from workflow.messages import SegmentResult
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
@@ -45,14 +48,11 @@ A = TypeVar("A")
 More = TypeVarTuple("More")
 
 
-class Wanted(NamedTuple):
-    """An image that is taken when the command is over."""
-
-    execution: Execution
-    entries: int
-    migrations: int
-    is_beside_move: bool  # which goes on, and may take more
-    inherited: Inherited | None = None
+Wanted = tuple[Execution, int, int, bool, Inherited | None]
+"""An image that is taken when the command is over: (of whom, entries of its journal by then, its migrations by then,
+whether a move of it goes on that may take more, what a fork has kept). Each start makes one, so it is no class."""
+Reporting = tuple[Execution, int, SegmentResult, str | None, int]
+"""(execution, segment, result, node, `held_us`) of a report that has needed no move so far."""
 
 
 def touch(t: Transition, x: Execution, by: Command | Move | None = None) -> None:
@@ -61,20 +61,31 @@ def touch(t: Transition, x: Execution, by: Command | Move | None = None) -> None
     state.changing(x)
     t.fx.touched.append(x)
     t.look_at_slots(x)
-    if not x.recording:
+    if by is LATER or not x.recording:
         return
     if by is None:
         want_image(t, x)
-    elif x.recording not in t.images:
-        rules = state.rules
-        if rules.level != state.level or rules.limits is not state.limits:
-            rules = state.rules = rules_in_force(state.level, state.limits)
-        if x.rules != rules.mark:
-            x.rules = rules.mark
-            _add(t, x, RulesChanged(t.now, None, rules.rules))
-        move = by if isinstance(by, Move) else Commanded(t.now, None, _without_keys(by))
-        t.fx.moves += ((x.recording, x.moves, move),)  # as `_add` does, without a call
-        x.moves += 1
+    else:
+        record(t, x, by if isinstance(by, Move) else Commanded(t.now, None, _without_keys(by)))
+
+
+def record(t: Transition, x: Execution, move: Move) -> None:
+    """Of one that has a recording, and is touched."""
+    if x.recording in t.images:
+        return
+    in_force = t.state.rules()
+    if x.rules != in_force.mark:
+        x.rules = in_force.mark
+        _add(t, x, RulesChanged(t.now, None, in_force.rules))
+    _add(t, x, move)
+
+
+def record_report(t: Transition) -> None:
+    """The journal will not tell all of the report that is being applied."""
+    if t.reporting is not None:
+        (x, segment, result, node, held_us), t.reporting = t.reporting, None
+        told = result.live, result.state, result.timings, result.usage, node, held_us
+        record(t, x, Done(t.now, None, segment, tuple(result.outputs), *told))
 
 
 def _without_keys(command: Any) -> Any:
@@ -88,7 +99,10 @@ def _without_keys(command: Any) -> Any:
 
 
 def _add(t: Transition, x: Execution, move: Move) -> None:
-    t.fx.moves.append((x.recording, x.moves, move))
+    if x.told:
+        t.fx.moves += ((x.recording, x.moves, AsTold(t.now, None, x.told)),)
+        x.moves, x.told = x.moves + 1, 0
+    t.fx.moves += ((x.recording, x.moves, move),)
     x.moves += 1
 
 
@@ -96,10 +110,8 @@ def begin_recording(t: Transition, x: Execution, inherited: Inherited | None = N
     """Of a new execution, which has its number."""
     state = t.state
     if state.level >= RECORDING_LEVEL:
-        if state.rules.level != state.level or state.rules.limits is not state.limits:
-            state.rules = rules_in_force(state.level, state.limits)
-        x.recording, x.moves, x.rules = x.number, 0, state.rules.mark
-        t.images[x.recording] = Wanted(x, 0, 0, False, inherited)
+        x.recording, x.moves, x.told, x.rules = x.number, 0, 0, state.rules().mark
+        t.images[x.recording] = x, 0, 0, False, inherited
 
 
 def outside(
@@ -113,36 +125,46 @@ def outside(
 ) -> A:
     """The one way of a move to what is not its execution's. `ask` may change the shared tables, and nothing of `x`; its
     answer is a plain value, None where all is as usual. Who computes a moment later reads the answer instead."""
-    answer = ask(t, x, scope, attempt, *more)
-    if answer is not None and x.recording:
-        wanted = t.images.get(x.recording)
-        if wanted is None or wanted.is_beside_move:
-            move = next(move for recording, _, move in reversed(t.fx.moves) if recording == x.recording)
-            assert isinstance(move, Move), "it was touched"
-            move.taken = move.taken or []
-            move.taken.append(Taken(about, attempt.segment, scope.path, answer))
+    return t.took(about, ask(t, x, scope, attempt, *more), x, scope, attempt)
+
+
+def took(t: Transition, about: About, answer: A, x: Execution, scope: Scope, attempt: Attempt) -> A:
+    """The same for what each step asks, and where asking changes nothing that is computed later: ask, and come here
+    only with an answer, or where there are `t.answers`."""
+    if answer is None or not x.recording:
+        return answer
+    if t.reporting is not None and t.reporting[0] is x:
+        record_report(t)
+    if x.recording in t.images and not t.images[x.recording][3]:
+        return answer
+    at = -1
+    while t.fx.moves[at][0] != x.recording:  # its children's may have come since
+        at -= 1
+    move: Any = t.fx.moves[at][2]
+    move.taken = move.taken or []
+    move.taken += (Taken(about, attempt.segment, scope.path, answer),)
     return answer
 
 
 def want_image(t: Transition, x: Execution, *, is_beside_move: bool = False) -> None:
     """`is_beside_move`: an `ask` has to change something of the execution after all, that the move does not look at."""
     if x.recording and x.recording not in t.images:
-        t.images[x.recording] = Wanted(x, len(x.journal), times_migrated(x), is_beside_move)
+        t.images[x.recording] = x, len(x.journal), times_migrated(x), is_beside_move, None
 
 
 def take_images(t: Transition) -> None:
     """A command is over."""
     state = t.state
-    if state.rules.level != state.level or state.rules.limits is not state.limits:
-        state.rules = rules_in_force(state.level, state.limits)
     wanted, t.images = t.images, {}
     for x, entries, migrations, _, inherited in wanted.values():
         entries = entries if migrations == times_migrated(x) else 0  # else they all have other numbers
-        x.rules = state.rules.mark
+        x.rules = state.rules().mark
         image = replace(_leaning(x, state.definitions[x.plan].program), journal=x.journal[entries:])
         letters = list(state.deadletters.of_execution(x.id))
         _add(
-            t, x, Image(t.now, None, state.rules.rules, encode_execution(image), entries, letters, inherited)
+            t,
+            x,
+            Image(t.now, None, state.rules().rules, encode_execution(image), entries, letters, inherited),
         )
 
 

@@ -30,10 +30,13 @@ def report(
     held_us: int = 0,
 ) -> None:
     """The active attempt has a result."""
-    problem = _problem(program, attempt, result) or t.outside(
-        About.PROBLEM, _unknown, x, scope, attempt, result
-    )
+    problem = _problem(program, attempt, result)
+    if problem is None:
+        problem = _unknown(t, x, scope, result)
+        if problem or t.answers:
+            problem = t.took(About.PROBLEM, problem, x, scope, attempt)
     if problem:
+        t.record_report()
         error = StepError("result_invalid", problem, program.last_steps[attempt.segment], retryable=False)
         result = SegmentResult({}, (), None, {}, error, usage=result.usage)
     account(t, x, program, scope, attempt, result.usage, held_us)
@@ -82,9 +85,7 @@ def keep_shared(t: Transition, x: Execution, scope: Scope, state: bytes) -> None
         x.shared = state
 
 
-def _unknown(
-    t: Transition, x: Execution, scope: Scope, attempt: Attempt, result: SegmentResult
-) -> str | None:
+def _unknown(t: Transition, x: Execution, scope: Scope, result: SegmentResult) -> str | None:
     """Why the values of a result cannot be taken, or what it says of their keys."""
     payloads, tenant = t.state.payloads, x.tenant
     why = payloads.unknown(tenant, *result.outputs.values())

@@ -6,7 +6,7 @@ get the transition as their first argument and call each other through it, so th
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from node.caller import Known
 from node.coordinator.run import (
@@ -62,10 +62,12 @@ class Transition(Moment):
         "_chance",
         "_draws",
         "advancing",
+        "answers",
         "beginning",
         "caller",
         "carried",
         "images",
+        "reporting",
         "slots_of",
         "without_rate",
     )
@@ -87,6 +89,9 @@ class Transition(Moment):
         """(place of a command, the request that leads to it, as that was before): see `commands.CarryOut`."""
         self.images: dict[int, recording.Wanted] = {}
         """By recording, for the end of the command."""
+        self.reporting: recording.Reporting | None = None
+        self.answers: dict[tuple[int, int, tuple[int, ...]], list[Any]] | None = None
+        """Of `outside`, by what about, segment and path, while a move is applied again."""
         self.beginning: Execution | None = None
         """The child that is being begun: if it ends at once, its parent is in the middle of a move."""
 
@@ -197,6 +202,9 @@ class Transition(Moment):
     # recording.py
     touch = recording.touch
     outside = recording.outside
+    took = recording.took
+    record = recording.record
+    record_report = recording.record_report
     begin_recording = recording.begin_recording
     want_image = recording.want_image
     take_images = recording.take_images

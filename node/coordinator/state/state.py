@@ -36,7 +36,7 @@ from node.coordinator.state.node_time import NodeTime
 from node.coordinator.state.packages import KeptPackages
 from node.coordinator.state.payloads import Payloads
 from node.coordinator.state.program import Program
-from node.coordinator.state.recordings import rules_in_force
+from node.coordinator.state.recordings import RulesInForce, rules_in_force
 from node.coordinator.state.releases import Counts, CountsKey
 from node.coordinator.state.requests import Requests
 from node.coordinator.state.rights import Rights
@@ -341,10 +341,9 @@ class Execution(_Run, array_like=True, kw_only=True):
     release: int = 0  # number of the release of its workflow that has yet to count it (run/judged.py)
     is_migrating: bool = False  # nothing is handed out, as in a pause; from level 10 on, as the next
     migrated: Migrated | None = None
-    recording: int = (
-        0  # the number that it was accepted under; 0: it has none. From level 15 on, as the next two
-    )
+    recording: int = 0  # the number that it was accepted under; 0: none. From level 15 on, as all below
     moves: int = 0  # in its recording
+    told: int = 0  # reports since the last of them that its journal tells in full (run/moves.py)
     rules: int = 0  # mark of those that its recording has noted last
     brought: dict[int, Brought] | None = (
         None  # by segment; None: it is no fork that passes gates as a start does
@@ -385,6 +384,7 @@ class State:
     """Everything that is replicated. Made empty, or by a store; changed only by `apply.apply`."""
 
     __slots__ = (
+        "_rules",
         "accepted",
         "access",
         "audit",
@@ -421,7 +421,6 @@ class State:
         "release_counts",
         "requests",
         "rights",
-        "rules",
         "runs",
         "sent",
         "slots",
@@ -479,11 +478,17 @@ class State:
         self.paused_queues: Rows[str, Paused] = Rows()  # nothing of them is handed out
         self.limits = Limits()
         self.level: int = 1  # feature level of the cluster (levels.py); never falls
-        self.rules = rules_in_force(self.level, self.limits)  # of these two, when they were last looked at
+        self._rules = rules_in_force(self.level, self.limits)
         # for the store; not part of what is compared between replicas
         self.changed: dict[int, Execution] = {}  # ended ones too
         self.frozen: dict[int, Execution] = {}  # rows of a flush under way that are not encoded yet
         self.images: list[tuple[int, bytes]] = []  # rows of that flush as they were at its index
+
+    def rules(self) -> RulesInForce:
+        """Of its level and limits."""
+        if self._rules.level != self.level or self._rules.limits is not self.limits:
+            self._rules = rules_in_force(self.level, self.limits)
+        return self._rules
 
     def loaded(self) -> None:
         """The rows of all tables are in, but for those of executions: compute what is kept beside them."""

@@ -123,7 +123,7 @@ class Reseal(Own, frozen=True, tag=212):
             if found is not None and lock_of(found.value) is None:
                 state.keyed.delete((x.tenant, name), at.now)
         recording = x.recording  # it has the plain values
-        x.recording = x.moves = x.rules = 0
+        x.recording = x.moves = x.told = x.rules = 0
         at.fx.rewritten += (Finished(x, definition, at.now, recording),)
 
     def _put_rows(self, rows: KeyRows, id: bytes) -> None:

@@ -11,15 +11,16 @@ from msgspec.msgpack import encode as encode_move
 from node.coordinator.replay.source import Source
 from node.coordinator.replay.timeline import Timeline
 from node.coordinator.run import moves as m
+from node.coordinator.run.commands import Completed
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.tables import encode
-from tests.replaying import differing
+from tests.replaying import check_states, differing
 
 
 class Recordings:
     def __init__(self):
-        self.states = {}  # recording -> its moves so far -> the execution, encoded
+        self.states = {}  # recording -> (its moves so far, reports since) -> the execution, encoded
         self.moves = {}  # (recording, number) -> the move, encoded
         self.ends = {}  # recording -> (record, definition)
         self.seen = Counter()  # kinds of moves and of answers from outside, and "states"
@@ -27,14 +28,20 @@ class Recordings:
     @contextmanager
     def watching(self):
         """A batch may have several moves of one execution: each one's state is noted before the next changes it."""
-        touch = Transition.touch
+        touch, report = Transition.touch, Completed.apply
 
         def noting(t, x, by=None):
-            if by is not None and x.recording and x.recording not in t.images:
+            if by is not None and by is not m.LATER and x.recording and x.recording not in t.images:
                 self._note_state(x)
             touch(t, x, by)
 
-        with mock.patch.object(Transition, "touch", noting):
+        def reporting(command, t):
+            x = t.state.executions.get(command.id)
+            if x is not None and x.recording:
+                self._note_state(x)
+            return report(command, t)
+
+        with mock.patch.object(Transition, "touch", noting), mock.patch.object(Completed, "apply", reporting):
             yield
 
     def applied(self, fx):
@@ -54,7 +61,7 @@ class Recordings:
 
     def _note_state(self, x):
         encoded = encode_execution(x)
-        known = self.states.setdefault(x.recording, {}).setdefault(x.moves, encoded)
+        known = self.states.setdefault(x.recording, {}).setdefault((x.moves, x.told), encoded)
         assert known == encoded, f"{x.id} has changed without a move: {differing(encoded, known)}"
 
     async def check(self, name, stores):
@@ -64,9 +71,6 @@ class Recordings:
             timeline = Timeline(Source(record, encode(definition.plan), definition.payload, parts))
             assert timeline.advance(1_000_000)
             x = timeline.record
-            found = len(timeline.turns), timeline.last, timeline.exact_until
-            assert found == (x.moves, len(timeline.events), None), f"{name} of {x.id}: {found}"
-            for moves, live in sorted(self.states[recording].items()):
-                computed = encode_execution(timeline.after(moves - 1))
-                assert computed == live, f"{name}: {x.id} after {moves} moves: {differing(computed, live)}"
-                self.seen["states"] += 1
+            assert (timeline.last, timeline.exact_until) == (len(timeline.events), None), f"{name} of {x.id}"
+            check_states(timeline, self.states[recording])
+            self.seen["states"] += len(self.states[recording])

@@ -15,4 +15,13 @@ def test_each_computed_state_is_the_live_one_with_full_slots_rates_and_open_brea
     assert seen["states"] > 1000
     assert sum(world.crashes for world in worlds) > 0
     taken = {"CHANCE", "RATE", "WINDOW", "BREAKER", "LETTER"}
-    assert seen.keys() >= taken | {"LetIn", "Released", "Lost", "Grant", "Pause", "RedriveLetters", "Image"}
+    assert seen.keys() >= taken | {
+        "LetIn",
+        "Released",
+        "Lost",
+        "Granted",
+        "AsTold",
+        "Pause",
+        "RedriveLetters",
+        "Image",
+    }

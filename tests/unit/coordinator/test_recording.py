@@ -208,6 +208,8 @@ def test_each_state_is_computed_byte_for_byte_whatever_happens(first):
     assert seen.keys() >= {
         m.Begun,
         m.Done,
+        m.AsTold,
+        m.Granted,
         m.LetIn,
         m.TurnedAway,
         m.ChildEnded,
@@ -341,3 +343,12 @@ def test_want_of_memory_is_not_blamed_on_the_rule(monkeypatch):
     monkeypatch.setattr(Transition, "fire", lambda *_: bytearray(1 << 62))
     with pytest.raises(MemoryError):
         world.witness.timeline("x")
+
+
+def test_usual_reports_make_no_moves_also_on_a_replica_that_has_just_started():
+    plan = make_plan([Seg(), Seg(after=[0]), Seg(after=[1])])
+    world = World(plan)
+    world.do(start(plan))
+    world.state._rules = schema().state().rules()  # as it is after a load
+    world.finish()
+    assert (world.ended["x"].moves, world.ended["x"].told, world.witness.check()) == (1, 3, 4)

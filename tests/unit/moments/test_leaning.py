@@ -5,7 +5,7 @@ from node.coordinator.run.moves import Before
 from node.coordinator.state.state import encode_execution
 from tests.features.migrations.play import ALONE, signal, value
 from tests.features.migrations.test_rule import chain, shifted
-from tests.replaying import timeline_of
+from tests.replaying import check_states, timeline_of
 from tests.unit.moments.scene import Scene
 
 
@@ -40,6 +40,8 @@ async def test_wherever_it_is_cut_it_shows_the_states_of_then_or_none():
     for count in range(len(moved)):
         timeline = timeline_of(x, definition, moved[:count])
         shown = count if count >= migrations[1] else migrations[0] if count >= migrations[0] else 0
-        assert (len(timeline.turns), timeline.exact_until) == (shown, None)
-        for moves in [moves for moves in states if moves <= shown]:
-            assert encode_execution(timeline.after(moves - 1)) == states[moves]
+        reached = timeline.after(len(timeline.turns) - 1) if timeline.turns else None
+        assert (reached.moves + bool(reached.told) if reached else 0, timeline.exact_until) == (shown, None)
+        check_states(
+            timeline, {place: state for place, state in states.items() if place[0] + bool(place[1]) <= shown}
+        )

@@ -10,7 +10,7 @@ from node.coordinator.run.decisions import may_come, place_of, waiting_for
 from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
 from node.coordinator.run.judged import enrol
 from node.coordinator.run.marking import give_row
-from node.coordinator.run.moves import Begun, Done
+from node.coordinator.run.moves import LATER, Begun, Granted
 from node.coordinator.run.request_keys import no_room_for_key, remember_key, repeated
 from node.coordinator.run.starters import starters_of
 from node.coordinator.run.transition import Transition
@@ -115,9 +115,9 @@ class Start(Command, frozen=True, tag=1, gc=False):
             enrol(t, x, self.label, self.draw)
         program = definition.program
         is_plain = program.gate is None and program.pace is None and starter is None and self.row is None
-        if x.recording and is_plain and not x.release and not (state.budgets or state.budgets.held):
+        if x.recording and is_plain and not x.release and not state.budgets and not state.budgets.held:
             del t.images[x.recording]
-            t.fx.moves += ((x.recording, 0, Begun(t.now, None, state.rules.rules)),)
+            t.fx.moves += ((x.recording, 0, Begun(t.now, None, state.rules().rules)),)
             x.moves = 1
         t.begin(x, program, passes_budgets=self.passes_budgets)
         return Accepted(x.id, x)
@@ -155,22 +155,9 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
 
     def apply(self, t: Transition) -> Answer:
         result = self.result
-        by: Command | Done = self
         is_done = result.error is None and result.wait is None and result.spawn is None
-        if is_done and not self.path and self.heartbeat is None:
-            by = Done(
-                t.now,
-                None,
-                self.segment,
-                tuple(result.outputs),
-                result.live,
-                result.state,
-                result.timings,
-                result.usage,
-                self.node,
-                self.held_us,
-            )
-        found = t.find(self.id, self.segment, self.path, self.attempt, by)
+        is_usual = is_done and not self.path and self.heartbeat is None
+        found = t.find(self.id, self.segment, self.path, self.attempt, LATER if is_usual else self)
         if found is None:
             return None
         x, program, scope, attempt = found
@@ -180,7 +167,15 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
         if self.heartbeat is not None:
             attempt.heartbeat = self.heartbeat
         attempt.node = self.node
+        if is_usual and x.recording:
+            t.reporting = x, self.segment, result, self.node, self.held_us
+            has_more = result.state is not None or result.marked is not None or attempt.used is not None
+            if has_more or program.chooses[self.segment] or x.rules != t.state.rules().mark:
+                t.record_report()
         t.report(x, program, scope, attempt, result, self.held_us)
+        if t.reporting is not None:
+            t.reporting = None
+            x.told += 1
         return None
 
 
@@ -267,10 +262,17 @@ class Grant(Own, frozen=True, tag=6):
     attempts: list[AttemptKey]
 
     def apply(self, t: Transition) -> Answer:
-        for key in self.attempts:
-            found = t.find(*key, Grant([key]))
-            if found is not None and found[3].stage == Stage.QUEUED:
-                t.grant(*found)
+        moves: dict[str, Granted] = {}
+        for id, segment, path, number in self.attempts:
+            found = t.find(id, segment, path, number, LATER)
+            if found is None or found[3].stage != Stage.QUEUED:
+                continue
+            if id in moves:
+                moves[id].steps += ((segment, path),)
+            elif found[0].recording:
+                moves[id] = Granted(t.now, None, [(segment, path)])
+                t.record(found[0], moves[id])
+            t.grant(*found)
         return None
 
 
