@@ -170,7 +170,12 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
         if is_usual and x.recording:
             t.reporting = x, self.segment, result, self.node, self.held_us
             has_more = result.state is not None or result.marked is not None or attempt.used is not None
-            if has_more or program.chooses[self.segment] or x.rules != t.state.rules().mark:
+            if (
+                has_more
+                or not result.timings
+                or program.chooses[self.segment]
+                or x.rules != t.state.rules().mark
+            ):
                 t.record_report()
         t.report(x, program, scope, attempt, result, self.held_us)
         if t.reporting is not None:
