@@ -7,7 +7,7 @@ import { tell } from "./node.js";
 const nodes = ["DeadLetter", "Execution", "Workflow", "WorkflowVersion"];
 const settings: Record<string, InMemoryCacheConfig> = {
   none: {},
-  steps: { typePolicies: { Step: { keyFields: false } } },
+  steps: { typePolicies: { Step: { keyFields: false }, MomentStep: { keyFields: false } } },
   nodes: { dataIdFromObject: (object) => nodes.includes(object.__typename!) && defaultDataIdFromObject(object) },
 };
 
