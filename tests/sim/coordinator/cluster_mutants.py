@@ -248,13 +248,13 @@ def reports_are_not_fenced() -> Patches:
     """The report of any attempt of a segment is taken for the current one."""
     real = Transition.find
 
-    def find(t: Any, id: str, segment: int, path: tuple[int, ...], number: int) -> Any:
+    def find(t: Any, id: str, segment: int, path: tuple[int, ...], number: int, by: Any) -> Any:
         x = t.state.executions.get(id)
         if x is not None:
             scope = scope_at(x, t.state.definitions[x.plan].program, segment, path)
             if scope is not None and segment in scope.attempts:
                 number = scope.attempts[segment].number
-        return real(t, id, segment, path, number)
+        return real(t, id, segment, path, number, by)
 
     return [(Transition, "find", find)]
 
