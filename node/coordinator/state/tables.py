@@ -159,6 +159,7 @@ class Stored:
         marks = ", ".join("?" * len(named))
         self.select = f"SELECT {', '.join(named)} FROM {name} ORDER BY {order or key}"  # noqa: S608 - our own names, here and below
         self.put = f"INSERT OR REPLACE INTO {name} VALUES ({marks})"  # noqa: S608
+        self.put_many = f"INSERT OR REPLACE INTO {name} VALUES {{}}"  # noqa: S608
         self.delete = f"DELETE FROM {name} WHERE {' = ? AND '.join(named[:keys])} = ?"  # noqa: S608
         self.has_blob = named[-1] == "row"
 

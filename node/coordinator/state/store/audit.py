@@ -23,6 +23,7 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from node.coordinator.state.audit_chain import START, AuditRow, digest, link
+from node.coordinator.state.store.sqlite import insert_rows
 from node.errors import Unavailable
 
 SCHEMA: Final = """
@@ -38,7 +39,7 @@ _ROWS: Final = (
     "SELECT number, at, tenant, CAST(record AS BLOB), CAST(hash AS BLOB) FROM audit"  # whoever wrote them
 )
 _TEXT: Final = "CAST(record AS BLOB)"
-_INSERT: Final = "INSERT OR REPLACE INTO audit VALUES (?, ?, ?, ?, ?)"
+_INSERT: Final = "INSERT OR REPLACE INTO audit VALUES {}"
 _ROW_BYTES: Final = 100  # of a row without its record
 _CUT_MIN: Final = 2_000  # rows that retention may remove with one flush; or twice as many as it adds
 _RELEASED_MAX: Final = 5_000  # rows that go in one transaction: some 15 ms, for which a flush may wait
@@ -85,8 +86,7 @@ class AuditStore:
 
     def write(self, rows: list[AuditRow], now: float) -> None:
         """Add records, and cut off old ones. Equal rows may come again, after a restart."""
-        if rows:
-            self._connection.executemany(_INSERT, [astuple(row) for row in rows])
+        insert_rows(self._connection, _INSERT, list(map(astuple, rows)), blob=3)
         if self.gap is None:
             self._cut(now * 1000 - self._keep_ms, max(_CUT_MIN, 2 * len(rows)))
 
@@ -183,7 +183,7 @@ class AuditStore:
             )
         if start.number >= gap.next:
             self._set_start(start)
-        self._connection.executemany(_INSERT, [astuple(row) for row in found.rows])
+        insert_rows(self._connection, _INSERT, list(map(astuple, found.rows)), blob=3)
         self._set_gap(AuditGap(number + 1, gap.last, gap.hash) if number < gap.last else None)
         return len(found.rows)
 

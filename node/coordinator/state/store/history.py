@@ -32,7 +32,7 @@ from node.coordinator.state.store.recording_rows import RecordingsGap, Recording
 from node.coordinator.state.store.recordings import Bounds, RecordingStore
 from node.coordinator.state.store.retention import Retention
 from node.coordinator.state.store.spared import NOTHING, Spared
-from node.coordinator.state.store.sqlite import open_database, open_reader
+from node.coordinator.state.store.sqlite import insert_rows, open_database, open_reader
 from node.tenants import key_of, name_of
 
 _FORMAT: Final = 2  # 1 had no gap: it was whole
@@ -210,8 +210,9 @@ class HistoryStore:
             else:
                 connection.execute("DELETE FROM replaced")
             rows = rewritten.to_flush(connection, job, keeps_aside=copies)
-            connection.executemany(
-                "INSERT OR REPLACE INTO executions VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            insert_rows(
+                connection,
+                "INSERT OR REPLACE INTO executions VALUES {}",
                 [
                     (
                         row.number,
@@ -230,9 +231,10 @@ class HistoryStore:
                     )
                     for row in rows
                 ],
+                blob=-1,
             )
             tags = [(tag, row.number) for row in job.finished for tag in tags_of(row.tags, row.workflow_id)]
-            connection.executemany("INSERT OR IGNORE INTO tags VALUES (?, ?)", tags)
+            insert_rows(connection, "INSERT OR IGNORE INTO tags VALUES {}", tags, blob=None)
             connection.executemany(
                 _PUT_PLAN,
                 [(plan, control, payload, job.now) for plan, (control, payload) in job.plans.items()],

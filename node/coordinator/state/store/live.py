@@ -19,7 +19,7 @@ from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import EXECUTIONS, State, decode_execution
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.shelf import LiveShelf
-from node.coordinator.state.store.sqlite import StoreDamaged, open_database, open_reader
+from node.coordinator.state.store.sqlite import StoreDamaged, insert_rows, open_database, open_reader
 from node.coordinator.state.tables import Stored
 
 _FORMAT: Final = 2  # 1 had no members, tokens and named clients: they are then empty
@@ -96,8 +96,7 @@ class LiveStore:
         try:
             if job.removed:
                 connection.executemany(EXECUTIONS.delete, job.removed)
-            if job.rows:
-                connection.executemany(EXECUTIONS.put, job.rows)
+            insert_rows(connection, EXECUTIONS.put_many, job.rows, blob=1)
             for table, rows, keys in job.tables:
                 if keys:
                     connection.executemany(table.delete, keys)

@@ -12,7 +12,6 @@ import json
 import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
-from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
@@ -31,9 +30,9 @@ from node.coordinator.state.store.recording_rows import (
     follow,
     place_of,
 )
+from node.coordinator.state.store.sqlite import insert_rows
 
 _IN_HEAD_BYTES_MAX: Final = 2048  # a head is written anew with each part that follows
-_ROWS_AT_ONCE: Final = 200  # in one statement: for each statement the thread waits for the interpreter's lock
 _GONE_ROWS: Final = 2000  # heads that are removed at once: some 5 ms
 _GONE_BYTES: Final = 8 * 1024 * 1024  # what a flush removes beyond what it adds, while there is too much
 _LISTED: Final = "(SELECT value FROM json_each(?1))"
@@ -99,14 +98,12 @@ class RecordingStore:
         ends = {each.execution.recording: each.execution for each in ended}
         ends.pop(0, None)
         new: dict[int, list[Struct]] = {}
-        counts: dict[int, int] = {}
         later: list[Moved] = []
         for recording, number, move in moved:
             if not number:
-                new[recording], counts[recording] = [move], 1
-            elif recording in counts and counts[recording] == number:
+                new[recording] = [move]
+            elif recording in new and len(new[recording]) == number:
                 new[recording] += (move,)
-                counts[recording] = number + 1
             else:
                 later += ((recording, number, move),)
         parts = parts_of(later)
@@ -115,17 +112,21 @@ class RecordingStore:
         encoded = list(map(encode_moves, new.values()))
         rows: list[tuple[int, int, float, bytes]] = []
         begun: list[Part] = []
-        for (recording, count), moves, size in zip(counts.items(), encoded, map(len, encoded), strict=True):
+        added = 0
+        for recording, count, moves, size in zip(
+            new, map(len, new.values()), encoded, map(len, encoded), strict=True
+        ):
             x = ends[recording] if recording in ends else None  # noqa: SIM401 - no call
             is_retried = x is not None and (x.moves != count or x.number != recording)
             if size > small or is_retried or recording in unusual:
                 begun += (Part(recording, 0, count, moves),)
                 continue
             rows += ((recording, count, 0.0 if x is None else x.finished_at, moves),)
-            self._pending.bytes += size + ROW_BYTES
+            added += size
             if x is not None:
                 del ends[recording]
-        self._insert(_PUT_NEW, rows)
+        self._pending.bytes += added + ROW_BYTES * len(rows)
+        insert_rows(self._connection, _PUT_NEW, rows, blob=None)
         parts = begun + parts
         news = [Head(part.recording, part.first + part.count) for part in parts]
         news += [
@@ -179,8 +180,9 @@ class RecordingStore:
             if number in known or head.beside or self._may_be_filled(number):
                 self._pending.bytes += head.beside - before + (0 if number in known else ROW_BYTES)
                 changed.append(astuple(head))
-        self._insert(_PUT_PARTS, [(place_of(p.recording, p.first), p.count, p.moves) for p in taken])
-        self._insert(_PUT_HEADS, changed)
+        rows = [(place_of(part.recording, part.first), part.count, part.moves) for part in taken]
+        insert_rows(self._connection, _PUT_PARTS, rows, blob=2)
+        insert_rows(self._connection, _PUT_HEADS, changed, blob=None)
 
     def _take(self, head: Head, parts: list[Part]) -> list[Part]:
         """Those to be written; `head` counts them."""
@@ -218,17 +220,6 @@ class RecordingStore:
     def _may_be_filled(self, number: int) -> bool:
         return self.gap is not None and number < self.gap.below
 
-    def _insert(self, statement: str, rows: Sequence[tuple[Any, ...]]) -> None:
-        """In statements of few sizes: each is compiled once."""
-        at = 0
-        for count in (_ROWS_AT_ONCE, 16, 1):
-            while len(rows) - at >= count:
-                marks = ", ".join([f"({', '.join('?' * len(rows[0]))})"] * count)
-                self._connection.execute(
-                    statement.format(marks), [*chain.from_iterable(rows[at : at + count])]
-                )
-                at += count
-
     # ---- what goes --------------------------------------------------------------------------------------------
 
     def tidy(self, now: float, *, added: int) -> None:
@@ -258,7 +249,8 @@ class RecordingStore:
         """Delete them, and take none of their moves for as long as another node, or the log, may bring them."""
         if numbers := sorted(set(recordings) - {0}):
             self._remove(f"number IN {_LISTED}", (json.dumps(numbers),))
-            self._insert(_PUT_HEADS, [astuple(Head(number, RESEALED, now)) for number in numbers])
+            heads = [astuple(Head(number, RESEALED, now)) for number in numbers]
+            insert_rows(self._connection, _PUT_HEADS, heads, blob=None)
             self._pending.bytes += ROW_BYTES * len(numbers)
 
     def of_executions(self, rows: Sequence[tuple[int, str]]) -> list[int]:

@@ -4,9 +4,16 @@ from __future__ import annotations
 
 import os
 import sqlite3
+from collections.abc import Sequence
+from itertools import chain
+from operator import itemgetter
 from pathlib import Path
+from typing import Any, Final
 
 from node.errors import ThaiyyalError
+
+_ROWS_AT_ONCE: Final = (128, 16, 1)  # few sizes: each statement is compiled once
+_BYTES_AT_ONCE: Final = 512 * 1024  # a compiled statement keeps a copy of its last values
 
 
 class StoreDamaged(ThaiyyalError):
@@ -65,6 +72,25 @@ def open_reader(path: Path) -> sqlite3.Connection:
     )
     connection.execute("PRAGMA query_only=1")
     return connection
+
+
+def insert_rows(
+    connection: sqlite3.Connection, statement: str, rows: Sequence[Sequence[Any]], *, blob: int | None
+) -> None:
+    """In their order, many in one statement: each statement takes the interpreter's lock from the event loop, twice.
+    `statement` has `{}` for the values; `blob` is the column that may be big."""
+    if not rows:
+        return
+    marks = f"({', '.join('?' * len(rows[0]))})"
+    sizes = [] if blob is None else list(map(len, map(itemgetter(blob), rows)))
+    at = 0
+    while at < len(rows):
+        for count in _ROWS_AT_ONCE:
+            if at + count <= len(rows) and sum(sizes[at : at + count]) <= _BYTES_AT_ONCE:
+                break
+        values = [*chain.from_iterable(rows[at : at + count])]
+        connection.execute(statement.format(", ".join([marks] * count)), values)
+        at += count
 
 
 def rebuilt_path(path: Path) -> Path:
