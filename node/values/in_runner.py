@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from node.values.references import (
     CHUNK_BYTES,
     MARK,
+    MARK_BYTE,
     VALUE_INLINE_MAX,
     Reference,
     ReferenceInvalid,
@@ -167,7 +168,7 @@ def payloads_named(task: Task) -> list[bytes]:
     """By their hashes. Where something is no value, its runner will find that out and say so."""
     found: dict[bytes, None] = {}
     for value in (*task.inputs.values(), task.context, task.item, task.resume):
-        if value is not None and MARK in value:
+        if value is not None and MARK_BYTE in value and MARK in value:
             with contextlib.suppress(ReferenceInvalid):
                 found.update(dict.fromkeys(reference.hash for reference in find(value)))
     return list(found)

@@ -33,6 +33,8 @@ _MAGIC: Final = b"\x7fTNP"
 _BODY: Final = struct.Struct(">4s32sQB")
 MARK: Final = bytes((0xC7, _BODY.size, _CODE)) + _MAGIC
 """Begins every reference. Bytes without it hold none: the quick look."""
+MARK_BYTE: Final = MARK[0]
+"""For what each task does: in a small value a byte is looked for ten times as fast as bytes are."""
 REFERENCE_BYTES: Final = 3 + _BODY.size
 
 _JSON_KEY: Final = b"\xa8$payload\xd9\x40"

@@ -19,7 +19,7 @@ from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.sources import FileSource
 from node.errors import Overloaded, StorageFull, ThaiyyalError, Unavailable
 from node.values.in_runner import payloads_named
-from node.values.references import MARK, Reference, ReferenceInvalid, find
+from node.values.references import MARK, MARK_BYTE, Reference, ReferenceInvalid, find
 from node.worker.messages import Lost, LostCode, TaskFrame, TaskKey, TaskOutcome
 from node.worker.parting import LEAVES
 from workflow.messages import SegmentResult, StepError
@@ -257,7 +257,11 @@ class PayloadPool:
         if self._in_use:
             for outcome in outcomes:
                 self._release(_key_of(outcome))
-        ready = [outcome for outcome in outcomes if outcome.result is None or MARK not in outcome.result]
+        ready = [
+            each
+            for each in outcomes
+            if not each.result or MARK_BYTE not in each.result or MARK not in each.result
+        ]
         if len(ready) < len(outcomes):
             for outcome in outcomes:
                 if outcome.result is not None and MARK in outcome.result:

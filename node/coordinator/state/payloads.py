@@ -23,7 +23,16 @@ from msgspec import Struct
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
-from node.values.references import HASH_BYTES, MARK, Manifest, Reference, ReferenceInvalid, find, split_hashes
+from node.values.references import (
+    HASH_BYTES,
+    MARK,
+    MARK_BYTE,
+    Manifest,
+    Reference,
+    ReferenceInvalid,
+    find,
+    split_hashes,
+)
 
 PIN_KEEP_S_MAX: Final = 30 * 86_400.0
 DROPPED_PER_COMMAND_MAX: Final = 500
@@ -174,7 +183,7 @@ class Payloads:
         """Why these values may not enter an execution of this tenant; "" when every payload that they name is stored
         for it."""
         for value in values:
-            if value is None or MARK not in value:
+            if value is None or MARK_BYTE not in value or MARK not in value:
                 continue
             try:
                 found = find(value)
