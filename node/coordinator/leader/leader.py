@@ -44,6 +44,7 @@ from node.coordinator.state.effects import Effects, Ready, TimerSet
 from node.coordinator.state.levels import ANALYTICS_LEVEL
 from node.coordinator.state.members import Membership
 from node.coordinator.state.state import AttemptKey, Execution, Stage, State, is_doomed, scopes_of
+from node.coordinator.state.usual import STAGE_ACTIVE
 from node.worker.messages import Lost as LostOutcome
 
 log = logging.getLogger(__name__)
@@ -458,7 +459,7 @@ class Leader:
                 self.dispatching.push(ready)
             elif ready.execution.status:
                 continue  # ready, and terminated, in the same batch
-            elif ready.attempt.number == ready.number and ready.attempt.stage == Stage.ACTIVE:
+            elif ready.attempt.number == ready.number and ready.attempt.stage == STAGE_ACTIVE:
                 self.proposing.submit(c.Withdrawn(*key_of(ready)))  # ready, and ending, in the same batch
         for key in fx.cancels:
             self.dispatching.stop(key)
@@ -466,7 +467,7 @@ class Leader:
             self.dispatching.let_end(key)
         for key in fx.held:
             waiting = self.scheduler.withdraw(key)
-            if waiting is not None and waiting.attempt.stage == Stage.ACTIVE:
+            if waiting is not None and waiting.attempt.stage == STAGE_ACTIVE:
                 self.proposing.submit(c.Held(*key))
         for id in fx.breakers:
             self.guard.moved(id)

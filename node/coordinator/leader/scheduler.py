@@ -50,6 +50,7 @@ from node.coordinator.leader.workers import Asked, Candidates, Worker
 from node.coordinator.state.access import Quota
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import AttemptKey, Stage, size_of
+from node.coordinator.state.usual import STAGE_ACTIVE, STAGE_QUEUED
 from workflow.policy import PREFER
 
 SIZED_AT_ONCE: Final = 32
@@ -77,7 +78,7 @@ def is_current(ready: Ready) -> bool:
     attempt = ready.attempt
     return (
         attempt.number == ready.number
-        and attempt.stage <= Stage.ACTIVE
+        and attempt.stage <= STAGE_ACTIVE
         and ready.scope.attempts.get(attempt.segment) is attempt
         and ready.scope.failed is None
         and not ready.execution.ending
@@ -477,7 +478,7 @@ class Scheduler:
             best.left -= 1
             if lane.tenant:
                 self.bounds.claim(key, ready)
-            if ready.attempt.stage == Stage.QUEUED:
+            if ready.attempt.stage == STAGE_QUEUED:
                 grants.append(key)
                 best.reserved[key] = Asked(ready, entry.charged_s)
                 self._asked[key] = best

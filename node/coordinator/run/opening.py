@@ -12,7 +12,7 @@ from node.coordinator.run.gate import LATE_TIMER
 from node.coordinator.run.marking import use_rows
 from node.coordinator.run.moves import About
 from node.coordinator.state.effects import Ready, TimerKey, TimerSet
-from node.coordinator.state.journal import Entry, Kind
+from node.coordinator.state.journal import Entry
 from node.coordinator.state.program import Program
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import (
@@ -21,7 +21,6 @@ from node.coordinator.state.state import (
     Definition,
     Execution,
     Parent,
-    Phase,
     Scope,
     Stage,
     count_down,
@@ -29,6 +28,7 @@ from node.coordinator.state.state import (
     steps_left,
     values_of,
 )
+from node.coordinator.state.usual import KIND_ACCEPTED, KIND_SCHEDULED, PHASE_OPEN, STAGE_ACTIVE, STAGE_QUEUED
 from node.values.policy_keys import keys_or_shared
 from workflow.messages import TRY_BITS
 
@@ -53,8 +53,10 @@ def accept(
     keys: list[str] | None = None,
     trace: str = "",
     starter: Starter | None = None,
+    is_recorded_later: bool = False,
 ) -> Execution:
-    """A new execution. It does nothing before `begin`. `keys`: of its policies, where they were computed elsewhere."""
+    """A new execution. It does nothing before `begin`. `keys`: of its policies, where they were computed elsewhere.
+    `is_recorded_later`: the caller begins its recording."""
     state = t.state
     definition.references += 1
     state.accepted += 1
@@ -78,7 +80,7 @@ def accept(
         priority=priority,
         tags=tags,
         tenant=intern(tenant),
-        journal=[Entry(Kind.ACCEPTED, t.now, text=parent.id if parent is not None else None)],
+        journal=[Entry(KIND_ACCEPTED, t.now, text=parent.id if parent is not None else None)],
         timeout_s=timeout_s,
         parent=parent,
         depth=depth,
@@ -99,7 +101,8 @@ def accept(
     t.look_at_slots(x)
     state.changed[x.number] = x
     t.fx.touched.append(x)
-    t.begin_recording(x)
+    if not is_recorded_later:
+        t.begin_recording(x)
     if context is not None:
         t.hold(x, len(context))
         t.refer(x, context)
@@ -153,12 +156,12 @@ def open_roots(t: Transition, x: Execution, program: Program) -> None:
 def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, segment: int) -> None:
     """It is reached: its first attempt."""
     local = program.local[segment]
-    scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | Phase.OPEN
+    scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | PHASE_OPEN
     attempt = Attempt(segment, 1 + ((x.generation + x.loops_again) << TRY_BITS))
     if scope.doubts and t.state.level >= 10:
         attempt.is_unsure = segment in scope.doubts
     scope.attempts[segment] = attempt
-    scheduled = Entry(Kind.SCHEDULED, t.now, segment, scope.path, 1)
+    scheduled = Entry(KIND_SCHEDULED, t.now, segment, scope.path, 1)
     if x.migrated is not None:
         attempt.number += x.migrated.times << TRY_BITS
         scheduled = replace(scheduled, steps=steps_left(x, program, scope, segment))
@@ -208,13 +211,13 @@ def may_run(t: Transition, x: Execution, program: Program, scope: Scope, attempt
         granted = t.state.granted.get(queue, 0)
         is_full = granted >= t.state.limits.write_window or queue in t.state.queued or None
         if (is_full or t.answers) and t.took(About.WINDOW, is_full, x, scope, attempt):
-            attempt.stage = Stage.QUEUED
+            attempt.stage = STAGE_QUEUED
             x.parked += 1
             t.state.queued[queue] = t.state.queued.get(queue, 0) + 1
             t.fx.ready.append(Ready(x, scope, attempt, attempt.number, program))
             return
         t.state.granted[queue] = granted + 1
-    attempt.stage = Stage.ACTIVE
+    attempt.stage = STAGE_ACTIVE
     x.active += 1
     t.fx.ready.append(Ready(x, scope, attempt, attempt.number, program))
 
@@ -226,5 +229,5 @@ def grant(t: Transition, x: Execution, program: Program, scope: Scope, attempt: 
     count_down(t.state.queued, queue)
     x.active += 1
     t.state.granted[queue] = t.state.granted.get(queue, 0) + 1
-    attempt.stage = Stage.ACTIVE
+    attempt.stage = STAGE_ACTIVE
     t.fx.ready.append(Ready(x, scope, attempt, attempt.number, program))

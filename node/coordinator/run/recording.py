@@ -18,6 +18,7 @@ from node.coordinator.run.moves import (
     About,
     AsTold,
     Before,
+    Begun,
     Commanded,
     Done,
     Image,
@@ -50,7 +51,7 @@ More = TypeVarTuple("More")
 
 Wanted = tuple[Execution, int, int, bool, Inherited | None]
 """An image that is taken when the command is over: (of whom, entries of its journal by then, its migrations by then,
-whether a move of it goes on that may take more, what a fork has kept). Each start makes one, so it is no class."""
+whether a move of it goes on that may take more, what a fork has kept)."""
 Reporting = tuple[Execution, int, SegmentResult, str | None, int]
 """(execution, segment, result, node, `held_us`) of a report that has needed no move so far."""
 
@@ -106,12 +107,20 @@ def _add(t: Transition, x: Execution, move: Move) -> None:
     x.moves += 1
 
 
-def begin_recording(t: Transition, x: Execution, inherited: Inherited | None = None) -> None:
-    """Of a new execution, which has its number."""
-    state = t.state
-    if state.level >= RECORDING_LEVEL:
-        x.recording, x.moves, x.told, x.rules = x.number, 0, 0, state.rules().mark
-        t.images[x.recording] = x, 0, 0, False, inherited
+def begin_recording(
+    t: Transition, x: Execution, inherited: Inherited | None = None, *, is_plain: bool = False
+) -> None:
+    """Of a new execution, which has its number. `is_plain`: nothing stands before its first steps."""
+    if t.state.level < RECORDING_LEVEL:
+        return
+    in_force = t.state.rules()
+    x.recording, x.rules = x.number, in_force.mark
+    if is_plain:
+        x.moves = 1
+        t.fx.moves += ((x.number, 0, Begun(t.now, None, in_force.rules)),)
+    else:
+        x.moves = x.told = 0
+        t.images[x.number] = x, 0, 0, False, inherited
 
 
 def outside(

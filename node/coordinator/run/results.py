@@ -12,7 +12,8 @@ from node.coordinator.run.values import WAIT_MAX_S, noted
 from node.coordinator.state.journal import Entry, Kind, encode_timings
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import LIVE, Attempt, Execution, Phase, Scope, steps_left
-from node.values.references import MARK
+from node.coordinator.state.usual import KIND_DONE, PHASE_DONE
+from node.values.references import MARK, MARK_BYTE
 from workflow.level2.questions import REMIND_S_MIN
 from workflow.messages import SegmentResult, StepError
 
@@ -69,7 +70,7 @@ def _keep(t: Transition, x: Execution, scope: Scope, result: SegmentResult) -> N
         if step in outputs:
             size -= len(outputs[step])
         outputs[step] = output
-        if MARK in output:
+        if MARK_BYTE in output and MARK in output:
             t.refer(x, output)
     t.hold(x, size)
     if result.state is not None and (result.error is None or t.state.level < 7):
@@ -152,13 +153,13 @@ def record_end(
 def _done(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, result: SegmentResult
 ) -> None:
-    t.record_end(x, program, scope, attempt, result, Kind.DONE)
+    t.record_end(x, program, scope, attempt, result, KIND_DONE)
     if attempt.resume is not None:
         t.hold(x, -len(attempt.resume))
     if attempt.edited is not None:
         t.drop_edit(x, attempt)
     segment = attempt.segment
-    t.close(x, program, scope, segment, Phase.DONE)
+    t.close(x, program, scope, segment, PHASE_DONE)
     following = program.following[segment]
     if following is not None:
         scope.phases[program.local[following]] |= LIVE

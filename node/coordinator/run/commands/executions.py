@@ -10,7 +10,7 @@ from node.coordinator.run.decisions import may_come, place_of, waiting_for
 from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
 from node.coordinator.run.judged import enrol
 from node.coordinator.run.marking import give_row
-from node.coordinator.run.moves import LATER, Begun, Granted
+from node.coordinator.run.moves import LATER, Granted
 from node.coordinator.run.request_keys import no_room_for_key, remember_key, repeated
 from node.coordinator.run.starters import starters_of
 from node.coordinator.run.transition import Transition
@@ -20,6 +20,7 @@ from node.coordinator.state.journal import Entry, Kind, operation_entry
 from node.coordinator.state.program import Program
 from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, times_migrated
+from node.coordinator.state.usual import STAGE_ACTIVE, STAGE_QUEUED
 from node.coordinator.state.workflows import NO_DRAW
 from workflow.messages import NewKey, SegmentResult, StepError, Used
 
@@ -97,6 +98,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             keys=self.keys,
             trace=self.trace,
             starter=starter,
+            is_recorded_later=True,
         )
         if state.level >= 5:
             x.started_by, x.by_admin = (), self.by_admin
@@ -104,6 +106,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
         if self.row is not None:
             give_row(t, x, self.row)
         if self.refused:
+            t.begin_recording(x)
             t.end(
                 x,
                 definition.program,
@@ -115,10 +118,7 @@ class Start(Command, frozen=True, tag=1, gc=False):
             enrol(t, x, self.label, self.draw)
         program = definition.program
         is_plain = program.gate is None and program.pace is None and starter is None and self.row is None
-        if x.recording and is_plain and not x.release and not state.budgets and not state.budgets.held:
-            del t.images[x.recording]
-            t.fx.moves += ((x.recording, 0, Begun(t.now, None, state.rules().rules)),)
-            x.moves = 1
+        t.begin_recording(x, is_plain=is_plain and not (x.release or state.budgets or state.budgets.held))
         t.begin(x, program, passes_budgets=self.passes_budgets)
         return Accepted(x.id, x)
 
@@ -161,7 +161,7 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
         if found is None:
             return None
         x, program, scope, attempt = found
-        if attempt.stage != Stage.ACTIVE:
+        if attempt.stage != STAGE_ACTIVE:
             t.fx.dropped += 1
             return None
         if self.heartbeat is not None:
@@ -270,7 +270,7 @@ class Grant(Own, frozen=True, tag=6):
         moves: dict[str, Granted] = {}
         for id, segment, path, number in self.attempts:
             found = t.find(id, segment, path, number, LATER)
-            if found is None or found[3].stage != Stage.QUEUED:
+            if found is None or found[3].stage != STAGE_QUEUED:
                 continue
             if id in moves:
                 moves[id].steps += ((segment, path),)
