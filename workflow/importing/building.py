@@ -1,0 +1,129 @@
+"""What every importer writes with: ids, steps, edges, and the report beside them."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Iterable
+from typing import Any, Final
+
+from workflow.importing.report import Construct, Imported, NotImportable, ToMake, Tree, Verdict, failing_step
+
+ID_CHARS_MAX: Final = 60
+STEPS_MAX: Final = 10_000
+"""Of one workflow, as `validate` has it."""
+WORKFLOWS_MAX: Final = 1000
+STEPS_IN_ALL_MAX: Final = 100_000
+
+_WORDS_OF_EXPRESSIONS: Final = frozenset({"true", "false", "null", "and", "or", "not", "in"})
+_HUMP: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z]{2})")
+
+
+class Names:
+    """Gives each name once: small letters, digits and `between`, beginning with a letter."""
+
+    def __init__(self, between: str = "_", otherwise: str = "step") -> None:
+        self._between, self._otherwise = between, otherwise
+        self._last: dict[str, int] = {}
+
+    def new(self, wish: object) -> str:
+        """`Get HTTPOrders` is `get_http_orders`, then `get_http_orders_2`."""
+        letters = unicodedata.normalize("NFKD", str(wish)[: 4 * ID_CHARS_MAX])
+        spaced = _HUMP.sub(" ", "".join(each for each in letters if not unicodedata.combining(each)))
+        stem = self._between.join(re.findall("[a-z0-9]+", spaced.casefold()))
+        if not stem[:1].isalpha() or stem in _WORDS_OF_EXPRESSIONS:
+            stem = self._otherwise + self._between + stem
+        name = stem = stem[:ID_CHARS_MAX].rstrip(self._between)
+        while name in self._last:
+            self._last[stem] += 1
+            name = f"{stem}{self._between}{self._last[stem]}"
+        self._last[name] = 1
+        return name
+
+
+class Building:
+    """One import in the making. Raises NotImportable beyond its bounds."""
+
+    def __init__(self, engine: str) -> None:
+        self.imported = Imported(engine)
+        self.steps_count = 0
+        self._workflow_ids = Names("-", "workflow")
+        self._to_make: set[tuple[str, str]] = set()
+
+    def workflow(self, wish: object, **keys: Any) -> Flow:
+        """A new one, with an id like `wish`. The first is the main one. `keys`: such as `name` and `inputs`."""
+        if len(self.imported.workflows) >= WORKFLOWS_MAX:
+            raise NotImportable(f"it would make more than {WORKFLOWS_MAX:,} workflows: import it in parts")
+        flow = Flow(self, self._workflow_ids.new(wish), keys)
+        self.imported.workflows[flow.id] = flow.tree
+        return flow
+
+    def needs(self, to_make: ToMake) -> None:
+        """Said once, however often it is needed."""
+        if (to_make.kind, to_make.name) not in self._to_make:
+            self._to_make.add((to_make.kind, to_make.name))
+            self.imported.to_make.append(to_make)
+
+
+class Flow:
+    """One workflow in the making, of level 2. `tree` is its JSON, and `steps` has its steps by their ids."""
+
+    def __init__(self, building: Building, workflow_id: str, keys: Tree) -> None:
+        self.building = building
+        self.id = workflow_id
+        self.tree: Tree = {"language": 2, "workflow_id": workflow_id, **keys, "nodes": [], "edges": []}
+        self.steps: dict[str, Tree] = {}
+        self._ids = Names()
+        self._edges: set[tuple[str, str, str]] = set()
+
+    def new_id(self, wish: object) -> str:
+        """One that no other step has or gets, and that expressions name as `node.ID`."""
+        return self._ids.new(wish)
+
+    def put(self, step_id: str, type: str, data: Tree | None = None, **keys: Any) -> str:
+        """Adds a step under an id from `new_id`. `keys`: such as `policy`, `position` and `_source`."""
+        assert step_id not in self.steps
+        self.building.steps_count += 1
+        if len(self.steps) >= STEPS_MAX or self.building.steps_count > STEPS_IN_ALL_MAX:
+            raise NotImportable(
+                f"it would make more than {STEPS_MAX:,} steps in a workflow, or {STEPS_IN_ALL_MAX:,} in all: "
+                "import it in parts"
+            )
+        step = self.steps[step_id] = {"id": step_id, "type": type, "data": data or {}, **keys}
+        self.tree["nodes"].append(step)
+        return step_id
+
+    def step(
+        self,
+        wish: object,
+        type: str,
+        data: Tree | None = None,
+        *,
+        after: str = "",
+        port: str = "",
+        **keys: Any,
+    ) -> str:
+        """Adds a step, behind the `port` of the step `after` if that is given. Returns its id."""
+        step_id = self.put(self.new_id(wish), type, data, **keys)
+        if after:
+            self.edge(after, step_id, port)
+        return step_id
+
+    def edge(self, source: str, target: str, port: str = "") -> None:
+        """The same edge twice is one."""
+        if (source, target, port) not in self._edges:
+            self._edges.add((source, target, port))
+            handle = {"sourceHandle": port} if port else {}
+            self.tree["edges"].append({"source": source, **handle, "target": target})
+
+    def report(
+        self, name: str, kind: str, verdict: Verdict, how: str = "", steps: Iterable[str] = ()
+    ) -> None:
+        self.building.imported.constructs.append(Construct(name, kind, verdict, how, self.id, tuple(steps)))
+
+    def not_carried_over(self, name: str, kind: str, why: str, original: Any, *, step_id: str = "") -> str:
+        """Adds the step that fails in its place, without edges, and reports it. Returns its id."""
+        step = failing_step(step_id or self.new_id(name), f"{name} is not carried over. {why}", original)
+        step_id = self.put(step["id"], step["type"], step["data"], _source=original)
+        self.report(name, kind, "not_carried_over", why, [step_id])
+        return step_id
