@@ -1,7 +1,8 @@
-"""The folder of a template: `workflow.json`, `template.json`, `README.md` and `samples/NAME.json`."""
+"""The folder of a template: `workflow.json`, `template.json`, `README.md`, `samples/NAME.json`, `NAME.py`."""
 
 from __future__ import annotations
 
+import dataclasses
 import hashlib
 import re
 from collections.abc import Mapping
@@ -20,6 +21,7 @@ FILE_BYTES_MAX: Final = 1024 * 1024
 NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,63}")
 """Of a template, a sample and a catalogue."""
 _SAMPLE: Final = re.compile(rf"samples/({NAME.pattern})\.json")
+_PYTHON: Final = re.compile(r"[a-z_][a-z0-9_]{0,63}\.py")
 
 
 class TemplateInvalid(WorkflowError):
@@ -30,7 +32,8 @@ class About(Struct, frozen=True, omit_defaults=True):
     """`template.json`. Keys that a later release may bring are passed over.
 
     A parameter is a JSON Schema with `at`: the place that its value is put in, or several. A place is `STEP.FIELD`,
-    where the field may lead deeper (`send.body.to`), or `inputs.NAME` for the default of an input.
+    where the field may lead deeper (`send.body.to`), or `inputs.NAME` for the default of an input (parameters.py).
+    `schedule`: what starts it, as `schedules put` takes it, without `workflow`.
     """
 
     title: str
@@ -40,11 +43,13 @@ class About(Struct, frozen=True, omit_defaults=True):
     licence: str = ""
     parameters: dict[str, Tree] = field(default_factory=dict)
     withdrawn: str = ""  # why
+    schedule: Tree | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Template:
-    """`workflow_text`: as it is laid out in its file. `hash`: SHA-256 over all its files, in hexadecimal."""
+    """`workflow_text`: as it is laid out in its file. `hash`: SHA-256 over all its files, in hexadecimal.
+    `python`: the files `NAME.py` with its Python steps, by their names; nothing here ever runs them."""
 
     name: str
     about: About
@@ -53,6 +58,7 @@ class Template:
     readme: str
     samples: dict[str, Tree]
     hash: str
+    python: dict[str, str] = dataclasses.field(default_factory=dict)
 
 
 def read_template(name: str, files: Mapping[str, bytes]) -> Template:
@@ -71,7 +77,8 @@ def read_template(name: str, files: Mapping[str, bytes]) -> Template:
     readme = _text(name, files, "README.md") if "README.md" in files else ""
     workflow, text = _object(name, files, "workflow.json"), _text(name, files, "workflow.json")
     digests = {path: hashlib.sha256(content).hexdigest() for path, content in files.items()}
-    return Template(name, about, workflow, text, readme, samples, hash_of(digests))
+    python = {path: _text(name, files, path) for path in sorted(files) if _PYTHON.fullmatch(path)}
+    return Template(name, about, workflow, text, readme, samples, hash_of(digests), python)
 
 
 def hash_of(digests: Mapping[str, str]) -> str:
