@@ -11,9 +11,10 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Final
 
 from workflow.errors import WorkflowError
+from workflow.importing.building import Flow
 from workflow.level2.plan import LOOP_DEPTH_MAX
 
 ROUNDS_MAX: Final = 25_000
@@ -22,16 +23,6 @@ ROUNDS_MAX: Final = 25_000
 
 class NoLoop(WorkflowError):
     """The jumps cannot become a loop. The text is a sentence for the report."""
-
-
-class Steps(Protocol):
-    """Where steps and edges go."""
-
-    def add(self, wish: str, step_type: str, data: dict[str, Any], /) -> str:
-        """A new step; its id, which is like `wish` and free."""
-
-    def link(self, source: str, target: str, port: str = "", /) -> None:
-        """A new edge."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +112,7 @@ def loops_of(start: str, nexts: Mapping[str, Sequence[str]]) -> list[Loop]:
 
 
 def wire(
-    steps: Steps, first: Way, states: Mapping[str, State], *, depth: int = 0, rounds_max: int = ROUNDS_MAX
+    flow: Flow, first: Way, states: Mapping[str, State], *, depth: int = 0, rounds_max: int = ROUNDS_MAX
 ) -> Wired:
     """Join the states by edges, from `first`, which leads to the first of them. Each must be one that `reached` gives.
 
@@ -132,7 +123,7 @@ def wire(
     loops = loops_of(first.to, nexts)
     if loops and depth >= LOOP_DEPTH_MAX:
         raise NoLoop(f"It jumps back below {LOOP_DEPTH_MAX} loops, and loops nest no deeper.")
-    wiring = _Wiring(steps, states)
+    wiring = _Wiring(flow, states)
     ids = [wiring.open(loop, rounds_max) for loop in loops]
     wiring.lead(first)
     for name, state in states.items():
@@ -144,25 +135,25 @@ def wire(
     return Wired(wiring.ends, wiring.loop_of)
 
 
-def handed_on(steps: Steps, way: Way, wish: str = "") -> tuple[str, str]:
+def handed_on(flow: Flow, way: Way, wish: str = "") -> tuple[str, str]:
     """The step and port that give the value of a way as it is: its own, or a step that is added."""
     if way.value == "input":
         return way.step, way.port
-    step = steps.add(wish or f"{way.step}_{way.port or 'value'}", "expression", {"expression": way.value})
-    steps.link(way.step, step, way.port)
+    step = flow.step(wish or f"{way.step}_{way.port or 'value'}", "expression", {"expression": way.value})
+    flow.edge(way.step, step, way.port)
     return step, ""
 
 
 class _Wiring:
-    def __init__(self, steps: Steps, states: Mapping[str, State]) -> None:
-        self._steps = steps
+    def __init__(self, flow: Flow, states: Mapping[str, State]) -> None:
+        self._flow = flow
         self._states = states
         self.ends: list[Way] = []
         self.loop_of: dict[str, str] = {}
 
     def open(self, loop: Loop, rounds_max: int) -> str:
         data = {"condition": f"input.next in {json.dumps(loop.heads)}", "max_iterations": rounds_max}
-        loop_id = self._steps.add(f"{self._states[loop.heads[0]].entry}_loop", "while_loop", data)
+        loop_id = self._flow.step(f"{self._states[loop.heads[0]].entry}_loop", "while_loop", data)
         self.loop_of |= dict.fromkeys(loop.states, loop_id)
         return loop_id
 
@@ -171,7 +162,7 @@ class _Wiring:
         if way.to is None:
             self.ends.append(way)
         elif way.to in self.loop_of:
-            self._steps.link(self._jump(way), self.loop_of[way.to])
+            self._flow.edge(self._jump(way), self.loop_of[way.to])
         else:
             self._enter(way)
 
@@ -201,20 +192,20 @@ class _Wiring:
             {"when": f"{source.value}.next == {json.dumps(to)}", "output_path": f"way_{at}"}
             for at, to in enumerate(targets, 1)
         ]
-        switch = self._steps.add(wish, "switch", {"cases": cases})
-        self._steps.link(source.step, switch, source.port)
+        switch = self._flow.step(wish, "switch", {"cases": cases})
+        self._flow.edge(source.step, switch, source.port)
         value = f"input.value{source.value.removeprefix('input')}.value"
         return [Way(switch, to, f"way_{at}", value) for at, to in enumerate(targets, 1)]
 
     def _enter(self, way: Way) -> None:
         assert way.to is not None
         entry = self._states[way.to].entry
-        step, port = handed_on(self._steps, way, f"to_{entry}")
-        self._steps.link(step, entry, port)
+        step, port = handed_on(self._flow, way, f"to_{entry}")
+        self._flow.edge(step, entry, port)
 
     def _jump(self, way: Way) -> str:
         wish = "to_end" if way.to is None else f"to_{self._states[way.to].entry}"
         expression = f"{{next: {json.dumps(way.to)}, value: {way.value}}}"
-        step = self._steps.add(wish, "expression", {"expression": expression})
-        self._steps.link(way.step, step, way.port)
+        step = self._flow.step(wish, "expression", {"expression": expression})
+        self._flow.edge(way.step, step, way.port)
         return step
