@@ -1,0 +1,56 @@
+"""Computes a value in JavaScript. `engines.py` keeps the processes in which scripts run, `engine.py` is one."""
+
+from __future__ import annotations
+
+import base64
+import json
+import secrets
+from datetime import date
+from typing import Any, Final
+
+from thaiyyal import Code, StepFailed, step_type
+from thaiyyal_javascript.engines import answer_to
+from thaiyyal_kit.bounds import invalid, result_bytes_max
+
+time_limit_s_max: Final = 300
+
+_OF_THE_STEP: Final[Any] = object()
+
+
+@step_type("javascript.run", effect="pure")
+async def run(value: Any = None, *, code: Code, input: Any = _OF_THE_STEP, time_limit: float = 10) -> Any:
+    """Runs JavaScript, without files or network, and gives what it returns.
+
+    Args:
+        value: What the code has as `input`, unless that field is set.
+        code: The body of a function of `input`, such as `return input.price * 2`.
+        input: What the code has as `input`. Without it: the step's input.
+        time_limit: The seconds that it may take, up to 300.
+    """
+    if not 0 < time_limit <= time_limit_s_max:
+        raise invalid(f"time_limit is {time_limit}: give seconds above 0, up to {time_limit_s_max}")
+    mark = secrets.token_hex(8)  # the key under which bytes travel: no value has it
+
+    def written(each: Any) -> Any:
+        return each.isoformat() if isinstance(each, date) else {mark: base64.b64encode(each).decode()}
+
+    try:
+        given = json.dumps(value if input is _OF_THE_STEP else input, default=written, allow_nan=False)
+    except ValueError as error:
+        raise invalid("the input has a number that is not finite: put null in its place") from error
+    question = {"code": code, "input": given, "mark": mark, "result_bytes_max": result_bytes_max}
+    answer = await answer_to(question, time_limit)
+    for line in answer.get("lines", ()):
+        print(line)
+    if "error" in answer:
+        raise StepFailed(answer["error"], code=answer["code"], retryable=False)
+    try:
+        return json.loads(
+            answer["result"], object_hook=lambda each: base64.b64decode(each[mark]) if mark in each else each
+        )
+    except RecursionError as error:
+        raise StepFailed(
+            "the result is nested too deeply: return a flatter value",
+            code="result_too_large",
+            retryable=False,
+        ) from error

@@ -1,0 +1,119 @@
+"""`python -I -S engine.py LIBRARIES`: runs the scripts that come on its standard input, a socket, until that closes.
+
+It imports nothing of ours. When memory is used up it ends without an answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import resource
+import signal
+import socket
+import struct
+import sys
+from typing import Any, Final
+
+HEAD: Final = struct.Struct("!I")  # the size of the JSON behind it
+
+memory_bytes_max: Final = 512 << 20
+kept_bytes_max: Final = 200 << 20  # a process that has once had more is not used again
+
+# Without a compiler to machine code, which is where most holes of V8 have been; that leaves out WebAssembly.
+_FLAGS: Final = ("--single-threaded", "--jitless", f"--max-old-space-size={memory_bytes_max >> 20}")
+_FILE: Final = "script.js"
+_AROUND: Final = r"""
+(() => {
+  const {parse, stringify} = JSON, lines = [];
+  const shown = (value) => {
+    try { return typeof value === "object" && !(value instanceof Error) ? stringify(value) : String(value); }
+    catch { return "[a value that cannot be shown]"; }
+  };
+  for (const name of ["log", "info", "warn", "error", "debug"]) {
+    console[name] = (...values) => { if (lines.length < 200) lines.push(values.map(shown).join(" ").slice(0, 2000)); };
+  }
+  return async (script, given, mark) => {
+    const read = (_, value) => value?.[mark] === undefined ? value : Uint8Array.fromBase64(value[mark]);
+    const written = (_, value) => {
+      if (value instanceof Uint8Array) return {[mark]: Uint8Array.prototype.toBase64.call(value)};
+      return typeof value === "string" ? value.toWellFormed() : value;
+    };
+    try {
+      const result = await script(given.includes(mark) ? parse(given, read) : parse(given));
+      return stringify({__proto__: null, result: stringify(result, written) ?? "null", lines});
+    } catch (error) {
+      const stack = error instanceof Error ? String(error.stack).slice(-4000) : "";
+      return stringify({__proto__: null, thrown: shown(error).slice(0, 2000), stack, lines});
+    }
+  };
+})()
+"""
+
+
+def main() -> None:
+    sys.path.append(sys.argv[1])
+    from py_mini_racer import MiniRacer, init_mini_racer
+
+    init_mini_racer(flags=_FLAGS)
+    with MiniRacer():
+        _limit_memory()
+    line = socket.socket(fileno=0)
+    questions = line.makefile("rb")
+    answer: dict[str, Any] = {}
+    while True:
+        body = json.dumps(answer).encode()
+        line.sendall(HEAD.pack(len(body)) + body)
+        if not (head := questions.read(HEAD.size)):
+            return
+        question = json.loads(questions.read(*HEAD.unpack(head)))
+        signal.alarm(int(question["time_limit_s"]) + 5)  # ends it even if the host is gone
+        answer = asyncio.run(_answer(question))
+        answer["is_spent"] = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss << 10 > kept_bytes_max
+        signal.alarm(0)
+
+
+def _limit_memory() -> None:
+    """The limit of V8's heap does not count typed arrays; this one does."""
+    with open("/proc/self/statm") as sizes:
+        wanted = int(sizes.read().split()[5]) * resource.getpagesize() + memory_bytes_max
+    hard = resource.getrlimit(resource.RLIMIT_DATA)[1]
+    wanted = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
+    resource.setrlimit(resource.RLIMIT_DATA, (wanted, wanted))
+
+
+async def _answer(question: dict[str, Any]) -> dict[str, Any]:
+    from py_mini_racer import JSEvalException, mini_racer
+
+    lines_count = question["code"].count("\n") + 1
+    with mini_racer() as isolate:
+        around: Any = await isolate.eval_cancelable(_AROUND)
+        try:  # the code begins in the first line, so that V8 counts as its author does
+            script = await isolate.eval_cancelable(
+                f"(async function (input) {{{question['code']}\n}})\n//# sourceURL={_FILE}"
+            )
+        except JSEvalException as error:
+            found = re.match(r".*?:(\d+): (.*)", str(error))
+            text = f"line {min(int(found[1]), lines_count)}: {found[2]}" if found else str(error)
+            return {"code": "invalid_data", "error": f"the code is no JavaScript: {text[:500]}"}
+        said = json.loads(await around(script, question["input"], question["mark"]))
+    lines = [_whole(each) for each in said["lines"]]
+    if "thrown" in said:
+        if said["thrown"] == "RangeError: Array buffer allocation failed":
+            raise MemoryError
+        found = re.search(rf"^ +at .*\b{_FILE}:(\d+):", said["stack"], re.MULTILINE)
+        place = f"line {found[1]}: " if found else ""
+        return {"code": "script_failed", "error": place + _whole(said["thrown"]), "lines": lines}
+    if len(said["result"].encode()) > question["result_bytes_max"]:
+        text = f"the result has more than {question['result_bytes_max'] >> 20} MiB: return less at a time"
+        return {"code": "result_too_large", "error": text, "lines": lines}
+    return {"result": said["result"], "lines": lines}
+
+
+def _whole(text: object) -> str:
+    """A cut may have gone through a pair of surrogates."""
+    return str(text).encode(errors="replace").decode()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,132 @@
+"""The processes in which scripts run. V8 cannot be stopped everywhere, and ends its process when memory is refused:
+so it never runs in the host. A process serves one script at a time, and further ones only after a proper answer."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import json
+import re
+import resource
+import socket
+import subprocess
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from thaiyyal import StepFailed
+from thaiyyal_javascript.engine import HEAD, memory_bytes_max
+
+engines_max: Final = 4  # then scripts wait; an idle one has some 70 MB
+start_timeout_s: Final = 60.0
+
+_ADDRESSES_BYTES_MIN: Final = 1 << 36  # with fewer, V8 ends its process as it starts
+
+_idle: list[_Engine] = []
+_turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore] = WeakKeyDictionary()
+
+
+async def answer_to(question: dict[str, Any], time_limit_s: float) -> dict[str, Any]:
+    """What `engine.py` says. Raises StepFailed; then, and after a cancellation, the process is gone."""
+    async with _turns.setdefault(asyncio.get_running_loop(), asyncio.Semaphore(engines_max)):
+        engine = await _ready()
+        try:
+            async with asyncio.timeout(time_limit_s):
+                await engine.send(question | {"time_limit_s": time_limit_s})
+                answer = await engine.receive()
+        except BaseException as error:
+            engine.kill()
+            if isinstance(error, TimeoutError):
+                raise _overran(f"{time_limit_s:g} s: look for an endless loop, or raise time_limit") from None
+            if isinstance(error, ConnectionError):
+                raise _overran(f"{memory_bytes_max >> 20} MiB: give it less at a time") from None
+            raise
+        if answer["is_spent"]:
+            engine.kill()
+        else:
+            _idle.append(engine)
+        return answer
+
+
+@atexit.register
+def end_idle() -> None:
+    while _idle:
+        _idle.pop().kill()
+
+
+class _Engine:
+    def __init__(self) -> None:
+        library = find_spec("py_mini_racer")
+        assert library is not None
+        assert library.origin is not None
+        program, libraries = Path(__file__).with_name("engine.py"), Path(library.origin).parent.parent
+        # A host of another user has its package by a descriptor.
+        held = map(int, re.findall(r"^/proc/self/fd/(\d+)/", str(program)))
+        self._line, theirs = socket.socketpair()
+        self._line.setblocking(False)
+        with theirs:
+            self.process = subprocess.Popen(  # noqa: S603 - a program of ours
+                [sys.executable, "-I", "-S", "-B", program, libraries],
+                stdin=theirs,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                pass_fds=tuple(held),
+                env={"TZ": "UTC", "MALLOC_ARENA_MAX": "2"},
+            )
+
+    async def send(self, message: dict[str, Any]) -> None:
+        body = json.dumps(message).encode()
+        await asyncio.get_running_loop().sock_sendall(self._line, HEAD.pack(len(body)) + body)
+
+    async def receive(self) -> dict[str, Any]:
+        """Raises ConnectionError when the process has ended."""
+        (size,) = HEAD.unpack(await self._read(HEAD.size))
+        return dict(json.loads(await self._read(size)))
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+        self._line.close()
+
+    async def _read(self, size: int) -> bytearray:
+        received = bytearray()
+        while len(received) < size:
+            part = await asyncio.get_running_loop().sock_recv(self._line, min(size - len(received), 1 << 20))
+            if not part:
+                raise ConnectionError
+            received += part
+        return received
+
+
+async def _ready() -> _Engine:
+    while _idle:
+        engine = _idle.pop()
+        if engine.process.poll() is None:
+            return engine
+        engine.kill()
+    if 0 <= (addresses := resource.getrlimit(resource.RLIMIT_AS)[0]) < _ADDRESSES_BYTES_MIN:
+        raise StepFailed(
+            f"JavaScript cannot start: this host may reserve {addresses >> 20} MiB of addresses; V8 needs more. "
+            "Run it on a node that knows `reserves_addresses` of packages, and has no `ulimit -v`",
+            code="unavailable",
+            retryable=False,
+        )
+    engine = _Engine()
+    try:
+        async with asyncio.timeout(start_timeout_s):
+            await engine.receive()
+    except BaseException as error:
+        engine.kill()
+        if isinstance(error, TimeoutError | ConnectionError):
+            text = "the process for JavaScript has not started: see whether the machine has memory left"
+            raise StepFailed(text, code="unavailable") from None
+        raise
+    return engine
+
+
+def _overran(limit: str) -> StepFailed:
+    return StepFailed(
+        f"the script was ended: it took more than {limit}", code="script_overran", retryable=False
+    )

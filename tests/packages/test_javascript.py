@@ -1,0 +1,103 @@
+from __future__ import annotations
+
+import asyncio
+import os
+from datetime import UTC, datetime
+
+import pytest
+
+from tests.packages.failing import failing
+from thaiyyal.testing import run_step
+from thaiyyal_javascript import engines, run
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _no_process_stays():
+    yield
+    engines.end_idle()
+
+
+async def test_the_field_input_goes_before_the_input_of_the_step_even_when_it_is_null():
+    assert await run_step(run, [1, 2], code="return input.map(n => n * 2)") == [2, 4]
+    assert await run_step(run, 1, code="return [input]", input=None) == [None]
+    assert await run_step(run, code="input") is None
+
+
+async def test_files_dates_and_any_text_go_in_and_come_out():
+    given = {"file": b"\x00\xff", "at": datetime(2026, 1, 31, tzinfo=UTC), "text": "த😀\0"}
+    code = "return {...input, size: input.file.length, at: new Date(input.at), half: input.text[1]}"
+    expected = given | {"size": 2, "at": "2026-01-31T00:00:00.000Z", "half": "\ufffd"}
+    assert await run_step(run, given, code=code) == expected
+
+
+async def test_a_script_may_wait_and_what_it_logs_is_printed(capsys):
+    code = "await new Promise(go => setTimeout(go, 1)); console.log('n', {a: 1}); return 7 // the end"
+    assert await run_step(run, code=code) == 7
+    assert capsys.readouterr().out == 'n {"a":1}\n'
+
+
+async def test_a_script_finds_nothing_of_the_one_before_and_no_way_out():
+    await run_step(run, code="globalThis.left = 1; Array.prototype.left = 2")
+    names = ["left", "[].left", "require", "process", "fetch", "XMLHttpRequest", "read", "WebAssembly"]
+    code = f"return [{', '.join(f'typeof {name}' for name in names)}]"
+    assert set(await run_step(run, code=code)) == {"undefined"}
+
+
+@pytest.mark.parametrize(
+    ("code", "error", "text"),
+    [
+        ("let a = 1;\n\nreturn a.b.c", "script_failed", "^line 3: TypeError: Cannot read"),
+        ("function f() {\n throw new Error('no') }\nf()", "script_failed", "^line 2: Error: no$"),
+        ("\nJSON.parse('{')", "script_failed", "^line 2: SyntaxError"),
+        ("throw {a: 1}", "script_failed", '^{"a":1}$'),
+        ("const f = () => f(); f()", "script_failed", "^line 1: RangeError"),
+        ("const a = {}; a.a = a; return a", "script_failed", "circular"),
+        ("let a;\nlet b = ;", "invalid_data", "line 2: SyntaxError"),
+        ("if (input) {", "invalid_data", "line 1: SyntaxError"),
+        ("return 'x'.repeat(9 << 20)", "result_too_large", "8 MiB"),
+    ],
+)
+async def test_an_error_says_what_is_wrong_and_where(code, error, text):
+    with failing(error, text):
+        await run_step(run, code=code)
+
+
+@pytest.mark.parametrize("code", ["for (;;);", "await new Promise(() => {})"])
+async def test_a_script_that_overruns_loses_its_process_while_others_go_on(code):
+    await run_step(run, code="")
+    process = engines._idle[-1].process
+    endless = asyncio.ensure_future(run_step(run, code=code, time_limit=0.5))
+    await asyncio.sleep(0)
+    assert await run_step(run, code="return 1") == 1
+    with failing("script_overran", "0.5 s"):
+        await endless
+    with pytest.raises(ProcessLookupError):
+        os.kill(process.pid, 0)
+
+
+async def test_a_cancelled_script_loses_its_process():
+    await run_step(run, code="")
+    process = engines._idle[-1].process
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0.1):
+            await run_step(run, code="for (;;);")
+    assert process.returncode == -9
+
+
+@pytest.mark.parametrize("more", ["new Array(4e6).fill(0.5)", "new Uint8Array(1e8)"])
+async def test_a_script_that_wants_too_much_memory_fails_alone(more):
+    with failing("script_overran", "512 MiB"):
+        await run_step(run, code=f"const all = []; while (all.length < 40) all.push({more})", time_limit=120)
+    assert await run_step(run, code="return 1") == 1
+
+
+async def test_more_scripts_than_processes_wait_their_turn():
+    scripts = [run_step(run, n, code="return input") for n in range(12)]
+    assert await asyncio.gather(*scripts) == list(range(12))
+    assert len(engines._idle) <= engines.engines_max
+
+
+@pytest.mark.parametrize("seconds", [0, 301])
+async def test_a_time_limit_out_of_range_is_refused(seconds):
+    with failing("invalid_data", "time_limit"):
+        await run_step(run, code="", time_limit=seconds)
