@@ -16,7 +16,7 @@ from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.errors import AgreementNeeded, Conflict
 from node.features.workflows.questions import AddSigningKey, KeyView, ListSigningKeys, RemoveSigningKey
-from node.features.workflows.sshsig import Unusable, fingerprint, read_key
+from node.identity.sshsig import Unusable, fingerprint, read_key
 from node.rights.judge import TENANT
 from node.rights.permissions import Permission
 from node.rights.signers import LEVEL

@@ -16,8 +16,8 @@ from node.coordinator.engine import Wishes, WorkflowView
 from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid
 from node.features.workflows import state
 from node.features.workflows.signed_files import meant_by, what_changed
-from node.features.workflows.sshsig import Signature, Unusable, fingerprint, read_signatures
 from node.features.workflows.state import SIGNERS, SigningKey
+from node.identity.sshsig import Signature, Unusable, fingerprint, read_signatures
 from node.rights.judge import TENANT
 from node.rights.permissions import Permission
 from node.rights.rules import GRANTS_RULE

@@ -15,7 +15,7 @@ import msgspec
 
 from node.api.bodies import WorkflowId, without_lone_surrogates
 from node.errors import Problem, RequestInvalid
-from node.features.workflows.sshsig import Signature
+from node.identity.sshsig import Signature
 from workflow.source import Source, SourceInvalid, decode_text, encoding_of, read_source
 
 

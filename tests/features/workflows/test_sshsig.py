@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
 from node.errors import RequestInvalid
 from node.features.workflows.signed_files import meant_by, what_changed
-from node.features.workflows.sshsig import Unusable, fingerprint, read_key, read_signatures
+from node.identity.sshsig import Unusable, fingerprint, read_key, read_signatures
 from tests.ssh_keys import NAMESPACE, Key, armored, blob_of, ssh_keygen, strings
 from thaiyyal.signing import key_text, signature_text, signed_fields
 
