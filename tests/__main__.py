@@ -126,6 +126,7 @@ STAGES = (
                 "tests/property",
                 "tests/scenario",
                 "tests/conformance",
+                "tests/importing",
                 *COVERED,
                 "--cov-report=",
                 workers=2,

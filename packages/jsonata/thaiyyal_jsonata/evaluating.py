@@ -1,0 +1,34 @@
+"""Runs in a process of its own: see `thaiyyal_apart`."""
+
+from __future__ import annotations
+
+import json
+import sys
+from typing import Any
+
+from jsonata import JException, Jsonata, Utils
+
+sys.setrecursionlimit(10_000)  # a call of the language takes about ten of Python
+
+
+def _no_value(found: object) -> None:
+    raise TypeError("the result has a function or a regular expression in it, which is no value")
+
+
+def _with_place(error: JException) -> str:
+    at = f" (character {error.location})" if isinstance(error.location, int) and error.location > 0 else ""
+    return f"{error.error}: {error}{at}"
+
+
+def evaluate(expression: str, input: Any, variables: dict[str, Any]) -> str:
+    """To the library None is what is not there, and null has a value of its own."""
+    try:
+        parsed = Jsonata(expression)
+    except JException as error:
+        raise SyntaxError(_with_place(error)) from None
+    bound = {name: Utils.NULL_VALUE if value is None else value for name, value in variables.items()}
+    try:
+        value = parsed.evaluate(input, bound)
+    except JException as error:
+        raise ValueError(_with_place(error)) from None
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_no_value)

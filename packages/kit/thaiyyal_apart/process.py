@@ -1,0 +1,54 @@
+"""The process of a `Language`, run by its path: a request on each line of stdin, its answer on a line of stdout."""
+
+from __future__ import annotations
+
+import json
+import os
+import resource
+import runpy
+import signal
+import sys
+from collections.abc import Callable
+from typing import Any, Final
+
+_ERROR_CHARS_MAX: Final = 2000
+
+
+def _answer(evaluate: Callable[..., str], line: bytes, result_bytes_max: int) -> bytes:
+    """A kind, which is `value`, `memory` or the code of an error; a space; JSON."""
+    try:
+        time_limit_s, request = json.loads(line)
+        signal.setitimer(signal.ITIMER_PROF, time_limit_s)  # nothing handles it, so it ends code in C too
+        result = evaluate(**request).encode(errors="replace")
+        if len(result) <= result_bytes_max:
+            return b"value " + result
+        kind, text = "result_too_large", f"the result has more than {result_bytes_max >> 20} MiB: give less"
+    except MemoryError:
+        kind, text = "memory", ""
+    except RecursionError:
+        kind, text = "limit_exceeded", "calls or values are nested too deeply"
+    except SyntaxError as error:
+        kind, text = "invalid_data", str(error)
+    except Exception as error:
+        kind, text = "expression", str(error) or type(error).__name__
+    return f"{kind} {json.dumps(text[:_ERROR_CHARS_MAX])}".encode()
+
+
+def main() -> None:
+    script, sys.path[:], memory_bytes_max, result_bytes_max = json.loads(sys.argv[1])
+    os.environ.clear()
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    hard = resource.getrlimit(resource.RLIMIT_AS)[1]
+    most = memory_bytes_max if hard == resource.RLIM_INFINITY else min(hard, memory_bytes_max)
+    resource.setrlimit(resource.RLIMIT_AS, (most, most))
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    names: dict[str, Any] = runpy.run_path(script)
+    for line in sys.stdin.buffer:
+        answer = _answer(names["evaluate"], line, result_bytes_max)
+        signal.setitimer(signal.ITIMER_PROF, 0)
+        sys.stdout.buffer.write(answer + b"\n")
+        sys.stdout.buffer.flush()
+
+
+if __name__ == "__main__":
+    main()
