@@ -155,6 +155,11 @@ async def _run(
     return _execution(result, started, steps_total=len(definition.steps))
 
 
+def begin_attempt(task: Task) -> None:
+    """Lends the Python steps of this task their `ctx`; what they meter is not told."""
+    current_attempt.set(_LocalAttempt(task, []))
+
+
 def _tell_metered(metered: Sequence[Mapping[str, float]]) -> None:
     names = sorted({name for each in metered for name in each})
     if names:

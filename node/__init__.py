@@ -5,6 +5,7 @@ Each folder has one job, and imports only what is below it here:
     process/      one node in its process: settings, start and stop, signals
     features/     what people use, a folder for each: its API, what it asks of the leader, what it keeps
     graphql/      the process that resolves GraphQL; it asks the API for everything
+    sampling/     trials on samples, which several features start
     api/          HTTP: sockets, bodies, answers, errors; no route
     cluster/      who is there, votes and leads; how any node answers for all
     coordinator/  the replicated state of all executions, and what the leader does for it

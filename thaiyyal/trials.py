@@ -6,12 +6,15 @@
 Values come from `inputs`, then from those that are pinned in the workflow (`_samples`), then from `execution`: an id,
 or several, of which the first that has a value counts. In a loop `item` is the number of the element, in nested ones a
 list.
+
+    verdict = await client.trials.on_sample(workflow, {"results": {"read": [{"id": 7}]}, "expect": {"rows": 1}})
+    assert verdict.passed, verdict.differences
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import Any, Final, TypedDict, Unpack, cast
 from urllib.parse import quote
 
@@ -66,6 +69,30 @@ class Trial:
     error: Mapping[str, Any] | None
     took: Mapping[str, float]
     raw: Mapping[str, Any] = field(repr=False, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """Of a trial on a sample. `differences`: `{place, message, expected, found}`. `steps`: `{id, path, status, value,
+    error, attempts, ports, sampled, cut}`, for each round of a loop. `edges`: the places of those that were taken.
+    `unused`: steps with a result in the sample that were not reached."""
+
+    id: str | None
+    status: str
+    passed: bool
+    final_output: Any
+    error: Mapping[str, Any] | None
+    differences: Sequence[Mapping[str, Any]]
+    steps: Sequence[Mapping[str, Any]]
+    steps_total: int
+    edges: Sequence[int]
+    unused: Sequence[str]
+    raw: Mapping[str, Any] = field(repr=False, compare=False)
+
+
+def verdict_of(answer: Mapping[str, Any]) -> Verdict:
+    """As the API has it."""
+    return Verdict(**{each.name: answer[each.name] for each in fields(Verdict)[:-1]}, raw=answer)
 
 
 class TrialCalls:
@@ -147,6 +174,32 @@ class TrialCalls:
             pass
         return trial
 
+    async def on_sample(
+        self, workflow: Payload, sample: Mapping[str, Any], *, idempotency_key: str | None = None
+    ) -> Verdict:
+        """Run the whole workflow with the sample's results for all steps that have an effect, so that nothing is sent;
+        and hold its end against what the sample expects."""
+        key = idempotency_key or new_idempotency_key()
+        body = {
+            "workflow": payload_of(workflow),
+            "sample": sample,
+            "idempotency_key": key,
+            "wait_s": _WAIT_SLICE_S,
+        }
+        answer = await self._connection.call(
+            "POST", "/v1/trials:sample", body=body, key=key, answer_s=_WAIT_SLICE_S
+        )
+        verdict = verdict_of(answer)
+        while verdict.status not in TERMINAL:
+            verdict = await self.verdict(answer["id"], wait_s=_WAIT_SLICE_S)
+        return verdict
+
+    async def verdict(self, trial_id: str, *, wait_s: float = 0.0) -> Verdict:
+        """Of a trial on a sample. Before its end it has only its `status`."""
+        query = {"wait_s": f"{min(wait_s, 300.0):.3f}"} if wait_s > 0 else {}
+        path = f"/v1/trials/{quote(trial_id, safe='')}/verdict"
+        return verdict_of(await self._connection.call("GET", path, query=query, answer_s=wait_s))
+
 
 class SyncTrials:
     """`SyncClient.trials`: the methods of `TrialCalls`, blocking."""
@@ -174,6 +227,14 @@ class SyncTrials:
     def run(self, workflow: Payload, step: str | None = None, **options: Any) -> Trial:
         """See TrialCalls.run."""
         return cast(Trial, self._wait(self._calls.run(workflow, step, **options)))
+
+    def on_sample(self, workflow: Payload, sample: Mapping[str, Any], **options: Any) -> Verdict:
+        """See TrialCalls.on_sample."""
+        return cast(Verdict, self._wait(self._calls.on_sample(workflow, sample, **options)))
+
+    def verdict(self, trial_id: str, *, wait_s: float = 0.0) -> Verdict:
+        """See TrialCalls.verdict."""
+        return cast(Verdict, self._wait(self._calls.verdict(trial_id, wait_s=wait_s)))
 
 
 def _given(source: Source) -> dict[str, Any]:

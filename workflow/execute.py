@@ -26,10 +26,11 @@ from workflow.graph import inputs_of, is_satisfied
 from workflow.inputs import bind_inputs, numbers_of_level
 from workflow.level2.beginnings import beginning_of
 from workflow.level2.plan import ITEM, context_names
-from workflow.messages import SegmentResult, Spawn, StepError, Task, Wait, steps_to_run
+from workflow.messages import SegmentResult, Spawn, StepError, Task, Wait, steps_to_run, try_of
 from workflow.plan import Plan, StepPlan, compile_plan
 from workflow.steps.base import RunState, Services, Suspend
 from workflow.trials.given import GIVEN, begin, take_given
+from workflow.trials.sampled import PLACE, SAMPLE, without_effects
 from workflow.values import Value
 
 __all__ = ["Result", "run_local", "run_local_async", "run_segment", "run_segment_now"]
@@ -361,6 +362,9 @@ class _SegmentRun:
             state.results[ITEM] = state.loop["item"]
         if is_trial:
             begin(state, is_fresh=task.state is None)
+            if type(state.given.get(SAMPLE)) is dict:
+                state.given = {**state.given, PLACE: (task.path, try_of(task.attempt))}
+                services = without_effects(services, state.given[SAMPLE])
         resumed: int | None = None
         if task.resume is not None:
             resumed = self.segment.steps[0]

@@ -34,6 +34,7 @@ from cli.reasons import why_option
 from thaiyyal.client import ApiError, Client, Execution, new_idempotency_key
 from thaiyyal.files import File
 from thaiyyal.names import Pin
+from thaiyyal.trials import Verdict
 
 SECTION = "Run workflows"
 ORDER = 10
@@ -72,6 +73,14 @@ ORDER = 10
 @click.option("--priority", type=click.IntRange(0, 9), help="9 is the most urgent.  [default: 5]")
 @click.option("--key", metavar="TEXT", help="Idempotency key: the same key starts nothing twice.")
 @click.option("--no-wait", is_flag=True, help="Print the execution's id and end at once.")
+@click.option(
+    "--samples",
+    "sample_file",
+    metavar="SAMPLE.json",
+    shell_complete=workflow_files,
+    help="A trial: steps with an effect take their results from this file, and nothing is sent. "
+    "The exit status is 1 unless it ends as the file expects.",
+)
 @click.option("--local", is_flag=True, help="Run in this process, without a node; nothing is stored.")
 @click.option(
     "--load", "modules", metavar="MODULE", multiple=True, help="With --local: step types of your own."
@@ -99,6 +108,7 @@ def command(
     priority: int | None,
     key: str | None,
     no_wait: bool,
+    sample_file: str | None,
     local: bool,
     modules: tuple[str, ...],
     allow_http: bool,
@@ -125,6 +135,37 @@ def command(
         source = read_workflow_file(file)
         tell_warnings(file, source)
         text, inputs = source.json, as_declared(pairs, source.value)
+    if sample_file is not None:
+        others = {"--tag": tags, "--priority": priority is not None, "--key": key, "--no-wait": no_wait}
+        others |= {
+            "--allow-http": allow_http,
+            "--allow-localhost": allow_localhost,
+            "--http-proxy": http_proxy,
+        }
+        if unfit := [name for name, given in others.items() if given]:
+            raise click.UsageError(
+                f"{unfit[0]} does not go with --samples: a trial sends nothing, and is waited for"
+            )
+        if modules and not local:
+            raise click.UsageError("--load goes with --local; else with `start`")
+        from cli.samples import finish_trial, read_sample_file, tried_here, with_inputs
+
+        sample = with_inputs(read_sample_file(sample_file), inputs)
+        if local and text is None:
+            raise click.UsageError("--local runs a file")
+
+        async def try_there(client: Client) -> Verdict:
+            if workflow_id is None:
+                return await client.trials.on_sample(text or "", sample)
+            registered = await client.get_workflow(workflow_id, version=version)
+            given = with_inputs(sample, as_declared(pairs, registered.payload))
+            return await client.trials.on_sample(registered.payload or {}, given)
+
+        finish_trial(
+            tried_here(text, sample, modules) if local and text else ask(addresses, try_there),
+            as_json=as_json,
+        )
+        return
     if local:
         if text is None or no_wait:
             raise click.UsageError("--local runs a file, and waits for its result")

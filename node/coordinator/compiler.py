@@ -10,7 +10,7 @@ import msgspec
 
 from node.coordinator.definitions import Compile, Compiled, Need
 from node.coordinator.other_code import python_steps
-from node.coordinator.state.levels import ANALYTICS_LEVEL, COST_LEVEL
+from node.coordinator.state.levels import ANALYTICS_LEVEL, COST_LEVEL, TEMPLATES_LEVEL
 from node.coordinator.state.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
 from node.values.binding import Bind
@@ -25,6 +25,7 @@ from workflow.packages.pins import NO_PACKAGES, Packages
 from workflow.plan import Plan, compile_plan
 from workflow.steps.base import Settings, StepType
 from workflow.trials.given import GIVEN, TRIAL
+from workflow.trials.sampled import SAMPLED_TYPES
 from workflow.values import Value
 
 ASKS_TABLES: Final = "it has a step of the type `analytics`"
@@ -106,6 +107,8 @@ def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
         needs.append(Need(8, definition.written.new_place, "it has `class` or `subject`"))
     if GIVEN in definition.step_types:
         needs.append(Need(6, TRIAL, "it is a trial"))
+        if not SAMPLED_TYPES.keys().isdisjoint(control.step_types):
+            needs.append(Need(TEMPLATES_LEVEL, TRIAL, "it is a trial on a sample"))
     if definition.limits.labels:
         needs.append(Need(10, "policy.labels", "it has `labels` for all its steps"))
     needs += [

@@ -36,6 +36,7 @@ from workflow.node_labels import effect_to_cut_by
 from workflow.policy import IN_A_HOST, only_waits
 from workflow.state_uses import StateUse
 from workflow.steps.base import Step, StepType
+from workflow.trials.sampled import ASKED, SAMPLED_TYPES
 from workflow.values import Value
 
 ITEM: Final = "\0item"
@@ -45,6 +46,7 @@ LOOP_DEPTH_MAX: Final = 16
 """Loops inside loops: each level is a part of the path of every attempt inside."""
 SHOWN_MAX: Final = 10
 """Steps or references that one text names."""
+_ASKING_TYPES: Final = ("approval", ASKED)
 _ADDING_TYPES: Final = ("accumulator", "counter")
 _CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})
 
@@ -156,13 +158,13 @@ class _Compiler:
     def _plain_handle(self, edge: FlowEdge) -> FlowEdge:
         """`done` of a loop is the unnamed port."""
         source = self.steps[edge.source]
-        if edge.handle == "done" and source.type != "approval" and self._shape_loop(source):
+        if edge.handle == "done" and source.type not in _ASKING_TYPES and self._shape_loop(source):
             return FlowEdge(edge.source, edge.target, None)
         return edge
 
     def _shape_loop(self, step: Step) -> str | None:
         """The port behind which its body stands."""
-        if step.type == "approval":
+        if step.type in _ASKING_TYPES:
             return REMIND if step.id in self.reminded else None
         shape = SHAPES.get(step.type)
         return shape.loop if shape is not None else None
@@ -611,7 +613,8 @@ class _Compiler:
             own = types.get(str((step.data or {}).get("step")))
             return None if own is None else _own_type(own, "args")
         found = types.get(step.type)
-        return found if found is None or shape_of(step) is not None else _own_type(found, None)
+        fills_itself = shape_of(step) is not None or found is SAMPLED_TYPES.get(step.type)
+        return found if found is None or fills_itself else _own_type(found, None)
 
     def _effect(self, step: Step, step_type: StepType | None) -> str:
         if step_type is None:

@@ -51,6 +51,11 @@ def faults_of(step_type: StepType, given: Any, path: str, level: int) -> list[Pr
     return found
 
 
+def looks_like_template(text: str) -> bool:
+    """Such a text is refused as Code."""
+    return _TEMPLATE.search(_OF_OTHER_LANGUAGES.sub("", text)) is not None
+
+
 def for_function(schema: Schema, data: Mapping[str, Any]) -> dict[str, Any]:
     """Without the fields that are for people and editors."""
     known = schema.get("properties", ())
@@ -102,6 +107,6 @@ def _in_code(schema: Schema, value: Any, path: str) -> Iterator[Problem]:
     elif type(value) is str and "{{" in value and has_flag(schema, "x-code"):
         if not schema.get("x-code"):
             yield Problem(path, "has code in it, which no template may give: write it out")
-        elif _TEMPLATE.search(_OF_OTHER_LANGUAGES.sub("", value)):
+        elif looks_like_template(value):
             text = "is code and takes no template, as a value could rewrite it: pass values in the step's other fields"
             yield Problem(path, text)

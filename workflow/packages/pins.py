@@ -80,6 +80,17 @@ def chosen_for(tree: Mapping[str, Any], packages: Packages, loaded: Collection[s
     return chosen
 
 
+def usable_in(tree: Mapping[str, Any], packages: Packages) -> tuple[Packages, dict[str, Any]]:
+    """For who goes on without what is not installed: (the packages of which the payload names no other version than
+    there is, what its key `packages` has of them)."""
+    written = tree.get(KEY)
+    named = {_normal(name): each for name, each in written.items()} if isinstance(written, dict) else {}
+    there = {name: version for name, version in named.items() if f"{name}=={version}" in packages}
+    return {
+        pin: each for pin, each in packages.items() if each.name in there or each.name not in named
+    }, there
+
+
 def named_in(definition: bytes) -> list[str]:
     """The pins that its key `packages` has the look of, whether or not they count."""
     written = parsed(definition).get(KEY)

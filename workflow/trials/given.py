@@ -12,10 +12,13 @@ from typing import Final
 
 from workflow.level2.control import caught_error, wait_for_each
 from workflow.steps.base import RunState, Services, Step, StepFailed, StepType
+from workflow.trials.sampled import SAMPLED_TYPES
 from workflow.values import Value
 
 TRIAL: Final = "_trial"
 """The key of a definition that makes it a trial's: `{"step", "workflow"}`, the latter as it was drawn."""
+ON_SAMPLE: Final = "on_sample"
+"""Beside these, of a trial on a sample (`sampling.py`)."""
 PREFIX: Final = "$given:"
 GIVEN: Final = "$given"
 """Gives a value that was pinned, or computed before the trial began."""
@@ -105,4 +108,5 @@ TRIAL_TYPES: Final[Mapping[str, StepType]] = MappingProxyType(
         name: StepType(name, (), "pure", run, needs_data=False)
         for name, run in ((GIVEN, _run_given), (KEPT, _run_given), (PICK, _run_pick))
     }
+    | dict(SAMPLED_TYPES)
 )

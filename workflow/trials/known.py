@@ -21,7 +21,8 @@ from workflow.trials.asked import Asked, Fed, Feed, Lacks, Outcome, TooMuchWork
 from workflow.trials.drawing import SAMPLES, Link, reach
 from workflow.trials.given import no_such_item
 from workflow.trials.runs import Path, Run, is_apart
-from workflow.trials.stand_ins import SAMPLE_ID, harmless_services, notice
+from workflow.trials.sampled import SAMPLE_ID
+from workflow.trials.stand_ins import harmless_services, notice
 from workflow.trials.uses import Uses
 from workflow.values import Value, with_floats
 

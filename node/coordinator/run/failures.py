@@ -11,11 +11,13 @@ from node.coordinator.run.marking import note_lost
 from node.coordinator.run.moves import About
 from node.coordinator.run.values import RECEIVED, bounded, item_text, noted
 from node.coordinator.state.journal import Entry, Kind
+from node.coordinator.state.levels import TEMPLATES_LEVEL
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Execution, Phase, Scope, Stage, size_of
 from workflow import codec
 from workflow.level2.control import error_value
 from workflow.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError
+from workflow.trials.sampled import ENDS_TRIAL
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
@@ -217,7 +219,8 @@ def fail_for_good(
     # only the last step of a segment has error edges; a loop is the first of its segment
     blamed = program.last_steps[attempt.segment]
     is_its_own = (len(plan.steps) == 1 or t.state.level < 8) if is_loop else error.node in (None, blamed)
-    is_handled = bool(plan.error_edges) and is_its_own
+    ends_trial = error.type == ENDS_TRIAL and t.state.level >= TEMPLATES_LEVEL
+    is_handled = bool(plan.error_edges) and is_its_own and not ends_trial
     t.keep_outcome(x, scope, attempt)
     if not is_handled and t.set_aside(x, program, scope, attempt, error, result):
         return
@@ -244,7 +247,7 @@ def fail_for_good(
         _handle_failure(t, x, program, scope, attempt, error, plan)
         return
     t.close(x, program, scope, attempt.segment, Phase.FAILED)
-    t.fail_scope(x, program, scope, error)
+    t.fail_scope(x, program, x if ends_trial else scope, error)
 
 
 def _handle_failure(
