@@ -97,6 +97,7 @@ from thaiyyal.starts import (
     payload_of,
     start_body,
 )
+from thaiyyal.templates import SyncTemplates, TemplateCalls
 from thaiyyal.trials import SyncTrials, TrialCalls
 from thaiyyal.uploads import fetched, fields_ahead, sent_ahead
 from thaiyyal.values import SyncValues, ValueCalls
@@ -179,6 +180,7 @@ class Client:
         self.people = PeopleCalls(self._connection)
         self.erasure = ErasureCalls(self._connection)
         self.trials = TrialCalls(self._connection)
+        self.templates = TemplateCalls(self._connection)
         self.schedules = ScheduleCalls(self._connection)
         self.calendars = CalendarCalls(self._connection)
         self.audit = AuditCalls(self._connection)
@@ -783,6 +785,7 @@ class SyncClient:
         self.values = SyncValues(self._client.values, self._wait)
         self.people = SyncPeople(self._client.people, self._wait)
         self.trials = SyncTrials(self._client.trials, self._wait)
+        self.templates = SyncTemplates(self._client.templates, self._wait)
         self.schedules = SyncSchedules(self._client.schedules, self._wait)
         self.calendars = SyncCalendars(self._client.calendars, self._wait)
         self.audit = SyncAudit(self._client.audit, self._wait)
