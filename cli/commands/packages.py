@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
@@ -13,9 +12,9 @@ from cli import exits
 from cli.held import held_options
 from cli.new_package import new_command
 from cli.options import Group, json_option, node_option
-from cli.output import age_text, note, one_line, print_json, print_table, shown, size_text, some, tell
+from cli.output import age_text, note, one_line, print_json, print_table, size_text, some, tell
+from cli.package_adding import add_package
 from cli.questions import ask
-from thaiyyal import Client
 from thaiyyal.packages import Package
 
 SECTION = "Run workflows"
@@ -69,32 +68,9 @@ def add_command(
     here. Adding a version again brings wheels for nodes of another Python or processor, and mends damaged ones.
     Exit status 1 when a node that is up does not have it afterwards.
     """
-    import msgspec
-
-    from cli.package_index import Index
-    from cli.package_wheels import Gathering
-    from node.errors import RequestInvalid
-    from node.features.packages.machines import Machine
-
-    members = ask(addresses, lambda client: client.packages.machines())
-    if members["unasked"]:
-        note(f"not asked for their Python, as they are down: {some(members['unasked'])}")
-    with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
-        try:
-            gathering = Gathering(
-                source, Index(Path(scratch), index_url, no_index), folders=folders, lock=lock
-            )
-            kept = ask(addresses, lambda client: _libraries(client, gathering.name))
-            wheels = gathering.wheels(
-                msgspec.convert(members["machines"], list[Machine]), kept=kept, partial=partial
-            )
-        except (RequestInvalid, OSError) as error:
-            raise exits.Stop(shown(str(error)), exits.NOT_OK) from None
-        size = size_text(sum(path.stat().st_size for path in wheels))
-        note(f"sending {len(wheels)} wheel{'s' * (len(wheels) != 1)} ({size}) to be tried")
-        package = ask(
-            addresses, lambda client: client.packages.add(wheels, name=gathering.name, partial=partial)
-        )
+    package = add_package(
+        addresses, source, folders=folders, index_url=index_url, no_index=no_index, lock=lock, partial=partial
+    )
     has = "; ".join(f"{kind} {some(names)}" for kind in _KINDS if (names := getattr(package, kind)))
     tell(f"{package.pin} is on {_ready(package)} nodes: {one_line(has)}", _object(package), as_json=as_json)
     for node, reason in package.lacking.items():
@@ -177,16 +153,6 @@ def remove_command(name: str, drop_versions: bool, addresses: list[str]) -> None
     """Remove a version from every node; refused while something needs it."""
     ask(addresses, lambda client: client.packages.remove(name, drop_versions=drop_versions))
     note(f"{name} is removed")
-
-
-async def _libraries(client: Client, name: str) -> dict[str, list[str]]:
-    """Their pins, by the versions that the cluster has of a package."""
-    versions = [
-        await client.packages.get(each.pin) for each in await client.packages.list() if each.name == name
-    ]
-    return {
-        one.version: [f"{each['name']}=={each['version']}" for each in one.wheels or ()] for one in versions
-    }
 
 
 def _ready(package: Package) -> str:
