@@ -71,8 +71,9 @@ def check_invariants(state: State) -> None:
     assert anew.as_compared() == state.slots.as_compared(), "the index of slots is not what the stages say"
     assert breaker_index(state) == state.breakers.parked, "what breakers hold is not what the stages say"
     state.membership.check_invariants()
+    referred = [each.payloads or () for rows in (state.executions, state.packages) for each in rows.values()]
     state.payloads.check_invariants(
-        each.payloads or () for rows in (state.executions, state.packages) for each in rows.values()
+        [*referred, *(each for rows in state.more.values() for each in rows.payloads())]
     )
     state.deadletters.check_invariants()
     state.vault.check_invariants()

@@ -496,6 +496,9 @@ class State:
             part.loaded()
         for package in self.packages.values():
             self.payloads.load_references(package.payloads)
+        for rows in self.more.values():
+            for names in rows.payloads():
+                self.payloads.load_references(names)
         for workflow in self.workflows.values():
             for version in workflow.versions:
                 self.definitions[version.plan].references += 1

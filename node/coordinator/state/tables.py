@@ -80,6 +80,10 @@ class Rows(dict[K, R]):
         """(tenant, what people call such a row, its name) of those that the other packages would not do for."""
         return ()
 
+    def payloads(self) -> Iterable[Iterable[bytes]]:
+        """Of each row, those that it refers to, each once (payloads.py)."""
+        return ()
+
     def begin_again(self) -> None:
         """Part of `apply`: the cluster goes on from a copy, or from one voter's log. What came after that is not known,
         and may have happened."""
