@@ -64,6 +64,7 @@ from thaiyyal.answers import (
     workflow_of,
 )
 from thaiyyal.audit import AuditCalls, SyncAudit
+from thaiyyal.catalogues import CatalogueCalls, SyncCatalogues
 from thaiyyal.cluster import ClusterCalls, SyncCluster
 from thaiyyal.compliance import ComplianceCalls, SyncCompliance
 from thaiyyal.connection import DEFAULT_ADDRESS, Connection, Losses, RetrySettings
@@ -175,6 +176,7 @@ class Client:
         self.migrations = MigrationCalls(self._connection)
         self.connections = ConnectionCalls(self._connection)
         self.packages = PackageCalls(self._connection)
+        self.catalogues = CatalogueCalls(self._connection)
         self.drafts = DraftCalls(self._connection)
         self.marks = MarkCalls(self._connection)
         self.people = PeopleCalls(self._connection)
@@ -779,6 +781,7 @@ class SyncClient:
         self.migrations = SyncMigrations(self._client.migrations, self._wait)
         self.connections = SyncConnections(self._client.connections, self._wait)
         self.packages = SyncPackages(self._client.packages, self._wait)
+        self.catalogues = SyncCatalogues(self._client.catalogues, self._wait)
         self.drafts = SyncDrafts(self._client.drafts, self._wait)
         self.marks = SyncMarks(self._client.marks, self._wait)
         self.erasure = SyncErasure(self._client.erasure, self._wait)

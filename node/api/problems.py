@@ -187,6 +187,9 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
     "signal_unknown": Kind(
         422, "No step waits for this signal", "Correct the name; the detail has those that there are."
     ),
+    "catalogue_refused": Kind(
+        422, "The catalogue is not taken", "See the detail; the last good state of it stays in use."
+    ),
     "package_invalid": Kind(422, "This package cannot be added", "Correct its wheels, and add it again."),
     "decision_invalid": Kind(
         422,
@@ -208,6 +211,7 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         "The inputs do not fit the workflow",
         "Send the inputs that the workflow declares; the problems name them.",
     ),
+    "sample_invalid": Kind(422, "The sample does not fit", "Correct it at the places that `problems` names."),
     "values_missing": Kind(
         422,
         "The step needs values that are not known",

@@ -149,6 +149,12 @@ def _streams(state: State, tenant: str, name: str) -> object:
     return [row and (row.revision, row.changed_at, row.is_paused) for row in rows]
 
 
+def _catalogues(state: State, tenant: str, name: str) -> object:
+    """The cluster's and the tenant's of this name; a newer state is no change."""
+    rows = [state.more["catalogues"].get((owner, name)) for owner in ("", tenant)]
+    return [row and row.revision for row in rows]
+
+
 def _since(paused: Paused | None) -> float | None:
     return paused.since if paused is not None else None
 
@@ -168,6 +174,7 @@ _ROWS: Final[Mapping[str, Callable[[State, str, str], object]]] = {
     "data_classes": lambda state, tenant, name: state.classes.get((tenant, name)),
     "data_holds": _hold,
     "audit_streams": _streams,
+    "catalogues": _catalogues,
     "erasures": lambda state, tenant, id: None,  # one that has begun refuses by itself
 }
 """Beside the tables of features, whose rows stand under (tenant, name)."""

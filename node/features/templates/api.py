@@ -1,0 +1,319 @@
+"""/v1/catalogues and /v1/templates. Handlers import what they need: a node at which nobody asks has none of it."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from node.api.openapi.schema import (
+    ADDITIONS,
+    CHANGES_WITH_CONTENT,
+    CURSOR_QUERY,
+    LIMIT_QUERY,
+    TEXT,
+    Json,
+    query,
+)
+from node.api.problems import invalid_query, invalid_value
+from node.api.receiving import receive
+from node.api.replies import AnyReply, Reply, StreamReply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.api.transfers import Transfers, spooled
+from node.coordinator.state.audit_records import CLUSTER
+from node.coordinator.state.levels import TEMPLATES_LEVEL
+from node.errors import Conflict, RequestInvalid, TooLarge
+from node.features.templates import render
+from node.features.templates.background import Keeping
+from node.features.templates.questions import Listed, RemoveCatalogue
+from node.features.templates.state import BUILT_IN
+from node.rights import judge
+from node.rights.permissions import Permission
+
+TAG: Final = "templates"
+TAG_ABOUT: Final = "Catalogues of ready workflows"
+SCHEMAS: Final[dict[str, Json]] = {**render.SCHEMAS}
+
+part_bytes_max: Final = 32 * 1024 * 1024
+parts_max: Final = 12
+"""Together they hold a catalogue that is at all its limits."""
+query_chars_max: Final = 500
+_PART_KEEP_S: Final = 86_400.0  # others may have to agree first
+_PAGE: Final = 50
+
+_Parts = Annotated[list[Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]], Meta(max_length=parts_max)]
+
+
+class CatalogueBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/catalogues`. `source`: an address of Git or HTTP; with `folder`, what people call that. `folder`: the
+    parts of its zip file, from `POST /v1/catalogue-parts`. `key`: the public key of its signer; only a folder may lack
+    one. `ref`: a tag, a branch or a commit. `connection`: one of type http, with the login. `cluster`: for all tenants.
+    `every_s`: between two looks for a new state."""
+
+    name: Annotated[str, Meta(max_length=200)]
+    source: Annotated[str, Meta(max_length=1000)] = ""
+    folder: _Parts = []
+    key: Annotated[str, Meta(max_length=16_384)] | None = None
+    ref: Annotated[str, Meta(max_length=200)] | None = None
+    connection: Annotated[str, Meta(max_length=200)] | None = None
+    cluster: bool = False
+    every_s: Annotated[int, Meta(ge=60, le=30 * 86_400)] = 3600
+
+
+class CatalogueRefreshBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/catalogues/{name}/refresh`. `folder`: as when it was added, for one that is a folder."""
+
+    folder: _Parts = []
+
+
+@Route(
+    "GET /v1/templates",
+    "listTemplates",
+    Permission.WORKFLOWS,
+    {200: "Templates"},
+    parameters=(
+        query("q", TEXT, "Words, or their beginnings."),
+        query("system", TEXT, "Only those with these systems; commas between them."),
+        query("tag", TEXT, "Only those with these tags; commas between them."),
+        query("catalogue", TEXT, "Only those of this one."),
+        query("ready", {"type": "boolean"}, "Only those that the caller's connections and packages allow."),
+        LIMIT_QUERY,
+        CURSOR_QUERY,
+    ),
+    problems=(400, 404, 503),
+    thing="Some",
+)
+async def list_templates(call: Call) -> AnyReply:
+    """Search the catalogues: cards, the best first, and how many have each system and tag."""
+    from node.features.templates.browsing import Wanted, page_for
+
+    given = call.query()
+    cursor = given.get("cursor") or "0"
+    if not re.fullmatch("[0-9]{1,7}", cursor):
+        raise invalid_query("cursor", "is the `next_cursor` of the page before")
+    if long := [name for name, text in given.items() if len(text) > query_chars_max]:
+        raise invalid_query(long[0], f"may have {query_chars_max} characters (limit: query_chars_max)")
+    systems, tags = (
+        frozenset(each.strip().lower() for each in given.get(name, "").split(",")) - {""}
+        for name in ("system", "tag")
+    )
+    end = int(cursor) + given.whole("limit", _PAGE)
+    wanted = Wanted(given.get("q", ""), systems, tags, given.flag("ready"), int(cursor), end)
+    return Reply(await page_for(call, given.get("catalogue", ""), wanted))
+
+
+@Route(
+    "GET /v1/templates/{catalogue}/{name}",
+    "getTemplate",
+    Permission.WORKFLOWS,
+    {200: "Template"},
+    problems=(400, 404, 409, 429, 503),
+    thing="Some",
+)
+async def get_template(call: Call) -> AnyReply:
+    """A template with its workflow, README, parameters and samples. The catalogue `-` is whichever has it."""
+    from node.features.templates.browsing import whole_for
+
+    call.query()
+    return Reply(await whole_for(call, call.parameters["catalogue"], call.parameters["name"]))
+
+
+@Route(
+    "GET /v1/catalogues",
+    "listCatalogues",
+    Permission.WORKFLOWS,
+    {200: "Catalogues"},
+    problems=(400, 503),
+    thing="Some",
+)
+async def list_catalogues(call: Call) -> AnyReply:
+    """The built-in one, then those of the cluster and of the tenant by name."""
+    from node.features.templates.gallery import listed_for
+
+    call.query()
+    built_in, _ = await call.node.part(Keeping).heads.built_in()
+    added = [render.catalogue_object(each, time.time()) for each in await listed_for(call)]
+    return Reply(as_json({"catalogues": [render.built_in_object(built_in), *added]}))
+
+
+@Route(
+    "GET /v1/catalogues/{name}",
+    "getCatalogue",
+    Permission.WORKFLOWS,
+    {200: "Catalogue"},
+    problems=(400, 404, 503),
+    thing="Some",
+)
+async def get_catalogue(call: Call) -> AnyReply:
+    """A catalogue, why templates of it are left out, and its files under `packages/`."""
+    call.query()
+    return Reply(as_json(await _whole(call, call.parameters["name"])))
+
+
+@Route(
+    "GET /v1/catalogues/{name}/packages/{file}",
+    "getCatalogueFile",
+    Permission.WORKFLOWS,
+    {200: ""},
+    problems=(400, 404, 429, 503),
+    content="application/octet-stream",
+    thing="Some",
+)
+async def get_catalogue_file(call: Call) -> AnyReply:
+    """A wheel or a lock that came with a catalogue."""
+    from node.features.templates.gallery import read_package_file
+
+    call.query()
+    chunks = await read_package_file(call, call.parameters["name"], call.parameters["file"])
+
+    async def parts() -> AsyncGenerator[bytes, None]:
+        with call.server.own(Transfers).downloads.taken():
+            async with aclosing(chunks):
+                first = await anext(chunks)
+                yield b""
+                yield first
+                async for chunk in chunks:
+                    yield chunk
+
+    begun = parts()
+    await anext(begun)  # what goes wrong before the first chunk is told by a status
+    return StreamReply(begun, content_type="application/octet-stream")
+
+
+@Route(
+    "POST /v1/catalogues",
+    "addCatalogue",
+    Permission.WRITE,
+    {201: "Catalogue"},
+    body=CatalogueBody,
+    problems=ADDITIONS,
+    thing="Tenant",
+    is_of_node=True,
+)
+async def add_catalogue(call: Call) -> AnyReply:
+    """Fetch a catalogue, check it, and pin its key. One for the whole cluster needs an admin of that."""
+    from node.features.templates.sources import source_of
+
+    body = await call.read(CatalogueBody)
+    source = source_of(body, call.caller.tenant)
+    if body.cluster:
+        await call.check(Permission.CLUSTER_ADMIN, judge.CLUSTER)
+    owner = CLUSTER if body.cluster else call.caller.tenant
+    await _keeping(call).renewing.add(owner, body.name, source, body.folder, by=call.caller.subject)
+    return Reply(as_json(await _whole(call, body.name)), status=201)
+
+
+@Route(
+    "POST /v1/catalogues/{name}/refresh",
+    "refreshCatalogue",
+    Permission.WRITE,
+    {200: "Catalogue"},
+    body=CatalogueRefreshBody,
+    body_optional=True,
+    problems=CHANGES_WITH_CONTENT,
+    thing="Tenant",
+    row="catalogues name",
+    is_of_node=True,
+)
+async def refresh_catalogue(call: Call) -> AnyReply:
+    """Read it again, with every file. Where that is refused, the last good state stays in use."""
+    body, listed = await call.read(CatalogueRefreshBody), await _to_change(call)
+    source = listed.row.source
+    if source.kind == "folder" and not body.folder:
+        how = f"`thaiyyal-node catalogues refresh {listed.name} FOLDER` sends it again"
+        raise invalid_value(
+            "folder", f"{listed.name} came from the folder {source.address}, which no node reads: {how}"
+        )
+    if source.kind != "folder" and body.folder:
+        raise invalid_value("folder", f"{listed.name} is fetched from {source.address}: leave the folder out")
+    await _keeping(call).renewing.refresh(listed, body.folder, sender=call.caller.tenant)
+    return Reply(as_json(await _whole(call, listed.name)))
+
+
+@Route(
+    "DELETE /v1/catalogues/{name}",
+    "removeCatalogue",
+    Permission.WRITE,
+    {204: None},
+    problems=(400, 404, 409, 429, 503, 507),
+    thing="Tenant",
+    row="catalogues name",
+)
+async def remove_catalogue(call: Call) -> AnyReply:
+    """Forget a catalogue, with its key and its number. Workflows that were made from it stay."""
+    call.query()
+    listed = await _to_change(call)
+    await call.ask(RemoveCatalogue(listed.owner, listed.name, listed.row.revision))
+    return Reply(b"", status=204, content_type="")
+
+
+@Route(
+    "POST /v1/catalogue-parts",
+    "putCataloguePart",
+    Permission.WRITE,
+    {201: "CataloguePart"},
+    any_body=True,
+    problems=ADDITIONS,
+    thing="Tenant",
+    is_dry_run=True,
+    is_told=True,
+)
+async def put_catalogue_part(call: Call) -> AnyReply:
+    """Store up to 32 MiB of the zip file of a folder for a day, for the field `folder`."""
+    from node.features.templates.stored import kept
+
+    call.query()
+    payloads = _keeping(call).node.payloads
+    too_large = TooLarge(
+        f"a part has up to {part_bytes_max} bytes (limit: part_bytes_max): cut the file into several"
+    )
+    with call.server.own(Transfers).uploads.taken(), spooled(payloads.spool, 1) as [path]:
+        size = await receive(call, path, part_bytes_max, too_large)
+        if not size:
+            raise invalid_value(
+                "body", "it is empty; send the zip file itself: with curl, --data-binary @FILE"
+            )
+        payload = await kept(payloads, path, call.caller.tenant, _PART_KEEP_S)
+    return Reply(as_json({"payload": payload, "bytes": size}), status=201)
+
+
+def _keeping(call: Call) -> Keeping:
+    """Of a node that may fetch. Raises RequestInvalid, Conflict."""
+    part = call.node.part(Keeping)
+    if part.node.coordinator is None:
+        text = "a worker fetches no catalogues: ask a node that may vote (`thaiyyal-node members` shows them)"
+        raise RequestInvalid(text, code="role_forbidden", status=403)
+    call.check_level(TEMPLATES_LEVEL, "catalogues")
+    return part
+
+
+async def _to_change(call: Call) -> Listed:
+    """That of the path. Raises NotFound, Conflict, Forbidden."""
+    from node.features.templates.gallery import listed_for, no_catalogue
+
+    name = call.parameters["name"]
+    if name == BUILT_IN:
+        raise Conflict(f"{BUILT_IN} is part of the release, and changes only with that")
+    listed = next((each for each in await listed_for(call) if each.name == name), None)
+    if listed is None:
+        raise no_catalogue(name)
+    if listed.owner == CLUSTER:
+        await call.check(Permission.CLUSTER_ADMIN, judge.CLUSTER)
+    return listed
+
+
+async def _whole(call: Call, name: str) -> dict[str, Any]:
+    from node.features.templates.gallery import catalogue_for
+
+    opened = await catalogue_for(call, name)
+    row = (
+        render.catalogue_object(opened.listed, time.time())
+        if opened.listed
+        else render.built_in_object(opened.head)
+    )
+    return row | render.details_object(opened.head)

@@ -1,0 +1,80 @@
+"""A catalogue on this disk: for the built-in one, and for commands. A node reads no folder that a caller names."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from workflow.templates.index import (
+    PACKAGES,
+    CatalogueRefused,
+    Sizes,
+    bytes_max_of,
+    check_paths,
+    files_max,
+    too_large,
+)
+
+# In a wheel it lies here (pyproject.toml), in a checkout at the top.
+_PLACES: Final = (Path(__file__).parent / "built-in", Path(__file__).parents[3] / "templates")
+_OF_OTHER_PROGRAMS: Final = frozenset({"__pycache__", "Thumbs.db", "desktop.ini"})
+_MARKS: Final = ("template.json", "workflow.json")
+
+
+def built_in_files() -> dict[str, bytes]:
+    """By their paths in the catalogue. Blocks."""
+    return next((dict(files_in(place)) for place in _PLACES if place.is_dir()), {})
+
+
+def files_in(folder: Path) -> Iterator[tuple[str, bytes]]:
+    """Those of its templates, and those under `packages/`. Whatever begins with a dot is passed over, and so are
+    folders with neither template.json nor workflow.json. Raises CatalogueRefused, OSError."""
+    paths: list[str] = []
+    for top in sorted(folder.iterdir()):
+        if _counts(top) and (top.name == PACKAGES or any((top / mark).exists() for mark in _MARKS)):
+            _collect(folder, top, paths)
+    check_paths(paths)
+    sizes = Sizes()
+    for path in paths:
+        content = read_file(folder, path)
+        sizes.count(path, len(content))
+        yield path, content
+
+
+def read_file(folder: Path, path: str) -> bytes:
+    """`path` has been checked. Raises CatalogueRefused, OSError."""
+    file = folder
+    for part in path.split("/"):
+        file /= part
+        if file.is_symlink():
+            raise no_link(file.relative_to(folder).as_posix())
+    if not stat.S_ISREG(file.stat().st_mode):
+        raise CatalogueRefused(f"{path} is no plain file: take it away")
+    with file.open("rb") as opened:
+        content = opened.read(min(file.stat().st_size, bytes_max_of(path)) + 1)
+    if len(content) > bytes_max_of(path):
+        raise too_large(path)
+    return content
+
+
+def no_link(path: str) -> CatalogueRefused:
+    """The same words for a folder and for Git."""
+    return CatalogueRefused(f"{path} is a link, and a catalogue has none: put there what it leads to")
+
+
+def _collect(folder: Path, place: Path, paths: list[str]) -> None:
+    path = place.relative_to(folder).as_posix()
+    if place.is_symlink():
+        raise no_link(path)
+    if not place.is_dir():
+        paths.append(path)
+        return
+    for each in sorted(filter(_counts, place.iterdir())):
+        if len(paths) <= files_max:  # one more is refused
+            _collect(folder, each, paths)
+
+
+def _counts(path: Path) -> bool:
+    return not path.name.startswith(".") and path.name not in _OF_OTHER_PROGRAMS

@@ -1,0 +1,229 @@
+"""From a source to a state of a catalogue that the cluster keeps: a process fetches and checks it, this node stores
+what has passed as payloads, and the leader is told."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import secrets
+import time
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from node import piped
+from node.caller import Caller
+from node.cluster.background import Around
+from node.coordinator.state.audit_records import DONE, Reported
+from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, StorageFull, TooLarge
+from node.features.templates.messages import (
+    CONTENTS,
+    FOLDER,
+    Fetched,
+    FromProcess,
+    Job,
+    MayConnect,
+    Refused,
+    Unchanged,
+    message_bytes_max,
+)
+from node.features.templates.questions import AddCatalogue, Listed, NoteCatalogue, RenewCatalogue, WhyNoRoom
+from node.features.templates.reaching import Reaching
+from node.features.templates.state import Catalogue, Kind, Source, Taken
+from node.features.templates.stored import PackageFile, chunks_in, kept
+from node.framing import framed
+from workflow.templates.index import CatalogueRefused
+
+log = logging.getLogger(__name__)
+
+fetch_s_max: Final = 600.0
+"""For fetching and checking one catalogue."""
+fetches_max: Final = 2
+"""At once on one node."""
+waiting_max: Final = 8
+"""That run or wait; one more is refused."""
+REFUSED: Final = "catalogue_refused"
+_PROBLEM_CHARS_MAX: Final = 1000
+
+_decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
+
+
+class Renewing:
+    """One for each node. `parts`: payloads of `sender`, a tenant, that make the zip file of a folder."""
+
+    def __init__(self, node: Around) -> None:
+        self._node = node
+        self._turns = asyncio.Semaphore(fetches_max)
+        self._waiting = 0
+
+    async def add(self, owner: str, name: str, source: Source, parts: Sequence[str], *, by: str) -> None:
+        """A source of the kind `http` is tried as Git first. Raises RequestInvalid, Conflict, Overloaded and what the
+        payload store does."""
+        if why := await self._node.ask(WhyNoRoom(owner, name)):
+            raise Conflict(why)
+        try:
+            async with self._turn():
+                found = await self._fetch(owner, source, None, parts, source.tenant, is_brief=False)
+        except CatalogueRefused as error:
+            raise RequestInvalid(f"the catalogue {name} is not added: {error}", code=REFUSED) from None
+        assert found is not None, "only a brief look finds nothing"
+        row = Catalogue(replace(source, kind=found[0]), found[1], secrets.token_hex(8), by)
+        await self._node.ask(AddCatalogue(owner, name, row))
+
+    async def refresh(self, listed: Listed, parts: Sequence[str], *, sender: str) -> None:
+        """Every file is read. Raises as `add`; the catalogue then says why."""
+        async with self._turn():
+            problem, _ = await self._renew(listed, parts, sender, is_brief=False)
+        if problem:
+            text = f"nothing is taken, and the catalogue {listed.name} stays as it was: {problem}"
+            raise RequestInvalid(text, code=REFUSED)
+
+    async def look_at(self, listed: Listed) -> None:
+        """Its time has come. Raises ThaiyyalError, unless its row has been told."""
+        is_brief = not listed.row.problem and time.time() < listed.row.taken.edition.expires_at
+        async with self._turn():
+            problem, is_new = await self._renew(listed, (), listed.owner, is_brief=is_brief)
+        if is_new or problem not in ("", listed.row.problem):
+            me = Caller(f"node:{self._node.node_id}", listed.owner, "", "node")
+            self._node.tell(Reported(me, "refreshCatalogue", listed.name, REFUSED if problem else DONE))
+        if problem not in ("", listed.row.problem):
+            about = {"tenant": listed.owner, "catalogue": listed.name, "reason": problem}
+            log.warning("a catalogue stays as it was", extra={"event": "catalogues.refused", **about})
+
+    async def _renew(
+        self, listed: Listed, parts: Sequence[str], sender: str, *, is_brief: bool
+    ) -> tuple[str, bool]:
+        """(its problem, is something new?)"""
+        key, known, problem = (listed.owner, listed.name, listed.row.revision), listed.row.taken, ""
+        try:
+            found = await self._fetch(
+                listed.owner, listed.row.source, known, parts, sender, is_brief=is_brief
+            )
+            if found is not None and replace(found[1], payloads=()) != replace(known, payloads=()):
+                await self._node.ask(RenewCatalogue(*key, found[1]))
+                return "", True
+        except CatalogueRefused as error:
+            problem = str(error)
+        except (Conflict, Overloaded, StorageFull, TooLarge) as error:
+            problem = error.message
+        await self._node.ask(NoteCatalogue(*key, problem[:_PROBLEM_CHARS_MAX]))
+        return problem[:_PROBLEM_CHARS_MAX], False
+
+    @contextlib.asynccontextmanager
+    async def _turn(self) -> AsyncIterator[None]:
+        if self._waiting >= waiting_max:
+            text = f"{waiting_max} catalogues wait to be fetched by this node"
+            raise Overloaded(text, limit="waiting_max", retry_after_s=5.0)
+        self._waiting += 1
+        try:
+            async with self._turns:
+                yield
+        finally:
+            self._waiting -= 1
+
+    async def _fetch(
+        self,
+        owner: str,
+        source: Source,
+        known: Taken | None,
+        parts: Sequence[str],
+        sender: str,
+        *,
+        is_brief: bool,
+    ) -> tuple[Kind, Taken] | None:
+        """None: nothing is new. Raises CatalogueRefused, ThaiyyalError."""
+        reaching, files = (
+            Reaching(self._node, source),
+            self._node.payloads.spool.absolute() / secrets.token_hex(16),
+        )
+        try:
+            job = Job(
+                kind="" if known is None and source.kind == "http" else source.kind,
+                address=source.address,
+                ref=source.ref,
+                key=source.key,
+                headers=await reaching.login(),
+                rules=reaching.rules,
+                proxies=self._node.worker.proxies,
+                now=time.time(),
+                files=str(files),
+                known=known.edition if known else None,
+                known_commit=known.commit if known else "",
+                is_brief=is_brief,
+            )
+            if source.kind == "folder":
+                await self._join(parts, sender, Path(job.file(FOLDER)))
+            ending = await _by_process(job, reaching)
+            if isinstance(ending, Refused):
+                raise CatalogueRefused(reaching.shown(ending.why))
+            return (
+                (ending.kind, await self._stored(owner, job, ending)) if isinstance(ending, Fetched) else None
+            )
+        except OSError as error:
+            raise StorageFull(f"it cannot be kept in the data directory: {error.strerror}") from error
+        finally:
+            reaching.close()
+            await asyncio.to_thread(_remove, files)
+
+    async def _join(self, parts: Sequence[str], sender: str, path: Path) -> None:
+        with path.open("wb") as file:
+            try:
+                for part in parts:
+                    async for chunk in chunks_in(self._node.payloads, part, sender):
+                        await asyncio.to_thread(file.write, chunk)
+            except NotFound:
+                text = "a part of the folder is not stored (any more); send it again"
+                raise RequestInvalid(text, code="payload_unknown") from None
+
+    async def _stored(self, owner: str, job: Job, fetched: Fetched) -> Taken:
+        async def keep(name: str | int) -> str:
+            return await kept(self._node.payloads, Path(job.file(name)), owner)
+
+        pieces = [await keep(number) for number in range(fetched.pieces)]
+        packages = [
+            PackageFile(*each, await keep(f"package-{at}")) for at, each in enumerate(fetched.packages)
+        ]
+        packages.sort(key=lambda each: each.file)
+        await asyncio.to_thread(_make_head, Path(job.file(CONTENTS)), pieces, packages)
+        head = await keep(CONTENTS)
+        return Taken(
+            *(fetched.edition, fetched.commit, fetched.templates, fetched.left_out, fetched.size),
+            *(head, (head, *pieces, *(each.payload for each in packages))),
+        )
+
+
+async def _by_process(job: Job, reaching: Reaching) -> Fetched | Unchanged | Refused:
+    process, frame = await piped.started("node.features.templates.fetching"), framed(job)
+    try:
+        async with asyncio.timeout(fetch_s_max):
+            while True:
+                await piped.send(process, frame)
+                message: FromProcess = _decode(
+                    await piped.received(process, message_bytes_max, what="its summary")
+                )
+                if not isinstance(message, MayConnect):
+                    return message
+                frame = framed(await reaching.admit(message))
+    except TimeoutError:
+        return Refused(f"it was not fetched and checked within {fetch_s_max:g} s (limit: fetch_s_max)")
+    except (EOFError, ConnectionError):
+        return Refused(
+            "the process that read it has ended: it may be too big, or damaged; see the node's log"
+        )
+    finally:
+        await piped.end(process)
+
+
+def _make_head(path: Path, pieces: list[str], packages: list[PackageFile]) -> None:
+    """Of the contents that the file has, and in their place; they are not decoded for it."""
+    head = {"contents": msgspec.Raw(path.read_bytes()), "pieces": pieces, "packages": packages}
+    path.write_bytes(msgspec.msgpack.encode(head))
+
+
+def _remove(files: Path) -> None:
+    for path in files.parent.glob(f"{files.name}.*"):
+        path.unlink(missing_ok=True)

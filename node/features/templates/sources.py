@@ -1,0 +1,70 @@
+"""What somebody has said of a new catalogue, checked before anything is fetched. No error repeats an address: it may
+have a password."""
+
+from __future__ import annotations
+
+import base64
+import re
+from typing import TYPE_CHECKING, Final
+from urllib.parse import urlsplit
+
+from node.api.problems import invalid_value
+from node.features.templates.state import BUILT_IN, Kind, Source
+from node.identity.sshsig import Unusable, fingerprint, read_key
+from workflow.templates.template import NAME
+
+if TYPE_CHECKING:
+    from node.features.templates.api import CatalogueBody
+
+_REF: Final = re.compile(r"[^\s~^:?*\[\\]+")
+
+
+def source_of(body: CatalogueBody, tenant: str) -> Source:
+    """`http` stands for any address that may be one of Git as well. Raises ApiError."""
+    if not NAME.fullmatch(body.name) or body.name == BUILT_IN:
+        raise invalid_value("name", f"has up to 64 small letters, digits, `-` and `_`, and is not {BUILT_IN}")
+    if not body.source.isprintable():
+        raise invalid_value("source", "has characters that cannot be shown")
+    kind = _folder(body) if body.folder else _address(body)
+    key = _key(body.key) if body.key is not None else ("", "", "")
+    return Source(kind, body.source, body.ref or "", tenant, body.connection or "", *key, body.every_s)
+
+
+def _folder(body: CatalogueBody) -> Kind:
+    for name, given in (("ref", body.ref), ("connection", body.connection)):
+        if given:
+            raise invalid_value(name, "is for a catalogue at an address; leave it out for a folder")
+    return "folder"
+
+
+def _address(body: CatalogueBody) -> Kind:
+    try:
+        parts = urlsplit(body.source)
+        is_address = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        is_address = False
+    if not is_address or " " in body.source:
+        raise invalid_value(
+            "source",
+            "must begin with https:// or http://, also for Git; a folder is sent along, as `thaiyyal-node catalogues "
+            "add` does",
+        )
+    if "@" in parts.netloc or not set("?#").isdisjoint(body.source):
+        text = "is shown to others, and has no user, ? or #: a login goes into a connection of type http (--connection)"
+        raise invalid_value("source", text)
+    if body.key is None:
+        raise invalid_value(
+            "key", "is needed for a catalogue at an address: ask its keeper for the .pub file (--key)"
+        )
+    if body.ref is not None and not (_REF.fullmatch(body.ref) and body.ref.isprintable()):
+        raise invalid_value("ref", "is a tag, a branch, or the 40 digits of a commit")
+    return "git" if body.ref or parts.path.rstrip("/").endswith(".git") else "http"
+
+
+def _key(text: str) -> tuple[str, str, str]:
+    """Its line, its fingerprint and its comment."""
+    try:
+        key, comment = read_key(text)
+    except Unusable as error:
+        raise invalid_value("key", str(error)) from None
+    return f"{key.type} {base64.b64encode(key.blob).decode()}", fingerprint(key.blob), comment

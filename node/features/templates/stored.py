@@ -1,0 +1,125 @@
+"""What the payloads of a catalogue hold, and those that this node has in memory.
+
+Each is a value of bytes. An execution of its tenant may name it, and so must not find a reference or a seal there that
+a stranger has made up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from node.cluster.payloads.service import PayloadService
+from node.features.templates.folder import built_in_files
+from node.values.references import CHUNK_BYTES, Manifest, chunks_of, manifest_of
+from workflow.templates.packed import Contents, Entry, pack
+
+opened_bytes_max: Final = 128 * 1024 * 1024
+"""Of the heads that a node keeps, as they are stored; those that were not asked for longest go, and are read again."""
+_BYTES: Final = b"\xc6"  # msgpack's bin 32
+_HEAD_BYTES: Final = 5
+
+
+class PackageFile(Struct, frozen=True):
+    """A wheel or a lock under `packages/`. Its `payload` belongs to the catalogue's owner."""
+
+    file: str
+    sha256: str
+    size: int
+    payload: str
+
+
+class Head(Struct, frozen=True):
+    """The first payload of a catalogue. `pieces`: the payloads with the files of its templates."""
+
+    contents: Contents
+    pieces: list[str]
+    packages: list[PackageFile]
+
+    def entry(self, name: str) -> Entry | None:
+        """None: it has no such template."""
+        entries = self.contents.entries
+        at = bisect_left(entries, name, key=lambda each: each.name)
+        return entries[at] if at < len(entries) and entries[at].name == name else None
+
+
+class Heads:
+    """Of one node. A payload never changes, so nothing here gets stale."""
+
+    def __init__(self, payloads: PayloadService) -> None:
+        self._payloads = payloads
+        self._opened: dict[
+            str, tuple[Head, int]
+        ] = {}  # with their sizes; the one that was asked for last is last
+        self._opening = asyncio.Lock()
+        self._built_in: tuple[Head, list[bytes]] | None = None
+
+    async def built_in(self) -> tuple[Head, list[bytes]]:
+        """With its pieces."""
+        if self._built_in is None:
+            async with self._opening:
+                self._built_in = self._built_in or await asyncio.to_thread(_built_in)
+        return self._built_in
+
+    async def head(self, payload: str, owner: str) -> Head:
+        """Raises NotFound, Unavailable."""
+        if payload not in self._opened:
+            async with self._opening:
+                if payload not in self._opened:
+                    content = await self.read(payload, owner)
+                    head = await asyncio.to_thread(msgspec.msgpack.decode, content, type=Head)
+                    self._make_room(len(content))
+                    self._opened[payload] = head, len(content)
+        self._opened[payload] = found = self._opened.pop(payload)
+        return found[0]
+
+    async def read(self, payload: str, owner: str) -> bytes:
+        """Raises NotFound, Unavailable."""
+        return b"".join([chunk async for chunk in chunks_in(self._payloads, payload, owner)])
+
+    def _make_room(self, size: int) -> None:
+        while self._opened and size + sum(each for _, each in self._opened.values()) > opened_bytes_max:
+            del self._opened[next(iter(self._opened))]
+
+
+async def kept(payloads: PayloadService, file: Path, owner: str, keep_s: float | None = None) -> str:
+    """The name of a payload with its bytes. Raises TooLarge, StorageFull, Overloaded, Unavailable."""
+    return (await payloads.keep(_AsValue(file), tenant=owner, keep_s=keep_s)).hash.hex()
+
+
+async def chunks_in(payloads: PayloadService, payload: str, owner: str) -> AsyncGenerator[bytes, None]:
+    """Of what was `kept`. Raises NotFound, Unavailable."""
+    begin = _HEAD_BYTES
+    async with aclosing(payloads.read(bytes.fromhex(payload), owner)) as chunks:
+        async for chunk in chunks:
+            yield chunk[begin:]
+            begin = 0
+
+
+class _AsValue:
+    """A `Source` of the payload store."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def manifest(self) -> Manifest:
+        return manifest_of(map(self.chunk, range(chunks_of(_HEAD_BYTES + self._path.stat().st_size))))
+
+    def chunk(self, number: int) -> bytes:
+        with self._path.open("rb") as file:
+            if not number:
+                return _BYTES + self._path.stat().st_size.to_bytes(4) + file.read(CHUNK_BYTES - _HEAD_BYTES)
+            file.seek(number * CHUNK_BYTES - _HEAD_BYTES)
+            return file.read(CHUNK_BYTES)
+
+
+def _built_in() -> tuple[Head, list[bytes]]:
+    contents, pieces = pack(built_in_files())
+    return Head(contents, [], []), pieces

@@ -1,0 +1,224 @@
+"""`catalogue.json`: a number that only rises, an expiry, and the SHA-256 of every file. And the bounds of a catalogue.
+
+A file that it does not name is never read: a repository may have whatever else it likes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import unicodedata
+from collections.abc import Collection, Mapping
+from datetime import datetime
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from workflow.errors import WorkflowError
+from workflow.source import SourceInvalid, decode_text
+from workflow.templates.template import FILE_BYTES_MAX
+
+INDEX: Final = "catalogue.json"
+SIGNATURE: Final = "catalogue.json.sig"
+NAMESPACE: Final = "thaiyyal-catalogue"
+PACKAGES: Final = "packages"
+FORMAT: Final = 1
+SEAL_AGAIN: Final = "whoever keeps it runs `thaiyyal-node catalogues seal` again"
+
+_MIB: Final = 1024 * 1024
+templates_max: Final = 10_000
+files_max: Final = 100_000
+catalogue_bytes_max: Final = 64 * _MIB
+"""Of the files of all templates."""
+index_bytes_max: Final = 16 * _MIB
+signature_bytes_max: Final = 64 * 1024
+wheel_bytes_max: Final = 64 * _MIB
+"""Of a file under `packages/`: it is one payload."""
+wheels_bytes_max: Final = 256 * _MIB
+wheels_max: Final = 500
+path_chars_max: Final = 255
+
+_NO_PART: Final = re.compile(r"^$|^\.|[\\:]")
+
+
+class CatalogueRefused(WorkflowError):
+    """Nothing of this state of a catalogue is taken. The text says why."""
+
+
+class Index(Struct, frozen=True, kw_only=True):
+    """`name`: what its keeper calls it; it stays, so another catalogue of the same key cannot stand in for it. Keys
+    that a later release may bring are passed over."""
+
+    format: int = FORMAT
+    name: Annotated[str, Meta(max_length=200)] = ""
+    number: Annotated[int, Meta(ge=1, le=1 << 53)]
+    expires: Annotated[datetime, Meta(tz=True)]
+    files: dict[str, Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]]
+
+
+class Edition(Struct, frozen=True, array_like=True):
+    """Which state of a catalogue this is. `number` and `expires_at` 0: it is a folder without an index. `digest`: of
+    what the index says, however that is laid out."""
+
+    name: str
+    number: int
+    expires_at: float
+    digest: str
+
+
+def read_index(content: bytes) -> Index:
+    """Raises CatalogueRefused."""
+    try:
+        index = msgspec.json.decode(decode_text(content), type=Index)
+    except (SourceInvalid, msgspec.DecodeError, RecursionError) as error:
+        raise CatalogueRefused(f"{INDEX} cannot be read ({str(error)[:200]}): {SEAL_AGAIN}") from None
+    if index.format != FORMAT:
+        raise CatalogueRefused(
+            f"{INDEX} has the format {index.format}, and this version reads {FORMAT}: upgrade"
+        )
+    check_paths(index.files)
+    return index
+
+
+def written(index: Index) -> bytes:
+    """A line for each file, so that Git shows what has changed."""
+    in_order = msgspec.structs.replace(index, files=dict(sorted(index.files.items())))
+    return msgspec.json.format(msgspec.json.encode(in_order), indent=2) + b"\n"
+
+
+def edition_of(files: Mapping[str, str], index: Index | None = None) -> Edition:
+    """`files`: the SHA-256 of each."""
+    head = (index.name, index.number, index.expires.timestamp()) if index else ("", 0, 0.0)
+    return Edition(*head, hashlib.sha256(msgspec.json.encode([head, sorted(files.items())])).hexdigest())
+
+
+def why_not_after(new: Edition, known: Edition) -> str:
+    """Why it may not take the place of the one in use; "": it may."""
+    if not (new.number and known.number):
+        return ""
+    if new.name != known.name:
+        return (
+            f"this is the catalogue {new.name!r}, and the one in use is {known.name!r}; if that is meant, remove the "
+            "catalogue and add it again"
+        )
+    if new.number < known.number:
+        return f"its number is {new.number}, and {known.number} is in use: an old state is not taken again"
+    if new.number == known.number and new.digest != known.digest:
+        return (
+            f"number {new.number} is in use with other content; every change needs a higher one: {SEAL_AGAIN}"
+        )
+    return ""
+
+
+def check_not_expired(index: Index, now: float) -> None:
+    """Raises CatalogueRefused."""
+    if index.expires.timestamp() <= now:
+        when = index.expires.isoformat(timespec="seconds")
+        raise CatalogueRefused(f"its index has expired on {when}: {SEAL_AGAIN}")
+
+
+def check_paths(paths: Collection[str]) -> None:
+    """They stay within the folder, and mean the same on every disk. Raises CatalogueRefused."""
+    if len(paths) > files_max:
+        raise CatalogueRefused(f"it has {len(paths):,} files, and may have {files_max:,} (limit: files_max)")
+    spelled: dict[str, str] = {}
+    for path in paths:
+        parts = path.split("/")
+        is_plain = path.isprintable() and not any(map(_NO_PART.search, parts))
+        if len(path) > path_chars_max or len(parts) < 2 or not is_plain:
+            raise CatalogueRefused(
+                f"{path[:path_chars_max]!r} is no path of a catalogue: it is FOLDER/FILE with up to {path_chars_max} "
+                "characters, without `..`, `\\`, `:` and names that begin with a dot"
+            )
+        for depth in range(1, len(parts) + 1):
+            begin = "/".join(parts[:depth])
+            other = spelled.setdefault(unicodedata.normalize("NFC", begin).casefold(), begin)
+            if other != begin:
+                raise CatalogueRefused(
+                    f"{other} and {begin} differ only in case, and some disks keep one: rename one"
+                )
+    wheels = [path for path in paths if is_of_packages(path)]
+    if deeper := next((path for path in wheels if path.count("/") > 1), ""):
+        raise CatalogueRefused(f"{deeper} lies in a folder below {PACKAGES}/: put it directly there")
+    if len(wheels) > wheels_max:
+        raise CatalogueRefused(
+            f"{PACKAGES}/ has {len(wheels)} files, and may have {wheels_max} (limit: wheels_max)"
+        )
+    count = len({path.partition("/")[0] for path in paths} - {PACKAGES})
+    if count > templates_max:
+        raise CatalogueRefused(
+            f"it has {count:,} templates, and may have {templates_max:,} (limit: templates_max)"
+        )
+
+
+def is_of_packages(path: str) -> bool:
+    """Else it is of a template."""
+    return path.startswith(f"{PACKAGES}/")
+
+
+def bytes_max_of(path: str) -> int:
+    """Of any file of a catalogue."""
+    own = {INDEX: index_bytes_max, SIGNATURE: signature_bytes_max}
+    return own.get(path, wheel_bytes_max if is_of_packages(path) else FILE_BYTES_MAX)
+
+
+def too_large(path: str) -> CatalogueRefused:
+    """For a file that has more than `bytes_max_of`."""
+    return CatalogueRefused(
+        f"{path} has more than {bytes_max_of(path):,} bytes, which is the limit of such a file"
+    )
+
+
+class Sizes:
+    """What the files of one catalogue have together."""
+
+    def __init__(self) -> None:
+        self.of_templates = 0
+        self.of_packages = 0
+
+    def count(self, path: str, size: int) -> None:
+        """Raises CatalogueRefused."""
+        if size > bytes_max_of(path):
+            raise too_large(path)
+        if is_of_packages(path):
+            self.of_packages += size
+        else:
+            self.of_templates += size
+        if self.of_templates > catalogue_bytes_max:
+            text = (
+                f"its templates have more than {catalogue_bytes_max // _MIB} MiB (limit: catalogue_bytes_max)"
+            )
+            raise CatalogueRefused(f"{text}: divide it")
+        if self.of_packages > wheels_bytes_max:
+            text = f"{PACKAGES}/ has more than {wheels_bytes_max // _MIB} MiB (limit: wheels_bytes_max)"
+            raise CatalogueRefused(f"{text}: divide it")
+
+
+def check_file(path: str, content: bytes, digest: str) -> None:
+    """Raises CatalogueRefused, with the cause where that can be told."""
+    if hashlib.sha256(content).hexdigest() == digest:
+        return
+    if any(hashlib.sha256(each).hexdigest() == digest for each in with_other_line_ends(content)):
+        raise line_ends_changed(path)
+    if content.startswith(b"version https://git-lfs."):
+        raise CatalogueRefused(
+            f"{path} is a pointer of Git LFS, which is not followed: commit the file itself"
+        )
+    raise CatalogueRefused(
+        f"{path} does not match its SHA-256 in {INDEX}: it was changed after sealing. If that is meant, {SEAL_AGAIN}"
+    )
+
+
+def with_other_line_ends(content: bytes) -> tuple[bytes, bytes]:
+    """As Git may have found it before it converted them."""
+    plain = content.replace(b"\r\n", b"\n")
+    return plain, plain.replace(b"\n", b"\r\n")
+
+
+def line_ends_changed(path: str) -> CatalogueRefused:
+    """For a file that would match with its former ones."""
+    return CatalogueRefused(
+        f"the line ends of {path} were converted after sealing (CRLF and LF), as Git does by core.autocrlf: put "
+        "`* -text` into .gitattributes, run `git add --renormalize .`, and seal again"
+    )

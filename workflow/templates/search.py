@@ -1,0 +1,194 @@
+"""Finds templates by words, while somebody types.
+
+An index has the words as they are written. Plurals and synonyms are tried when it is asked, so an index that is stored
+stays good when these change.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import struct
+import unicodedata
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+query_words_max: Final = 12
+"""Further ones are passed over."""
+template_words_max: Final = 200
+"""Of one template; those of its title come first."""
+
+_WORD: Final = re.compile(r"[^\W_]+")
+_WORD_CHARS_MAX: Final = 40
+_WEIGHTS: Final = (3.0, 2.0, 1.0)  # of a word in the title, in a tag or a system, elsewhere
+_POSITION_BITS: Final = 14  # the two above them say where the word stands
+_POSITION: Final = (1 << _POSITION_BITS) - 1
+_SYNONYM: Final = 0.7
+_PREFIX: Final = 0.6
+_FILLERS: Final = frozenset(
+    {
+        "a",
+        "an",
+        "and",
+        "as",
+        "at",
+        "by",
+        "for",
+        "from",
+        "in",
+        "into",
+        "is",
+        "it",
+        "my",
+        "of",
+        "on",
+        "or",
+        "the",
+    }
+    | {"to", "when", "with"}
+)
+_ALIKE: Final = (
+    ("spreadsheet", "sheet", "excel", "xlsx", "workbook"),
+    ("mail", "email", "smtp", "imap", "inbox"),
+    ("database", "db", "sql", "postgres", "postgresql", "mysql", "sqlite"),
+    ("row", "record", "line"),
+    ("chat", "slack", "teams"),
+    ("queue", "kafka", "rabbitmq", "amqp", "topic"),
+    ("s3", "bucket"),
+    ("sftp", "ssh", "ftp"),
+    ("http", "api", "rest"),
+    ("webhook", "hook"),
+    ("website", "site", "uptime"),
+    ("llm", "ai", "gpt"),
+    ("picture", "image", "photo", "thumbnail"),
+    ("invoice", "bill"),
+    ("alarm", "alert", "incident"),
+    ("approve", "approved", "approval"),
+    ("summary", "summarise", "summarised", "summarize"),
+    ("copy", "sync", "replicate"),
+    ("certificate", "cert", "tls", "ssl"),
+    ("leave", "vacation", "holiday"),
+)
+_SYNONYMS: Final = {word: group for group in _ALIKE for word in group}
+
+
+class WordIndex(Struct, frozen=True):
+    """Of one catalogue. `words` are sorted; `places` has for each the templates that have it, two bytes for each."""
+
+    count: int
+    words: list[str]
+    places: list[bytes]
+
+
+class Hit(NamedTuple):
+    """`index`: which of those that were asked. `position`: of the template in that. `words`: how many it has."""
+
+    words: int
+    score: float
+    index_number: int
+    position: int
+
+
+def words_in(text: str) -> list[str]:
+    """In small letters, and without accents."""
+    plain = text.casefold()
+    if not plain.isascii():
+        plain = "".join(
+            each for each in unicodedata.normalize("NFKD", plain) if not unicodedata.combining(each)
+        )
+    return [word[:_WORD_CHARS_MAX] for word in _WORD.findall(plain)]
+
+
+def index_of(templates: Sequence[tuple[str, str, str]]) -> WordIndex:
+    """Of each: what counts as its title, as its tags, and the rest."""
+    assert len(templates) <= _POSITION + 1
+    places: dict[str, list[int]] = {}
+    for position, texts in enumerate(templates):
+        found: dict[str, int] = {}
+        for where, text in enumerate(texts):
+            for word in words_in(text):
+                if len(found) < template_words_max:
+                    found.setdefault(word, where)
+        for word, where in found.items():
+            places.setdefault(word, []).append(where << _POSITION_BITS | position)
+    words = sorted(places)
+    return WordIndex(len(templates), words, [struct.pack(f"<{len(places[w])}H", *places[w]) for w in words])
+
+
+def asked_in(query: str) -> list[str]:
+    """The words that count. A filler that is typed alone may be the beginning of something."""
+    words = list(dict.fromkeys(words_in(query)))
+    return ([word for word in words if word not in _FILLERS] or words)[:query_words_max]
+
+
+def search(indexes: Sequence[WordIndex], words: Sequence[str]) -> list[Hit]:
+    """The templates that have any of the words, in no order; without words all. A rare word counts for more."""
+    if not words:
+        return [Hit(0, 0.0, number, at) for number, index in enumerate(indexes) for at in range(index.count)]
+    total = sum(index.count for index in indexes)
+    counts: list[dict[int, int]] = [{} for _ in indexes]
+    scores: list[dict[int, float]] = [{} for _ in indexes]
+    for word in words:
+        found = [_weights_of(index, word) for index in indexes]
+        rarity = math.log(1 + total / (1 + sum(map(len, found))))
+        for weights, count, score in zip(found, counts, scores, strict=True):
+            for position, weight in weights.items():
+                count[position] = count.get(position, 0) + 1
+                score[position] = score.get(position, 0.0) + weight * rarity
+    return [
+        Hit(count[position], score, number, position)
+        for number, count in enumerate(counts)
+        for position, score in scores[number].items()
+    ]
+
+
+def _weights_of(index: WordIndex, word: str) -> dict[int, float]:
+    """By position: the best way in which a template has the word."""
+    best: dict[int, float] = {}
+    for at, share in _meant_by(index.words, word):
+        places = index.places[at]
+        for place in struct.unpack(f"<{len(places) // 2}H", places):
+            weight, position = _WEIGHTS[place >> _POSITION_BITS] * share, place & _POSITION
+            if weight > best.get(position, 0.0):
+                best[position] = weight
+    return best
+
+
+def _meant_by(words: list[str], word: str) -> Iterator[tuple[int, float]]:
+    """Which of the words it may stand for, and how surely."""
+    forms = _forms_of(word)
+    groups = [_SYNONYMS[form] for form in forms if form in _SYNONYMS]
+    if len(word) > 3:  # `spreads` is on its way to find what `spreadsheet` will
+        groups += [group for other, group in _SYNONYMS.items() if other.startswith(word)]
+    alike = {form for group in groups for other in group for form in _forms_of(other)}
+    yield from _found(words, forms, 1.0)
+    yield from _found(words, alike - forms, _SYNONYM)
+    for at in range(bisect_left(words, word), bisect_left(words, word + "\U0010ffff")):
+        if words[at] not in forms:
+            yield at, _PREFIX
+
+
+def _found(words: list[str], wanted: Iterable[str], share: float) -> Iterator[tuple[int, float]]:
+    for word in wanted:
+        at = bisect_left(words, word)
+        if words[at : at + 1] == [word]:
+            yield at, share
+
+
+def _forms_of(word: str) -> set[str]:
+    """Singular and plural. Most that this makes up are no words, and find nothing."""
+    forms = {word, f"{word}s"}
+    if word.endswith(("s", "x", "ch", "sh")):
+        forms.add(f"{word}es")
+    if word.endswith("y"):
+        forms.add(f"{word[:-1]}ies")
+    if len(word) > 3 and word.endswith("s") and not word.endswith("ss"):
+        forms.add(word[:-1])
+        if word.endswith(("ses", "xes", "ches", "shes")):
+            forms.add(word[:-2])
+        if word.endswith("ies"):
+            forms.add(f"{word[:-3]}y")
+    return forms
