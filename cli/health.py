@@ -20,6 +20,7 @@ from cli.findings import Finding
 from cli.output import one_line, some
 from cli.probes import closed_ports, data_directory, sync_s
 from cli.questions import IMPATIENT
+from cli.templates import origins
 from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
 from thaiyyal.cluster import Cluster, Member
 from thaiyyal.decisions import Decision
@@ -58,6 +59,7 @@ class Facts:
     calendars: Sequence[Calendar] = ()
     packages: Sequence[Package] = ()
     triggers: Mapping[str, Trigger] = field(default_factory=dict)
+    made: Sequence[Mapping[str, Any]] = ()  # the workflows that are made from templates
     urgent: Sequence[Decision] = ()  # calls that went before their agreement, which is missing
     reach: step_health.Reach | None = None  # with what steps were refused of late
     audit: Mapping[str, Any] | None = None
@@ -83,6 +85,7 @@ async def gather(addresses: Sequence[str]) -> Facts:
             reach = await _reach(client) if cluster.leader_id is not None else None
             packages = await _packages(client) if cluster.leader_id is not None else ()
             triggers = await trigger_health.gather(client) if cluster.leader_id is not None else {}
+            made = await origins.gather(client) if cluster.leader_id is not None else ()
             audit = await _audit(client) if cluster.leader_id is not None else None
             streams = await audit_stream_health.gather(client) if audit is not None else ()
             leads = cluster.leader_id is not None
@@ -102,6 +105,7 @@ async def gather(addresses: Sequence[str]) -> Facts:
         calendars=calendars,
         packages=packages,
         triggers=triggers,
+        made=made,
         urgent=urgent,
         reach=reach,
         audit=audit,
@@ -214,6 +218,7 @@ def examine(facts: Facts) -> list[Finding]:
     ]
     found += [_closed_days(facts)] if facts.calendars else []
     found += trigger_health.findings(facts.triggers)
+    found += origins.findings(facts.made)
     found += [_agreements(facts)] if facts.urgent else []
     found += audit_health.findings(facts.audit, facts.now) + audit_stream_health.findings(facts.streams)
     alike = [m.id for m in facts.members if m.status == "up" and m.version == facts.status.get("version")]

@@ -71,10 +71,21 @@ class TemplateCalls:
         return await self._call("GET", _path(template))
 
     async def trial(
-        self, template: str, *, sample: str | None = None, answers: Mapping[str, Any] | None = None
+        self,
+        template: str,
+        *,
+        sample: str | None = None,
+        answers: Mapping[str, Any] | None = None,
+        asks_others: bool = True,
     ) -> Answer:
-        """To its end, on one sample; without its name on the first. Nothing is sent anywhere."""
-        body = {"sample": sample, "answers": dict(answers or {}), "wait_s": _WAIT_S}
+        """To its end, on one sample; without its name on the first. Nothing is sent anywhere. Without
+        `asks_others` it is `forbidden` where others would have to agree."""
+        body = {
+            "sample": sample,
+            "answers": dict(answers or {}),
+            "wait_s": _WAIT_S,
+            "asks_others": asks_others,
+        }
         found = await self._call("POST", f"{_path(template)}/try", body=body, answer_s=_WORK_S + _WAIT_S)
         while found["status"] not in TERMINAL:
             path, query = f"/v1/trials/{found['id']}/verdict", {"wait_s": f"{_WAIT_S:g}"}
@@ -106,7 +117,7 @@ class TemplateCalls:
             query["cursor"] = page["cursor"]
 
     async def package_files(self, catalogue: str) -> Sequence[Answer]:
-        """The wheels and locks of a catalogue: `file`, `sha256`, `size`."""
+        """The wheels and locks of a catalogue: `file`, `sha256`, `bytes`."""
         found = await self._call("GET", f"/v1/catalogues/{quote(catalogue, safe='')}")
         return cast(Sequence[Answer], found["packages"])
 
@@ -140,10 +151,18 @@ class SyncTemplates:
         return cast(Answer, self._wait(self._calls.get(template)))
 
     def trial(
-        self, template: str, *, sample: str | None = None, answers: Mapping[str, Any] | None = None
+        self,
+        template: str,
+        *,
+        sample: str | None = None,
+        answers: Mapping[str, Any] | None = None,
+        asks_others: bool = True,
     ) -> Answer:
         """See TemplateCalls.trial."""
-        return cast(Answer, self._wait(self._calls.trial(template, sample=sample, answers=answers)))
+        return cast(
+            Answer,
+            self._wait(self._calls.trial(template, sample=sample, answers=answers, asks_others=asks_others)),
+        )
 
     def use(self, template: str, *, workflow_id: str | None = None, **how: Unpack[Making]) -> Answer:
         """See TemplateCalls.use."""

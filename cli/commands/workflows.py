@@ -22,6 +22,7 @@ from cli.output import age_text, note, one_line, out_console, print_json, print_
 from cli.questions import ask
 from cli.release_lines import compatibility_lines, label_lines, release_lines, use_lines
 from cli.signing_keys import read_checked
+from cli.templates import origins
 from cli.workflow_folder import apply_command, export_command, plan_command
 from cli.workflow_git import diff_command, merge_command
 from thaiyyal.client import ApiError, Client, ClientError, Workflow
@@ -206,6 +207,10 @@ def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: 
             note(f"{item.id}@{item.releasing_version} is being released")
         elif item.live_version is None and item.newest_version is not None:
             note(f"{item.id} has no live version")
+    listed = {item.id for item in workflows}
+    for made in ask(addresses, origins.gather):
+        if made["state"] == "withdrawn" and made["id"] in listed:
+            note(one_line(f"{made['id']} is {origins.state_text(made)}"))
     if more:
         note(f"more: {again('--cursor', more)}")
 
@@ -238,7 +243,10 @@ def show_command(
             if refusal.code not in ("conflict", "no_such_route"):  # of a cluster that has no labels yet
                 raise
             return workflow, [], Use({}, ())
-        return workflow, label_lines(labels) + (release_lines(labels.running) if labels.running else []), use
+        lines = label_lines(labels) + (release_lines(labels.running) if labels.running else [])
+        if workflow.version == (workflow.live_version or workflow.newest_version):
+            lines += await origins.origin_lines(client, id, workflow.payload)
+        return workflow, lines, use
 
     if data:
         _print_way(ask(addresses, way), as_json=as_json)

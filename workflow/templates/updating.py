@@ -114,6 +114,9 @@ def _resolved(base: Tree, ours: Tree, theirs: Tree, choices: Mapping[str, Side])
         for choice, conflict in due:
             settled.setdefault(choice.key, choice)
             _give_way(ours, theirs, conflict)
+    for conflict in conflicts:
+        if not conflict.field and conflict.theirs is ABSENT and conflict.ours is not ABSENT:
+            _drop_bypass(tree, conflict.step, keeper=ours)
     found = settled | {choice.key: choice for choice, _ in left if choice.key not in settled}
     for key in choices.keys() - found.keys() - {ALL}:
         raise CannotUpdate(f"there is no conflict {key[:200]}; there are: {', '.join(found) or 'none'}")
@@ -169,14 +172,22 @@ def _take_step(ours: Tree, theirs: Tree, id: str, *, with_edges: bool) -> None:
         _take_key(steps, steps_of(theirs), id)
     ours["nodes"] = list(steps.values())
     if with_edges:
-        near = {end for key in edges_of(theirs) if id in (key.source, key.target) for end in key[:3:2]}
         _take_edges(ours, theirs, id, ("source", "target"))
-        # What the person has led around the step goes, or it would run twice.
-        fed = {key.target for key in edges_of(theirs) if key.source == id}
-        ours["edges"] = [
+        _drop_bypass(ours, id, keeper=theirs)
+
+
+def _drop_bypass(tree: Tree, id: str, *, keeper: Tree) -> None:
+    """Who removed the step has joined its neighbours. As it stays, these edges go: they would feed a step twice."""
+    kept = edges_of(keeper)
+    before, behind = (
+        {key.source for key in kept if key.target == id},
+        {key.target for key in kept if key.source == id},
+    )
+    if before and behind:
+        tree["edges"] = [
             edge
-            for key, edge in edges_of(ours).items()
-            if key in edges_of(theirs) or key.source not in near or key.target not in fed
+            for key, edge in edges_of(tree).items()
+            if key in kept or key.source not in before or key.target not in behind
         ]
 
 

@@ -32,12 +32,29 @@ from node.features.templates import render
 from node.features.templates.background import Keeping
 from node.features.templates.questions import Listed, RemoveCatalogue
 from node.features.templates.state import BUILT_IN
+from node.features.templates.using.api import (
+    get_workflow_template,
+    list_made_workflows,
+    try_template,
+    update_from_template,
+    use_template,
+)
+from node.features.templates.using.openapi import USING_SCHEMAS
 from node.rights import judge
 from node.rights.permissions import Permission
 
+# Routes, which are looked for here.
+__all__ = [
+    "get_workflow_template",
+    "list_made_workflows",
+    "try_template",
+    "update_from_template",
+    "use_template",
+]
+
 TAG: Final = "templates"
 TAG_ABOUT: Final = "Catalogues of ready workflows"
-SCHEMAS: Final[dict[str, Json]] = {**render.SCHEMAS}
+SCHEMAS: Final[dict[str, Json]] = {**render.SCHEMAS, **USING_SCHEMAS}
 
 part_bytes_max: Final = 32 * 1024 * 1024
 parts_max: Final = 12

@@ -1,0 +1,132 @@
+"""Answers to the parameters of a template: from `-p`, and from the person at a terminal."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import click
+import msgspec
+
+from cli import exits
+from cli.files import read_text
+from cli.options import Command
+from cli.output import json_text, note, one_line
+from cli.questions import ask
+from thaiyyal.templates import Answer
+from workflow.templates.parameters import AnswersInvalid, Parameter, checked, read_typed
+
+
+def parameter_option(command: Command) -> Command:
+    """`-p`: the texts as they were typed, by name."""
+    return click.option(
+        "--parameter",
+        "-p",
+        "typed",
+        metavar="NAME=VALUE",
+        multiple=True,
+        callback=_pairs,
+        help="An answer, read as its parameter wants it; may be repeated. @FILE: what the file has; @@: a plain @.",
+    )(command)
+
+
+def _pairs(context: click.Context, parameter: click.Parameter, values: Sequence[str]) -> dict[str, str]:
+    found = {}
+    for each in values:
+        name, equals, text = each.partition("=")
+        if not equals or not name:
+            raise click.BadParameter(
+                "write NAME=VALUE; `thaiyyal-node templates show TEMPLATE` lists the names"
+            )
+        if name in found:
+            raise click.BadParameter(f"{name} is given twice; write an array as JSON, or with commas")
+        is_file = text.startswith("@") and not text.startswith("@@")
+        found[name] = (
+            read_text(text[1:]).removesuffix("\n").removesuffix("\r") if is_file else text.removeprefix("@")
+        )
+    return found
+
+
+def can_ask(*, yes: bool, as_json: bool) -> bool:
+    """Is somebody there, who has not said otherwise?"""
+    return sys.stdin.isatty() and not yes and not as_json
+
+
+def parameters_in(template: Answer) -> list[Parameter]:
+    """Of what a node has answered."""
+    return msgspec.convert(template["parameters"], list[Parameter])
+
+
+def read_answers(parameters: list[Parameter], typed: Mapping[str, str]) -> dict[str, Any]:
+    """Ends the command for one that does not fit."""
+    by_name = {each.name: each for each in parameters}
+    values = {
+        name: read_typed(by_name[name], text) if name in by_name else text for name, text in typed.items()
+    }
+    try:
+        return checked(parameters, values)
+    except AnswersInvalid as error:
+        lines = [one_line(f"-p {name}: {text}") for name, text in error.problems.items()]
+        raise exits.Stop("\n".join(lines), exits.USAGE) from None
+
+
+def asked(addresses: list[str], parameters: Sequence[Parameter]) -> dict[str, Any]:
+    """One after the other. Who takes a default gives no answer: that place follows the template."""
+    answers = {}
+    for each in parameters:
+        value = _asked(each, _connections_for(addresses, each))
+        if value is not msgspec.UNSET and (each.connection or json_text(value) != _default_of(each)):
+            answers[each.name] = value
+    return answers
+
+
+def required_text(parameter: Parameter) -> str:
+    """What to type."""
+    example = "" if parameter.example is msgspec.UNSET else f", such as {_as_typed(parameter.example)}"
+    return one_line(f"-p {parameter.name}=…  {parameter.title}{example}")
+
+
+def _asked(parameter: Parameter, connections: list[str]) -> Any:
+    note(one_line(f"{parameter.title} ({parameter.name}). {parameter.description}".rstrip(". ")))
+    default = parameter.default
+    if parameter.connection:
+        for number, name in enumerate(connections, 1):
+            note(f"  {number}) {name}")
+        note(f"  {'or ' * bool(connections)}the name of a new connection")
+        if connections and default not in connections:
+            default = connections[0]
+    elif isinstance(choices := parameter.schema.get("enum"), list):
+        note(one_line(f"  one of: {', '.join(map(_as_typed, choices[:50]))}"))
+    elif parameter.example is not msgspec.UNSET:
+        note(one_line(f"  such as {_as_typed(parameter.example)}"))
+    offer = "" if default is msgspec.UNSET else f" [{one_line(_as_typed(default))[:200]}]"
+    while True:
+        text = click.prompt(f"  {parameter.name}{offer}", default="", show_default=False, err=True)
+        if not text and (offer or not parameter.required):
+            return default
+        numbered = {
+            str(number): name for number, name in enumerate(connections, 1) if text not in connections
+        }
+        try:
+            if text:
+                value = read_typed(parameter, numbered.get(text, text))
+                return checked([parameter], {parameter.name: value})[parameter.name]
+            note("  it needs an answer")
+        except AnswersInvalid as error:
+            note(one_line(f"  {next(iter(error.problems.values()))}"))
+
+
+def _connections_for(addresses: list[str], parameter: Parameter) -> list[str]:
+    if not parameter.connection:
+        return []
+    type = None if parameter.connection == "*" else parameter.connection
+    return [each.name for each in ask(addresses, lambda client: client.connections.list(type=type))]
+
+
+def _default_of(parameter: Parameter) -> str | None:
+    return None if parameter.default is msgspec.UNSET else json_text(parameter.default)
+
+
+def _as_typed(value: Any) -> str:
+    return value if isinstance(value, str) else json_text(value)

@@ -1,0 +1,81 @@
+"""What a workflow needs and the cluster lacks: made with the person at a terminal, or told."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Sequence
+from functools import partial
+
+import click
+
+from cli.output import note, one_line
+from cli.questions import ask
+from cli.templates.connections import make_connection
+from cli.templates.packages import add_packages, admin_line, may_add
+from cli.templates.showing import short_name
+from thaiyyal import Client
+from thaiyyal.templates import Answer
+
+
+def mend_packages(
+    addresses: list[str], template: Answer, lacks: Sequence[Answer], *, asks: bool, add: bool
+) -> bool:
+    """Whether none lacks afterwards. `add`: without being asked."""
+    names = [each["name"] for each in lacks if each["kind"] == "package"]
+    if not names:
+        return True
+    if not (add or asks) or not may_add(addresses):
+        return False
+    if not add:
+        note(one_line(f"It needs {', '.join(names)}: code that runs on every node, and sees connections."))
+        if not click.confirm(
+            f"Add {'it' if len(names) == 1 else 'them'}?", template["catalogue"] == "built-in", err=True
+        ):
+            return False
+    add_packages(addresses, template, names)
+    return True
+
+
+def mend_by_asking(addresses: list[str], lacks: Sequence[Answer]) -> None:
+    """Connections and secrets."""
+    wanted = [each for each in lacks if each["kind"] == "connection"]
+    had = {each.name for each in ask(addresses, lambda client: client.connections.list())} if wanted else ()
+    for each in wanted:
+        if each["name"] not in had:
+            make_connection(addresses, each["name"], each["type"])
+    for name in [each["name"] for each in lacks if each["kind"] == "secret"]:
+        label = one_line(f"The secret {name} (not shown; Enter: later)")
+        if value := click.prompt(label, "", hide_input=True, show_default=False, err=True):
+            ask(addresses, partial(_keep_secret, name, value))
+
+
+async def _keep_secret(name: str, value: str, client: Client) -> None:
+    await client.set_secret(name, value)
+
+
+def lack_lines(template: Answer, lacks: Iterable[Answer]) -> list[str]:
+    """Each with what mends it."""
+    return [one_line(f"- {each['why']}; {_advice(template, each)}") for each in lacks]
+
+
+def _advice(template: Answer, lack: Answer) -> str:
+    name = shlex.quote(lack["name"])
+    match lack["kind"]:
+        case "package":
+            return f"give --add-packages, or ask an admin of the cluster for: {admin_line(template)}"
+        case "secret":
+            return f"keep it with: thaiyyal-node secret set {name}"
+        case "workflow":
+            return f"make it with: thaiyyal-node templates use {template['catalogue']}/{name}"
+        case "python":
+            for file in template["python"]:
+                take = f"thaiyyal-node templates show {short_name(template)} --file {file} > {file}"
+                return f"read its code, and start the nodes with --load {file.removesuffix('.py')}: {take}"
+            return "start the nodes with --load and the module that has it"
+    naming = (
+        each["name"]
+        for each in template["parameters"]
+        if each.get("connection") in (lack["type"], "*") and each.get("default", lack["name"]) == lack["name"]
+    )
+    other = next((f"name another by -p {each}=NAME, or " for each in naming), "")
+    return f"{other}make it with: thaiyyal-node connections set {name} --type {lack['type'] or 'TYPE'}"

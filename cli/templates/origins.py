@@ -1,0 +1,54 @@
+"""What `workflows list`, `workflows show` and `doctor` say of the templates that workflows are made from."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+from cli.findings import Finding
+from cli.output import one_line, some
+from thaiyyal.client import ApiError, Client
+from thaiyyal.templates import Answer
+
+
+async def gather(client: Client) -> Sequence[Answer]:
+    """Who may not see them, or asks a node of an earlier release, is told nothing."""
+    with suppress(ApiError):
+        return await client.templates.origins()
+    return ()
+
+
+async def origin_lines(client: Client, workflow_id: str, payload: Any) -> list[str]:
+    """Of one workflow; none if it is made from no template."""
+    if isinstance(payload, dict) and "_template" in payload:
+        with suppress(ApiError):
+            return [one_line(state_text(await client.templates.origin(workflow_id)))]
+    return []
+
+
+def state_text(made: Answer) -> str:
+    """Follows `ID is`."""
+    origin = made["origin"]
+    text = f"made from {origin['catalogue']}/{origin['name']} {origin['version']}"
+    match made["state"]:
+        case "withdrawn":
+            return f"{text}, which is withdrawn: {made['withdrawn']}"
+        case "newer":
+            return (
+                f"{text}; there is {made['newest']['version']}: thaiyyal-node templates update {made['id']}"
+            )
+        case "gone":
+            return f"{text}, which no catalogue here has"
+    return text
+
+
+def findings(made: Sequence[Answer]) -> list[Finding]:
+    """One, if a template of a workflow is withdrawn."""
+    withdrawn = [each for each in made if each["state"] == "withdrawn"]
+    if not withdrawn:
+        return []
+    others = f" (also {some(each['id'] for each in withdrawn[1:])})" if withdrawn[1:] else ""
+    text = one_line(f"{withdrawn[0]['id']} is {state_text(withdrawn[0])}{others}")
+    advice = "`thaiyyal-node templates update` lists them. Replace each, or mend it and take `_template` out of it."
+    return [Finding("templates", "warn", text, advice)]

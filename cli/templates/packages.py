@@ -1,0 +1,105 @@
+"""The packages that a template needs, and `templates add-packages`.
+
+The project's own come with this program, others from `packages/` of the catalogue. No index is asked for the package
+itself: its name is only read from a step's type, and whatever has that name there may be a stranger's.
+"""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from collections.abc import Sequence
+from contextlib import aclosing
+from functools import partial
+from pathlib import Path
+from typing import Any, cast
+
+import click
+
+from cli import exits
+from cli.held import held_options
+from cli.options import node_option
+from cli.output import note, one_line
+from cli.package_adding import add_package
+from cli.questions import ask
+from cli.templates.own_wheels import own_wheel
+from cli.templates.showing import fetched, full_name, short_name, template_argument
+from thaiyyal import Client
+from thaiyyal.templates import Answer
+
+
+@click.command("add-packages")
+@template_argument
+@held_options
+@node_option
+def add_packages_command(name: str, addresses: list[str]) -> None:
+    """Add the packages that a template needs, and the cluster lacks. For admins of the cluster.
+
+    A package is code that sees the connections of every tenant that uses it: add only what you trust.
+    """
+    template = fetched(addresses, name)
+    pins = [each.pin for each in ask(addresses, lambda client: client.packages.list())]
+    had = {*pins, *(each.partition("==")[0] for each in pins)}
+    lacking = [each for each in template["needs"]["packages"] if each not in had]
+    add_packages(addresses, template, lacking)
+    if not lacking:
+        note(f"the cluster has all packages that {short_name(template)} needs")
+
+
+def may_add(addresses: list[str]) -> bool:
+    """By the caller's role and rules."""
+    return "cluster:admin" in ask(addresses, lambda client: client.access.whoami())["permissions"]
+
+
+def admin_line(template: Answer) -> str:
+    """For who may not."""
+    return f"thaiyyal-node templates add-packages {full_name(template)}"
+
+
+def add_packages(addresses: list[str], template: Answer, packages: Sequence[str]) -> None:
+    """Each is NAME or NAME==VERSION. Ends the command for one that is not to be had."""
+    with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
+        for package in packages:
+            if wheel := own_wheel(package, Path(scratch)):
+                added = add_package(addresses, str(wheel))
+            else:
+                folder = Path(tempfile.mkdtemp(dir=scratch))
+                lock = ask(addresses, partial(_download, template["catalogue"], package, folder))
+                added = add_package(addresses, package, folders=[folder], lock=lock, no_index=True)
+            note(f"{added.pin} is added")
+            for node, reason in added.lacking.items():
+                note(one_line(f"warning: {node} lacks it: {reason}"))
+
+
+async def _download(catalogue: str, package: str, folder: Path, client: Client) -> Path | None:
+    """Its wheels and those of its libraries, into the folder; gives their lock."""
+    from cli.package_index import read_lock
+
+    name = package.partition("==")[0]
+    files = [each["file"] for each in await client.templates.package_files(catalogue)]
+    files = [each for each in files if re.fullmatch(r"\w[\w.+!-]*", each)]
+    wheels = [each for each in files if each.endswith(".whl")]
+    if not any(re.sub(r"[_.]+", "-", each.partition("-")[0]).lower() == name for each in wheels):
+        text = f"the catalogue {catalogue} has no wheel of {package}; an admin who knows where it comes from adds it"
+        raise exits.Stop(one_line(f"{text}: thaiyyal-node packages add {package}"), exits.NOT_OK)
+
+    async def fetch(file: str) -> Path:
+        with (folder / file).open("wb") as written:
+            async with aclosing(cast(Any, client.templates.package_file(catalogue, file))) as parts:
+                async for part in parts:
+                    written.write(part)
+        return folder / file
+
+    locks = [each for each in (f"pylock.{name}.toml", "pylock.toml") if each in files]
+    lock = await fetch(locks[0]) if locks else None
+    try:
+        locked = (
+            {each.file for each in read_lock(lock.read_text("utf-8-sig"), folder)} if lock else set(wheels)
+        )
+    except ValueError as error:
+        raise exits.Stop(
+            one_line(f"packages/{locks[0]} of {catalogue} is no lock: {error}"), exits.NOT_OK
+        ) from None
+    for file in sorted(locked.intersection(wheels)):
+        await fetch(file)
+    return lock

@@ -1,0 +1,290 @@
+"""`templates use`: a wizard at a terminal, and elsewhere the same by options."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Unpack
+
+import click
+
+from cli import exits
+from cli.held import held_options
+from cli.options import json_option, node_option
+from cli.output import note, one_line, print_json, value_text
+from cli.questions import ask
+from cli.templates.answers import asked, can_ask, parameter_option, parameters_in, read_answers, required_text
+from cli.templates.lacks import lack_lines, mend_by_asking, mend_packages
+from cli.templates.results import schedule_line, tell_how_to_run, write_workflow
+from cli.templates.showing import fetched, full_name, short_name, template_argument
+from cli.templates.trying import outcome_lines, trial
+from thaiyyal.client import ApiError
+from thaiyyal.templates import Answer, Making
+
+_depth_max = 10  # of templates that call templates
+
+
+@dataclass(frozen=True, slots=True)
+class Wishes:
+    """What holds for a template and for those that it calls. `asks`: somebody is there to be asked."""
+
+    addresses: list[str]
+    asks: bool
+    add_packages: bool
+    despite_lacks: bool
+    tries: bool
+
+
+@click.command("use")
+@template_argument
+@click.option("--id", "workflow_id", help="Of the workflow.  [default: the template's name]")
+@parameter_option
+@click.option(
+    "--output",
+    metavar="FILE",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Write the workflow there, for Git or to be signed; the cluster is not changed.",
+)
+@click.option("--add-packages", is_flag=True, help="Add the packages that lack, without being asked.")
+@click.option("--schedule/--no-schedule", default=None, help="Set up what the template suggests to start it.")
+@click.option("--replace", is_flag=True, help="Also if a workflow has this id, or the file is there.")
+@click.option("--despite-lacks", is_flag=True, help="Also while connections, secrets or workflows lack.")
+@click.option("--no-try", is_flag=True, help="Without a trial on its samples.")
+@click.option("--yes", "-y", is_flag=True, help="Ask nothing: as without a terminal.")
+@held_options
+@node_option
+@json_option
+def use_command(
+    name: str,
+    workflow_id: str | None,
+    typed: dict[str, str],
+    output: Path | None,
+    add_packages: bool,
+    schedule: bool | None,
+    replace: bool,
+    despite_lacks: bool,
+    no_try: bool,
+    yes: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Make a workflow from a template, try it and register it.
+
+    At a terminal it asks for what -p does not say, and makes what lacks. Elsewhere it says what lacks, with exit
+    status 1. Workflows that it calls are made too: -p OTHER.NAME=VALUE answers for them.
+    """
+    if output is not None and output.exists() and not replace:
+        raise exits.Stop(f"{output} is there: give --replace, or another file", exits.USAGE)
+    wishes = Wishes(addresses, can_ask(yes=yes, as_json=as_json), add_packages, despite_lacks, not no_try)
+    template = fetched(addresses, name)
+    use = Use(wishes, template, workflow_id or template["name"], typed)
+    made = use.written(output) if output is not None else use.registered(replace=replace)
+    if output is not None:
+        note(one_line(f"register it: thaiyyal-node workflows register {output} --id {use.id}"))
+    elif not as_json:
+        click.echo(f"{use.id} version {made['registered']['version']}")
+    if as_json:
+        print_json(made)
+    if output is None:
+        tell_how_to_run(made["registered"], made["workflow"])
+    if made["schedule"]:
+        _start(wishes, use.id, made["schedule"], False if output is not None else schedule)
+
+
+class Use:
+    """Of one template. Its methods end the command where it cannot go on. `callers`: the ids of the workflows that are
+    being made, and call this one."""
+
+    def __init__(
+        self,
+        wishes: Wishes,
+        template: Answer,
+        id: str,
+        typed: Mapping[str, str],
+        callers: Sequence[str] = (),
+    ) -> None:
+        if template["withdrawn"]:
+            text = f"{short_name(template)} is withdrawn: {template['withdrawn']}"
+            raise exits.Stop(one_line(f"{text}. Take another: thaiyyal-node templates search"), exits.REFUSED)
+        self.id = id
+        self._wishes, self._template, self._callers = wishes, template, callers
+        self._parameters = parameters_in(template)
+        self._for_others = {name: text for name, text in typed.items() if "." in name}
+        for name in self._for_others.keys() if not callers else ():
+            if name.partition(".")[0] not in template["needs"]["workflows"]:
+                raise exits.Stop(one_line(f"-p {name}: the template calls no such workflow"), exits.USAGE)
+        self._answers = read_answers(
+            self._parameters, {name: each for name, each in typed.items() if "." not in name}
+        )
+
+    def written(self, path: Path) -> Answer:
+        """Into a file. What lacks is only told: it may be for another cluster."""
+        self._ask_parameters()
+        plan = self._call(dry_run=True)
+        self._check_whole(plan, [])
+        self._try()
+        write_workflow(path, plan["workflow"])
+        note(one_line(f"{path} is written"))
+        if plan["lacks"]:
+            note("\n".join(["in this cluster it lacks:", *lack_lines(self._template, plan["lacks"])]))
+        return plan
+
+    def registered(self, *, replace: bool = False) -> Answer:
+        """With the workflows that it calls."""
+        wishes = self._wishes
+        if wishes.asks:
+            note(one_line(f"{short_name(self._template)}: {self._template['title']}"))
+        plan = self._call(dry_run=True)
+        while plan["existing_version"] is not None and not replace:
+            self._choose_id()
+            plan = self._call(dry_run=True)
+        replaced = plan["existing_version"] or 0
+        if not wishes.asks:  # before a package is added for nothing
+            self._check_whole(plan, plan["lacks"] if plan["unanswered"] else [])
+        has_packages = mend_packages(
+            wishes.addresses, self._template, plan["lacks"], asks=wishes.asks, add=wishes.add_packages
+        )
+        if not has_packages:
+            self._stop(plan["lacks"], [])
+        self._ask_parameters()
+        plan = self._call(dry_run=True)
+        if wishes.asks and plan["lacks"]:
+            mend_by_asking(wishes.addresses, plan["lacks"])
+            plan = self._call(dry_run=True)
+        called = called_templates(wishes, self._template, plan["lacks"])
+        left = [each for each in plan["lacks"] if each["kind"] != "workflow" or each["name"] not in called]
+        self._check_whole(plan, [] if self._goes_despite(left) else left)
+        self._try()
+        for name, template in called.items():
+            if name not in self._callers and len(self._callers) < _depth_max:
+                make_called(wishes, template, self._answers, self._for_others, (*self._callers, self.id))
+        is_in_circle = any(name in self._callers for name in called)
+        return {**plan, **self._call(if_version=replaced, despite_lacks=bool(left) or is_in_circle)}
+
+    def _call(self, **how: Unpack[Making]) -> Answer:
+        name = full_name(self._template)
+        how["answers"], how["hash"] = self._answers, self._template["hash"]
+        try:
+            return ask(
+                self._wishes.addresses, lambda client: client.templates.use(name, workflow_id=self.id, **how)
+            )
+        except ApiError as refusal:
+            if refusal.code == "unsigned":
+                refusal.what_to_do = (
+                    "Write it with --output FILE, sign that, and register it with --signature."
+                )
+            raise
+
+    def _choose_id(self) -> None:
+        if not self._wishes.asks:
+            raise exits.Stop(
+                f"a workflow {self.id} is registered. Give another --id, or --replace; to bring it up to its template: "
+                f"thaiyyal-node templates update {self.id}",
+                exits.REFUSED,
+            )
+        self.id = click.prompt(f"A workflow {self.id} is registered. Another id", err=True).strip()
+
+    def _ask_parameters(self) -> None:
+        if self._wishes.asks:
+            open = [each for each in self._parameters if each.name not in self._answers]
+            self._answers |= asked(self._wishes.addresses, open)
+
+    def _goes_despite(self, lacks: Sequence[Answer]) -> bool:
+        if not lacks or self._wishes.despite_lacks or self._wishes.asks:
+            for line in lack_lines(self._template, lacks):
+                note(line)
+        if not lacks or self._wishes.despite_lacks:
+            return True
+        if self._wishes.asks and not click.confirm(
+            "Register it all the same? It fails until then.", err=True
+        ):
+            raise exits.Stop("nothing was registered", exits.NOT_OK)
+        return self._wishes.asks
+
+    def _check_whole(self, plan: Answer, lacks: Sequence[Answer]) -> None:
+        if plan["unanswered"] or lacks:
+            self._stop(lacks, plan["unanswered"])
+
+    def _stop(self, lacks: Sequence[Answer], unanswered: Sequence[str]) -> None:
+        prefix = f"{self._template['name']}." * bool(self._callers)
+        wanted = [required_text(each) for each in self._parameters if each.name in unanswered]
+        lines = [f"- an answer: {each.replace('-p ', f'-p {prefix}', 1)}" for each in wanted]
+        coming = ("workflow", "package") if self._wishes.add_packages and unanswered else ("workflow",)
+        told = [each for each in lacks if each["kind"] not in coming] or lacks
+        lines += lack_lines(self._template, told)
+        raise exits.Stop("\n".join([f"{self.id} is not made yet, as it lacks:", *lines]), exits.NOT_OK)
+
+    def _try(self) -> None:
+        """Samples expect the template's own values: that answers change a result, or the way, stops nobody."""
+        for sample in self._template["samples"] if self._wishes.tries else ():
+            try:
+                outcome = trial(
+                    self._wishes.addresses, self._template, sample, self._answers, asks_others=False
+                )
+            except ApiError as refusal:
+                if refusal.status != 403:
+                    raise
+                note(one_line(f"it is not tried: {refusal.detail}"))
+                return
+            code = (outcome["error"] or {}).get("code")
+            is_by_answers = bool(self._answers) and code in (None, "sample_missing")
+            for line in outcome_lines(outcome) if not outcome["passed"] else [f"sample {sample}: passed"]:
+                note(one_line(line))
+            if not outcome["passed"] and is_by_answers:
+                note("  the sample is for the template's own values, not for your answers")
+            elif not outcome["passed"] and not (self._wishes.asks and click.confirm("Go on?", err=True)):
+                raise exits.Stop("its trial has failed: correct the answers, or give --no-try", exits.NOT_OK)
+
+
+def called_templates(wishes: Wishes, template: Answer, lacks: Sequence[Answer]) -> dict[str, Answer]:
+    """Of the workflows that lack, those that its catalogue has, by name."""
+    found = {}
+    for name in [each["name"] for each in lacks if each["kind"] == "workflow"]:
+        try:
+            found[name] = fetched(wishes.addresses, f"{template['catalogue']}/{name}")
+        except ApiError as refusal:
+            if refusal.status != 404:
+                raise
+    return found
+
+
+def make_called(
+    wishes: Wishes,
+    template: Answer,
+    answers: Mapping[str, Any],
+    typed: Mapping[str, str],
+    callers: Sequence[str],
+) -> None:
+    """Under its own name. It gets the `answers` for parameters of the same names, and what is `typed` for it."""
+    name, own = template["name"], {each["name"] for each in template["parameters"]}
+    same = {
+        key: each if isinstance(each, str) else value_text(each, width=1 << 20)
+        for key, each in answers.items()
+    }
+    texts = {key: each for key, each in same.items() if key in own}
+    texts |= {key.removeprefix(f"{name}."): each for key, each in typed.items()}
+    note(one_line(f"{callers[-1]} calls {name}"))
+    use = Use(wishes, template, name, texts, callers)
+    try:
+        ask(wishes.addresses, lambda client: client.get_workflow(name))
+    except ApiError as refusal:  # else another one that is called has brought it
+        if refusal.status != 404:
+            raise
+        note(f"{name} version {use.registered()['registered']['version']} is registered")
+
+
+def _start(wishes: Wishes, id: str, schedule: Answer, is_wanted: bool | None) -> None:
+    if is_wanted is None and wishes.asks:
+        is_wanted = click.confirm(
+            one_line(f"Have it started by {value_text(schedule.get('when'))}?"), err=True
+        )
+    if not is_wanted:
+        note(f"have it started: {schedule_line(id, schedule)}")
+        return
+    try:
+        ask(wishes.addresses, lambda client: client.schedules.put(id, schedule, if_revision=0))
+    except ApiError:
+        note(f"{id} is registered, and its schedule is not made: {schedule_line(id, schedule)}")
+        raise
+    note(f"its schedule is made: thaiyyal-node schedules show {id}")
