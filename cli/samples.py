@@ -69,7 +69,7 @@ def print_verdict(verdict: Verdict) -> None:
         console.print(plain_table(("STEP", "FROM", "PORT", "RESULT"), rows))
     if verdict.steps_total > len(rows):
         note(f"{verdict.steps_total - len(rows)} more; --json has them")
-    if verdict.unused:
+    if verdict.unused and verdict.status == "completed":
         note(one_line(f"the sample has results of steps that were not reached: {some(verdict.unused)}"))
     if verdict.status == "completed":
         click.echo(f"result    {one_line(value_text(verdict.final_output, width=1000))}")

@@ -106,12 +106,13 @@ def questions() -> list[Kind]:
     from node.cluster import packages
     from node.cluster.payloads import questions as marked
     from node.cluster.questions import Change, Question
+    from node.sampling import questions as sampled
 
     common = [
         kind
-        for module in (shared, marked)
+        for module in (shared, marked, sampled)
         for kind in vars(module).values()
-        if getattr(kind, "__module__", "") == module.__name__
+        if getattr(kind, "__module__", "") == module.__name__ and issubclass(kind, Question | Change)
     ]
     common += [packages.PackageRevisions, packages.GetPackage]
     return common + [kind for feature in features() for kind in feature.made("questions", Question, Change)]

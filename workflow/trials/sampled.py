@@ -107,11 +107,15 @@ def _entry(step: Step, state: RunState) -> tuple[Value, bool]:
     for number in path if entry is not _NO_ENTRY else ():
         if has(entry, EACH):
             entry = entry[EACH]
+        elif entry is None:
+            raise _missing(step, f"for item {number} of its loop: {place} is null")
         elif number < len(entry):
             entry = entry[number]
         else:
             raise _missing(step, f"for item {number} of its loop: the list at {place} has only {len(entry)}")
         place += f"[{number}]"
+    if entry is None and step.type == ASKED:
+        raise _missing(step, f"that it has come to: {place} is null")
     if not has(entry, ATTEMPTS):
         return entry, False
     entries = entry[ATTEMPTS]

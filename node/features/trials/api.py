@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import suppress
 from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from msgspec.structs import replace
 
 from node.api.bodies import InputsObject, ShortText, WorkflowId, WorkflowObject
@@ -24,24 +22,24 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.short_ids import execution_id_of, whole_id
-from node.caller import acting_as, current_caller
+from node.caller import acting_as
 from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL, StartRequest
 from node.errors import AgreementNeeded, Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
 from node.features.trials.background import Computers
+from node.features.trials.installed import PythonSteps, packages_for
 from node.features.trials.marking import marks_of_trial
-from node.features.trials.messages import Answered, Derived, Job, Refused, RunOutline, Want
+from node.features.trials.messages import Answered, Derived, Job, RunOutline, Want
 from node.features.trials.openapi import SCHEMAS as SCHEMAS
 from node.features.trials.questions import GetValues, Values
 from node.features.trials.render import trial_object
 from node.rights.judge import SOME
 from node.rights.permissions import Permission
+from node.sampling.trying import reading, try_sample, verdict_of, verdict_reply
 from node.telemetry.trace_ids import current_trace
 from node.values.class_keys import ClassKeys
 from node.values.marked import Lock
 from workflow.level2.plan import LOOP_DEPTH_MAX
 from workflow.messages import Marks
-from workflow.packages.data import code_fields
-from workflow.packages.described import Package, Schema
 from workflow.payload import steps_max
 
 TAG: Final = "trials"
@@ -53,8 +51,10 @@ executions_max: Final = 10
 text_chars_max: Final = 100_000
 wait_s_max: Final = 300.0
 
-_NAME: Final = re.compile(rb':\s{0,100}"([a-z][a-z0-9_.-]{0,127})"')
 _PLACE: Final = re.compile(r"\b(?:nodes|edges)\[\d+\]")
+_WAIT: Final = query(
+    "wait_s", {"type": "number", "minimum": 0, "maximum": wait_s_max}, "Wait so long for its end."
+)
 _LOOKS: Final = (400, 404, 408, 413, 415, 422, 429, 503)
 
 ExecutionId = Annotated[str, Meta(min_length=1, max_length=100)]
@@ -99,6 +99,21 @@ class TrialBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     idempotency_key: ShortText | None = None
     wait_s: Annotated[float, Meta(ge=0, le=wait_s_max)] = 0.0
     draft_of: WorkflowId | None = None
+
+
+class SampleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`POST /v1/trials:sample`."""
+
+    workflow: WorkflowObject
+    sample: Annotated[
+        Raw,
+        Meta(
+            description="{inputs, results, expect}: `results` has what steps with an effect would give, by their ids.",
+            extra_json_schema={"type": "object"},
+        ),
+    ]
+    idempotency_key: ShortText | None = None
+    wait_s: Annotated[float, Meta(ge=0, le=wait_s_max)] = 30.0
 
 
 @Route(
@@ -217,9 +232,7 @@ async def start_trial(call: Call) -> AnyReply:
     "getTrial",
     Permission.READ,
     {200: "Trial"},
-    parameters=(
-        query("wait_s", {"type": "number", "minimum": 0, "maximum": wait_s_max}, "Wait so long for its end."),
-    ),
+    parameters=(_WAIT,),
     problems=(400, 404, 503),
     thing=FOUND,
 )
@@ -230,6 +243,43 @@ async def get_trial(call: Call) -> AnyReply:
     if TRIAL_TAG not in view.tags:
         raise NotFound(f"execution {view.id} is no trial; GET /v1/executions/{view.id} has its results")
     return Reply(as_json(trial_object(view)))
+
+
+@Route(
+    "POST /v1/trials:sample",
+    "trySample",
+    Permission.START,
+    {200: "SampleVerdict", 202: "SampleVerdict"},
+    body=SampleBody,
+    problems=(*ADDITIONS, 404),
+    thing=FOUND,
+)
+async def start_on_sample(call: Call) -> AnyReply:
+    """Run a whole workflow on a sample, which answers for all steps with an effect: nothing is sent.
+
+    It is an execution of a workflow that is sent along, and judged as one. 202: it has not ended within `wait_s`.
+    """
+    with suppress(AgreementNeeded):  # that is said when the trial is known to be in order
+        await call.check_sent_along()
+    fields = await call.read(SampleBody)
+    key = key_as_sent(call, fields.idempotency_key)
+    workflow, sample = bytes(fields.workflow), bytes(fields.sample)
+    return verdict_reply(await try_sample(call, workflow, sample, wait_s=fields.wait_s, key=key))
+
+
+@Route(
+    "GET /v1/trials/{id}/verdict",
+    "getSampleVerdict",
+    Permission.READ,
+    {200: "SampleVerdict", 202: "SampleVerdict"},
+    parameters=(_WAIT,),
+    problems=(400, 404, 409, 429, 503),
+    thing=FOUND,
+)
+async def get_verdict(call: Call) -> AnyReply:
+    """What a trial on a sample has come to: each step's value, the way, and how it differs from what was expected."""
+    wait_s = call.query().number("wait_s")
+    return verdict_reply(await verdict_of(call, await execution_id_of(call), wait_s=wait_s))
 
 
 async def _computed(
@@ -249,7 +299,7 @@ async def _computed(
         )
 
     named = [fields.execution] if isinstance(fields.execution, str) else fields.execution or []
-    with _reading(call):
+    with reading(call):
         job = Job(
             workflow=bytes(fields.workflow),
             step=fields.step,
@@ -258,26 +308,14 @@ async def _computed(
             inputs=None
             if fields.inputs is UNSET or bytes(fields.inputs) == b"null"
             else bytes(fields.inputs),
-            own=call.server.own(_PythonSteps).effects(call),
-            with_code=call.server.own(_PythonSteps).with_code(call),
-            packages=await _packages_for(call, bytes(fields.workflow)),
+            own=call.server.own(PythonSteps).effects(call),
+            with_code=call.server.own(PythonSteps).with_code(call),
+            packages=await packages_for(call, bytes(fields.workflow)),
             **task,
         )
-        who = f"{call.caller.tenant} {call.caller.subject}"
-        ending = await call.node.part(Computers).carry_out(job, fetch, who=who)
-    if isinstance(ending, Refused):
-        problems = [Problem(path, message) for path, message in ending.problems]
-        raise ApiError(ending.code, ending.message, problems=problems)
+        ending = await call.node.part(Computers).ending_of(call, job, fetch)
     assert isinstance(ending, kind)
     return ending, job.runs
-
-
-@contextmanager
-def _reading(call: Call) -> Iterator[None]:
-    """Whoever takes values of an execution reads it, whatever they go on to do."""
-    caller = current_caller() or call.caller
-    with acting_as(replace(caller, asks=Permission.READ.value) if caller.asks else caller):
-        yield
 
 
 async def _outline(call: Call, given: str, *, is_copied: bool) -> RunOutline:
@@ -296,46 +334,6 @@ async def _outline(call: Call, given: str, *, is_copied: bool) -> RunOutline:
         found.marks,
         found.row,
     )
-
-
-async def _packages_for(call: Call, workflow: bytes) -> list[Package]:
-    """Each with the steps whose names stand anywhere in the text, which is not parsed in this process."""
-    shelf = await call.node.catalog.shelf()
-    words = (
-        await asyncio.to_thread(lambda: {each[1] for each in _NAME.finditer(workflow)}) if shelf else set()
-    )
-    return [
-        Package(
-            name=package.name,
-            version=package.version,
-            steps={name: each for name, each in package.steps.items() if name.encode() in words},
-        )
-        for package in shelf.values()
-    ]
-
-
-class _PythonSteps:
-    """They are loaded when the node starts."""
-
-    def __init__(self) -> None:
-        self._effects: dict[str, str] | None = None
-        self._with_code: dict[str, Schema] | None = None
-
-    def with_code(self, call: Call) -> dict[str, Schema]:
-        if self._with_code is None:
-            self._with_code = {
-                each["name"]: each["schema"]
-                for each in call.node.step_types()
-                if code_fields(each.get("schema", {}))
-            }
-        return self._with_code
-
-    def effects(self, call: Call) -> dict[str, str]:
-        if self._effects is None:
-            self._effects = {
-                each["name"]: each["effect"] for each in call.node.step_types() if each.get("user")
-            }
-        return self._effects
 
 
 async def _digest(call: Call, fields: TrialBody, marks: Marks | None) -> bytes:

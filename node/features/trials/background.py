@@ -12,17 +12,24 @@ from typing import Final, Self
 import msgspec
 
 from node import piped
-from node.cluster.background import Around, Part
-from node.errors import Overloaded, TooLarge, Unavailable
+from node.api.problems import ApiError
+from node.api.server import Call
+from node.cluster.background import Around
+from node.errors import Overloaded, Problem, TooLarge, Unavailable
+from node.features.trials.installed import PythonSteps, packages_for
 from node.features.trials.messages import (
+    Derived,
     Ending,
     FromProcess,
     Job,
+    Refused,
+    SampleJob,
     Want,
     message_bytes_max,
 )
 from node.features.trials.questions import Values
 from node.framing import framed
+from node.sampling.trying import Deriver
 
 log = logging.getLogger(__name__)
 
@@ -46,7 +53,7 @@ class _Lost(Exception):
     """A process has ended before its answer."""
 
 
-class Computers(Part):
+class Computers(Deriver):
     """Owner of the processes, and of the turns at them."""
 
     @classmethod
@@ -61,7 +68,30 @@ class Computers(Part):
         self._works: set[asyncio.Task[Ending]] = set()
         self._was_used = False
 
-    async def carry_out(self, job: Job, fetch: Fetch, *, who: str) -> Ending:
+    async def on_sample(self, call: Call, workflow: bytes, sample: bytes) -> tuple[bytes, bytes]:
+        """See Deriver."""
+        own = call.server.own(PythonSteps)
+        job = SampleJob(
+            workflow=workflow,
+            sample=sample,
+            own=own.effects(call),
+            connected=own.connected(call),
+            packages=await packages_for(call, workflow),
+            with_code=own.with_code(call),
+        )
+        ending = await self.ending_of(call, job, _no_values)
+        assert isinstance(ending, Derived)
+        return ending.definition, ending.inputs
+
+    async def ending_of(self, call: Call, job: Job | SampleJob, fetch: Fetch) -> Ending:
+        """As `carry_out`, in the turn of the caller. Raises ApiError for one that is refused."""
+        ending = await self.carry_out(job, fetch, who=f"{call.caller.tenant} {call.caller.subject}")
+        if isinstance(ending, Refused):
+            problems = [Problem(path, message) for path, message in ending.problems]
+            raise ApiError(ending.code, ending.message, problems=problems)
+        return ending
+
+    async def carry_out(self, job: Job | SampleJob, fetch: Fetch, *, who: str) -> Ending:
         """Raises Overloaded, Unavailable, TooLarge, and what `fetch` raises."""
         wait = "wait to be computed at this node; ask again in a moment"
         if self._jobs.get(who, 0) >= jobs_of_caller_max:
@@ -87,7 +117,7 @@ class Computers(Part):
         if not work.cancelled():
             work.exception()  # whoever asked has it, or has gone
 
-    async def _take_turn(self, job: Job, fetch: Fetch) -> Ending:
+    async def _take_turn(self, job: Job | SampleJob, fetch: Fetch) -> Ending:
         self._was_used = True
         self._idle = [process for process in self._idle if process.returncode is None]
         if self._idle:
@@ -101,7 +131,9 @@ class Computers(Part):
             )
             raise Unavailable(text) from None
 
-    async def _compute(self, process: asyncio.subprocess.Process, job: Job, fetch: Fetch) -> Ending:
+    async def _compute(
+        self, process: asyncio.subprocess.Process, job: Job | SampleJob, fetch: Fetch
+    ) -> Ending:
         try:
             ending = await _converse(process, job, fetch)
         except BaseException:
@@ -127,11 +159,15 @@ class Computers(Part):
             await piped.end(self._idle.pop())
 
 
+async def _no_values(want: Want) -> Values:
+    raise AssertionError("a sample takes no values of executions")
+
+
 async def _started() -> asyncio.subprocess.Process:
     return await piped.started("node.features.trials.computing")
 
 
-async def _converse(process: asyncio.subprocess.Process, job: Job, fetch: Fetch) -> Ending:
+async def _converse(process: asyncio.subprocess.Process, job: Job | SampleJob, fetch: Fetch) -> Ending:
     data, fetched = framed(job), 0
     while True:
         try:

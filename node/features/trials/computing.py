@@ -15,8 +15,9 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -28,6 +29,7 @@ from node.features.trials.messages import (
     Job,
     Ready,
     Refused,
+    SampleJob,
     Want,
 )
 from node.features.trials.questions import Values
@@ -35,6 +37,7 @@ from node.framing import read_from_node, write_to_node
 from thaiyyal.host.limits import confine
 from workflow import codec
 from workflow.definition import LoadError
+from workflow.node_labels import stand_in
 from workflow.packages.described import StepDescribed
 from workflow.packages.pins import chosen_for
 from workflow.packages.steps import step_type_of, step_types_of
@@ -45,8 +48,8 @@ from workflow.trials.drawing import Drawing, object_of, tree_of
 from workflow.trials.given import TRIAL
 from workflow.trials.marks import drawn_marks
 from workflow.trials.runs import Fetched, Run, Wanted
-
-T = TypeVar("T")
+from workflow.trials.samples import read_sample
+from workflow.trials.sampling import on_sample
 
 memory_bytes_max: Final = 1024**3
 piece_s_max: Final = 0.5
@@ -79,8 +82,10 @@ def _interrupt(*_: object) -> None:
     raise TooMuchWork
 
 
-def _carry_out(job: Job, ask: Callable[[Want], Values]) -> Ending:
+def _carry_out(job: Job | SampleJob, ask: Callable[[Want], Values]) -> Ending:
     try:
+        if isinstance(job, SampleJob):
+            return _on_sample(job)
         asked = _asked(job, ask)
         if job.step is not None and job.step not in asked.drawing.steps:
             near = difflib.get_close_matches(job.step, asked.drawing.steps, n=1)
@@ -106,6 +111,19 @@ def _carry_out(job: Job, ask: Callable[[Want], Values]) -> Ending:
         return Refused("too_large", f"the values of this trial cannot be passed on: {error}")
     except (TooMuchWork, MemoryError, RecursionError):
         return Refused("too_large", "the drawing and its values are too much to be computed with here")
+
+
+def _on_sample(job: SampleJob) -> Derived:
+    own = {name: stand_in(name, effect) for name, effect in job.own.items()}
+    for name, schema in job.with_code.items():
+        own[name] = replace(
+            step_type_of("", name, StepDescribed(schema=schema)), effect=job.own.get(name, "write")
+        )
+    own |= {name: replace(own[name], effect="write") for name in job.connected}
+    sample = read_sample(object_of(job.sample, "sample"))
+    trial = on_sample(tree_of(job.workflow), sample, own, {each.pin: each for each in job.packages})
+    definition = json.dumps(trial.definition, separators=(",", ":")).encode()
+    return Derived(definition, codec.encode(trial.inputs), {}, None)
 
 
 def _asked(job: Job, ask: Callable[[Want], Values]) -> Asked:
@@ -165,13 +183,9 @@ def _shown(job: Job, asked: Asked) -> dict[str, Any]:
     return {"value": plain(found.value), "cut": found.is_cut}
 
 
-def _read(kind: type[T]) -> T:
-    return msgspec.msgpack.decode(read_from_node(), type=kind)
-
-
 def _ask(want: Want) -> Values:
     write_to_node(want)
-    return _read(Values)
+    return msgspec.msgpack.decode(read_from_node(), type=Values)
 
 
 def main() -> None:
@@ -182,7 +196,7 @@ def main() -> None:
     signal.signal(signal.SIGPROF, _interrupt)
     write_to_node(Ready())
     while True:
-        write_to_node(_carry_out(_read(Job), _ask))
+        write_to_node(_carry_out(msgspec.msgpack.decode(read_from_node(), type=Job | SampleJob), _ask))
 
 
 if __name__ == "__main__":

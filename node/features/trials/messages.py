@@ -23,7 +23,7 @@ class RunOutline(Struct, frozen=True):
     row: bytes = b""
 
 
-class Job(Struct, frozen=True, kw_only=True):
+class Job(Struct, frozen=True, kw_only=True, tag=True):
     """`workflow` and `inputs` are JSON as it was sent. `own`: the effect of each Python step."""
 
     task: Literal["look", "expression", "template", "step", "up_to", "to_end"]
@@ -38,6 +38,17 @@ class Job(Struct, frozen=True, kw_only=True):
     send: tuple[str, ...] = ()
     packages: list[Package] = []  # those whose steps it may have, as `Packages` orders them
     with_code: dict[str, Schema] = {}  # of the data of those in `own` that have Code
+
+
+class SampleJob(Struct, frozen=True, kw_only=True, tag=True):
+    """It ends with `Derived`, or is refused. As `Job`; `connected`: those of `own` that take a connection."""
+
+    workflow: bytes
+    sample: bytes
+    own: dict[str, str]
+    connected: list[str]
+    packages: list[Package]
+    with_code: dict[str, Schema]
 
 
 class Ready(Struct, frozen=True, tag=True):

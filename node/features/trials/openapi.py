@@ -5,12 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from node.api.openapi.schema import ANY, COUNT_OR_NULL, TEXT, TEXT_OR_NULL, Json, object_of
+from node.sampling.trying import VERDICT_FIELDS
 
 _FLAG: Final[Json] = {"type": "boolean"}
 _STEPS: Final[Json] = {"type": "array", "items": TEXT}
 _CUT: Final[Json] = {**_FLAG, "description": "Parts of long values are left out."}
 
 SCHEMAS: Final[dict[str, Json]] = {
+    "SampleVerdict": object_of(VERDICT_FIELDS),
     "Sight": object_of(
         {
             "names": {"type": "object", "description": "Those of expressions that have a value."},

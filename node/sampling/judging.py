@@ -1,0 +1,50 @@
+"""The verdict of a trial that a cluster has run: from its recording, which alone has the results of steps in loops."""
+
+from __future__ import annotations
+
+from node.coordinator.leader.views import nobody_runs, view_of
+from node.coordinator.replay.jobs import Job, Reading
+from node.errors import Forbidden, NotFound, NotRecorded
+from node.sampling.endings import ended_of
+from workflow.trials.given import PREFIX
+from workflow.trials.sampled import SAMPLE
+from workflow.trials.verdicts import outcome_of
+from workflow.values import Value
+
+_PARTS = {"results": dict, "expect": list, "expect_error": dict | None}
+
+
+class JudgeTrial(Job[bytes], frozen=True):
+    """Of one that has ended. The answer is `Outcome.as_value()`, sealed."""
+
+    def answer(self, reading: Reading) -> bytes:
+        timeline = reading.timeline(self.id)
+        x, definition = timeline.record, timeline.definition
+        inputs = {} if x.context is None else reading.opened(x.context)
+        self._check_unmasked(reading)
+        sample = inputs.get(PREFIX + SAMPLE) if type(inputs) is dict else None
+        if not _is_sample(sample):
+            raise NotFound(f"execution {self.id} is no trial on a sample, and has no verdict")
+        if not (timeline.last and definition.payload):
+            text = f"the recording of trial {self.id} is not kept any more; try the sample again"
+            raise NotRecorded(text, last_event=0, exact_until=None)
+        results = {(each.step, each.path): each.value for each in timeline.results if each.value}
+        view = view_of(x, definition.plan, nobody_runs, steps=True)
+        ended = ended_of(view, results, reading.opened, reading.opened_text)
+        self._check_unmasked(reading)
+        assert sample is not None
+        return reading.sealed(outcome_of(reading.plan(definition.payload), sample, ended).as_value())
+
+    def _check_unmasked(self, reading: Reading) -> None:
+        """Two masks are equal whatever they stand for."""
+        if reading.masked:
+            masks = ", ".join(sorted(reading.masked))
+            raise Forbidden(f"values of trial {self.id} are masked for you ({masks}), and cannot be compared")
+
+
+def _is_sample(given: Value) -> bool:
+    """Anybody may start an execution with an input of that name."""
+    return type(given) is dict and all(
+        name in given and isinstance(given[name], kind)  # type: ignore[arg-type]
+        for name, kind in _PARTS.items()
+    )

@@ -1,0 +1,288 @@
+"""Trials on samples, without a node."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+import pytest
+
+from cli.local import begin_attempt
+from node.sampling.local import run_sample
+from node.worker.user_steps import load_step_types
+from tests.features.trials.sampled_flows import NIGHT, ORDERS, Tree, fails, flow, hostile, post, step
+from tests.ledger import Ledger
+from workflow import payload
+from workflow.definition import LoadError
+from workflow.packages.described import Package, StepDescribed
+from workflow.trials.samples import entry_of, read_sample
+from workflow.trials.sampling import on_sample
+from workflow.trials.verdicts import Branch, Outcome, differences, steps_told_max, untaken
+from workflow.values import Bytes, to_json
+
+
+@pytest.fixture(scope="module")
+def own() -> dict[str, Any]:
+    return {"step_types": load_step_types(["tests.features.trials.own"]), "before_task": begin_attempt}
+
+
+def run(workflow: Tree, **results: Any) -> Outcome:
+    return run_sample(workflow, {"results": results})
+
+
+def told(outcome: Outcome) -> list[str]:
+    return [f"{each.place}: {each.message}" for each in outcome.differences]
+
+
+def test_each_step_is_told_with_its_value_and_its_way() -> None:
+    outcome = run_sample(ORDERS, NIGHT)
+    assert (outcome.passed, told(outcome)) == (True, [])
+    assert [(each.id, each.path, each.status, each.ports, each.sampled) for each in outcome.steps] == [
+        ("read", (), "completed", (), True),
+        ("send", (0,), "completed", (), True),
+        ("send", (1,), "failed", ("error",), True),
+        ("excuse", (1,), "completed", (), False),
+        ("each", (), "completed", ("item", "done"), False),
+        ("nap", (), "completed", (), False),
+        ("tell", (0,), "completed", (), True),
+        ("tell", (1,), "completed", (), True),
+        ("boss", (), "completed", ("remind", "approved"), True),
+        ("end", (), "completed", (), False),
+    ]
+    assert outcome.steps[3].value == {"why": "http_status"}
+    assert outcome.edges == (0, 1, 2, 3, 4, 5, 6)
+
+
+def test_branches_are_named_until_some_sample_takes_them() -> None:
+    refused = {"results": {"read": [], "boss": {"approved": False}}, "expect_error": {"code": "rejected"}}
+    first, second = run_sample(ORDERS, NIGHT), run_sample(ORDERS, refused)
+    assert second.passed
+    assert untaken(ORDERS, [first]) == [Branch("boss", "rejected")]
+    assert Branch("send", "error") in untaken(ORDERS, [second])
+    assert untaken(ORDERS, [first, second]) == []
+
+
+@pytest.mark.parametrize("name", hostile(""))
+def test_whatever_a_workflow_says_the_step_without_a_result_stops_the_trial(
+    name: str, sink: Ledger, own: dict[str, Any]
+) -> None:
+    sample = {"expect_error": {"code": "sample_missing"}}
+    outcome = run_sample(hostile(sink.url("out"))[name], sample, **own)
+    assert outcome.error is not None
+    assert (outcome.passed, outcome.error["code"], outcome.error["node"]) == (False, "sample_missing", "out")
+    assert "no result of the step 'out'" in told(outcome)[0]
+    assert sink.attempts == []
+
+
+def test_only_what_computes_is_left_in_the_definition() -> None:
+    definition = on_sample(ORDERS, read_sample(NIGHT)).definition
+    steps = payload.load(definition).steps
+    assert {each.type for each in steps} == {"$sampled", "$asked", "for_each", "set", "fail"}
+    assert not any(each.policy or each.data.secrets for each in steps)  # type: ignore[union-attr]
+
+
+def test_waits_make_their_results_of_what_the_sample_says_has_come() -> None:
+    workflow = flow(
+        step("paid", "wait_signal", name="paid"),
+        step("late", "wait_signal", name="late", timeout="30d"),
+        step("child", "sub_workflow", workflow_id="invoice"),
+        step("hit", "cache", cache_op="get", cache_key="a"),
+        step("miss", "cache", cache_op="get", cache_key="b"),
+        step(
+            "ask", "approval", choices=["voucher", "done"], form={"worth": {"type": "number", "default": 5}}
+        ),
+        step("slow", "throttle", requests_per_second=0.001),
+        step("after", "set", values={}),
+        edges="ask.done>after",
+    )
+    entries = {"paid": {"sum": 3}, "late": {"$timeout": True}, "child": 17, "hit": "x", "miss": None}
+    outcome = run(workflow, **entries, ask={"choice": "done"})
+    values = {each.id: each.value for each in outcome.steps}
+    assert (values["paid"]["payload"], values["paid"]["path"]) == ({"sum": 3}, "received")
+    assert (values["late"]["path"], values["child"]["value"]) == ("timeout", 17)
+    assert (values["hit"]["found"], values["miss"]["found"], values["ask"]["worth"]) == (True, False, 5)
+    assert values["slow"]["throttled"]
+    assert outcome.edges == (0,)
+
+    types = {each["id"]: each["type"] for each in workflow["nodes"]}
+    again = {name: to_json(entry_of(types[name], values[name])) for name in [*entries, "ask"]}
+    assert run(workflow, **again) == outcome
+
+
+def test_nested_loops_and_rounds_take_their_results_by_number() -> None:
+    workflow = flow(
+        step("first", "set", values={"more": True}),
+        step("pages", "while_loop", condition="input.more"),
+        step("rows", "for_each", items=[1, 2]),
+        post("row"),
+        step("page", "http", url="https://shop.example/"),
+        edges="first>pages pages.body>rows rows.item>row rows.done>page",
+    )
+    pages = [{"more": True}, {"more": False}]
+    outcome = run(workflow, row=[["a", "b"], {"$each": "c"}], page=pages)
+    assert [each.value for each in outcome.steps if each.id == "row"] == ["a", "b", "c", "c"]
+    assert outcome.final_output["iterations"] == 2
+    [short] = told(run(workflow, row=[["a", "b"], ["c"]], page=pages))
+    assert "for item 1 of its loop: the list at results.row[1] has only 1" in short
+
+
+@pytest.mark.parametrize(("attempts", "status"), [(3, "completed"), (2, "failed")])
+@pytest.mark.parametrize("by_guard", [True, False])
+def test_retries_go_through_the_attempts_of_the_sample_at_once(
+    attempts: int, status: str, by_guard: bool
+) -> None:
+    guard = step("again", "retry", max_attempts=attempts, initial_delay="1h", backoff_strategy="constant")
+    policy = {"retry": {"max_attempts": attempts, "initial_interval_s": 3600, "jitter": 0}}
+    workflow = flow(post("pay"), guard, edges="pay>again") if by_guard else flow(post("pay", policy=policy))
+    outcome = run(workflow, pay={"$attempts": [fails("http_status"), {"$timeout": True}, "paid"]})
+    assert (outcome.status, outcome.steps[0].attempts) == (status, attempts)
+    assert (outcome.error or {}).get("code") == (None if status == "completed" else "timeout")
+
+
+def test_a_loop_that_fails_takes_its_error_port() -> None:
+    each = step("each", "for_each", items=[1])
+    workflow = flow(each, post("send"), step("end", "set", values={}), edges="each.item>send each.error>end")
+    outcome = run(workflow, send=[fails("boom")])
+    assert [(each.id, each.ports) for each in outcome.steps] == [
+        ("send", ()),
+        ("each", ("item", "error")),
+        ("end", ()),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("wrong", "said"),
+    [
+        (post("s", body="{{ inputs.nothing }}"), "http: "),
+        (post("s", timeout="{{ [1] }}"), "http: timeout "),
+        (step("s", "mail.send", to="{{ inputs.nothing }}"), "mail.send: "),
+        (step("s", "delay", until="{{ 'soon' }}"), "delay"),
+    ],
+)
+def test_a_wrong_template_of_a_sampled_step_is_found(wrong: Tree, said: str) -> None:
+    error = run(flow(wrong), s=1).error
+    assert error is not None
+    assert (error["node"], error["message"][: len(said)]) == ("s", said)
+
+
+def test_a_pure_step_runs_where_it_is_installed_and_not_sampled(own: dict[str, Any]) -> None:
+    workflow = flow(step("twice", "double", number=4, by=2))
+    assert run_sample(workflow, {}, **own).final_output == 8
+    assert run_sample(workflow, {"results": {"twice": 9}}, **own).final_output == 9
+    assert run(workflow, twice=9).final_output == 9
+    assert "(double, which is not installed here)" in told(run(workflow))[0]
+
+
+def test_only_the_packages_of_steps_that_run_are_needed() -> None:
+    steps = {"t.pure": StepDescribed(effect="pure"), "t.asks": StepDescribed(effect="pure", connection="db")}
+    packages = {"t==1.0": Package(name="t", version="1.0", steps=steps)}
+    workflow = flow(step("a", "t.pure"), step("b", "t.asks"), step("c", "u.gone"))
+
+    def derived(pins: Tree, **results: Any) -> tuple[Any, list[str]]:
+        found = on_sample(workflow | {"packages": pins}, read_sample({"results": results}), {}, packages)
+        return found.definition.get("packages"), [each["type"] for each in found.definition["nodes"]]
+
+    assert derived({"u": "3.0"}) == ({"t": "1.0"}, ["t.pure", "$sampled", "$sampled"])
+    assert derived({}, a=1) == derived({"t": "2.0"}) == (None, ["$sampled"] * 3)
+
+
+def test_level_1_is_tried_too() -> None:
+    steps = step("get", "http", url="https://shop.example/"), step("nap", "delay", duration="1h")
+    outcome = run(flow(*steps, edges="get>nap") | {"language": 1}, get={"n": 1})
+    assert outcome.final_output == {"value": {"n": 1}, "duration": "1h", "delayed": True}
+
+
+def test_files_and_dates_are_values() -> None:
+    workflow = flow(
+        post("get"),
+        step(
+            "end",
+            "set",
+            values={"size": "{{ input.file.size }}", "all": "{{ input }}", "in": "{{ inputs.f }}"},
+        ),
+        edges="get>end",
+    )
+    file = {"$text": "a,b\n", "name": "a.csv"}
+    expect = {"size": 4, "all": {"day": "2026-01-31T01:00:00+01:00"}, "in": {"$bytes": "YSxiCg=="}}
+    results = {"get": {"file": file, "day": {"$date": "2026-01-31T00:00:00Z"}}}
+    assert told(run_sample(workflow, {"inputs": {"f": file}, "results": results, "expect": expect})) == []
+
+
+@pytest.mark.parametrize(
+    ("expected", "found", "said"),
+    [
+        ({"a": 0.3}, {"a": 0.1 + 0.2, "b": 1.0}, []),
+        (1e12, 1e12 + 1, ["x: expected 1000000000000, found 1000000000001"]),
+        ({"a": [{"b": 1.0}]}, {"a": [{"b": True}]}, ["x.a[0].b: expected 1, found true"]),
+        ({"a": None}, {"b": 1.0}, ["x.a: is not there; the object has b"]),
+        ([1.0], [1.0, 2.0], ["x: expected an array of 1, found one of 2: [1,2]"]),
+        (Bytes(b"a"), Bytes(b"a", "text/plain", "a.txt"), []),
+        (Bytes(b"a"), "a", ["""x: expected a file (1 bytes) that begins b'a', found "a\""""]),
+    ],
+)
+def test_differences_are_told_by_place(expected: Any, found: Any, said: list[str]) -> None:
+    assert [f"{each.place}: {each.message}" for each in differences(expected, found, "x")] == said
+
+
+@pytest.mark.parametrize(
+    ("result", "wish", "said"),
+    [
+        (1, {"expect": None}, "expect: expected null, found 1"),
+        (1, {"expect_error": {}}, "expect_error: expected a failure, and the workflow completes"),
+        (fails("a"), {}, "expect: the workflow fails at s with a: a!"),
+        (
+            fails("a"),
+            {"expect_error": {"code": "b", "node": "s"}},
+            'expect_error.code: expected "b", found "a"',
+        ),
+    ],
+)
+def test_another_end_than_the_expected_one_does_not_pass(result: Any, wish: Tree, said: str) -> None:
+    outcome = run_sample(flow(post("s")), {"results": {"s": result}, **wish})
+    assert (outcome.passed, told(outcome)) == (False, [said])
+
+
+@pytest.mark.parametrize(
+    ("sample", "said"),
+    [
+        ({"result": {}}, "result: is no part of a sample; did you mean 'results'?"),
+        ({"results": []}, "results: must be an object"),
+        ({"results": {"raed": 1}}, "results.raed: the workflow has no such step; did you mean 'read'?"),
+        ({"results": {"send": {"ok": 1}}}, "results.send: the step stands in the loop 'each': give a list"),
+        ({"results": {"read": {"$each": 1}}}, "results.read: $each has no place here"),
+        ({"results": {"read": {"$eror": {}}}}, "results.read: $eror means nothing; did you mean '$error'?"),
+        ({"results": {"read": {"$error": "x"}}}, "results.read.$error: must be an object"),
+        ({"results": {"read": {"$attempts": []}}}, "results.read: $attempts stands alone, and has a list"),
+        ({"results": {"read": {"$bytes": "?"}}}, "results.read: a file has its content"),
+        ({"results": {"each": 1}}, "results.each: a for_each step always runs"),
+        ({"results": {"boss": {"ok": True}}}, "results.boss.approved: must be true or false"),
+        (
+            {"results": {"boss": {"approved": True, "$reminders": 101}}},
+            "must be a whole number from 0 to 100",
+        ),
+        ({"inputs": {"$given:$sample": {}}}, "inputs: names that begin with $given: are the trial's own"),
+        ({"inputs": {"day": 1}}, "input 'day' must be of type string"),
+        ({"expect": 1, "expect_error": {}}, "expect_error: goes without `expect`"),
+        ({"expect": json.loads("[" * 200 + "]" * 200)}, "is nested over 100 levels deep"),
+        ({"now": "tonight"}, "now: must be a time"),
+    ],
+)
+def test_a_sample_that_does_not_fit_is_refused_with_its_place(sample: Tree, said: str) -> None:
+    with pytest.raises(LoadError, match=re.escape(said)):
+        run_sample(ORDERS, sample)
+
+
+@pytest.mark.parametrize("entries", [[None], [[None]]])
+def test_null_stands_for_items_that_do_not_come_to_a_step(entries: Any) -> None:
+    loops = step("a", "for_each", items=[1]), step("b", "for_each", items=[1])
+    outcome = run(flow(*loops, step("ask", "approval"), edges="a.item>b b.item>ask"), ask=entries)
+    assert (outcome.error or {}).get("code") == "sample_missing"
+
+
+def test_long_loops_and_big_values_are_cut_and_the_way_is_whole() -> None:
+    each = step("each", "for_each", items=f"{{{{ range({steps_told_max + 1}) }}}}")
+    workflow = flow(post("big"), each, step("one", "number", value=1), edges="big>each each.item>one")
+    outcome = run(workflow, big="x" * 300_000)
+    assert (len(outcome.steps), outcome.steps_total) == (steps_told_max, steps_told_max + 3)
+    assert (outcome.steps[0].cut, outcome.steps[0].value, outcome.edges) == (True, None, (0, 1))
