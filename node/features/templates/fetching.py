@@ -59,6 +59,8 @@ from workflow.templates.packed import pack
 
 memory_bytes_max: Final = 2 * 1024**3
 
+Ask = Callable[[MayConnect], Admitted]
+
 
 class Files(Protocol):
     """Where a catalogue lies."""
@@ -93,7 +95,7 @@ class _Sent:
             return file.read(bytes_max_of(member.filename) + 1)
 
 
-def _carry_out(job: Job) -> Fetched | Unchanged:
+def _carry_out(job: Job, ask: Ask) -> Fetched | Unchanged:
     if job.kind == "folder":
         try:
             with zipfile.ZipFile(job.file(FOLDER)) as archive:
@@ -104,7 +106,7 @@ def _carry_out(job: Job) -> Fetched | Unchanged:
     from node.features.templates.over_git import Repository, is_git
     from node.features.templates.over_http import Requests
 
-    with asyncio.Runner() as runner, closing(Requests(job, runner, _ask)) as requests:
+    with asyncio.Runner() as runner, closing(Requests(job, runner, ask)) as requests:
         if job.kind == "http" or (not job.kind and not is_git(requests)):
             return _checked(job, requests, "http")
         repository = Repository(requests, job.ref, unless=job.known_commit if job.is_brief else "")
@@ -198,9 +200,10 @@ def _ask(wish: MayConnect) -> Admitted:
     return msgspec.msgpack.decode(read_from_node(), type=Admitted)
 
 
-def _ending(job: Job) -> Fetched | Unchanged | Refused:
+def ending_of(job: Job, ask: Ask) -> Fetched | Unchanged | Refused:
+    """What has passed is left in its files."""
     try:
-        return _carry_out(job)
+        return _carry_out(job, ask)
     except CatalogueRefused as error:
         return Refused(str(error)[:2000].encode(errors="replace").decode())
     except MemoryError:
@@ -217,7 +220,7 @@ def main() -> None:
     os.nice(5)  # steps of executions, and the node itself, go first
     logging.disable()
     write_to_node(Ready())
-    write_to_node(_ending(msgspec.msgpack.decode(read_from_node(), type=Job)))
+    write_to_node(ending_of(msgspec.msgpack.decode(read_from_node(), type=Job), _ask))
 
 
 if __name__ == "__main__":

@@ -80,7 +80,7 @@ class Repository:
         _Client(requests).fetch_pack("", wants, walker, pack.write, depth=1, ref_prefix=prefixes)
         if not wanted:
             return
-        _check_sizes(pack.getvalue())
+        check_sizes(pack.getvalue())
         size = pack.tell()
         pack.seek(0)
         with PackData.from_file(pack, DEFAULT_OBJECT_FORMAT, size) as data:
@@ -156,8 +156,9 @@ def _named_by(ref: str, refs: Mapping[bytes, bytes]) -> bytes:
     )
 
 
-def _check_sizes(pack: bytes) -> None:
-    """Before anything is unpacked: a few bytes may stand for gigabytes."""
+def check_sizes(pack: bytes) -> None:
+    """Before anything is unpacked: a few bytes may stand for gigabytes. Raises CatalogueRefused, and others for a pack
+    that is damaged."""
     count, at, total = int.from_bytes(pack[8:12]), 12, 0
     if count > objects_max:
         raise CatalogueRefused(f"the commit has {count:,} objects (limit: objects_max): {_OWN_REPOSITORY}")

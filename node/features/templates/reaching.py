@@ -19,22 +19,24 @@ from workflow.steps.base import NamedClient
 from workflow.steps.url_rules import with_private
 from workflow.templates.index import CatalogueRefused
 
-STEP: Final = "catalogue"
-"""What rules call it, as a step of a workflow that is sent along."""
+WORKFLOW: Final = "templates:catalogues"
+"""What rules call those that fetch; each is a step of it, by the name of its catalogue."""
 
 
 class Reaching:
     """Of one fetch."""
 
-    def __init__(self, node: Around, source: Source) -> None:
+    def __init__(self, node: Around, name: str, source: Source) -> None:
+        self._name = name
         self._node = node
         self._source = source
         self._gate = Gate(node.door, node.worker)
         frame = TaskFrame(
             Task("", 0, (), 1, b"", {}, None, None, None, None, "", None), "read", source.tenant
         )
-        kind = SegmentKind(True, STEP, "http", 1, 2, http_step=STEP, http_client=source.connection)
+        kind = SegmentKind(True, name, "http", 1, 2, http_step=name, http_client=source.connection)
         self._visit = Visit(frame, ("", 0, (), 1), kind)
+        self._visit.workflow = WORKFLOW
         self._secrets: dict[str, str] = {}
         language = node.worker.language
         self.rules = with_private(language) if source.connection else language  # the gate judges each hop
@@ -52,7 +54,7 @@ class Reaching:
             return {}
         try:
             base_url, headers, self._secrets = await self._node.door.give(
-                self._visit, STEP, "client", source.connection
+                self._visit, self._name, "client", source.connection
             )
         except ThaiyyalError as error:
             raise CatalogueRefused(error.message) from None
@@ -70,7 +72,7 @@ class Reaching:
         except HostInvalid as error:
             return Admitted([], f"it leads to something that is no host: {error}")
         try:
-            return Admitted(await self._gate.for_request(self._visit, STEP, f"{wish.scheme}://{place}"))
+            return Admitted(await self._gate.for_request(self._visit, self._name, f"{wish.scheme}://{place}"))
         except ThaiyyalError as error:
             return Admitted([], f"the node does not reach {place}: {error.message}")
 

@@ -67,7 +67,7 @@ class Renewing:
             raise Conflict(why)
         try:
             async with self._turn():
-                found = await self._fetch(owner, source, None, parts, source.tenant, is_brief=False)
+                found = await self._fetch(owner, name, source, None, parts, source.tenant, is_brief=False)
         except CatalogueRefused as error:
             raise RequestInvalid(f"the catalogue {name} is not added: {error}", code=REFUSED) from None
         assert found is not None, "only a brief look finds nothing"
@@ -101,7 +101,7 @@ class Renewing:
         key, known, problem = (listed.owner, listed.name, listed.row.revision), listed.row.taken, ""
         try:
             found = await self._fetch(
-                listed.owner, listed.row.source, known, parts, sender, is_brief=is_brief
+                listed.owner, listed.name, listed.row.source, known, parts, sender, is_brief=is_brief
             )
             if found is not None and replace(found[1], payloads=()) != replace(known, payloads=()):
                 await self._node.ask(RenewCatalogue(*key, found[1]))
@@ -128,6 +128,7 @@ class Renewing:
     async def _fetch(
         self,
         owner: str,
+        name: str,
         source: Source,
         known: Taken | None,
         parts: Sequence[str],
@@ -136,10 +137,8 @@ class Renewing:
         is_brief: bool,
     ) -> tuple[Kind, Taken] | None:
         """None: nothing is new. Raises CatalogueRefused, ThaiyyalError."""
-        reaching, files = (
-            Reaching(self._node, source),
-            self._node.payloads.spool.absolute() / secrets.token_hex(16),
-        )
+        reaching = Reaching(self._node, name, source)
+        files = self._node.payloads.spool.absolute() / secrets.token_hex(16)
         try:
             job = Job(
                 kind="" if known is None and source.kind == "http" else source.kind,

@@ -1,0 +1,85 @@
+"""Catalogues in the replicated state: their payloads, their names, their number."""
+
+from __future__ import annotations
+
+from node.coordinator.run import commands as c
+from node.coordinator.state.audit_records import CLUSTER
+from node.coordinator.state.effects import Refused
+from node.features.templates.state import (
+    CATALOGUES,
+    AddCatalogue,
+    Catalogue,
+    RemoveCatalogue,
+    RenewCatalogue,
+    Source,
+    Taken,
+    catalogues_max,
+)
+from node.values.references import manifest_of
+from tests.unit.coordinator.plans import Machine
+from workflow.templates.index import Edition
+
+SOURCE = Source("folder", "flows", "", "shop", "", "", "", "", 3600)
+YEAR = 365 * 86_400.0
+
+
+def stored(machine: Machine, number: int, owner: str = "shop") -> Taken:
+    manifest = manifest_of([bytes([number])], owner)
+    name = manifest.reference.hash
+    machine.do(c.PinPayload(1, manifest.head, manifest.chunks[0], 1.0, owner), c.PayloadStored(name, 1.0))
+    return Taken(Edition("flows", number, YEAR, str(number)), "", 1, 0, 1, name.hex(), (name.hex(),) * 2)
+
+
+def refusal(machine: Machine, command: c.Command) -> str:
+    answer = machine.do(command).answers[-1]
+    return answer.message if isinstance(answer, Refused) else ""
+
+
+def add(machine: Machine, owner: str, name: str, revision: str = "r") -> str:
+    return refusal(
+        machine, AddCatalogue(owner, name, Catalogue(SOURCE, stored(machine, 1, owner), revision, "me"))
+    )
+
+
+def collected(machine: Machine) -> list[str]:
+    return [each.hex() for each in machine.state.payloads.expired(machine.state.now + YEAR)]
+
+
+def test_the_payloads_of_the_state_in_use_are_held_and_no_others():
+    machine = Machine()
+    assert not add(machine, "shop", "team")
+    first, second = stored(machine, 1), stored(machine, 2)
+    assert collected(machine) == [second.head]
+    assert not refusal(machine, RenewCatalogue("shop", "team", "r", second))
+    assert collected(machine) == [first.head]
+    assert not refusal(machine, RemoveCatalogue("shop", "team", "r"))
+    assert sorted(collected(machine)) == sorted([first.head, second.head])
+
+
+def test_a_slower_node_brings_back_neither_an_older_state_nor_a_removed_catalogue():
+    machine = Machine()
+    add(machine, "shop", "team")
+    machine.do(RenewCatalogue("shop", "team", "r", stored(machine, 3)))
+    assert "3 is in use" in refusal(machine, RenewCatalogue("shop", "team", "r", stored(machine, 2)))
+    machine.do(RemoveCatalogue("shop", "team", "r"))
+    add(machine, "shop", "team", "with another key")
+    assert "removed meanwhile" in refusal(machine, RenewCatalogue("shop", "team", "r", stored(machine, 4)))
+    assert CATALOGUES.of(machine.state)["shop", "team"].taken.edition.number == 1
+
+
+def test_a_catalogue_cannot_hold_the_payloads_of_another_tenant():
+    machine = Machine()
+    row = Catalogue(SOURCE, stored(machine, 1, "bank"), "r", "me")
+    assert "not stored" in refusal(machine, AddCatalogue("shop", "team", row))
+
+
+def test_a_name_means_one_catalogue_to_each_tenant_and_each_has_fifty():
+    machine = Machine()
+    assert [add(machine, owner, "team") for owner in ("shop", "shop", "bank")] == ["", "", ""]
+    assert "tenant shop has a catalogue team" in add(machine, "shop", "team", "another")
+    assert "tenant bank has" in add(machine, CLUSTER, "team")
+    assert not add(machine, CLUSTER, "all")
+    assert "the cluster has" in add(machine, "shop", "all")
+    assert not any(add(machine, "shop", f"c{number}") for number in range(catalogues_max - 1))
+    assert "catalogues_max" in add(machine, "shop", "one-more")
+    assert not add(machine, "bank", "one-more")

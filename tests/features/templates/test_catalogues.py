@@ -1,0 +1,263 @@
+"""Catalogues on real nodes, by the command and the client."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from urllib.request import Request, urlopen
+
+import pytest
+
+from node.identity.master_keys import new_key_text
+from tests.cluster_process import eventually, running_cluster
+from tests.features.templates.catalogue_rig import WHEEL, Keeper, files_of, serving
+from tests.node_process import NodeProcess, node, run_cli
+from tests.ssh_keys import Key, ssh_keygen
+from thaiyyal.client import SyncClient
+from thaiyyal.errors import ApiError
+
+pytestmark = pytest.mark.timeout(400)
+in_the_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="several nodes: THAIYYAL_SOAK=1")
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    folder = tmp_path_factory.mktemp("catalogues")
+    (folder / "key").write_text(new_key_text(os.urandom(32)))
+    options = ("--slots", "1", "--allow-http", "--encrypt-payloads", "--master-key-file", str(folder / "key"))
+    with node(folder / "n", *options) as running:
+        yield running
+
+
+@pytest.fixture
+def keeper(tmp_path: Path) -> Keeper:
+    return Keeper(tmp_path / "flows", Key(tmp_path / "team"))
+
+
+def token_of(served: NodeProcess, tenant: str, role: str = "author") -> str:
+    return str(
+        served.request("POST", "/v1/access/tokens", {"name": role, "role": role, "tenant": tenant})["text"]
+    )
+
+
+def get(served: NodeProcess, path: str, token: str) -> bytes:
+    with urlopen(
+        Request(served.address + path, headers={"Authorization": f"Bearer {token}"}), timeout=60
+    ) as answer:
+        return bytes(answer.read())
+
+
+def gallery(at: NodeProcess, catalogue: str) -> Any:
+    cards = at.request("GET", f"/v1/templates?catalogue={catalogue}")["templates"]
+    return [at.request("GET", f"/v1/templates/{catalogue}/{each['name']}") for each in cards]
+
+
+def test_ssh_keygen_verifies_what_the_command_has_sealed(keeper: Keeper, tmp_path: Path):
+    done = run_cli(
+        "catalogues", "seal", str(keeper.folder), "--sign", str(keeper.key.path), "--expires", "30d"
+    )
+    assert done.returncode == 0, done.stderr
+    assert "number 2, 2 templates" in done.stderr
+    (tmp_path / "signers").write_text(f"team {keeper.key.public}")
+    verify = ("-Y", "verify", "-f", tmp_path / "signers", "-I", "team", "-n", "thaiyyal-catalogue")
+    said = ssh_keygen(
+        *verify, "-s", keeper.folder / "catalogue.json.sig", given=keeper.files()["catalogue.json"]
+    )
+    assert said.startswith(b'Good "thaiyyal-catalogue" signature')
+
+
+def test_sealing_writes_nothing_where_a_link_is_found_or_signing_fails(keeper: Keeper):
+    before = keeper.files()
+    done = run_cli(
+        "catalogues", "seal", str(keeper.folder), "--sign", str(keeper.folder / "weekly/README.md")
+    )
+    assert (done.returncode, keeper.files()) == (1, before)
+    (keeper.folder / "weekly/key").symlink_to(keeper.key.path)
+    done = run_cli("catalogues", "seal", str(keeper.folder))
+    assert (done.returncode, keeper.files()["catalogue.json"]) == (1, before["catalogue.json"])
+    assert "weekly/key is a link" in done.stderr
+
+
+def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
+    served: NodeProcess, keeper: Keeper, tmp_path: Path
+):
+    folder, first = str(keeper.folder), keeper.files()
+    keeper.write(files_of("page", readme="<script>alert(1)</script>"))
+    keeper.seal()
+    added = run_cli("catalogues", "add", "team", folder, "--key", str(keeper.key.public_path), node=served)
+    assert f"2 templates, number 2, signed by {keeper.key.fingerprint}" in added.stderr
+    assert "left out: page/README.md has HTML" in added.stderr
+    good = gallery(served, "team")
+    assert [(each["name"], each["ready"]) for each in good] == [("greeting", True), ("weekly", False)]
+    assert good[0]["signer"]["fingerprint"] == keeper.key.fingerprint
+
+    def is_refused(why: str) -> None:
+        done = run_cli("catalogues", "refresh", "team", folder, node=served)
+        assert done.returncode != 0
+        assert why in " ".join(done.stderr.split())
+        assert why in run_cli("catalogues", "list", node=served).stdout
+        assert gallery(served, "team") == good
+
+    keeper.write({"greeting/README.md": b"Changed"})
+    is_refused("greeting/README.md does not match")
+    keeper.seal(Key(tmp_path / "stranger"))
+    is_refused("signed by another key")
+    keeper.seal(expires_s=-5)
+    is_refused("has expired")
+    keeper.write(first)
+    is_refused("its number is 1, and 2 is in use")
+    keeper.write({"greeting/README.md": b"Changed"})
+    keeper.seal()
+    is_refused("number 2 is in use with other content")
+    keeper.seal()
+    renewed = json.loads(run_cli("catalogues", "refresh", "team", folder, "--json", node=served).stdout)
+    assert (renewed["number"], renewed["problem"], gallery(served, "team")[0]["readme"]) == (
+        3,
+        None,
+        "Changed",
+    )
+    assert "page/README.md has HTML" in run_cli("catalogues", "show", "team", node=served).stdout
+    assert run_cli("catalogues", "remove", "team", node=served).returncode == 0
+    assert not served.request("GET", "/v1/templates?q=greet+colleague&tag=people")["total"]
+    records = served.request("GET", "/v1/audit?target=team")["records"]
+    assert {each["action"] for each in records} >= {"addCatalogue", "refreshCatalogue", "removeCatalogue"}
+
+
+def test_a_node_fetches_with_a_connection_and_only_where_http_steps_may_go(
+    served: NodeProcess, keeper: Keeper, tmp_path: Path
+):
+    keeper.commit()
+    with serving(tmp_path) as server, serving(tmp_path) as other, served.client() as client:
+
+        def add(name: str, path: str, **more: Any) -> Any:
+            return client.catalogues.add(name, server.url + path, key=keeper.key.public, **more)
+
+        with pytest.raises(ApiError, match="localhost"):
+            add("git", "/git/flows.git")
+        client.connections.set("forge", {"base_url": server.url, "token": "s3cret-token"}, type="http")
+        with pytest.raises(ApiError, match=f"connections allow forge {server.place}"):
+            add("git", "/git/flows.git", connection="forge")
+        assert not server.asked
+        client.connections.allow("forge", server.place)
+        server.login, server.moved_to = "Bearer s3cret-token", other.url
+        added = [
+            add("git", "/git/flows.git", connection="forge"),
+            add("web", "/files/flows/", connection="forge"),
+        ]
+        assert [(each.kind, each.templates) for each in added] == [("git", 2), ("http", 2)]
+        with pytest.raises(ApiError, match=f"does not reach {other.place}"):
+            add("moved", "/moved/files/flows", connection="forge")
+        with pytest.raises(ApiError, match="whose login goes nowhere else"):
+            client.catalogues.add("other", other.url, key=keeper.key.public, connection="forge")
+        assert not other.asked
+    with served.client() as client:
+        with pytest.raises(ApiError, match="connection refused"):
+            client.catalogues.refresh("web")
+        assert [each["hash"] for each in gallery(served, "web")] == [
+            each["hash"] for each in gallery(served, "git")
+        ]
+        assert "s3cret" not in repr([each.raw for each in client.catalogues.list()]) + served.log_text()
+    wheel = get(served, f"/v1/catalogues/git/{WHEEL}", token_of(served, "default", "viewer"))
+    assert wheel == keeper.files()[WHEEL]
+    assert not list((served.data_dir / "payloads/spool").iterdir())
+    assert "say which: git/weekly, web/weekly" in run_cli("templates", "show", "weekly", node=served).stderr
+
+
+@pytest.mark.parametrize(
+    ("source", "given", "why"),
+    [
+        ("https://example.com/flows", {"key": None}, "key.*is needed"),
+        ("/srv/flows", {}, "must begin with https://"),
+        ("file:///srv/flows", {}, "must begin with https://"),
+        ("https://me:pw@example.com/flows", {}, "a login goes into a connection"),
+        ("flows", {"files": {"a/b": b""}, "ref": "v1"}, "leave it out for a folder"),
+    ],
+)
+def test_a_source_that_cannot_be_is_refused_before_anything_is_fetched(
+    served: NodeProcess, keeper: Keeper, source: str, given: dict[str, Any], why: str
+):
+    source = source.replace("example.com", served.address.removeprefix("http://"))
+    with served.client() as client, pytest.raises(ApiError, match=why):
+        client.catalogues.add("odd", source, **{"key": keeper.key.public} | given)
+
+
+def test_a_tenant_sees_its_own_catalogues_and_the_clusters_and_changes_only_its_own(served: NodeProcess):
+    tokens = [token_of(served, "shop"), token_of(served, "bank", "admin"), token_of(served, "shop", "viewer")]
+    shop, bank, viewer = (SyncClient(served.address, token=token) for token in tokens)
+    with shop, bank, viewer, served.client() as admin:
+        shop.catalogues.add("own", "flows", files=files_of("mango"))
+        admin.catalogues.add("shared", "flows", files=files_of("papaya"), cluster=True)
+        assert [each.name for each in viewer.catalogues.list()] == ["built-in", "own", "shared"]
+        found = [json.loads(get(served, "/v1/templates?q=mango+papaya", token))["total"] for token in tokens]
+        assert found == [2, 1, 2]
+        assert json.loads(get(served, "/v1/templates/-/papaya", tokens[1]))["catalogue"] == "shared"
+        for code, call in (
+            ("not_found", lambda: bank.catalogues.get("own")),
+            ("not_found", lambda: bank.catalogues.remove("own")),
+            ("forbidden", lambda: viewer.catalogues.remove("own")),
+            ("forbidden", lambda: bank.catalogues.remove("shared")),
+            ("forbidden", lambda: bank.catalogues.refresh("shared", files=files_of("mine"))),
+            ("forbidden", lambda: bank.catalogues.add("all", "flows", files=files_of("mine"), cluster=True)),
+            ("conflict", lambda: bank.catalogues.add("shared", "flows", files=files_of("mine"))),
+            ("conflict", lambda: admin.catalogues.remove("built-in")),
+        ):
+            with pytest.raises(ApiError, match=f"^{code}"):
+                call()
+
+
+def test_the_rules_of_a_tenant_say_where_its_catalogues_come_from(
+    served: NodeProcess, keeper: Keeper, tmp_path: Path
+):
+    with serving(tmp_path) as server, SyncClient(served.address, tenant="ruled") as client:
+        client.connections.set("web", {"base_url": server.url}, type="http")
+        client.connections.allow("web", server.place)
+        permit = f'permit (principal == Step::"templates:catalogues/yes", action == Action::"connect", resource == Host::"{server.place}");'  # noqa: E501
+        client.access.put_rules(f'@id("one")\n{permit}')
+        given = {"source": f"{server.url}/files/flows", "key": keeper.key.public, "connection": "web"}
+        with pytest.raises(ApiError, match="templates:catalogues/no may not connect"):
+            client.catalogues.add("no", **given)
+        assert client.catalogues.add("yes", **given).templates == 2
+
+
+@in_the_soak
+def test_a_restored_backup_has_the_gallery_and_still_holds_its_payloads(keeper: Keeper, tmp_path: Path):
+    with node(tmp_path / "old", "--slots", "1") as old, old.client() as client:
+        client.catalogues.add("team", "flows", files=keeper.files(), key=keeper.key.public)
+        before = gallery(old, "team")
+        assert run_cli("backup", str(tmp_path / "backup"), node=old).returncode == 0
+    assert run_cli("restore", str(tmp_path / "backup"), "--data-dir", str(tmp_path / "new")).returncode == 0
+    with node(tmp_path / "new", "--slots", "1") as new:
+        assert gallery(new, "team") == before
+
+
+@in_the_soak
+def test_every_node_shows_the_same_gallery_when_the_source_is_gone_and_the_leader_killed(
+    keeper: Keeper, tmp_path: Path
+):
+    keeper.commit()
+    options = ("--slots", "1", "--allow-http", "--allow-localhost")
+    with running_cluster(tmp_path / "cluster", workers=1, options=options) as cluster:
+
+        def row() -> Any:
+            return cluster.alive()[0].request("GET", "/v1/catalogues/team")
+
+        with serving(tmp_path) as server, cluster.nodes["v1"].client() as client:
+            client.catalogues.add("team", f"{server.url}/git/flows", key=keeper.key.public, every_s=60)
+            keeper.write(files_of("third"))
+            keeper.seal()
+            keeper.commit()
+            eventually(lambda: row()["number"] == 2, timeout_s=150, what="the leader's own look", every_s=1)
+        shutil.rmtree(keeper.folder)
+        leader = cluster.leader()
+        before = gallery(leader, "team")
+        assert len(before) == 3
+        leader.kill()
+        eventually(lambda: row()["problem"], timeout_s=180, what="the look of the next leader", every_s=1)
+        leader.start()
+        for each in cluster.alive():
+            assert eventually(lambda at=each: gallery(at, "team"), timeout_s=30, what="its gallery") == before
+        assert cluster.leader().request("GET", "/v1/audit?action=refreshCatalogue")["records"]

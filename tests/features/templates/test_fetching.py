@@ -1,0 +1,268 @@
+"""What the process that fetches takes and refuses: of a folder that was sent, of a web server, and of real Git."""
+
+from __future__ import annotations
+
+import json
+import stat
+import time
+import zipfile
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from node.features.templates import over_git
+from node.features.templates.fetching import ending_of
+from node.features.templates.messages import CONTENTS, FOLDER, Admitted, Fetched, Job, Refused, Unchanged
+from node.worker.proxies import NO_PROXIES
+from tests.features.templates.catalogue_rig import WHEEL, Keeper, Server, files_of, serving
+from tests.ssh_keys import Key
+from workflow.steps.base import Settings
+from workflow.templates import index
+from workflow.templates.index import INDEX, NAMESPACE, SIGNATURE, CatalogueRefused
+from workflow.templates.packed import Contents
+
+WAYS = ("folder", "http", "git")
+
+
+@pytest.fixture(scope="module")
+def keys(tmp_path_factory: pytest.TempPathFactory) -> tuple[Key, Key]:
+    folder = tmp_path_factory.mktemp("keys")
+    return Key(folder / "team"), Key(folder / "stranger")
+
+
+class Rig:
+    def __init__(self, keeper: Keeper, server: Server) -> None:
+        self.keeper, self.server = keeper, server
+        self.files = str(keeper.folder.with_name("fetched"))
+
+    def fetch(self, way: str, *, files: dict[Any, bytes] | None = None, **given: Any) -> Any:
+        address = f"{self.server.url}/{'git' if way == 'git' else 'files'}/flows"
+        usual = {
+            "kind": "folder" if way == "folder" else "",
+            "address": address,
+            "ref": "",
+            "headers": {},
+            "key": self.keeper.key.public,
+            "proxies": NO_PROXIES,
+            "now": time.time(),
+            "files": self.files,
+        }
+        job = Job(**usual | given, rules=Settings(allow_http=True, allow_localhost=True))
+        if way == "folder":
+            with zipfile.ZipFile(job.file(FOLDER), "w", zipfile.ZIP_DEFLATED) as archive:
+                for path, content in (self.keeper.files() if files is None else files).items():
+                    archive.writestr(path, content)
+        elif way == "git" and (not (self.keeper.folder / ".git").exists() or self.keeper.git("status", "-s")):
+            self.keeper.commit()
+        return ending_of(job, lambda wish: Admitted([wish.host]))
+
+    def why(self, way: str, **given: Any) -> str:
+        ending = self.fetch(way, **given)
+        assert isinstance(ending, Refused), ending
+        return ending.why
+
+    def contents(self) -> Contents:
+        return msgspec.msgpack.decode(Path(f"{self.files}.{CONTENTS}").read_bytes(), type=Contents)
+
+    def sign_index(self, **changes: Any) -> None:
+        content = json.dumps(json.loads((self.keeper.folder / INDEX).read_bytes()) | changes).encode()
+        self.keeper.write(
+            {INDEX: content, SIGNATURE: self.keeper.key.sign(content, namespace=NAMESPACE).encode()}
+        )
+
+
+@pytest.fixture
+def rig(tmp_path: Path, keys: tuple[Key, Key]) -> Iterator[Rig]:
+    with serving(tmp_path) as server:
+        yield Rig(Keeper(tmp_path / "flows", keys[0]), server)
+
+
+def test_one_catalogue_is_the_same_as_a_folder_at_a_web_server_and_in_git(rig: Rig):
+    found = [(rig.fetch(way), rig.contents(), Path(f"{rig.files}.package-0").read_bytes()) for way in WAYS]
+    assert [ending.kind for ending, _, _ in found] == list(WAYS)
+    assert len({ending.edition for ending, _, _ in found}) == 1
+    for _, contents, wheel in found:
+        assert contents == found[0][1]
+        assert [each.name for each in contents.entries] == ["greeting", "weekly"]
+        assert wheel == rig.keeper.files()[WHEEL]
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_changed_file_a_missing_one_and_a_changed_index_are_refused(rig: Rig, way: str):
+    rig.keeper.write({"weekly/README.md": b"Another text"})
+    assert "weekly/README.md does not match its SHA-256" in rig.why(way)
+    (rig.keeper.folder / "weekly/README.md").unlink()
+    assert "weekly/README.md is in catalogue.json and not there" in rig.why(way)
+    rig.keeper.write({INDEX: rig.keeper.files()[INDEX].replace(b'"number": 1', b'"number": 2')})
+    assert "does not match its signature" in rig.why(way)
+
+
+def test_only_the_pinned_key_counts_and_only_in_the_namespace_of_catalogues(rig: Rig, keys: tuple[Key, Key]):
+    own, stranger = keys
+    content = rig.keeper.files()[INDEX]
+    foreign = stranger.sign(content, namespace=NAMESPACE)
+    rig.keeper.write({SIGNATURE: foreign.encode()})
+    assert f"another key, {stranger.fingerprint}, than the one that was given, {own.fingerprint}" in rig.why(
+        "http"
+    )
+    rig.keeper.write({SIGNATURE: own.sign(content, namespace="thaiyyal-workflow").encode()})
+    assert "is for something else" in rig.why("http")
+    rig.keeper.write({SIGNATURE: (foreign + own.sign(content, namespace=NAMESPACE)).encode("utf-16")})
+    assert isinstance(rig.fetch("http"), Fetched)
+    (rig.keeper.folder / SIGNATURE).unlink()
+    assert "it is not signed" in rig.why("http")
+    (rig.keeper.folder / INDEX).unlink()
+    assert "there is no catalogue.json" in rig.why("folder")
+
+
+def test_an_old_number_the_same_one_with_other_content_and_another_catalogue_are_refused(rig: Rig):
+    first = rig.keeper.files()
+    rig.keeper.seal()
+    known = rig.fetch("http").edition
+    assert "its number is 1, and 2 is in use" in rig.why("folder", files=first, known=known)
+    assert rig.fetch("http", known=known).edition == known
+    rig.keeper.write(files_of("third"))
+    rig.keeper.seal()
+    rig.sign_index(number=2)
+    assert "number 2 is in use with other content" in rig.why("http", known=known)
+    rig.sign_index(number=9, name="experiments")
+    assert "this is the catalogue 'experiments'" in rig.why("http", known=known)
+
+
+def test_an_index_is_taken_until_it_expires(rig: Rig):
+    expires_at = rig.fetch("folder").edition.expires_at
+    assert expires_at == pytest.approx(time.time() + 90 * 86_400, abs=600)
+    assert isinstance(rig.fetch("folder", now=expires_at - 1), Fetched)
+    assert "has expired" in rig.why("folder", now=expires_at)
+
+
+@pytest.mark.parametrize("way", ["http", "git"])
+def test_a_brief_look_fetches_no_file_until_something_is_new(rig: Rig, way: str):
+    first = rig.fetch(way)
+    brief = {"kind": way, "known": first.edition, "known_commit": first.commit, "is_brief": True}
+    rig.server.asked.clear()
+    assert rig.fetch(way, **brief) == Unchanged()
+    assert len(rig.server.asked) == 2
+    rig.keeper.seal()
+    assert rig.fetch(way, **brief).edition.number == 2
+
+
+def test_git_is_read_at_a_tag_a_branch_or_a_commit(rig: Rig):
+    first = rig.keeper.commit()
+    rig.keeper.git("tag", "-a", "v1", "-m", "the first")
+    rig.keeper.seal()
+    second = rig.keeper.commit()
+    found = [rig.fetch("git", ref=ref) for ref in ("v1", first, "main", "")]
+    assert [(each.commit, each.edition.number) for each in found] == [(first, 1)] * 2 + [(second, 2)] * 2
+    assert "no tag or branch v2" in rig.why("git", ref="v2")
+    assert "cannot be fetched" in rig.why("git", ref="1" * 40)
+    assert "answers 404" in rig.why("http", kind="git")
+
+
+def test_line_ends_that_git_has_converted_are_named_as_the_cause_and_sealing_prevents_that(rig: Rig):
+    rig.keeper.write({"greeting/README.md": b"Written\r\non Windows\r\n"})
+    rig.keeper.seal()
+    rig.keeper.git("init", "-q", "-b", "main")
+    rig.keeper.git("config", "core.autocrlf", "true")
+    assert isinstance(rig.fetch("git"), Fetched)
+    (rig.keeper.folder / ".gitattributes").unlink()
+    rig.keeper.git("rm", "-q", ".gitattributes")
+    rig.keeper.git("add", "--renormalize", ".")
+    assert "the line ends of greeting/README.md were converted" in rig.why("git")
+    rig.keeper.write({INDEX: rig.keeper.files()[INDEX].replace(b"\n", b"\r\n")})
+    assert "the line ends of catalogue.json were converted" in rig.why("folder")
+
+
+def test_links_and_submodules_are_not_followed(rig: Rig):
+    commit = rig.keeper.commit()
+    readme = rig.keeper.folder / "weekly/README.md"
+    readme.unlink()
+    readme.symlink_to("../greeting/README.md")  # the same bytes
+    assert "weekly/README.md is a link" in rig.why("git")
+    link = zipfile.ZipInfo("weekly/README.md")
+    link.external_attr = stat.S_IFLNK << 16
+    assert "weekly/README.md is a link" in rig.why("folder", key="", files={link: b"../greeting/README.md"})
+    (rig.keeper.folder / "greeting").rename(rig.keeper.folder.with_name("aside"))
+    (rig.keeper.folder / "greeting").mkdir()
+    rig.keeper.git("rm", "-rq", "--cached", "greeting")
+    rig.keeper.git("update-index", "--add", "--cacheinfo", f"160000,{commit},greeting")
+    assert "greeting is a submodule" in rig.why("git")
+
+
+@pytest.mark.parametrize(
+    ("paths", "why"),
+    [
+        *(
+            ([path], "is no path of a catalogue")
+            for path in ("../a", "a/../../b", "/a/b", "a\\b/c", "a/.git", "a")
+        ),
+        (["a/README.md", "a/readme.md"], "differ only in case"),
+        (["orders/a", "Orders/b"], "differ only in case"),
+        (["packages/more/a.whl"], "put it directly there"),
+        ([f"t{number}/a" for number in range(10_001)], "templates_max"),
+    ],
+)
+def test_a_signed_index_with_such_paths_is_refused_before_any_is_asked_for(
+    rig: Rig, paths: list[str], why: str
+):
+    rig.sign_index(files=dict.fromkeys(paths, "0" * 64))
+    assert why in rig.why("http", kind="http")
+    assert [path.rpartition("/")[2] for path, _ in rig.server.asked] == [INDEX, SIGNATURE]
+
+
+def test_a_file_has_up_to_a_mebibyte_and_wheels_are_counted_apart(rig: Rig, monkeypatch: pytest.MonkeyPatch):
+    files = files_of("a") | {"a/big": bytes(1024 * 1024), WHEEL: bytes(3 * 1024 * 1024)}
+    monkeypatch.setattr(index, "catalogue_bytes_max", 2 * 1024 * 1024)
+    assert rig.fetch("folder", key="", files=files).templates == 1
+    assert "a/big has more than 1,048,576" in rig.why(
+        "folder", key="", files=files | {"a/big": bytes(1024**2 + 1)}
+    )
+    assert "catalogue_bytes_max" in rig.why("folder", key="", files=files | {"a/more": files["a/big"]})
+    monkeypatch.setattr(index, "wheels_bytes_max", 2 * 1024 * 1024)
+    assert "wheels_bytes_max" in rig.why("folder", key="", files=files)
+    rig.keeper.write({"weekly/README.md": bytes(1024**2 + 1)})
+    assert "weekly/README.md was not fetched: response too large" in rig.why("http")
+
+
+def test_a_small_pack_that_stands_for_much_is_refused_unopened(rig: Rig, monkeypatch: pytest.MonkeyPatch):
+    gigabyte = b"\x80\x80\x80\x80\x04"
+    delta = b"\x01" + gigabyte
+    for one in (b"\xb0" + gigabyte + zlib.compress(b""), b"\x76" + bytes(20) + zlib.compress(delta)):
+        with pytest.raises(CatalogueRefused, match="unpacked_bytes_max"):
+            over_git.check_sizes(b"PACK\0\0\0\2\0\0\0\1" + one)
+    with pytest.raises(ValueError, match="another size"):
+        over_git.check_sizes(b"PACK\0\0\0\2\0\0\0\1\x31" + zlib.compress(bytes(10**6)))
+    rig.keeper.write({f"zeros/{number}": bytes(1024 * 1024) + bytes([number]) for number in range(8)})
+    assert isinstance(rig.fetch("git"), Fetched)
+    monkeypatch.setattr(over_git, "unpacked_bytes_max", 8 * 1024 * 1024)
+    assert "unpacked_bytes_max" in rig.why("git")
+
+
+def test_an_invalid_template_is_left_out_with_its_reason_and_the_others_stay(rig: Rig):
+    files = files_of("good", readme="Use `<b>`, 1 < 2, <https://example.com>.\n\n```\n<html>\n```\n")
+    files |= files_of("html", readme="Fine.\n\nAnd <img src=x onerror=alert(1)>") | files_of(
+        "empty", {"nodes": 7}
+    )
+    files |= files_of("place", parameters={"to": {"at": "nowhere.to"}}) | files_of("long", title="x" * 201)
+    files |= files_of("broken") | {"broken/workflow.json": b"{"} | files_of("half", title="\ud800")
+    files |= files_of("odd", {"language": "2", "nodes": [{"id": [], "type": {}, "data": 7}], "edges": [[]]})
+    rig.fetch("folder", key="", files=files)
+    contents = rig.contents()
+    assert "good" in [each.name for each in contents.entries]
+    assert contents.left_out.keys() >= {"html", "empty", "place", "long", "broken"}
+    assert "html/README.md has HTML from line 3" in contents.left_out["html"]
+
+
+def test_a_login_is_sent_to_the_source_and_not_to_where_that_redirects(rig: Rig, tmp_path: Path):
+    rig.server.login = "Bearer s3cret"
+    assert "401 for catalogue.json: if it is private" in rig.why("http")
+    with serving(tmp_path) as other:
+        rig.server.moved_to = other.url
+        for way, path in (("http", "files"), ("git", "git")):
+            address = f"{rig.server.url}/moved/{path}/flows"
+            assert rig.fetch(way, address=address, headers={"authorization": rig.server.login}).kind == way
+        assert {login for _, login in other.asked} == {""}

@@ -1,0 +1,110 @@
+"""Finding templates: words, their beginnings, plurals, synonyms, facets, and what is ready."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from node.features.templates.browsing import Wanted, page_of
+from node.features.templates.folder import built_in_files
+from node.features.templates.gallery import Opened
+from node.features.templates.stored import Head
+from tests.features.templates.catalogue_rig import REPORT, files_of
+from workflow.templates.packed import had, pack
+
+CALLER = {
+    "language": "2",
+    "nodes": [{"id": "call", "type": "sub_workflow", "data": {"workflow_id": "weekly"}}],
+}
+
+
+def opened(name: str, *templates: dict[str, bytes]) -> Opened:
+    return Opened(
+        name, None, Head(pack({path: each[path] for each in templates for path in each})[0], [], [])
+    )
+
+
+AMONG = [
+    opened(
+        "team",
+        files_of(
+            "weekly",
+            REPORT,
+            title="New orders into an Excel file",
+            description="One row each.",
+            tags=["Data"],
+        ),
+        files_of(
+            "caller", CALLER, title="Every Monday", description="Starts the export of orders.", tags=["data"]
+        ),
+        files_of("archive", title="Orders, orders", withdrawn="It loses some.", tags=["data", "old"]),
+    ),
+    opened("other", files_of("cafe", title="Café queries"), files_of("staff", title="A new colleague")),
+]
+
+
+def page(text: str = "", has: frozenset[str] = frozenset(), **wanted: Any) -> dict[str, Any]:
+    return page_of(AMONG, has, Wanted(text, **wanted))
+
+
+def names(text: str = "", **more: Any) -> list[str]:
+    return [each["name"] for each in page(text, **more)["templates"]]
+
+
+@pytest.mark.parametrize(
+    "text", ["new rows spreadsheet", "NEW row to the sheets", "new rows spreads", "exc", "sql"]
+)
+def test_plurals_synonyms_and_beginnings_find_it(text: str):
+    assert names(text) == ["weekly"]
+    assert not page(text)["partial"]
+
+
+def test_accents_and_the_plural_of_y_make_no_difference():
+    assert names("cafe query") == names("CAFÉS queries") == ["cafe"]
+
+
+def test_the_title_counts_for_more_than_the_description_and_withdrawn_ones_come_last():
+    assert names("order") == ["weekly", "caller", "archive"]
+
+
+def test_where_none_has_all_words_those_with_the_most_are_shown_and_that_is_said():
+    assert names("new excel zebra") == ["weekly", "staff"]
+    assert page("new excel zebra")["partial"]
+    assert (page("zebra")["total"], page("zebra")["partial"]) == (0, False)
+
+
+def test_facets_count_what_is_found_and_narrow_it():
+    facets = page("order")["facets"]
+    assert facets["tags"] == [{"name": "data", "count": 3}, {"name": "old", "count": 1}]
+    assert [each["name"] for each in facets["systems"]] == ["postgres", "tables"]
+    assert names(systems=frozenset({"postgres", "tables"})) == ["weekly"]
+    assert names(tags=frozenset({"data", "old"})) == ["archive"]
+
+
+def test_pages_together_have_each_template_once():
+    pages = [page(begin=begin, end=begin + 2) for begin in (0, 2, 4)]
+    assert [each["name"] for one in pages for each in one["templates"]] == names()
+    assert [one["next_cursor"] for one in pages] == ["2", "4", None]
+
+
+def test_a_template_is_ready_with_its_packages_and_connections_and_those_of_what_it_calls():
+    pins = ["thaiyyal-postgres==1.0", "thaiyyal-tables==2.0"]
+    without = had(pins=pins, connection_types=["http"], python=())
+    assert names("order", has=without, only_ready=True) == ["archive"]
+    assert page("monday", has=without)["templates"][0]["missing"] == [
+        {"kind": "connection", "name": "postgres"}
+    ]
+    assert (
+        len(names("order", has=had(pins=pins, connection_types=["postgres"], python=()), only_ready=True))
+        == 3
+    )
+
+
+def test_every_built_in_template_is_taken_and_a_spreadsheet_finds_the_one_about_excel():
+    built_in = opened("built-in", built_in_files())
+    assert built_in.head.contents.left_out == {}
+    assert (
+        page_of([built_in], frozenset(), Wanted("new rows spreadsheet"))["templates"][0]["name"]
+        == "orders-to-sheet"
+    )
