@@ -73,7 +73,7 @@ def check_invariants(state: State) -> None:
     state.membership.check_invariants()
     referred = [each.payloads or () for rows in (state.executions, state.packages) for each in rows.values()]
     state.payloads.check_invariants(
-        [*referred, *(each for rows in state.more.values() for each in rows.payloads())]
+        [*referred, *(each for rows in state.more.values() for each in rows.referred_payloads())]
     )
     state.deadletters.check_invariants()
     state.vault.check_invariants()

@@ -7,7 +7,7 @@ a replica deletes files only of payloads that are not in this table.
 
 Each payload is of one tenant, and only executions of that tenant may name it. The wheels of step packages are the
 cluster's own (`CLUSTER`): no execution can name them, and their packages refer to them (packages.py).
-Rows of features may refer to payloads too (`Rows.payloads`).
+Rows of features may refer to payloads too (`Rows.referred_payloads`).
 
 Pure; changed by `apply` only. `references` and `uses` are derived from the executions and the rows.
 """

@@ -497,7 +497,7 @@ class State:
         for package in self.packages.values():
             self.payloads.load_references(package.payloads)
         for rows in self.more.values():
-            for names in rows.payloads():
+            for names in rows.referred_payloads():
                 self.payloads.load_references(names)
         for workflow in self.workflows.values():
             for version in workflow.versions:

@@ -80,7 +80,7 @@ class Rows(dict[K, R]):
         """(tenant, what people call such a row, its name) of those that the other packages would not do for."""
         return ()
 
-    def payloads(self) -> Iterable[Iterable[bytes]]:
+    def referred_payloads(self) -> Iterable[Iterable[bytes]]:
         """Of each row, those that it refers to, each once (payloads.py)."""
         return ()
 

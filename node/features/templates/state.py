@@ -75,7 +75,7 @@ class Catalogues(Rows[Key, Catalogue]):
 
     __slots__ = ()
 
-    def payloads(self) -> Iterator[list[bytes]]:
+    def referred_payloads(self) -> Iterator[list[bytes]]:
         """See Rows."""
         return (_names(row.taken) for row in self.values())
 
