@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any, Final
+
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.replay.jobs import Job, Reading
 from node.errors import Forbidden, NotFound, NotRecorded
@@ -11,7 +13,7 @@ from workflow.trials.sampled import SAMPLE
 from workflow.trials.verdicts import outcome_of
 from workflow.values import Value
 
-_PARTS = {"results": dict, "expect": list, "expect_error": dict | None}
+_PARTS: Final[dict[str, Any]] = {"results": dict, "expect": list, "expect_error": dict | None}
 
 
 class JudgeTrial(Job[bytes], frozen=True):
@@ -45,6 +47,5 @@ class JudgeTrial(Job[bytes], frozen=True):
 def _is_sample(given: Value) -> bool:
     """Anybody may start an execution with an input of that name."""
     return type(given) is dict and all(
-        name in given and isinstance(given[name], kind)  # type: ignore[arg-type]
-        for name, kind in _PARTS.items()
+        name in given and isinstance(given[name], kind) for name, kind in _PARTS.items()
     )

@@ -102,7 +102,7 @@ def on_sample(
 def loops_around(plan: Plan) -> dict[str, tuple[str, ...]]:
     """For each step, outermost first. An approval is one for the steps behind its port `remind`."""
     bodies: dict[int, tuple[str, ...]] = {0: ()}
-    found = {}
+    found: dict[str, tuple[str, ...]] = {}
     for segment in plan.segments:  # a body comes behind its loop
         found |= {plan.steps[index].id: bodies[segment.scope] for index in segment.steps}
         if segment.body is not None:

@@ -161,7 +161,8 @@ def _way(plan: Plan, runs: Sequence[StepRun], sampled: Container[str]) -> tuple[
         around = [each for pair in zip(loops[run.id], run.path, strict=False) for each in pair]
         return [steps[each].index if isinstance(each, str) else each for each in [*around, run.id, math.inf]]
 
-    found, edges = [], set()
+    found = []
+    edges: set[int] = set()
     for run in sorted(runs, key=order):
         taken = {at: edge.handle for at, edge in out_of.get(run.id, ()) if is_taken(run, edge)}
         edges |= taken.keys()

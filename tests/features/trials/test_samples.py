@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
+import sys
 from typing import Any
 
 import pytest
@@ -73,6 +75,28 @@ def test_whatever_a_workflow_says_the_step_without_a_result_stops_the_trial(
     assert (outcome.passed, outcome.error["code"], outcome.error["node"]) == (False, "sample_missing", "out")
     assert "no result of the step 'out'" in told(outcome)[0]
     assert sink.attempts == []
+
+
+def test_a_local_trial_opens_no_connection_and_starts_no_process(sink: Ledger) -> None:
+    """In a process of its own: a hook cannot be taken back."""
+    watched = """
+import json, sys, urllib.request
+from node.sampling.local import run_sample
+seen = []
+outward = ("socket.connect", "socket.sendto", "socket.getaddrinfo", "subprocess.Popen")
+sys.addaudithook(lambda event, _: seen.append(event) if event in outward else None)
+for workflow, sample in json.load(sys.stdin):
+    run_sample(workflow, sample)
+print(len(seen))
+urllib.request.build_opener(urllib.request.ProxyHandler({})).open(sys.argv[1])
+print(len(seen))
+"""
+    flows = hostile(sink.url("out")).values()
+    trials = [(ORDERS, NIGHT), *[(each, {}) for each in flows], (next(iter(flows)), {"results": {"out": 1}})]
+    command = [sys.executable, "-c", watched, sink.url("heard")]
+    ran = subprocess.run(command, input=json.dumps(trials), stdout=subprocess.PIPE, text=True, check=True)
+    by_trials, with_a_request = map(int, ran.stdout.split())
+    assert by_trials == 0 < with_a_request
 
 
 def test_only_what_computes_is_left_in_the_definition() -> None:

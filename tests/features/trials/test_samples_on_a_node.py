@@ -30,6 +30,7 @@ def tried(bench: Bench, workflow: Any, sample: Any, **more: Any) -> Any:
 
 
 def test_a_node_answers_as_a_local_trial_does_and_counts_it_nowhere(bench: Bench) -> None:
+    before = bench.node.request("GET", "/v1/statistics")["workflows"]
     verdict = tried(bench, ORDERS, NIGHT)
     id = verdict.pop("id")
     assert verdict == plain(run_sample(ORDERS, NIGHT).as_value())
@@ -37,7 +38,8 @@ def test_a_node_answers_as_a_local_trial_does_and_counts_it_nowhere(bench: Bench
     assert bench.node.request("GET", f"/v1/trials/{id}/verdict") == verdict | {"id": id}
     assert bench.node.request("GET", f"/v1/executions/{id}")["tags"]["trial"] == "*"
     assert bench.node.request("GET", f"/v1/executions/{id}/at/last?step=send")["step_values"]
-    assert bench.node.request("GET", "/v1/statistics")["total"] == 0
+    counted = bench.node.request("GET", "/v1/statistics")["workflows"]
+    assert counted == before
 
 
 def test_no_workflow_has_a_trial_send_anything(bench: Bench, sink: Ledger) -> None:
