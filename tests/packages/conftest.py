@@ -4,4 +4,4 @@ import pytest
 
 import tests.packages  # noqa: F401
 
-pytest.register_assert_rewrite("tests.packages.sql_cases")
+pytest.register_assert_rewrite("tests.packages.sql_cases", "tests.packages.templates.rig")

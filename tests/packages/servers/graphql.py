@@ -22,12 +22,12 @@ create function letters(count int) returns text stable language sql as $$ select
 
 
 @contextmanager
-def postgraphile() -> Iterator[dict[str, Any]]:
-    """The fields of a connection."""
+def postgraphile(more: str = "") -> Iterator[dict[str, Any]]:
+    """The fields of a connection. `more`: SQL that adds to its schema."""
     with postgres() as server:
         address = f"postgres://{server.user}:{server.password}@127.0.0.1:{server.port}/{server.database}"
         with psycopg.connect(address) as database:
-            database.execute(_SCHEMA)
+            database.execute(_SCHEMA + more)
         (port,) = free_ports(1)
         command = [
             "node",

@@ -33,8 +33,8 @@ class Mailpit(NamedTuple):
 
 
 @contextmanager
-def mailpit(tls: str = "--smtp-require-starttls") -> Iterator[Mailpit]:
-    """It takes mails of 1 MB, to domains under .test."""
+def mailpit(tls: str = "--smtp-require-starttls", recipients: str = r"\.test$") -> Iterator[Mailpit]:
+    """It takes mails of 1 MB, to addresses that `recipients` finds."""
     port, api_port = ports = free_ports(2)
     with tempfile.TemporaryDirectory(prefix="mailpit-") as name:
         (made := certificates()).write(Path(name))
@@ -43,7 +43,7 @@ def mailpit(tls: str = "--smtp-require-starttls") -> Iterator[Mailpit]:
         command += [
             "--smtp-tls-cert=certificate.pem",
             "--smtp-tls-key=key.pem",
-            r"--smtp-allowed-recipients=\.test$",
+            f"--smtp-allowed-recipients={recipients}",
         ]
         with daemon(command, ports, cwd=name, env={"MP_SMTP_AUTH": f"{USER}:{PASSWORD}"}):
             yield Mailpit(

@@ -1,0 +1,257 @@
+"""One node, and a template that is put to use on it as a person would: packages, connections, answers, schedule."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+from urllib.request import Request, urlopen
+
+import psycopg
+
+from node.identity.master_keys import new_key_text
+from tests.built_in import built_in
+from tests.cluster_process import eventually, running_cluster
+from tests.packages.folders import wheels_of
+from tests.packages.templates.servers import Servers
+from tests.packages.templates.shapes import difference, values_of
+from tests.s3_store import ACCESS_KEY, SECRET_KEY, signed
+from thaiyyal.client import Execution, SyncClient
+from workflow.templates.needs import OWN_PREFIX, Needs, needs_of
+from workflow.templates.parameters import checked, filled, parameters_of, unanswered
+
+WAIT_S = 90.0
+_SQL = re.compile(r"```sql\n(.*?)```", re.DOTALL)
+_OF_PEOPLE = ("approval", "wait_signal", "cache")  # whose entries in a sample are not what a server gives
+
+
+class Rig:
+    """What all templates share."""
+
+    def __init__(self, client: SyncClient, servers: Servers, folder: Path) -> None:
+        self.client, self.servers, self._folder = client, servers, folder
+        self._added: dict[str, Future[None]] = {}
+        self._thread = ThreadPoolExecutor(1)
+
+    def add(self, packages: Iterable[str]) -> list[Future[None]]:
+        """In the background, each once."""
+        wanted = list(packages)
+        for package in wanted:
+            if package not in self._added:
+                self._added[package] = self._thread.submit(self._add, package)
+        return [self._added[package] for package in wanted]
+
+    def close(self) -> None:
+        self._thread.shutdown(cancel_futures=True)
+
+    def _add(self, package: str) -> None:
+        wheels = wheels_of(package.removeprefix(OWN_PREFIX), self._folder / "wheels")
+        self.client.packages.add(sorted(wheels.iterdir()))
+
+
+@contextmanager
+def running_rig(folder: Path, names: list[str]) -> Iterator[Rig]:
+    """The servers of these templates start while the node does, and their packages are added while the first run."""
+    (key := folder / "master.key").touch(0o600)
+    key.write_text(new_key_text(os.urandom(32)))
+    options = ["--slots", "1", "--allow-http", "--allow-localhost", "--master-key-file", str(key)]
+    for file in (file for name in names for file in built_in(name).python):
+        options += ["--load", f"examples.{Path(file).stem}"]  # a link to it
+    with closing(Servers(folder)) as servers:
+        servers.start(each.connection for name in names for each in parameters_of(built_in(name)))
+        with (
+            running_cluster(folder, voters=1, options=options) as cluster,
+            cluster.client() as client,
+            closing(Rig(client, servers, folder)) as rig,
+        ):
+            rig.add(package for name in names for package in _needs(name).packages)
+            yield rig
+
+
+def _needs(name: str) -> Needs:
+    return needs_of(built_in(name).workflow, built_in(name).about.schedule)
+
+
+class Used:
+    """One template on the node. Each parameter that names a connection gets one of its own, `TEMPLATE-PARAMETER`.
+
+    | type | leads to |
+    | --- | --- |
+    | `postgres` | a database of that name, with the tables of the README |
+    | `s3` | a bucket of that name |
+    | `http`, `slack`, `teams` | `services`, below the name that the template's file has for it |
+    | others | the one server of the kind |
+    """
+
+    def __init__(self, rig: Rig, name: str) -> None:
+        self.rig, self.client, self.servers = rig, rig.client, rig.servers
+        self.name, self.template = name, built_in(name)
+        self._connections: dict[str, str] = {}
+        self._schedule: Any = None
+        self._is_followed = False
+
+    @property
+    def services(self) -> Any:
+        return self.servers["http"]
+
+    def use(self, *, fields: Mapping[str, Mapping[str, Any]] | None = None, **answers: Any) -> None:
+        """Registers it under its name. `fields`: of connections, by parameter, beside or in place of the usual."""
+        needs = _needs(self.name)
+        for adding in self.rig.add(needs.packages):
+            adding.result()
+        for child in needs.workflows:
+            Used(self.rig, child).use()
+        parameters = parameters_of(self.template)
+        for each in parameters:
+            if each.connection and each.name not in self._connections:
+                name = self._connections[each.name] = f"{self.name}-{each.name}".replace("_", "-")
+                usual = self._fields(each.connection, name, each.example if each.required else each.default)
+                self.client.connections.set(
+                    name, usual | dict((fields or {}).get(each.name, {})), type=each.connection
+                )
+        answers = checked(parameters, self._connections | answers)
+        assert not unanswered(parameters, answers)
+        workflow, self._schedule = filled(self.template, answers)
+        warnings = [each["message"] for each in self.client.validate(workflow).get("warnings", ())]
+        assert [each for each in warnings if not each.startswith("nothing is wrong in a new workflow")] == []
+        self.client.register_workflow(workflow, workflow_id=self.name)
+
+    def start(self, **inputs: Any) -> str:
+        return self.client.start(workflow_id=self.name, inputs=inputs).id
+
+    def end(self, execution_id: str) -> Execution:
+        """A dead letter ends the wait too, as a failure of the test."""
+
+        def look() -> Any:
+            try:
+                return self.client.wait(execution_id, timeout_s=1)
+            except TimeoutError:
+                return self.client.dead_letters.list(workflow=self.name)[0]
+
+        found = eventually(look, timeout_s=WAIT_S, what=f"the end of {self.name}")
+        assert isinstance(found, Execution), found
+        return found
+
+    def run(self, *, signals: Mapping[str, Any] | None = None, **inputs: Any) -> Any:
+        """Its final output. `signals` are kept until a step waits for them."""
+        execution_id = self.start(**inputs)
+        for name, payload in (signals or {}).items():
+            self.client.signal(execution_id, name, payload)
+        return self._output(execution_id)
+
+    def follow(self, **changes: Any) -> None:
+        """Sets up its schedule, which is taken away after the test."""
+        self.client.schedules.put(self.name, {"workflow": self.name, **self._schedule, **changes})
+        self._is_followed = True
+
+    def outputs(self, count: int) -> list[Any]:
+        """Of all its executions, oldest first, once there are so many."""
+        eventually(lambda: len(self._executions()) >= count, timeout_s=WAIT_S, what=f"{count} executions")
+        return [self._output(each) for each in self._executions()]
+
+    def sql(self, statement: str, *values: Any, on: str = "database") -> list[tuple[Any, ...]]:
+        """At the database of the parameter `on`."""
+        return self._sql(self._connections[on], statement, *values)
+
+    def mails(self, subject: str) -> list[dict[str, Any]]:
+        """Those at Mailpit with this in their subject, oldest first; `Files` has their attachments by name."""
+        post = self.servers["smtp"]
+        listed = post.get("messages?limit=1000")["messages"]
+        found = [post.get(f"message/{each['ID']}") for each in reversed(listed) if subject in each["Subject"]]
+        for mail in found:
+            parts = {each["FileName"]: each["PartID"] for each in mail["Attachments"]}
+            mail["Files"] = {name: post.get(f"message/{mail['ID']}/part/{id}") for name, id in parts.items()}
+        return found
+
+    def close(self) -> None:
+        """Also sets up a schedule that no run has: the node has to take it."""
+        if self._schedule and not self._is_followed:
+            self.follow()
+        if self._is_followed:
+            self.client.schedules.delete(self.name)
+
+    def wrong_samples(self) -> list[str]:
+        """For each result in a sample, the step has to have given one of its shape."""
+        ended: dict[str, list[tuple[str, Any]]] = {}
+        for execution_id in self._executions():
+            for event in self.client.history(execution_id):
+                if event.type == "step_completed":
+                    ended.setdefault(event.step, []).append((execution_id, event))
+        types = {step["id"]: step["type"] for step in self.template.workflow["nodes"]}
+        gave: dict[tuple[str, int], Any] = {}
+
+        def real(step: str) -> Iterator[Any]:
+            for execution_id, event in ended[step]:
+                if (execution_id, event.seq) not in gave:
+                    moment = self.client.at(execution_id, event.seq, path=event.path, step=step)
+                    gave[execution_id, event.seq] = self.client.fetch(moment.step_values.gave)
+                value = gave[execution_id, event.seq]
+                yield value["value"] if types[step] == "sub_workflow" else value
+
+        wrong = []
+        for name, sample in self.template.samples.items():
+            for step, entry in sample.get("results", {}).items():
+                if types[step] in _OF_PEOPLE:
+                    continue
+                if step not in ended:
+                    wrong.append(f"{name}: no run has completed the step {step}")
+                    continue
+                for value in values_of(entry, len(ended[step][0][1].path)):
+                    if all(difference(value, each) for each in real(step)):
+                        wrong.append(
+                            f"{name}: {step}: {sorted({difference(value, each) for each in real(step)})}"
+                        )
+        return wrong
+
+    def _executions(self) -> list[str]:
+        return [each.id for each in reversed(self.client.list(workflow=self.name, limit=200).executions)]
+
+    def _output(self, execution_id: str) -> Any:
+        execution = self.end(execution_id)
+        assert execution.error is None
+        return execution.final_output
+
+    def _sql(self, database: str, statement: str, *values: Any) -> list[tuple[Any, ...]]:
+        with psycopg.connect(**self._login(database), autocommit=True) as session:
+            cursor = session.execute(statement, values or None)
+            return cursor.fetchall() if cursor.description else []
+
+    def _login(self, database: str) -> dict[str, Any]:
+        server = self.servers["postgres"]
+        return {
+            "host": "127.0.0.1",
+            "port": server.port,
+            "user": server.user,
+            "password": server.password,
+            "dbname": database,
+        }
+
+    def _fields(self, kind: str, name: str, in_the_file: str) -> dict[str, Any]:
+        match kind:
+            case "http":
+                return {"base_url": f"{self.services.address}/{in_the_file}"}
+            case "slack" | "teams":
+                return {"url": f"{self.services.address}/{in_the_file}"}
+            case "postgres":
+                if not self._sql("postgres", "select 1 from pg_database where datname = %s", name):
+                    self._sql("postgres", f'create database "{name}"')
+                    self._sql(name, "".join(_SQL.findall(self.template.readme)))
+                login = self._login(name)
+                return {"database": login.pop("dbname"), **login, "tls": "off"}
+            case "s3":
+                urlopen(Request(signed("PUT", self.servers["s3"], name), method="PUT")).close()
+                return {
+                    "url": self.servers["s3"],
+                    "bucket": name,
+                    "access_key": ACCESS_KEY,
+                    "secret_key": SECRET_KEY,
+                }
+            case "kafka" | "rabbitmq" | "mqtt" | "redis":
+                return self.servers[kind].plain()
+            case "graphql" | "llm":
+                return self.servers[kind]
+        return self.servers[kind].fields

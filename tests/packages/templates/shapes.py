@@ -1,0 +1,46 @@
+"""Whether what a sample says that a step gives has the shape of what that step really gives."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+_FREE = ("headers", "metadata")  # objects whose keys are data
+
+
+def values_of(entry: Any, depth: int) -> Iterator[Any]:
+    """The results in an entry of a sample, for a step within `depth` loops. Failures are none."""
+    marked = entry if isinstance(entry, dict) else {}
+    if depth and entry is not None:
+        for each in [marked["$each"]] if marked else entry:
+            yield from values_of(each, depth - 1)
+    elif "$attempts" in marked:
+        for each in marked["$attempts"]:
+            yield from values_of(each, 0)
+    elif entry is not None and not marked.keys() & {"$error", "$timeout"}:
+        yield marked.get("$value", entry)
+
+
+def difference(sampled: Any, real: Any, place: str = "result") -> str:
+    """Empty when they have one shape: the same kinds, and objects the same keys. Null fits every kind."""
+    if sampled is None or real is None:
+        return ""
+    if _kind(sampled) != _kind(real):
+        return f"{place} is {_kind(real)}, and in the sample {_kind(sampled)}"
+    found: list[str] = []
+    if _kind(real) == "an object" and not place.endswith(_FREE):
+        if sampled.keys() != real.keys():
+            return f"{place} has {sorted(real)}, and in the sample {sorted(sampled)}"
+        found = [difference(sampled[key], real[key], f"{place}.{key}") for key in real]
+    if _kind(real) == "an array" and sampled:
+        if not real:
+            return f"{place} is empty, and so does not show what its elements are"
+        found = [min((difference(one, each, f"{place}[]") for each in real), key=len) for one in sampled]
+    return next(filter(None, found), "")
+
+
+def _kind(value: Any) -> str:
+    if isinstance(value, bytes) or (isinstance(value, dict) and value.keys() & {"$text", "$bytes"}):
+        return "a file"
+    kinds = ((bool, "a boolean"), (int | float, "a number"), (str, "a text"), (dict, "an object"))
+    return next((name for kind, name in kinds if isinstance(value, kind)), "an array")
