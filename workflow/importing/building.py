@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 from workflow.importing.report import Construct, Imported, NotImportable, ToMake, Tree, Verdict, failing_step
@@ -48,7 +49,7 @@ class Building:
         self.imported = Imported(engine)
         self.steps_count = 0
         self._workflow_ids = Names("-", "workflow")
-        self._to_make: set[tuple[str, str]] = set()
+        self._places: dict[tuple[str, str], int] = {}  # in `to_make`
 
     def workflow(self, wish: object, **keys: Any) -> Flow:
         """A new one, with an id like `wish`. The first is the main one. `keys`: such as `name` and `inputs`."""
@@ -60,9 +61,11 @@ class Building:
 
     def needs(self, to_make: ToMake) -> None:
         """Said once, however often it is needed."""
-        if (to_make.kind, to_make.name) not in self._to_make:
-            self._to_make.add((to_make.kind, to_make.name))
-            self.imported.to_make.append(to_make)
+        listed, key = self.imported.to_make, (to_make.kind, to_make.name)
+        place = self._places.get(key, len(listed))
+        if place >= len(listed) or (listed[place].kind, listed[place].name) != key:
+            self._places[key] = len(listed)
+            listed.append(to_make)
 
 
 class Flow:
@@ -108,6 +111,21 @@ class Flow:
         if after:
             self.edge(after, step_id, port)
         return step_id
+
+    @contextmanager
+    def whole_or_nothing(self) -> Iterator[None]:
+        """An exception takes away the steps and edges that were added within, and what they need."""
+        nodes, edges, to_make = self.tree["nodes"], self.tree["edges"], self.building.imported.to_make
+        counts = len(nodes), len(edges), len(to_make)
+        try:
+            yield
+        except Exception:
+            for step in nodes[counts[0] :]:
+                del self.steps[step["id"]]
+            for edge in edges[counts[1] :]:
+                self._edges.remove((edge["source"], edge["target"], edge.get("sourceHandle", "")))
+            del nodes[counts[0] :], edges[counts[1] :], to_make[counts[2] :]
+            raise
 
     def edge(self, source: str, target: str, port: str = "") -> None:
         """The same edge twice is one."""

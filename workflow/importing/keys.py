@@ -1,0 +1,262 @@
+"""Keys that stand in an address or a header do not come along.
+
+In an `http` step one becomes `{{ secrets.NAME }}`. No other step may read a secret: there it becomes `[secret NAME]`,
+and a step that fails is put before. The same mark stands in `_source`, in the report and in other files.
+Keys are told by their names, their places and a few well-known forms, so one that has none of these is not found.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from workflow.importing.amending import Amending
+from workflow.importing.building import Names
+from workflow.importing.report import Imported, NotImportable, ToMake, Tree
+
+KEYS_MAX: Final = 1000
+
+_WORD: Final = re.compile("[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
+_OF_KEYS: Final = re.compile(
+    "(?<!page)(?<!next)(?<!continuation)token$|secret$|passw(or)?d$|^pwd$|^pass$|passphrase$|signature$|^sig$|credential$"
+    "|authorization$|^x?auth$|^cookie$|jwt$|^appid$|^assertion$"
+    "|(api|access|secret|private|subscription|functions|auth|license|app|client|master|account)key$"
+)
+_PERHAPS_OF_KEYS: Final = re.compile("(?<!idempotency)key$|^code$")
+_SCHEME: Final = re.compile(r"=?(?:(?:Bearer|Basic|Token|Bot|ApiKey|SSWS) +)?", re.IGNORECASE)
+_COMPUTED: Final = re.compile(r"\{\{|\{%|\$\{|^\$\$?(\.|$)|\[secret \w+\]")
+_TEMPLATE: Final = re.compile(r"\{\{.{0,10000}?\}\}", re.DOTALL)
+_HOST: Final = re.compile(r"://(?:[^/\s@]{0,700}@)?(?:www\.|api\.|hooks?\.)?([A-Za-z][\w-]{0,40})")
+_QUERY: Final = re.compile(r"""[?&]([\w.-]{1,60})=([^&#\s"'`\\{}<>]++)(?![{\\])""")
+_LOGIN: Final = re.compile(r"""://([^/\s:@"'{}]{0,200})(?::([^/\s"'{}]{1,500}))?@""")
+_HOOKS: Final = re.compile(
+    r"""(?: hooks\.slack(?:-gov)?\.com/(?:services|workflows|triggers)(?:/\w{1,40}){2,3}/
+          | discord(?:app)?\.com/api(?:/v\d{1,2})?/webhooks/\d{1,30}/
+          | /IncomingWebhook/ | /IncomingWebhook/\w{1,64}/[\w-]{1,64}/(?=V2)
+          | api\.telegram\.org/(?:file/)?bot\d{1,20}:
+          | hooks\.zapier\.com/hooks/catch/\d{1,20}/
+          | hook\.(?:\w{1,10}\.)?(?:make|integromat)\.com/ | hc-ping\.com/ | ifttt\.com/trigger/[\w/-]{1,99}/key/
+          | /(?:web)?hooks?/(?=[\w-]{20})(?=[A-Za-z_-]{0,60}\d)
+        )([\w-]{5,}+)""",
+    re.VERBOSE | re.ASCII,
+)
+_TEAMS: Final = re.compile(r"/IncomingWebhook/\w{1,64}/[\w-]{1,64}/([\w-]{20,})", re.ASCII)
+_WELL_KNOWN: Final = re.compile(
+    r"""(?<![\w-])( xox[abeprs]-[\w-]{10,} | gh[opsu]_\w{30,} | github_pat_\w{30,} | glpat-[\w-]{20,}
+                  | [sr]k_(?:live|test)_\w{16,} | sk-(?=[A-Za-z_-]{0,60}\d)[\w-]{20,} | AIza[\w-]{35}
+                  | eyJ[\w-]{10,2000}\.eyJ[\w-]{10,9000}\.[\w-]{10,} )
+      | \b(?:Bearer|Basic)\ (?=[A-Za-z._~+/-]{0,60}[\d=])([\w.~+/-]{12,}+=*)""",
+    re.VERBOSE | re.ASCII,
+)
+_IN_CODE: Final = re.compile(
+    r"""(?<![\w-])["']?((?i:authorization|x-[\w-]{1,40}|api-?key))["']?\]?\s{0,9}[:=]\s{0,9}["']([^"'\\\n{}]{8,500})["']"""
+)
+_ONLY_SHOW: Final = ("fail", "log")
+
+Mark = Callable[[str, str], str]
+"""(key, what it is to its service) -> what stands in its place."""
+
+
+def take_keys_out(imported: Imported) -> None:
+    """Raises NotImportable for more than `KEYS_MAX`."""
+    keys = _Keys(imported)
+    for tree in imported.workflows.values():
+        for step in tree["nodes"]:
+            if step["type"] == "http":
+                keys.of_request(step)
+    in_requests = set(keys.names.values())
+    for tree in imported.workflows.values():
+        for step in tree["nodes"]:
+            keys.of_step(step)
+    for workflow_id, tree in imported.workflows.items():
+        amending = Amending(imported, workflow_id)
+        for step in list(tree["nodes"]):
+            keys.finish(step, amending, in_requests)
+        for part in tree.keys() - {"nodes", "edges", "workflow_id"}:
+            tree[part] = keys.shown(tree[part], by_name=part == "_source")
+        amending.close()
+    imported.files = {path: keys.shown(text) for path, text in imported.files.items()}
+    imported.constructs = [
+        replace(each, name=keys.shown(each.name), how=keys.shown(each.how)) for each in imported.constructs
+    ]
+    imported.to_make = [replace(each, about=keys.shown(each.about)) for each in imported.to_make]
+    imported.to_make += keys.to_make
+
+
+def _looks_like_key(text: str, least: int = 16) -> bool:
+    return len(text) >= least and " " not in text and not text.isdigit() and any(map(str.isdigit, text))
+
+
+def _is_key(name: str, value: str) -> bool:
+    word = "".join(_WORD.findall(name[-80:])).lower()
+    return bool(_OF_KEYS.search(word) or (_PERHAPS_OF_KEYS.search(word) and _looks_like_key(value)))
+
+
+def _keys_in(text: str, *, is_address: bool) -> Iterator[tuple[int, int, str]]:
+    """Where each begins and ends, and what it is."""
+    for found in _WELL_KNOWN.finditer(text):
+        yield *found.span(found.lastindex or 0), "token"
+    for found in _IN_CODE.finditer(text):
+        scheme = _SCHEME.match(found[2])
+        assert scheme is not None
+        if _is_key(found[1], found[2]) and len(found[2]) - scheme.end() >= 8:
+            yield found.start(2) + scheme.end(), found.end(2), found[1]
+    if not is_address and "://" not in text:
+        return
+    for found in _LOGIN.finditer(text):
+        if found[2] or _looks_like_key(found[1]):
+            yield *found.span(2 if found[2] else 1), "password"
+    for found in _QUERY.finditer(text):
+        if _is_key(found[1], found[2]):
+            yield *found.span(2), found[1]
+    for found in (*_HOOKS.finditer(text), *_TEAMS.finditer(text)):
+        yield *found.span(1), "hook"
+
+
+def _replaced(text: str, mark: Mark, *, is_address: bool = False) -> str:
+    pieces, done = [], 0
+    for start, end, what in sorted(_keys_in(text, is_address=is_address)):
+        if start >= done and not text.startswith("[secret", start):
+            pieces += [text[done:start], mark(text[start:end], what)]
+            done = end
+    return "".join([*pieces, text[done:]])
+
+
+def _walked(value: Any, of_text: Callable[[str, str], str], name: str = "") -> Any:
+    """`of_text` gets each text with the name that it has; engines write some headers as `{name, value}`."""
+    if isinstance(value, str):
+        return of_text(name, value)
+    if isinstance(value, list):
+        return [_walked(each, of_text, name) for each in value]
+    if not isinstance(value, dict):
+        return value
+    names = {}
+    for naming, named in (
+        ("name", "value"),
+        ("key", "value"),
+        ("keyType", "valueValue"),
+        ("keyValue", "valueValue"),
+    ):
+        if isinstance(value.get(naming), str) and value[naming] and named in value:
+            names |= {named: value[naming], naming: ""}
+    return {key: _walked(each, of_text, names.get(key, key)) for key, each in value.items()}
+
+
+def _of_field(mark: Mark, name: str, text: str) -> str:
+    scheme = _SCHEME.match(text)
+    assert scheme is not None
+    key = text[scheme.end() :]
+    if key.strip() and not _COMPUTED.search(key) and _is_key(name, key):
+        return scheme[0] + mark(key, name)
+    return _replaced(text, mark)
+
+
+class _Keys:
+    """Owner of the keys that were found. `names`: of their secrets, by their values."""
+
+    def __init__(self, imported: Imported) -> None:
+        self.names: dict[str, str] = {}
+        self.to_make: list[ToMake] = []
+        self._names = Names(otherwise="key")
+        self._taken = {each.name for each in imported.to_make if each.kind == "secret"}
+        self._read: dict[int, dict[str, None]] = {}  # names, by the identity of their steps; as the next
+        self._lost: dict[int, dict[str, None]] = {}
+        self._known: tuple[int, re.Pattern[str] | None] = (0, None)
+
+    def _name(self, key: str, what: str, owner: str) -> str:
+        if key not in self.names:
+            if len(self.names) >= KEYS_MAX:
+                raise NotImportable(f"it has more than {KEYS_MAX:,} keys written out: import it in parts")
+            while (name := self._names.new(f"{owner[:30]} {what}").upper()) in self._taken:
+                pass
+            self.names[key] = name
+            self.to_make.append(ToMake("secret", name, f"What the file has as {what[:60]} at {owner}."))
+        return self.names[key]
+
+    def _marking(self, step: Tree, noted: dict[int, dict[str, None]], form: str, owner: str = "") -> Mark:
+        def mark(key: str, what: str) -> str:
+            name = self._name(key, what, owner or step["id"])
+            noted.setdefault(id(step), {})[name] = None
+            return form.replace("NAME", name)
+
+        return mark
+
+    def of_request(self, step: Tree) -> None:
+        """What stands inside a template is left to `of_step`."""
+        data = step["data"]
+        host = _HOST.search(str(data.get("url")))
+        mark = self._marking(step, self._read, "{{ secrets.NAME }}", host[1] if host else "")
+
+        def of_text(name: str, text: str, *, is_address: bool = False) -> str:
+            if "{{" not in text and not is_address:
+                return _of_field(mark, name, text)
+            templates = _TEMPLATE.findall(text)
+            around = _replaced(_TEMPLATE.sub("{\0}", text.replace("\0", "")), mark, is_address=is_address)
+            return "".join(a + b for a, b in zip(around.split("{\0}"), [*templates, ""], strict=True))
+
+        for field in ("url", "headers", "query", "form", "multipart", "body"):
+            if field in data:
+                data[field] = _walked(data[field], partial(of_text, is_address=field == "url"))
+
+    def of_step(self, step: Tree) -> None:
+        mark = self._marking(step, self._lost, "[secret NAME]")
+
+        def without_keys(value: Any, *, is_header: bool) -> Any:
+            if isinstance(value, dict) and not is_header:
+                return {
+                    key: each if key == "_source" else without_keys(each, is_header=key.lower() == "headers")
+                    for key, each in value.items()
+                }
+            if isinstance(value, list) and not is_header:
+                return [without_keys(each, is_header=False) for each in value]
+            return _walked(value, lambda name, text: _of_field(mark, name if is_header else "", text))
+
+        step["data"] = without_keys(step["data"], is_header=False)
+        of_source = partial(_of_field, self._marking(step, {}, "[secret NAME]"))
+        for holder in (step, step["data"]):
+            if "_source" in holder:
+                holder["_source"] = _walked(holder["_source"], of_source)
+
+    def finish(self, step: Tree, amending: Amending, in_requests: set[str]) -> None:
+        """What is known to be a key from elsewhere goes too, and the report is told."""
+        lost = self._marking(step, self._lost, "[secret NAME]")
+        for part in step.keys() - {"id", "type", "data"}:
+            step[part] = self.shown(step[part])
+        for field, value in step["data"].items():
+            step["data"][field] = (
+                self.shown(value) if field == "_source" else self._without_known(value, lost)
+            )
+        if read := ", ".join(self._read.get(id(step), ())):
+            amending.differs(step["id"], f"A key that was written out is a secret to be set: {read}.")
+        names = self._lost.get(id(step), {})
+        only_shows = step["type"] in _ONLY_SHOW or (step["type"] == "set" and names.keys() <= in_requests)
+        if names and only_shows:
+            amending.differs(step["id"], f"It shows [secret {next(iter(names))}] in the place of a key.")
+        elif names:
+            amending.fail_before(
+                step,
+                f"It has a key written out where no secret can be read: let a request read {', '.join(names)} instead.",
+            )
+
+    def shown(self, value: Any, *, by_name: bool = False) -> Any:
+        """For what only people read."""
+
+        def mark(key: str, what: str) -> str:
+            return f"[secret {self._name(key, what, 'workflow')}]"
+
+        found = _walked(value, lambda name, text: _of_field(mark, name if by_name else "", text))
+        return self._without_known(found, mark)
+
+    def _without_known(self, value: Any, mark: Mark) -> Any:
+        if self._known[0] != len(self.names):
+            keys = [key for key in self.names if _looks_like_key(key, 8) or len(key) >= 16]
+            pattern = "|".join(map(re.escape, sorted(keys, key=len, reverse=True)))
+            self._known = (len(self.names), re.compile(pattern) if keys else None)
+        known = self._known[1]
+        if known is None:
+            return value
+        return _walked(value, lambda _, text: known.sub(lambda found: mark(found[0], ""), text))

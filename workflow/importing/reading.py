@@ -1,0 +1,101 @@
+"""From the bytes of a file to its import: which engine it is of, that one's importer, and what holds for all."""
+
+from __future__ import annotations
+
+import json
+import re
+from importlib import import_module
+from pathlib import PurePosixPath
+from typing import Any, Final
+
+from workflow.importing.engines import ENGINES
+from workflow.importing.keys import take_keys_out
+from workflow.importing.loading import make_it_load, name_packages
+from workflow.importing.report import SOURCE_BYTES_MAX, Imported, NotImportable
+from workflow.source import SourceInvalid, decode_text, read_source
+
+_AIRFLOW: Final = "airflow"
+_SUFFIXES: Final = re.compile(r"(\.(asl|sw|json|ya?ml|py|txt))+$", re.IGNORECASE)
+
+
+def read(content: bytes, file_name: str = "", engine: str | None = None) -> Imported:
+    """`engine`: one of `ENGINES`, where the file is not to tell. Raises NotImportable, whatever is wrong with it.
+
+    Every workflow of the result loads, and has no key written out. Steps have a position where the file has one; the
+    editor places the others.
+    """
+    if len(content) > SOURCE_BYTES_MAX:
+        raise NotImportable(f"it has more than {SOURCE_BYTES_MAX >> 20} MiB: export fewer workflows at once")
+    if engine is not None and engine not in ENGINES:
+        raise NotImportable(f"there is no engine {engine[:40]!r}; there are {', '.join(ENGINES)}")
+    name = PurePosixPath(file_name.replace("\\", "/")).name
+    try:
+        engine, parsed = _parsed(decode_text(content), name.lower(), engine)
+    except SourceInvalid as error:
+        raise NotImportable(str(error)) from None
+    try:
+        imported: Imported = _importer(engine).imported(parsed, _SUFFIXES.sub("", name[-200:]) or "imported")
+        if not imported.workflows:
+            raise NotImportable("there is no workflow in it")
+        imported.workflows = _plain(imported.workflows)
+        take_keys_out(imported)
+        make_it_load(imported)
+    except RecursionError:
+        raise NotImportable("it is nested too deeply") from None
+    except (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError) as error:
+        # Files are of strangers, and have more shapes than an importer names. The error's own text may quote a key.
+        text = f"a part of it is not as {ENGINES[engine]} writes it ({type(error).__name__}): export it again"
+        raise NotImportable(text) from error
+    name_packages(imported)
+    return imported
+
+
+def _importer(engine: str) -> Any:
+    return import_module(f"{__package__}.{engine}")
+
+
+def _plain(value: Any) -> Any:
+    """A copy that shares nothing, without halves of characters."""
+    return json.loads(json.dumps(value, ensure_ascii=False, allow_nan=False).encode(errors="replace"))
+
+
+def _parsed(text: str, name: str, engine: str | None) -> tuple[str, Any]:
+    """The engine, and what its importer takes. Raises SourceInvalid, NotImportable."""
+    if not text.strip():
+        raise NotImportable("it is empty")
+    if engine == _AIRFLOW or (engine is None and name.endswith(".py")):
+        return _AIRFLOW, text
+    try:
+        parsed = read_source(text, "yaml" if name.endswith((".yaml", ".yml")) else None).value
+    except SourceInvalid:
+        if (
+            engine is None
+            and not name.endswith((".json", ".yaml", ".yml"))
+            and _importer(_AIRFLOW).recognises(text)
+        ):
+            return _AIRFLOW, text
+        raise
+    try:
+        parsed = _plain(parsed)
+    except (ValueError, RecursionError):
+        raise NotImportable("it has a number that is too big, or is nested too deeply") from None
+    if engine is not None:
+        return engine, parsed
+    if _is_ours(parsed):
+        raise NotImportable(
+            "it is a workflow of Thaiyyal and needs no import: open, register or run it as it is"
+        )
+    for each in ENGINES:
+        given = text if each == _AIRFLOW else parsed
+        if _importer(each).recognises(given):
+            return each, given
+    raise NotImportable(
+        f"it is of none of the engines that are read ({', '.join(ENGINES.values())}); if it is, name its engine"
+    )
+
+
+def _is_ours(parsed: Any) -> bool:
+    if not isinstance(parsed, dict) or not isinstance(parsed.get("nodes"), list) or "connections" in parsed:
+        return False
+    has_data = any(isinstance(step, dict) and "data" in step for step in parsed["nodes"])
+    return has_data or "edges" in parsed or "language" in parsed
