@@ -72,8 +72,8 @@ async def _grants(shown: str) -> Grants:
 
 
 @contextlib.asynccontextmanager
-async def deciding(data_dir: Path, *, level: int = LEVEL) -> AsyncIterator[Deciding]:
-    """Start, hand out, stop."""
+async def deciding(data_dir: Path, *, level: int = LEVEL, **parts: Any) -> AsyncIterator[Deciding]:
+    """Start, hand out, stop. `parts`: of further features, by their names."""
     async with level2(level=level) as it:
         engine = engine_of(it.engine)
         missing: Any = Missing()
@@ -97,7 +97,7 @@ async def deciding(data_dir: Path, *, level: int = LEVEL) -> AsyncIterator[Decid
                 payloads=missing,
                 vault=missing,
                 opening=UNMARKED,
-                background={"rules": rights, "decisions": decisions},
+                background={"rules": rights, "decisions": decisions, **parts},
                 level=it.engine.cluster_level,
                 judging=rights,
                 holding=decisions,

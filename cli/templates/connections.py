@@ -49,9 +49,10 @@ def _is_settled(addresses: list[str], name: str, type: ConnectionType, fields: M
     question = one_line(f"  Allow {name} to reach {', '.join(places)}?")
     is_allowed = bool(places) and may_add(addresses) and click.confirm(question, False, err=True)
     if failed and not is_allowed:
-        if click.confirm("  Correct it?", not places, err=True):
+        is_of_fields = not places and any(each.field for each in failed)
+        if click.confirm("  Correct it?", is_of_fields, err=True):
             return False
-        if not click.confirm("  Keep it as it is?", bool(places), err=True):
+        if not click.confirm("  Keep it as it is?", not is_of_fields, err=True):
             return True
     ask(addresses, lambda client: client.connections.set(name, fields, type=type.name, only_new=True))
     note(one_line(f"  the connection {name} is kept"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 import click
@@ -53,16 +53,18 @@ async def _keep_secret(name: str, value: str, client: Client) -> None:
     await client.set_secret(name, value)
 
 
-def lack_lines(template: Answer, lacks: Iterable[Answer]) -> list[str]:
+def lack_lines(template: Answer, lacks: Sequence[Answer]) -> list[str]:
     """Each with what mends it."""
-    return [one_line(f"- {each['why']}; {_advice(template, each)}") for each in lacks]
+    lines = [f"- {each['why']}; {_advice(template, each)}" for each in lacks if each["kind"] != "package"]
+    if packages := ", ".join(each["name"] for each in lacks if each["kind"] == "package"):
+        advice = f"an admin of the cluster gives --add-packages, or runs: {admin_line(template)}"
+        lines.insert(0, f"- packages: {packages}; {advice}")
+    return [*map(one_line, lines)]
 
 
 def _advice(template: Answer, lack: Answer) -> str:
     name = shlex.quote(lack["name"])
     match lack["kind"]:
-        case "package":
-            return f"give --add-packages, or ask an admin of the cluster for: {admin_line(template)}"
         case "secret":
             return f"keep it with: thaiyyal-node secret set {name}"
         case "workflow":

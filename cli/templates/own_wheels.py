@@ -1,5 +1,5 @@
 """The wheels of the project's own step packages, which are on no index, put together from the sources that come with
-this program. That needs no build tool and no network, and the sources are a fifth of the wheels' size: these repeat
+this program. That needs no build tool and no network, and the sources are far smaller than the wheels: these repeat
 what they share.
 
 It reads of a pyproject.toml what those in packages/ have; a test holds the result against hatchling's.

@@ -12,7 +12,8 @@ from cli.output import note, one_line
 from cli.workflow_git_files import as_received, form_of, write_like
 from thaiyyal.files import to_json
 from thaiyyal.templates import Answer
-from workflow.versions.layout import as_json, json_like
+from workflow.source import SourceInvalid, read_source
+from workflow.versions.layout import as_json, json_like, tree_of
 
 
 def write_workflow(path: Path, workflow: Any) -> None:
@@ -24,7 +25,11 @@ def write_workflow(path: Path, workflow: Any) -> None:
         from workflow.versions.yaml_layout import as_yaml, merged_yaml
 
         new = as_yaml(tree, before)
-        text, lost = merged_yaml(tree, before, before, new) if before else (new, [])
+        try:
+            base = as_yaml(tree_of(read_source(before, "yaml").json), before)
+            text, lost = merged_yaml(tree, base, before, new) if before else (new, [])
+        except SourceInvalid:
+            text, lost = new, []
         if lost:
             note(one_line(f"warning: {path} has lost {len(lost)} comments or anchors"))
     else:

@@ -158,7 +158,8 @@ class _Update:
             self.plan = self._call(Updating(dry_run=True))
         while conflict := next((each for each in self.plan["conflicts"] if not each["chosen"]), None):
             print_lines(_conflict_lines(conflict), err=True)
-            side = click.prompt("  Which stays", type=click.Choice(["mine", "template"]), err=True)
+            typed = click.prompt("  Which stays", type=click.Choice(["mine", "template"]), err=True)
+            side: Side = "mine" if typed == "mine" else "template"
             self._how["choices"] = {**self._how["choices"], conflict["key"]: side}
             self.plan = self._call(Updating(dry_run=True))
 

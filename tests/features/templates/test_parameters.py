@@ -1,0 +1,172 @@
+"""Places, answers and needs."""
+
+from __future__ import annotations
+
+import zipfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cli.templates.own_wheels import own_wheel
+from node.features.packages.wheel_files import read_wheel
+from node.sampling.local import run_sample
+from packages import build
+from tests.features.templates.to_be_used import chain, greeting, setting, template_of, values_of
+from workflow.templates.needs import OWN_SYSTEMS, NeededConnection, Needs, needs_of
+from workflow.templates.parameters import (
+    AnswersInvalid,
+    checked,
+    filled,
+    parameters_of,
+    read_typed,
+    unanswered,
+)
+from workflow.templates.template import Template, TemplateInvalid
+
+
+def having(workflow: dict[str, Any] | None = None, **parameters: Any) -> Template:
+    folder = greeting()
+    folder["template.json"]["parameters"] = parameters
+    return template_of(folder | {"workflow.json": workflow or folder["workflow.json"]})
+
+
+def test_an_answer_goes_to_all_its_places_and_the_template_stays_as_it_is() -> None:
+    template = having(x={"at": ["words.values.word", "inputs.who", "schedule.when.cron"]})
+    workflow, schedule = filled(template, {"x": "new"})
+    assert values_of(workflow, "words")["word"] == workflow["inputs"]["who"]["default"] == "new"
+    assert schedule == {"when": {"cron": "new"}}
+    assert filled(template, {}).workflow == greeting()["workflow.json"]
+
+
+@pytest.mark.parametrize("answer", ["{{ secrets.key }}", "{{", "{{{ 1 }}}", '{{ "{{" }}', "a }} {"])
+@pytest.mark.parametrize("at", ["words.values.word", "inputs.who"])
+def test_an_answer_with_braces_stays_text(at: str, answer: str) -> None:
+    workflow = filled(having(x={"at": at}), {"x": answer}).workflow
+    expected = f"Hello {answer}!" if at == "inputs.who" else f"{answer} world!"
+    assert run_sample(workflow, {}).final_output["text"] == expected
+    assert not needs_of(workflow).secrets
+
+
+@pytest.mark.parametrize(
+    ("step", "at"),
+    [
+        ({"type": "condition", "data": {"condition": "input > 5"}}, "s.condition"),
+        ({"type": "switch", "data": {"cases": [{"when": "true"}]}}, "s.cases.0.when"),
+        ({"type": "switch", "data": {"cases": [{"when": "true"}]}}, "s.cases"),
+        ({"type": "ssh.run", "data": {"command": "df"}}, "s.command"),
+        ({"type": "task", "data": {"step": "postgres.query", "args": {"sql": "select 1"}}}, "s.args.sql"),
+    ],
+)
+def test_a_place_that_is_run_takes_an_answer_only_where_the_template_says_so(step: Any, at: str) -> None:
+    workflow = chain({"id": "s", **step})
+    with pytest.raises(TemplateInvalid, match="is run"):
+        parameters_of(having(workflow, x={"at": at}))
+    made = filled(having(workflow, x={"at": at, "format": "code"}), {"x": "{{.Names}}"})
+    assert "'{{.Names}}'" in repr(made.workflow)
+
+
+@pytest.mark.parametrize(
+    ("parameter", "says"),
+    [
+        ({"at": "words.values.nothing"}, "nothing stands at"),
+        ({"at": []}, "`at` must be"),
+        ({"at": ["words.values", "words.values.word"]}, "overlaps"),
+        ({"at": "inputs.who", "default": "x"}, "take `default` out"),
+        ({"at": "inputs.who", "anyOf": [{"$ref": "https://example.com/a.json"}]}, "nothing is fetched"),
+    ],
+)
+def test_a_wrong_parameter_is_refused_with_its_name(parameter: Any, says: str) -> None:
+    with pytest.raises(TemplateInvalid, match=f"parameter x: .*{says}"):
+        parameters_of(having(x=parameter))
+
+
+@pytest.mark.parametrize(
+    ("schema", "typed", "value"),
+    [
+        ({"type": "string"}, "007", "007"),
+        ({"type": "string"}, "true", "true"),
+        ({}, "12", "12"),
+        ({"type": "integer"}, "12", 12),
+        ({"type": "boolean"}, "No", False),
+        ({"enum": [1, 2]}, "2", 2),
+        ({"type": "array"}, "a, 7", ["a", "7"]),
+        ({"type": "array", "items": {"type": "number"}}, "1,2.5", [1, 2.5]),
+        ({"type": "array"}, '["a,b"]', ["a,b"]),
+        ({"type": "object"}, '{"a": 1}', {"a": 1}),
+        ({"type": "number"}, "NaN", "NaN"),
+    ],
+)
+def test_what_is_typed_is_read_by_its_schema(schema: Any, typed: str, value: Any) -> None:
+    [parameter] = parameters_of(having(x={"at": "words.values.word", **schema}))
+    assert repr(read_typed(parameter, typed)) == repr(value)
+
+
+def test_each_wrong_answer_is_named() -> None:
+    with pytest.raises(AnswersInvalid) as refusal:
+        checked(parameters_of(template_of(greeting())), {"times": 0, "wort": "x"})
+    assert "minimum of 1" in refusal.value.problems["times"]
+    assert "did you mean word?" in refusal.value.problems["wort"]
+
+
+def test_the_value_of_a_required_parameter_is_only_an_example() -> None:
+    [parameter] = parameters = parameters_of(having(x={"at": "words.values.word", "required": True}))
+    assert parameter.example == "Hello"
+    assert unanswered(parameters, {}) == [parameter]
+    assert unanswered(parameters, {"x": ""}) == []
+
+
+def test_needs_are_read_from_steps_and_trigger_without_any_package() -> None:
+    workflow = chain(
+        {"id": "send", "type": "mail.send", "data": {"connection": "post", "text": "secrets.not_one"}},
+        {"id": "own", "type": "task", "data": {"step": "weigh"}},
+        {"id": "far", "type": "acme.do", "data": {"connection": "a"}},
+        {"id": "get", "type": "http", "data": {"client": "shop", "headers": {"k": "{{ secrets.key }}"}}},
+        {"id": "child", "type": "sub_workflow", "data": {"workflow_id": "other@2"}},
+        setting("end"),
+        packages={"Acme_Steps": "2.0"},
+    )
+    assert needs_of(workflow, {"when": {"mail.received": {"connection": "box"}}}) == Needs(
+        connections=(
+            NeededConnection("a", "", ("far",)),
+            NeededConnection("box", "imap", ("schedule",)),
+            NeededConnection("post", "smtp", ("send",)),
+        ),
+        packages=("acme-steps==2.0", "thaiyyal-mail"),
+        secrets=("key",),
+        clients=("shop",),
+        python=("weigh",),
+        workflows=("other",),
+        systems=("acme", "http", "mail", "python"),
+    )
+
+
+def test_every_package_of_the_project_is_known_by_its_steps() -> None:
+    assert set(build.names()) <= OWN_SYSTEMS
+
+
+@pytest.mark.parametrize("name", build.names())
+def test_a_wheel_from_the_sources_that_come_along_has_what_hatchling_builds(
+    name: str, tmp_path: Path
+) -> None:
+    def contents(wheel: Path) -> tuple[Any, ...]:
+        with zipfile.ZipFile(wheel) as archive:
+            told = ("METADATA", "WHEEL", "RECORD")
+            files = {each: archive.read(each) for each in archive.namelist() if not each.endswith(told)}
+        return read_wheel(wheel, sha256="", payload="").wheel.file, files
+
+    ours = own_wheel(f"thaiyyal-{name}", tmp_path)
+    assert ours is not None
+    theirs = build.build(name, tmp_path / "built")
+    assert contents(ours) == contents(theirs)
+    assert requirements(ours) == requirements(theirs)
+
+
+def requirements(wheel: Path) -> set[Any]:
+    from importlib.metadata import PathDistribution
+
+    from packaging.requirements import Requirement
+
+    with zipfile.ZipFile(wheel) as archive:
+        [about] = [each for each in zipfile.Path(archive).iterdir() if each.name.endswith(".dist-info")]
+        return set(map(Requirement, PathDistribution(about).requires or ()))

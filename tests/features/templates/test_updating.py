@@ -1,0 +1,143 @@
+"""The merge of a workflow with a newer template."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from node.features.templates.using.verdicts import Verdict, verdicts_of
+from tests.features.templates.to_be_used import (
+    Folder,
+    chain,
+    greeting,
+    setting,
+    step_of,
+    template_of,
+    values_of,
+)
+from workflow.templates.origin import OriginInvalid, made_from, origin_of
+from workflow.templates.parameters import AnswersInvalid
+from workflow.templates.updating import CannotUpdate, Update, updated
+from workflow.versions.layout import as_json
+
+
+def made(folder: Folder | None = None, **answers: Any) -> dict[str, Any]:
+    return made_from("team", template_of(folder or greeting()), answers, "hi").workflow
+
+
+def update(mine: Any, now: Folder, choices: Any = None, **answers: Any) -> tuple[Update, Any]:
+    origin = origin_of(json.dumps(mine).encode())
+    assert origin is not None
+    found = updated(json.dumps(mine), "hi", origin, template_of(now), answers, choices or {})
+    return found, json.loads(as_json(found.workflow))
+
+
+def edges(workflow: Any) -> set[str]:
+    return {f"{each['source']}>{each['target']}" for each in workflow["edges"]}
+
+
+def test_changes_that_do_not_touch_are_combined_and_answers_stay() -> None:
+    mine, now = made(word="Hi"), greeting()
+    values_of(mine, "words")["unit"] = "t"
+    values_of(now["workflow.json"], "words").update(word="Good day", mark="?")
+    found, workflow = update(mine, now)
+    assert values_of(workflow, "words") == {"word": "Hi", "mark": "?", "unit": "t"}
+    assert [each.field for each in found.of_template] == ["data.values.mark"]
+    assert [each.field for each in found.of_mine] == ["data.values.unit"]
+    assert not found.conflicts
+    assert not update(workflow, now)[0].of_template
+
+
+@pytest.mark.parametrize(("side", "mark"), [(None, "."), ("mine", "."), ("template", "?")])
+def test_where_both_have_changed_a_field_a_person_chooses(side: str | None, mark: str) -> None:
+    mine, now = made(), greeting()
+    values_of(mine, "words").update(mark=".", unit="t")
+    values_of(now["workflow.json"], "words")["mark"] = "?"
+    found, workflow = update(mine, now, {"words.data.values.mark": side} if side else {})
+    assert [(each.mine, each.template, each.chosen) for each in found.conflicts] == [(".", "?", side)]
+    assert values_of(workflow, "words") == {"word": "Hello", "mark": mark, "unit": "t"}
+
+
+def three(**middle: Any) -> Folder:
+    steps = [setting("a"), *([setting("b", **middle)] if middle else []), setting("c")]
+    return {"workflow.json": chain(*steps), "template.json": {"title": "Three"}}
+
+
+@pytest.mark.parametrize("side", ["mine", "template"])
+@pytest.mark.parametrize("remover", ["mine", "template"])
+def test_a_step_that_one_removes_and_the_other_changes_goes_or_stays_with_its_edges(
+    remover: str, side: str
+) -> None:
+    own, now = (three(), three(x=2)) if remover == "mine" else (three(x=2), three())
+    found, workflow = update(made(three(x=1)) | own["workflow.json"], now, {"*": side})
+    assert [each.key for each in found.conflicts] == ["b"]
+    if side == remover:
+        assert (len(workflow["nodes"]), edges(workflow)) == (2, {"a>c"})
+    else:
+        assert (values_of(workflow, "b"), edges(workflow)) == ({"x": 2}, {"a>b", "b>c"})
+
+
+def test_a_choice_for_no_conflict_is_refused() -> None:
+    with pytest.raises(CannotUpdate, match="no conflict words"):
+        update(made(), greeting(), {"words": "mine"})
+
+
+def test_new_parameters_are_told_and_the_answer_to_a_vanished_one_stays() -> None:
+    now = greeting()
+    parameters = now["template.json"]["parameters"]
+    del parameters["word"]
+    parameters["unit"] = {"at": "words.values.unit", "required": True}
+    found, workflow = update(made(word="Hi"), now)
+    assert ([each.name for each in found.added], found.vanished) == (["unit"], ["word"])
+    assert found.unanswered == found.added
+    found, workflow = update(made(word="Hi"), now, unit="t")
+    assert values_of(workflow, "words") == {"word": "Hi", "mark": "!", "unit": "t"}
+    assert workflow["_template"]["answers"] == {"unit": "t"}
+
+
+def test_an_answer_that_the_new_schema_refuses_has_to_be_given_again() -> None:
+    now = greeting()
+    now["template.json"]["parameters"]["times"]["maximum"] = 3
+    with pytest.raises(AnswersInvalid, match="times"):
+        update(made(times=5), now)
+    assert values_of(update(made(times=5), now, times=3)[1], "line")["times"] == 3
+
+
+@pytest.mark.parametrize("base", ["", "not base64", "eJwDAAAAAAE="])
+def test_a_damaged_origin_is_refused(base: str) -> None:
+    mine = made()
+    mine["_template"]["base"] = base
+    with pytest.raises(OriginInvalid, match="damaged"):
+        update(mine, greeting())
+
+
+def verdict(mine: Any, now: Folder, **results: Any) -> Verdict:
+    found, workflow = update(mine, now)
+    return verdicts_of(template_of(now), found.plain, workflow, results)["ann"]
+
+
+def test_what_answers_change_in_a_result_passes_and_what_a_person_breaks_does_not() -> None:
+    mine = made(word="Hi")
+    assert verdict(mine, greeting()).passed
+    values_of(mine, "words")["mark"] = "."
+    assert not verdict(mine, greeting()).passed
+
+
+def test_a_template_that_fails_its_own_sample_does_not_pass() -> None:
+    now = greeting()
+    values_of(now["workflow.json"], "words")["mark"] = "?"
+    assert not verdict(made(word="Hi"), now).passed
+
+
+def test_an_own_step_with_an_effect_is_named_until_it_has_a_result() -> None:
+    mine = made()
+    mine["nodes"].append(
+        {"id": "tell", "type": "http", "data": {"url": "https://example.com", "method": "POST"}}
+    )
+    mine["edges"] = [{"source": "tell", "target": "words"}, *mine["edges"]]
+    assert "tell" in verdict(mine, greeting()).why
+    assert verdict(mine, greeting(), tell={}) == Verdict(True)
+    assert verdict(mine | {"_samples": {"results": {"tell": {}}}}, greeting()) == Verdict(True)
+    assert step_of(update(mine, greeting())[1], "tell")

@@ -1,0 +1,291 @@
+"""From a fresh node to a workflow that has run, and on to its update: the commands, as a person gives them."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import time
+from collections.abc import Iterator
+from contextlib import AsyncExitStack
+from dataclasses import asdict
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from hatchling.builders.wheel import WheelBuilder
+
+from cli.package_index import sha256_of
+from node.features.templates.background import Keeping
+from tests import forks
+from tests.api_server import Missing
+from tests.decisions_rig import deciding
+from tests.features.templates.to_be_used import chain, greeting, put, setting, values_of
+from tests.node_process import NodeProcess, node, run_cli
+from tests.terminal import Screen
+from thaiyyal import SyncClient, WaitsForAgreement
+from thaiyyal.client import ApiError
+
+LOOKUP = {
+    "workflow.json": chain(
+        {"id": "read", "type": "sqlite.query", "data": {"connection": "stock", "sql": "select 7 as n"}},
+        setting("told", n="{{ input.rows[0].n }}", times=1, to="ann@example.com"),
+    ),
+    "template.json": {
+        "title": "Look something up",
+        "parameters": {
+            "database": {"at": "read.connection", "type": "string", "title": "Database"},
+            "times": {"at": "told.values.times", "type": "integer"},
+            "to": {"at": "told.values.to", "type": "string", "required": True},
+        },
+    },
+    "samples/one.json": {"results": {"read": {"rows": [{"n": 1}]}}, "expect": {"n": 1}},
+}
+CALLER = {
+    "workflow.json": chain(
+        setting("own", word="x"), {"id": "call", "type": "sub_workflow", "data": {"workflow_id": "called"}}
+    ),
+    "template.json": {"title": "Call", "parameters": {"word": {"at": "own.values.word"}}},
+}
+
+
+class Here:
+    """A node, and the folder of its catalogue `team`."""
+
+    def __init__(self, process: NodeProcess, client: SyncClient, folder: Path) -> None:
+        self.process, self.client, self.folder = process, client, folder
+
+    def says(self, command: str, status: int = 0) -> str:
+        done = run_cli(*shlex.split(command), node=self.process)
+        assert done.returncode == status, done.stdout + done.stderr
+        return str(done.stdout + done.stderr)
+
+    def publish(self, name: str, files: Any) -> None:
+        put(self.folder, name, files)
+        self.says(f"catalogues refresh team {self.folder}")
+
+    def gives(self, id: str) -> Any:
+        return self.client.run(workflow_id=id).final_output
+
+    def change(self, id: str, step: str, **values: Any) -> None:
+        workflow = self.client.get_workflow(id).payload
+        values_of(workflow, step).update(values)
+        self.client.register_workflow(workflow, workflow_id=id)
+
+    def talks(self, command: str, *turns: tuple[str, str]) -> str:
+        """At a terminal: each answer is typed when its question stands there."""
+        screen, seen = Screen(200), 0
+        env = {**os.environ, "THAIYYAL_NODE": self.process.address}
+        process = forks.start(
+            [*forks.AS_SCRIPT, *shlex.split(command)], cwd=None, env=env, streams=[screen.theirs] * 3
+        )
+        try:
+            for question, answer in turns:
+                deadline = time.monotonic() + 90
+                while (at := screen.text().find(question, seen)) < 0:
+                    assert time.monotonic() < deadline, f"{question!r} is not asked:\n{screen.text()}"
+                    assert process.poll() is None, screen.text()
+                    time.sleep(0.01)
+                seen = at + len(question)
+                screen.type(f"{answer}\n")
+            assert process.wait(90) == 0, screen.text()
+        finally:
+            if process.poll() is None:
+                process.kill()
+            screen.close()
+        return screen.text()
+
+
+@pytest.fixture(scope="module")
+def here(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Here]:
+    home = tmp_path_factory.mktemp("using")
+    for name, files in {
+        "lookup": LOOKUP,
+        "caller": CALLER,
+        "called": greeting(),
+        "greeting": greeting(),
+    }.items():
+        put(home / "team", name, files)
+    with node(home / "data") as process, process.client() as client:
+        found = Here(process, client, home / "team")
+        found.says(f"catalogues add team {found.folder}")
+        yield found
+
+
+def test_search_try_and_use_lead_to_a_workflow_that_has_run(here: Here) -> None:
+    assert here.says("templates search shopping basket --ready").startswith("order\t")
+    assert "sample small: passed" in here.says("templates try order")
+    assert "thaiyyal-node run --id prices" in here.says("templates use order --id prices")
+    sample = next(iter(here.client.templates.get("order")["samples"].values()))
+    result = here.client.run(workflow_id="prices", inputs=sample.get("inputs"))
+    assert (result.status, here.client.templates.origin("prices")["state"]) == ("completed", "current")
+
+
+def test_an_answer_and_a_schedule_come_by_options_and_nothing_is_replaced_silently(here: Here) -> None:
+    here.says("templates use greeting --id hi -p 'word={{ 1 }}' -p 'when=0 3 2 1 *' --schedule")
+    assert here.client.schedules.get("hi").definition["when"]["cron"] == "0 3 2 1 *"
+    assert "--replace" in here.says("templates use greeting --id hi", 4)
+    with pytest.raises(ApiError, match="conflict"):
+        here.client.templates.use("greeting", workflow_id="hi")
+    with pytest.raises(ApiError) as refusal:
+        here.client.templates.use("greeting", answers={"times": 0})
+    assert [each["path"] for each in refusal.value.problems] == ["answers.times"]
+    assert here.gives("hi")["text"] == "{{ 1 }} world!"
+
+
+def test_without_a_terminal_all_that_lacks_is_told(here: Here) -> None:
+    told = here.says("templates use orders-to-sheet", 1)
+    assert "templates add-packages built-in/orders-to-sheet" in told
+    assert "connections set shop --type postgres" in told
+    with pytest.raises(ApiError, match="no connection shop"):
+        here.client.templates.use("orders-to-sheet")
+    with pytest.raises(ApiError, match="needs answers: to"):
+        here.client.templates.use("lookup")
+
+
+def test_the_wizard_adds_the_package_makes_the_connection_and_asks_until_answers_fit(
+    here: Here, tmp_path: Path
+) -> None:
+    screen = here.talks(
+        "templates use lookup",
+        ("Add it?", "y"),
+        ("database [stock]:", "mine"),
+        ("times [1]:", "many"),
+        ("times [1]:", "3"),
+        ("  to:", ""),
+        ("  to:", "bob"),
+        ("Make the connection mine (sqlite)?", ""),
+        ("  path", str(tmp_path / "stock.db")),
+        ("  mode", "create"),
+        *((f"  {name}", "") for name in ("timeout_s", "keys_table", "keys_days")),
+        ("Allow mine to reach", "y"),
+    )
+    assert "'many' is not of type 'integer'" in screen
+    assert "sample one: passed" in screen
+    assert here.gives("lookup") == {"n": 7, "times": 3, "to": "bob"}
+    again = here.talks(
+        "templates use lookup -p to=eve -p times=2", ("Another id:", "second"), ("database [mine]:", "1")
+    )
+    assert "1) mine" in again
+    assert here.gives("second") == {"n": 7, "times": 2, "to": "eve"}
+
+
+def test_a_workflow_that_it_calls_is_made_too(here: Here) -> None:
+    here.says("templates use caller -p word=Hi -p called.times=4")
+    assert here.gives("caller")["value"] == {"text": "Hi world!", "times": 4}
+
+
+def test_an_update_keeps_own_changes_shows_conflicts_and_is_undone(here: Here) -> None:
+    files = greeting()
+    here.publish("moving", files)
+    here.client.templates.use("moving", answers={"times": 2})
+    here.change("moving", "words", unit="t", mine=True)
+    values_of(files["workflow.json"], "words")["unit"] = "g"
+    values_of(files["workflow.json"], "line")["unit"] = "{{ input.unit }}"
+    files["template.json"]["version"] = "2.0.0"
+    here.publish("moving", files)
+    assert "there is 2.0.0" in here.says("workflows show moving")
+
+    told = here.says("templates update moving --yes", 1)
+    assert "conflict words.data.values.unit" in told
+    assert (
+        told.index("+ step line, data.values.unit")
+        < told.index("you have changed")
+        < told.index("values.mine")
+    )
+    with pytest.raises(ApiError, match="both changed"):
+        here.client.templates.update("moving")
+    with pytest.raises(ApiError, match="somebody has changed it"):
+        here.client.templates.update("moving", choices={"*": "mine"}, if_version=1)
+
+    screen = here.talks("templates update moving", ("Which stays", "template"), ("Update moving?", "y"))
+    assert here.gives("moving") == {"text": "Hello world!", "times": 2, "unit": "g"}
+    assert values_of(here.client.get_workflow("moving").payload, "words")["mine"] is True
+    assert here.client.templates.update("moving")["is_current"]
+
+    here.says(screen.partition("undo it: thaiyyal-node ")[2].splitlines()[0])
+    assert here.gives("moving") == {"text": "Hello world!", "times": 2}
+    assert here.client.templates.origin("moving")["state"] == "newer"
+
+
+def test_an_update_that_fails_a_sample_is_no_version_and_a_withdrawn_template_is_told(here: Here) -> None:
+    files = greeting()
+    here.publish("ending", files)
+    here.client.templates.use("ending")
+    here.change("ending", "words", mark="?")
+    with pytest.raises(ApiError, match=r"sample ann: expect\.text"):
+        here.client.templates.update("ending", answers={"times": 5})
+    assert here.client.get_workflow("ending").version == 2
+
+    files["template.json"]["withdrawn"] = "It greets \x1b[2Jthe wrong people"
+    here.publish("ending", files)
+    for command in ("workflows list", "workflows show ending", "doctor"):
+        done = run_cli(*command.split(), node=here.process)
+        assert "withdrawn: It greets  [2Jthe wrong" in done.stdout + done.stderr
+    with pytest.raises(ApiError, match="is withdrawn"):
+        here.client.templates.use("ending", workflow_id="other")
+
+
+def test_a_workflow_that_is_kept_in_a_file_is_updated_there(here: Here, tmp_path: Path) -> None:
+    file = tmp_path / "kept.yaml"
+    here.says(f"templates use greeting --id kept --output {file} --no-try")
+    here.says(f"templates use greeting --id kept --output {file}", 2)
+    with pytest.raises(ApiError, match="not_found"):
+        here.client.get_workflow("kept")
+    file.write_text("# ours\n" + file.read_text())
+    here.says(f"workflows register {file} --id kept")
+    here.says(f"templates update kept -p times=3 --output {file}")
+    assert file.read_text().startswith("# ours\n")
+    assert here.gives("kept")["times"] == 1
+    here.says(f"workflows register {file} --id kept")
+    assert here.gives("kept")["times"] == 3
+    here.says(f"workflows export {tmp_path / 'all'}")
+    assert '"_template"' in (tmp_path / "all" / "kept.json").read_text()
+
+
+async def test_those_who_have_to_agree_see_the_workflow_and_a_viewer_makes_none(tmp_path: Path) -> None:
+    rule = """@id("payouts") @agree("1 of finance")
+        forbid (principal, action == Action::"workflows:write", resource == Workflow::"payout");"""
+    keeping = Keeping(SimpleNamespace(payloads=Missing()))  # the built-in catalogue needs no more
+    async with AsyncExitStack() as stack, deciding(tmp_path, templates=keeping) as there:
+        stack.push_async_callback(keeping.close)
+        async with there.client("root", "admins") as root:
+            await root.access.put_rules(rule)
+        async with there.client("art", "authors") as art:
+            assert (await art.templates.use("order", workflow_id="payout", dry_run=True))[
+                "registered"
+            ] is None
+            with pytest.raises(WaitsForAgreement) as waits:
+                await art.templates.use("order", workflow_id="payout")
+            async with there.client("fay", "finance") as fay:
+                with pytest.raises(ApiError, match="forbidden"):
+                    await fay.templates.use("order")
+                assert "_template" in repr(asdict(await fay.decisions.get(waits.value.request)))
+                await fay.decisions.agree(waits.value.request)
+            assert (await art.templates.update("payout", dry_run=True))["is_current"]
+
+
+@pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="a node of its own, which unpacks a package")
+def test_a_package_of_others_comes_from_the_catalogue_by_its_lock(tmp_path: Path) -> None:
+    source, wheels = tmp_path / "acme", tmp_path / "team" / "packages"
+    (source / "acme").mkdir(parents=True)
+    (source / "acme" / "__init__.py").write_text(
+        'from thaiyyal import step_type\n\n@step_type("acme.seven")\ndef seven() -> int:\n    return 7\n'
+    )
+    (source / "pyproject.toml").write_text(
+        '[project]\nname = "acme"\nversion = "1.0"\n[project.entry-points."thaiyyal.steps"]\nacme = "acme"\n'
+    )
+    [wheel] = map(Path, WheelBuilder(str(source)).build(directory=str(wheels), versions=["standard"]))
+    lock = '[[packages]]\nname = "acme"\nwheels = [{{path = "{}", hashes = {{sha256 = "{}"}}}}]\n'
+    (wheels / "pylock.toml").write_text(lock.format(wheel.name, "0" * 64))
+    workflow = chain({"id": "a", "type": "acme.seven", "data": {}})
+    put(wheels.parent, "seven", {"workflow.json": workflow, "template.json": {"title": "Seven"}})
+    with node(tmp_path / "data") as process, process.client() as client:
+        here = Here(process, client, wheels.parent)
+        here.says(f"catalogues add team {here.folder}")
+        assert "nothing was added" in here.says("templates use seven --add-packages", 1)
+        (wheels / "pylock.toml").write_text(lock.format(wheel.name, sha256_of(wheel)))
+        here.says(f"catalogues refresh team {here.folder}")
+        here.says("templates add-packages seven")
+        here.says("templates use seven")
+        assert here.gives("seven") == 7
