@@ -134,7 +134,7 @@ def _walked(value: Any, of_text: Callable[[str, str], str], name: str = "") -> A
         return [_walked(each, of_text, name) for each in value]
     if not isinstance(value, dict):
         return value
-    names = {}
+    names: dict[str, str] = {}
     for naming, named in (
         ("name", "value"),
         ("key", "value"),
@@ -143,10 +143,11 @@ def _walked(value: Any, of_text: Callable[[str, str], str], name: str = "") -> A
     ):
         if isinstance(value.get(naming), str) and value[naming] and named in value:
             names |= {named: value[naming], naming: ""}
-    return {key: _walked(each, of_text, names.get(key, key)) for key, each in value.items()}
+    return {key: _walked(each, of_text, names.get(key, str(key))) for key, each in value.items()}
 
 
-def _of_field(mark: Mark, name: str, text: str) -> str:
+def without_keys_in(mark: Mark, name: str, text: str) -> str:
+    """A text that stands under this name, with what `mark` gives in the place of each key."""
     scheme = _SCHEME.match(text)
     assert scheme is not None
     key = text[scheme.end() :]
@@ -193,7 +194,7 @@ class _Keys:
 
         def of_text(name: str, text: str, *, is_address: bool = False) -> str:
             if "{{" not in text and not is_address:
-                return _of_field(mark, name, text)
+                return without_keys_in(mark, name, text)
             templates = _TEMPLATE.findall(text)
             around = _replaced(_TEMPLATE.sub("{\0}", text.replace("\0", "")), mark, is_address=is_address)
             return "".join(a + b for a, b in zip(around.split("{\0}"), [*templates, ""], strict=True))
@@ -213,10 +214,10 @@ class _Keys:
                 }
             if isinstance(value, list) and not is_header:
                 return [without_keys(each, is_header=False) for each in value]
-            return _walked(value, lambda name, text: _of_field(mark, name if is_header else "", text))
+            return _walked(value, lambda name, text: without_keys_in(mark, name if is_header else "", text))
 
         step["data"] = without_keys(step["data"], is_header=False)
-        of_source = partial(_of_field, self._marking(step, {}, "[secret NAME]"))
+        of_source = partial(without_keys_in, self._marking(step, {}, "[secret NAME]"))
         for holder in (step, step["data"]):
             if "_source" in holder:
                 holder["_source"] = _walked(holder["_source"], of_source)
@@ -248,7 +249,7 @@ class _Keys:
         def mark(key: str, what: str) -> str:
             return f"[secret {self._name(key, what, 'workflow')}]"
 
-        found = _walked(value, lambda name, text: _of_field(mark, name if by_name else "", text))
+        found = _walked(value, lambda name, text: without_keys_in(mark, name if by_name else "", text))
         return self._without_known(found, mark)
 
     def _without_known(self, value: Any, mark: Mark) -> Any:

@@ -15,6 +15,10 @@ from workflow.importing.serverless.shapes import NoCounterpart, fields_of, in_po
 from workflow.importing.serverless.task import Task
 
 _METHODS: Final = ("GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS")
+_ARGUMENTS: Final = {
+    "http": ("method", "endpoint", "headers", "query", "body", "output", "redirect"),
+    "openapi": ("document", "operationId", "parameters", "authentication", "output", "redirect"),
+}
 _PLACEHOLDER: Final = re.compile(r"\{([^{}]+)\}")
 _OF_VAULT: Final = r"\$secrets((?:\.[A-Za-z_]\w*){1,2})"
 _WITH_SECRET: Final = re.compile(
@@ -50,16 +54,9 @@ _OPERATION: Final = """\
 
 def call(task: Task) -> Outcomes | None:
     name, given = text_of(task.definition["call"], "call"), task.definition.get("with")
-    if name == "http":
-        return _http(
-            task,
-            fields_of(
-                given, "with", ("method", "endpoint", "headers", "query", "body", "output", "redirect")
-            ),
-        )
-    if name == "openapi":
-        known = ("document", "operationId", "parameters", "authentication", "output", "redirect")
-        return _openapi(task, fields_of(given, "with", known))
+    if name in ("http", "openapi"):
+        (_http if name == "http" else _openapi)(task, fields_of(given, "with", _ARGUMENTS[name]))
+        return None
     if name in ("asyncapi", "grpc", "mcp", "a2a"):
         raise NoCounterpart(f"No step speaks {name}: use a step of a package, or one in Python.")
     if re.search("[:@/]", name):
@@ -106,10 +103,13 @@ class _Fields:
         """An expression of it; one that is written out stays behind."""
         if (expression := marked(value)) is not None:
             return self.expression(expression)
-        text_of(value, what)
-        self._task.notes.append(f"Its {what} is a secret to be set.")
-        wish = f"{self._task.paths.flow.id[:25]} {self._step.replace('_values', '')[:25]} {what}"
-        return self.secret(wish, f"The {what} that {self._task.name} has in the file.")
+        task = self._task
+        task.notes.append(f"Its {what} is a secret to be set.")
+        known = task.file.credentials
+        if text_of(value, what) not in known:
+            wish = f"{task.paths.flow.id[:20]} {task.name[:20]} {what}"
+            known[value] = task.file.secret_names.new(wish)
+        return self.secret(known[value], f"The {what} that {task.name} has in the file.")
 
     def text(self, value: Any, what: str) -> str:
         expression = marked(value)

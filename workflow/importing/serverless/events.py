@@ -31,7 +31,7 @@ def listen(task: Task) -> Outcomes:
     to = fields_of(fields.get("to"), "to", ("one", "any", "all", "until"))
     tests, is_enough = _strategy(task, to)
     until = to.get("until")
-    ending, has_ended = [], "false"
+    ending: list[str] = []
     if isinstance(until, dict):
         ending, has_ended = _strategy(task, fields_of(until, "until", ("one", "any", "all")), len(tests))
         is_enough = f".seen | {has_ended}"

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from workflow.importing.building import Names
 from workflow.importing.report import Tree, as_written
 from workflow.importing.serverless.expressions import as_code, bracketed, filter_of, variables_in
 from workflow.importing.serverless.paths import ERROR, At, Outcomes, Paths, joined
@@ -54,6 +55,8 @@ class File:
     workflow_input: str
     tasks: Callable[[Any, str, At, Around], Outcomes]
     task: Callable[[str, str, Tree, At, Around], Outcomes]
+    secret_names: Names = field(default_factory=Names)
+    credentials: dict[str, str] = field(default_factory=dict, repr=False)  # the name of the secret of each
 
     def used(self, section: str, value: Any) -> Any:
         """A text names something of `use`."""

@@ -1,0 +1,292 @@
+"""What holds for the files of all engines: which it is, keys, bounds, and files that are damaged."""
+
+from __future__ import annotations
+
+import copy
+import json
+import os
+import random
+
+import pytest
+
+from tests.importing.running import run
+from tests.importing.serverless_files import examples
+from tests.importing.serverless_server import serving
+from workflow.importing.building import Building, Names
+from workflow.importing.keys import take_keys_out
+from workflow.importing.loading import make_it_load
+from workflow.importing.reading import read
+from workflow.importing.report import SOURCE_BYTES_MAX, NotImportable
+from workflow.source import read_source
+
+KEY = "q7Zx9Lm2Vb4Nc8Rt5Yw1Kp"
+URL = f"https://shop.example/orders?api_key={KEY}"
+
+
+def serverless(**tasks):
+    return {"document": {"dsl": "1.0.0", "name": "w"}, "do": [{name: task} for name, task in tasks.items()]}
+
+
+def request(endpoint, **more):
+    return {"call": "http", "with": {"method": "post", "endpoint": endpoint, **more}}
+
+
+def of_n8n(name, type, version, **parameters):
+    return {"name": name, "type": f"n8n-nodes-base.{type}", "typeVersion": version, "parameters": parameters}
+
+
+FILES = {
+    "serverless": serverless(
+        größe={"for": {"in": ".all"}, "do": [{"get": request(URL)}]},
+        tried={"try": [{"w": {"wait": "PT1S"}}], "catch": {"retry": {"limit": {"attempt": {"count": 1}}}}},
+        which={"switch": [{"again": {"when": ".more", "then": "größe"}}]},
+    ),
+    "states": {
+        "StartAt": "Get",
+        "States": {
+            "Get": {
+                "Type": "Task",
+                "Resource": "arn:aws:states:::http:invoke",
+                "Parameters": {"ApiEndpoint": URL, "Method": "GET"},
+                "Retry": [{"ErrorEquals": ["States.ALL"]}],
+                "Next": "More",
+            },
+            "More": {
+                "Type": "Choice",
+                "Choices": [{"Variable": "$.more", "BooleanEquals": True, "Next": "Get"}],
+                "Default": "End",
+            },
+            "End": {"Type": "Pass", "Parameters": {"a.$": "States.Format('{}', $.a)"}, "End": True},
+        },
+    },
+    "n8n": {
+        "name": "w",
+        "nodes": [
+            of_n8n("Start", "manualTrigger", 1) | {"position": [40, 80]},
+            of_n8n("Get", "httpRequest", 4.2, url=URL) | {"position": [300, 80]},
+            of_n8n("Code", "code", 2, jsCode="return $input.all()") | {"position": [560, 80]},
+        ],
+        "connections": {
+            source: {"main": [[{"node": target, "type": "main", "index": 0}]]}
+            for source, target in (("Start", "Get"), ("Get", "Code"))
+        },
+    },
+    "node_red": [
+        {"id": "t", "type": "tab", "label": "w"},
+        {
+            "id": "a",
+            "type": "inject",
+            "z": "t",
+            "payload": "1",
+            "payloadType": "num",
+            "x": 40,
+            "y": 80,
+            "wires": [["b"]],
+        },
+        {
+            "id": "b",
+            "type": "http request",
+            "z": "t",
+            "method": "GET",
+            "url": URL,
+            "x": 240,
+            "y": 80,
+            "wires": [["c"]],
+        },
+        {"id": "c", "type": "debug", "z": "t", "x": 440, "y": 80, "wires": []},
+    ],
+}
+DAG = f"""\
+from airflow import DAG
+from airflow.operators.bash import BashOperator
+
+with DAG("w", schedule="0 2 * * *", default_args={{"retries": 2}}) as dag:
+    first = BashOperator(task_id="get", bash_command="curl {URL}")
+    first >> [BashOperator(task_id=f"n{{n}}", bash_command="true") for n in range(2)]
+"""
+TEXTS = {engine: json.dumps(file, indent=1, ensure_ascii=False) for engine, file in FILES.items()} | {
+    "airflow": DAG
+}
+
+
+@pytest.mark.parametrize("engine", TEXTS)
+def test_a_file_tells_its_engine_however_it_is_saved_and_its_key_stays_behind(engine):
+    text = TEXTS[engine]
+    imported = read(text.encode())
+    assert imported.engine == engine
+    assert KEY not in repr(imported)
+    assert "secret" in {each.kind for each in imported.to_make}
+    for content in (text.encode("utf-8-sig"), text.encode("utf-16"), text.replace("\n", "\r\n").encode()):
+        assert read(content) == imported
+
+
+@pytest.mark.parametrize(
+    ("content", "engine", "said"),
+    [
+        (b" ", None, "empty"),
+        (b'{"nodes": [{"id": "a", "data": {}}]}', None, "needs no import"),
+        (b'{"jobs": {}}', None, "none of the engines"),
+        (b"some words", None, "none of the engines"),
+        (b'{\n"a": }', None, "line 2"),
+        (b"\x89PNG", None, "UTF-8"),
+        (b'{"a": 1e999}', None, "too big"),
+        (b"[" * 100_000, None, "too deeply"),
+        (TEXTS["states"].encode(), "serverless", "no Serverless Workflow"),
+        (b"{}", "zapier", "there are serverless"),
+        (b" " * (SOURCE_BYTES_MAX + 1), None, "10 MiB"),
+    ],
+    ids=range(11),
+)
+def test_what_cannot_be_imported_is_told_why(content, engine, said):
+    with pytest.raises(NotImportable, match=said):
+        read(content, engine=engine)
+
+
+def test_functions_that_multiply_end_at_the_bound_of_steps():
+    functions = {f"f{n}": {"do": [{name: {"call": f"f{n + 1}"}} for name in "ab"]} for n in range(40)}
+    file = serverless(first={"call": "f0"}) | {"use": {"functions": functions | {"f40": {"do": []}}}}
+    with pytest.raises(NotImportable, match="import it in parts"):
+        read(json.dumps(file).encode())
+
+
+def test_ids_are_readable_and_never_given_twice():
+    names = Names()
+    wishes = ("Get HTTPOrders", "get-http-orders", "get_http_orders_2", "Größe", "2nd", "ส่ง", "null")
+    assert [names.new(each) for each in wishes] == [
+        *(
+            "get_http_orders",
+            "get_http_orders_2",
+            "get_http_orders_2_2",
+            "grosse",
+            "step_2nd",
+            "step",
+            "step_null",
+        )
+    ]
+
+
+@pytest.mark.parametrize(
+    "task",
+    [
+        request(f"https://ann:{KEY}@shop.example/"),
+        request(f"https://shop.example/{{id}}?page=2&access_token={KEY}&q={{q}}"),
+        request(f"https://hooks.slack.com/services/T0001/B0002/{KEY}"),
+        request(f"https://discord.com/api/webhooks/123/{KEY}"),
+        request(f"https://api.telegram.org/bot123:{KEY}/sendMessage"),
+        request(f"https://a.webhook.office.com/webhookb2/a@b/IncomingWebhook/{KEY}/c-d/V2{KEY}"),
+        request("https://shop.example/", query={"key": KEY}),
+        request("https://shop.example/", headers={"Authorization": f"Bearer {KEY}"}),
+        request("https://shop.example/", headers={"X-Api-Key": KEY}, output="response"),
+        request("https://shop.example/", body={"login": {"password": KEY}}),
+    ],
+)
+def test_a_key_in_a_request_becomes_a_secret_that_is_named(task):
+    other = {"run": {"shell": {"command": f"echo {KEY}"}}}
+    imported = read(json.dumps(serverless(send=task, other=other)).encode())
+    assert KEY not in repr(imported)
+    name = next(each.name for each in imported.to_make if each.kind == "secret")
+    (sent,) = [step for step in imported.workflows["w"]["nodes"] if step["type"] == "http"]
+    assert f"{{{{ secrets.{name} }}}}" in json.dumps(sent["data"])
+    assert (imported.constructs[0].verdict, name in imported.constructs[0].how) == ("different", True)
+
+
+def test_what_is_no_key_stays():
+    headers = {"Idempotency-Key": KEY, "Authorization": "${ .login }", "Accept": "text/plain"}
+    task = request(
+        "https://ann@shop.example/a1b2?key=name&code=TH&max_tokens=5&pageToken=abc", headers=headers
+    )
+    imported = read(json.dumps(serverless(send=task)).encode())
+    assert [each.verdict for each in imported.constructs] == ["same"]
+    assert "secret" not in repr(imported)
+
+
+def test_with_its_secrets_a_request_is_sent_as_it_was_written():
+    with serving() as server:
+        address = f"{server.url}/echo/hooks/{KEY}?a=1&token=b%2Fc".replace("//", "//ann:pw@")
+        imported = read(
+            json.dumps(serverless(send=request(address, headers={"X-Token": "Token t-1"}))).encode()
+        )
+        names = [each.name for each in imported.to_make]
+        assert (
+            run(imported, secrets=dict(zip(names, ("pw", KEY, "b%2Fc", "t-1"), strict=True))).status
+            == "completed"
+        )
+        assert server.asked == [f"/echo/hooks/{KEY}?a=1&token=b%2Fc"]
+
+
+@pytest.mark.parametrize(
+    ("type", "data"),
+    [
+        ("jq.run", {"program": f'"{URL}"'}),
+        ("javascript.run", {"code": f"return {{headers: {{'X-Api-Key': '{KEY}'}}}}"}),
+        ("set", {"values": {"headers": {"Cookie": KEY}}}),
+        ("http", {"url": f'{{{{ "{URL}" + inputs.more }}}}'}),
+    ],
+)
+def test_a_step_that_cannot_read_its_key_as_a_secret_does_not_run(type, data):
+    building = Building("any")
+    flow = building.workflow("w")
+    flow.report("A", "any", "same", steps=[flow.step("a", type, data)])
+    flow.step("caught", "renderer", after="a", port="error")
+    take_keys_out(building.imported)
+    assert KEY not in repr(building.imported)
+    assert not building.imported.is_whole
+    assert run(building.imported).error.code == "not_carried_over"
+
+
+def test_a_step_that_the_loader_refuses_is_not_carried_over_and_the_rest_is():
+    building = Building("any")
+    flow = building.workflow("w")
+    flow.report(
+        "A", "any", "same", steps=[flow.step("a", "javascript.run", {"code": "return '{{ input.a }}'"})]
+    )
+    flow.report("B", "any", "same", steps=[flow.step("b", "renderer", after="a", port="error")])
+    make_it_load(building.imported)
+    assert [each.verdict for each in building.imported.constructs] == ["not_carried_over", "same"]
+    assert run(building.imported).error.code == "not_carried_over"
+
+
+ODD = (None, True, -1, 1e300, "", "{{", "${ }", "\ud800", "\0", [], {}, [[]], [None], {"": {}}, "a" * 300)
+
+
+def mutated(value, rng):
+    """With one part of it gone, odd, or the same as another."""
+    value, places = copy.deepcopy(value), []
+
+    def collect(holder):
+        for key in (
+            holder if isinstance(holder, dict) else range(len(holder)) if isinstance(holder, list) else ()
+        ):
+            places.append((holder, key))
+            collect(holder[key])
+
+    collect(value)
+    (holder, key), (other, other_key) = rng.choice(places), rng.choice(places)
+    if rng.random() < 0.2:
+        del holder[key]
+    else:
+        holder[key] = copy.deepcopy(rng.choice([*ODD, *[other[other_key]] * 5]))
+    return value
+
+
+@pytest.mark.parametrize("engine", TEXTS)
+def test_a_damaged_file_is_imported_or_refused_and_nothing_else(engine):
+    rng = random.Random(engine)
+    files = [FILES.get(engine)]
+    if engine == "serverless":
+        files += [read_source(path.read_text(), "yaml").value for path in examples()]
+    imported_count = 0
+    for _ in range(5000 if os.environ.get("THAIYYAL_SOAK") else 150):
+        if engine == "airflow":
+            words = DAG.split(" ")
+            words[rng.randrange(len(words))] = rng.choice([*words, "", "None,", "*x,", "\0"])
+            text = " ".join(words)
+        else:
+            text = json.dumps(mutated(rng.choice(files), rng))
+        try:
+            imported = read(text.encode(), engine=engine)
+        except NotImportable:
+            continue
+        imported_count += 1
+        assert all(each.how for each in imported.constructs if each.verdict != "same"), text
+    assert imported_count
