@@ -74,6 +74,7 @@ from thaiyyal.decisions import DecisionCalls, SyncDecisions
 from thaiyyal.drafts import DraftCalls, SyncDrafts
 from thaiyyal.erasure import ErasureCalls, SyncErasure
 from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.files import File
 from thaiyyal.forks import Forecast, ForkFrom, ForkOptions
 from thaiyyal.graphql import GraphQLAnswer, GraphQLCalls, GraphQLError
 from thaiyyal.held import AnswerLost, HeldCalls, NotDone, WhenHeld
@@ -656,6 +657,17 @@ class Client:
         answer = await self._connection.call("POST", "/v1/workflows:validate", body=body)
         return _mapping(answer)
 
+    async def import_workflow(
+        self, content: bytes, *, name: str = "", engine: str | None = None
+    ) -> Mapping[str, Any]:
+        """The file of another engine as `{"engine", "whole", "workflows", "constructs", "to_make", "files"}`. Nothing
+        is registered. `name`: of the file. `engine`: where the file does not tell."""
+        query = {"name": name, **({"from": engine} if engine else {})}
+        body = File(content)
+        return _mapping(
+            await self._connection.call("POST", "/v1/imports", query=query, body=body, answer_s=60)
+        )
+
     async def status(self) -> Mapping[str, Any]:
         """The node that answers, at this moment."""
         return _mapping(await self._connection.call("GET", "/v1/status"))
@@ -1108,6 +1120,12 @@ class SyncClient:
     ) -> Mapping[str, Any]:
         """See Client.validate."""
         return self._wait(self._client.validate(workflow, cluster=cluster))
+
+    def import_workflow(
+        self, content: bytes, *, name: str = "", engine: str | None = None
+    ) -> Mapping[str, Any]:
+        """See Client.import_workflow."""
+        return self._wait(self._client.import_workflow(content, name=name, engine=engine))
 
     def status(self) -> Mapping[str, Any]:
         """See Client.status."""

@@ -1,0 +1,1 @@
+"""Files of other engines become workflows, with a report. Nothing is stored."""

@@ -1,0 +1,92 @@
+"""`thaiyyal-node import` without a node, and `POST /v1/imports` of a real one."""
+
+from __future__ import annotations
+
+import json
+import shlex
+
+import pytest
+
+from tests.node_process import node, run_cli
+from thaiyyal import ApiError, SyncClient
+
+HEAD = "document: {dsl: 1.0.0, name: Night Job}\n"
+WHOLE = HEAD + "schedule: {cron: 0 2 * * *}\ndo: [{greet: {set: {text: hello}}}]\n"
+PART = HEAD + 'do: [{"list\\e[2J": {run: {shell: {command: ls}}}}]\n'
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    with node(tmp_path_factory.mktemp("importing") / "node") as process:
+        yield process
+
+
+def importing(folder, text, *options, name="flow.yaml"):
+    (folder / name).write_text(text)
+    return run_cli("import", str(folder / name), "--output", str(folder / "out"), *options)
+
+
+@pytest.mark.parametrize(
+    "schedule", ["{cron: 0 2 * * *}", "{every: PT2H}", "{on: {one: {with: {type: paid}}}}"]
+)
+def test_the_commands_of_the_report_lead_to_a_workflow_with_its_schedule(tmp_path, served, schedule):
+    done = importing(tmp_path, WHOLE.replace("{cron: 0 2 * * *}", schedule))
+    assert (done.returncode, "1 the same, 1 different, 0 not carried over" in done.stdout) == (0, True)
+    commands = [shlex.split(line)[1:] for line in done.stdout.partition("Next\n")[2].splitlines()]
+    assert [words[0] for words in commands] == ["workflows", "schedules"]
+    for words in commands:
+        assert (followed := run_cli(*words, node=served)).returncode == 0, followed.stderr
+
+
+def test_what_is_not_carried_over_is_written_and_told_with_status_1(tmp_path):
+    done = importing(tmp_path, PART)
+    assert (done.returncode, "Not carried over" in done.stdout, "\x1b" in done.stdout) == (1, True, False)
+    report = json.loads(importing(tmp_path, PART, "--json").stdout)
+    assert (report["whole"], report["written"]) == (False, [str(tmp_path / "out" / "night-job.json")])
+
+
+def test_a_file_that_cannot_be_imported_gets_one_line(tmp_path):
+    done = importing(tmp_path, "jobs: {}")
+    assert (done.returncode, done.stderr.count("\n"), "--from" in done.stderr) == (1, 1, True)
+    assert not (tmp_path / "out").exists()
+
+
+def test_a_file_that_is_there_is_written_over_only_by_force(tmp_path):
+    mine = tmp_path / "out" / "night-job.schedule.json"
+    mine.parent.mkdir()
+    mine.write_text("mine")
+    done = importing(tmp_path, WHOLE)
+    assert (done.returncode, "--force" in done.stderr, list(mine.parent.iterdir())) == (2, True, [mine])
+    assert importing(tmp_path, WHOLE, "--force").returncode == 0
+    assert json.loads(mine.read_text())["workflow"] == "night-job"
+
+
+def test_neither_the_source_nor_what_a_link_leads_to_is_ever_written(tmp_path):
+    (tmp_path / "out").mkdir()
+    done = importing(tmp_path, WHOLE, "--force", name="out/night-job.json")
+    assert (done.returncode, (tmp_path / "out" / "night-job.json").read_text()) == (2, WHOLE)
+    (tmp_path / "out" / "night-job.schedule.json").symlink_to(tmp_path / "outside")
+    assert importing(tmp_path, WHOLE, "--force").returncode == 2
+    assert not (tmp_path / "outside").exists()
+
+
+def test_a_node_imports_and_keeps_nothing(served):
+    with SyncClient(served.address) as client:
+        found = client.import_workflow(PART.replace("Night", "Other").encode("utf-16"), name="flow.yaml")
+        assert (found["engine"], found["whole"], list(found["workflows"])) == (
+            "serverless",
+            False,
+            ["other-job"],
+        )
+        assert found["constructs"][0]["steps"] == [found["workflows"]["other-job"]["nodes"][0]["id"]]
+        assert client.validate(found["workflows"]["other-job"])["valid"]
+        with pytest.raises(ApiError, match="other-job"):
+            client.get_workflow("other-job")
+        for content, engine, status in [
+            (PART.encode(), "states", 422),
+            (b"{}", "x", 400),
+            (b" " * (11 << 20), None, 413),
+        ]:
+            with pytest.raises(ApiError) as refused:
+                client.import_workflow(content, engine=engine)
+            assert refused.value.status == status
