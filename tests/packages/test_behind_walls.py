@@ -73,3 +73,11 @@ def test_a_trigger_reads_what_a_step_writes_as_long_as_the_rules_permit_it(serve
             what="its refusal",
         )
         client.schedules.pause(name)
+
+
+@pytest.mark.skipif(not SOAK, reason="with THAIYYAL_SOAK=1")
+def test_jq_has_its_own_process_there_too(served, tmp_path):
+    put_rules(served, 'permit (principal, action == Action::"connect", resource == Host::"127.0.0.1:1");')
+    with served.client() as client:
+        client.packages.add(sorted(wheels_of("jq", tmp_path).iterdir()))
+    assert run(served, "jq", one_step("a", "jq.run", program="[1, 2] | add"))["final_output"] == 3

@@ -108,6 +108,16 @@ def test_rows_of_sqlite_go_through_a_workbook(user, tmp_path):
     assert found["rows"] == [{"item": "7", "total": 19.9, "due": "2026-01-31"}]
 
 
+def test_jq_and_jsonata_compute_and_what_overruns_ends_alone(user):
+    (jq,), (jsonata,) = user.add("jq"), user.add("jsonata")
+    orders = step("expression", expression="[{total: 5}, {total: 2 ** 70}]")
+    with pytest.raises(ExecutionFailed, match="time_limit"):
+        user.run(step("jq.run", program="last(repeat(1))", time_limit=0.2))
+    assert user.run(orders, jq, least=5) == 2**70
+    assert user.run(step("set", values={"orders": [{"total": 5}, {"total": 7}]}), jsonata, least=5) == 7
+    assert user.run(orders, step("jq.run", program="[., env]", input="{{ null }}")) == [None, {}]
+
+
 def test_each_item_of_a_loop_is_a_write_of_its_own(user, tmp_path):
     (add,) = user.add("sqlite")
     user.connect("shop", "sqlite", {"path": f"{tmp_path}/shop.db", "mode": "create"}, tmp_path)
