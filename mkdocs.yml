@@ -36,6 +36,7 @@ nav:
           - Query the tables elsewhere: how-to/query-elsewhere.md
           - Check an audit log as an auditor: how-to/check-an-audit-log.md
       - Move here from the Thaiyyal server: migration.md
+      - Import from other engines: importing.md
   - Features: [features/README.md] # and every other page in that folder, by docs/hooks.py
   - Packages: [packages/README.md] # and the README of each, by docs/hooks.py
   - Reference:
