@@ -12,7 +12,7 @@ import struct
 import unicodedata
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 
@@ -20,6 +20,9 @@ query_words_max: Final = 12
 """Further ones are passed over."""
 template_words_max: Final = 200
 """Of one template; those of its title come first."""
+
+WORD: Final = 10_000.0
+"""Of a rank; more than all else in one."""
 
 _WORD: Final = re.compile(r"[^\W_]+")
 _WORD_CHARS_MAX: Final = 40
@@ -83,15 +86,6 @@ class WordIndex(Struct, frozen=True):
     places: list[bytes]
 
 
-class Hit(NamedTuple):
-    """`index`: which of those that were asked. `position`: of the template in that. `words`: how many it has."""
-
-    words: int
-    score: float
-    index_number: int
-    position: int
-
-
 def words_in(text: str) -> list[str]:
     """In small letters, and without accents."""
     plain = text.casefold()
@@ -124,34 +118,31 @@ def asked_in(query: str) -> list[str]:
     return ([word for word in words if word not in _FILLERS] or words)[:query_words_max]
 
 
-def search(indexes: Sequence[WordIndex], words: Sequence[str]) -> list[Hit]:
-    """The templates that have any of the words, in no order; without words all. A rare word counts for more."""
+def search(indexes: Sequence[WordIndex], words: Sequence[str]) -> list[dict[int, float]]:
+    """For each index the ranks of the templates that have any of the words, by position; without words of all. A rank
+    is WORD for each word, and a little for where it stands and how rare it is."""
     if not words:
-        return [Hit(0, 0.0, number, at) for number, index in enumerate(indexes) for at in range(index.count)]
+        return [dict.fromkeys(range(index.count), 0.0) for index in indexes]
     total = sum(index.count for index in indexes)
-    counts: list[dict[int, int]] = [{} for _ in indexes]
-    scores: list[dict[int, float]] = [{} for _ in indexes]
+    ranks: list[dict[int, float]] = [{} for _ in indexes]
     for word in words:
         found = [_weights_of(index, word) for index in indexes]
         rarity = math.log(1 + total / (1 + sum(map(len, found))))
-        for weights, count, score in zip(found, counts, scores, strict=True):
-            for position, weight in weights.items():
-                count[position] = count.get(position, 0) + 1
-                score[position] = score.get(position, 0.0) + weight * rarity
-    return [
-        Hit(count[position], score, number, position)
-        for number, count in enumerate(counts)
-        for position, score in scores[number].items()
-    ]
+        for weights, rank in zip(found, ranks, strict=True):
+            rank.update({at: rank.get(at, 0.0) + WORD + weight * rarity for at, weight in weights.items()})
+    return ranks
 
 
 def _weights_of(index: WordIndex, word: str) -> dict[int, float]:
     """By position: the best way in which a template has the word."""
-    best: dict[int, float] = {}
+    places: dict[float, list[bytes]] = {}
     for at, share in _meant_by(index.words, word):
-        places = index.places[at]
-        for place in struct.unpack(f"<{len(places) // 2}H", places):
-            weight, position = _WEIGHTS[place >> _POSITION_BITS] * share, place & _POSITION
+        places.setdefault(share, []).append(index.places[at])
+    best: dict[int, float] = {}
+    for share, several in places.items():
+        joined, weights = b"".join(several), [each * share for each in _WEIGHTS]
+        for place in struct.unpack(f"<{len(joined) // 2}H", joined):
+            weight, position = weights[place >> _POSITION_BITS], place & _POSITION
             if weight > best.get(position, 0.0):
                 best[position] = weight
     return best

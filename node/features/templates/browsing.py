@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -15,7 +15,7 @@ from node.errors import NotFound
 from node.features.templates.gallery import Found, Opened, catalogues_for, template_for
 from workflow.templates.packed import Entry, had
 from workflow.templates.parameters import parameters_of
-from workflow.templates.search import asked_in, search
+from workflow.templates.search import WORD, asked_in, query_words_max, search
 from workflow.templates.template import TemplateInvalid
 
 if TYPE_CHECKING:
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 facets_max: Final = 50
 """Of each kind: the most frequent."""
+_LAST: Final = WORD * (query_words_max + 1)
 
 
 class Wanted(NamedTuple):
@@ -51,28 +52,44 @@ async def whole_for(call: Call, catalogue: str, name: str) -> bytes:
 def page_of(among: Sequence[Opened], has: frozenset[str], wanted: Wanted) -> dict[str, Any]:
     """Those that have all words, or if none has, those that have some: the best first, withdrawn ones last."""
     words, entries = asked_in(wanted.text), [each.head.contents.entries for each in among]
-    hits = search([each.head.contents.words for each in among], words)
+    ranks = search([each.head.contents.words for each in among], words)
     if wanted.systems or wanted.tags or wanted.only_ready:
-        hits = [hit for hit in hits if _fits(entries[hit.index_number][hit.position], has, wanted)]
-    whole = [hit for hit in hits if hit.words == len(words)]
-    hits = whole or hits
-    found = [entries[hit.index_number][hit.position] for hit in hits]
-    ranks = [
-        (bool(entry.withdrawn), -hit.words, -hit.score, hit.index_number, hit.position)
-        for hit, entry in zip(hits, found, strict=True)
-    ]
-    page = heapq.nsmallest(wanted.end, ranks)[wanted.begin :]
+        ranks = [
+            {at: rank for at, rank in own.items() if _fits(entries[number][at], has, wanted)}
+            for number, own in enumerate(ranks)
+        ]
+    least = WORD * len(words)
+    whole = [{at: rank for at, rank in own.items() if rank >= least} for own in ranks]
+    ranks = whole if any(whole) else ranks
+    found = [entries[number][at] for number, own in enumerate(ranks) for at in own]
+    first = sorted(
+        each for number, own in enumerate(ranks) for each in _first(number, entries[number], own, wanted.end)
+    )
     return {
-        "templates": [_card(among[number], entries[number][at], has) for *_, number, at in page],
-        "total": len(hits),
-        "partial": bool(hits) and not whole,
+        "templates": [
+            _card(among[number], entries[number][at], has)
+            for _, number, at in first[wanted.begin : wanted.end]
+        ],
+        "total": len(found),
+        "partial": bool(found) and not any(whole),
         "facets": {
             "systems": _counted(Counter(chain.from_iterable([each.systems for each in found]))),
             "tags": _counted(Counter(chain.from_iterable([each.tags for each in found]))),
-            "catalogues": _counted(Counter([among[hit.index_number].name for hit in hits])),
+            "catalogues": _counted(
+                {each.name: len(own) for each, own in zip(among, ranks, strict=True) if own}
+            ),
         },
-        "next_cursor": str(wanted.end) if wanted.end < len(hits) else None,
+        "next_cursor": str(wanted.end) if wanted.end < len(found) else None,
     }
+
+
+def _first(
+    number: int, entries: list[Entry], ranks: dict[int, float], count: int
+) -> list[tuple[float, int, int]]:
+    """Of one catalogue, to be sorted among those of others. Only these become objects: ten thousand of them for each
+    key that is typed would keep the collector of garbage busy, which stops the whole node."""
+    order = {at: (_LAST if entries[at].withdrawn else 0.0) - rank for at, rank in ranks.items()}
+    return [(order[at], number, at) for at in sorted(sorted(order), key=order.__getitem__)[:count]]
 
 
 def _fits(entry: Entry, has: frozenset[str], wanted: Wanted) -> bool:
@@ -83,7 +100,7 @@ def _fits(entry: Entry, has: frozenset[str], wanted: Wanted) -> bool:
     )
 
 
-def _counted(counts: Counter[str]) -> list[dict[str, Any]]:
+def _counted(counts: Mapping[str, int]) -> list[dict[str, Any]]:
     first = heapq.nsmallest(facets_max, counts.items(), key=lambda each: (-each[1], each[0]))
     return [{"name": name, "count": count} for name, count in first]
 
