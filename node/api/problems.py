@@ -188,7 +188,7 @@ CATALOGUE: Final[Mapping[str, Kind]] = {
         422, "No step waits for this signal", "Correct the name; the detail has those that there are."
     ),
     "catalogue_refused": Kind(
-        422, "The catalogue is not taken", "See the detail; the last good state of it stays in use."
+        422, "The catalogue is not taken", "Mend the catalogue, or the way to it, and ask again."
     ),
     "package_invalid": Kind(422, "This package cannot be added", "Correct its wheels, and add it again."),
     "decision_invalid": Kind(

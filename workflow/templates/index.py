@@ -17,6 +17,7 @@ from msgspec import Meta, Struct
 
 from workflow.errors import WorkflowError
 from workflow.source import SourceInvalid, decode_text
+from workflow.templates.editions import SEAL_AGAIN, Edition
 from workflow.templates.template import FILE_BYTES_MAX
 
 INDEX: Final = "catalogue.json"
@@ -24,7 +25,6 @@ SIGNATURE: Final = "catalogue.json.sig"
 NAMESPACE: Final = "thaiyyal-catalogue"
 PACKAGES: Final = "packages"
 FORMAT: Final = 1
-SEAL_AGAIN: Final = "whoever keeps it runs `thaiyyal-node catalogues seal` again"
 
 _MIB: Final = 1024 * 1024
 templates_max: Final = 10_000
@@ -57,16 +57,6 @@ class Index(Struct, frozen=True, kw_only=True):
     files: dict[str, Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]]
 
 
-class Edition(Struct, frozen=True, array_like=True):
-    """Which state of a catalogue this is. `number` and `expires_at` 0: it is a folder without an index. `digest`: of
-    what the index says, however that is laid out."""
-
-    name: str
-    number: int
-    expires_at: float
-    digest: str
-
-
 def read_index(content: bytes) -> Index:
     """Raises CatalogueRefused."""
     try:
@@ -91,24 +81,6 @@ def edition_of(files: Mapping[str, str], index: Index | None = None) -> Edition:
     """`files`: the SHA-256 of each."""
     head = (index.name, index.number, index.expires.timestamp()) if index else ("", 0, 0.0)
     return Edition(*head, hashlib.sha256(msgspec.json.encode([head, sorted(files.items())])).hexdigest())
-
-
-def why_not_after(new: Edition, known: Edition) -> str:
-    """Why it may not take the place of the one in use; "": it may."""
-    if not (new.number and known.number):
-        return ""
-    if new.name != known.name:
-        return (
-            f"this is the catalogue {new.name!r}, and the one in use is {known.name!r}; if that is meant, remove the "
-            "catalogue and add it again"
-        )
-    if new.number < known.number:
-        return f"its number is {new.number}, and {known.number} is in use: an old state is not taken again"
-    if new.number == known.number and new.digest != known.digest:
-        return (
-            f"number {new.number} is in use with other content; every change needs a higher one: {SEAL_AGAIN}"
-        )
-    return ""
 
 
 def check_not_expired(index: Index, now: float) -> None:

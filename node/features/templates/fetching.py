@@ -37,10 +37,10 @@ from node.features.templates.signature import check_signed
 from node.features.templates.state import Kind
 from node.framing import read_from_node, write_to_node
 from thaiyyal.host.limits import confine
+from workflow.templates.editions import SEAL_AGAIN, why_not_after
 from workflow.templates.index import (
     INDEX,
     PACKAGES,
-    SEAL_AGAIN,
     SIGNATURE,
     CatalogueRefused,
     Index,
@@ -53,7 +53,6 @@ from workflow.templates.index import (
     is_of_packages,
     read_index,
     too_large,
-    why_not_after,
 )
 from workflow.templates.packed import pack
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 from node.features.templates.state import Kind
 from node.worker.proxies import Proxies
 from workflow.steps.base import Settings
-from workflow.templates.index import Edition
+from workflow.templates.editions import Edition
 
 message_bytes_max: Final = 1024 * 1024
 FOLDER: Final = "zip"

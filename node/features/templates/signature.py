@@ -6,10 +6,10 @@ from typing import Final
 
 from node.identity.sshsig import Unusable, fingerprint, read_key, read_signatures
 from workflow.source import SourceInvalid, decode_text
+from workflow.templates.editions import SEAL_AGAIN
 from workflow.templates.index import (
     INDEX,
     NAMESPACE,
-    SEAL_AGAIN,
     SIGNATURE,
     CatalogueRefused,
     line_ends_changed,

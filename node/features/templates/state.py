@@ -15,7 +15,7 @@ from node.coordinator.state.moment import Moment
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
-from workflow.templates.index import Edition, why_not_after
+from workflow.templates.editions import Edition, why_not_after
 
 BUILT_IN: Final = "built-in"
 """It has no row."""
@@ -145,9 +145,10 @@ class NoteCatalogue(Command, frozen=True, tag=402):
             known, checked_at=at.now, problem=self.problem
         )
 
-    def told(self) -> Told:
-        about = "nothing taken" if self.problem else "unchanged"
-        return Told("refreshCatalogue", self.name, about, of_cluster=self.owner == CLUSTER)
+    def told(self) -> Told | None:
+        if self.problem:  # the call is recorded as refused
+            return None
+        return Told("refreshCatalogue", self.name, "unchanged", of_cluster=self.owner == CLUSTER)
 
 
 class RemoveCatalogue(Command, frozen=True, tag=403):

@@ -59,14 +59,15 @@ class Heads:
             str, tuple[Head, int]
         ] = {}  # with their sizes; the one that was asked for last is last
         self._opening = asyncio.Lock()
+        self._reading_built_in = asyncio.Lock()  # it never waits for a payload that is out of reach
         self._built_in: tuple[Head, list[bytes]] | None = None
 
     async def built_in(self) -> tuple[Head, list[bytes]]:
         """With its pieces."""
-        if self._built_in is None:
-            async with self._opening:
-                self._built_in = self._built_in or await asyncio.to_thread(_built_in)
-        return self._built_in
+        async with self._reading_built_in:
+            if self._built_in is None:
+                self._built_in = await asyncio.to_thread(_built_in)
+            return self._built_in
 
     async def head(self, payload: str, owner: str) -> Head:
         """Raises NotFound, Unavailable."""

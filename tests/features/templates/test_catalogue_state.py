@@ -5,6 +5,8 @@ from __future__ import annotations
 from node.coordinator.run import commands as c
 from node.coordinator.state.audit_records import CLUSTER
 from node.coordinator.state.effects import Refused
+from node.coordinator.state.payloads import PAYLOADS
+from node.features import schema
 from node.features.templates.state import (
     CATALOGUES,
     AddCatalogue,
@@ -17,7 +19,7 @@ from node.features.templates.state import (
 )
 from node.values.references import manifest_of
 from tests.unit.coordinator.plans import Machine
-from workflow.templates.index import Edition
+from workflow.templates.editions import Edition
 
 SOURCE = Source("folder", "flows", "", "shop", "", "", "", "", 3600)
 YEAR = 365 * 86_400.0
@@ -54,6 +56,18 @@ def test_the_payloads_of_the_state_in_use_are_held_and_no_others():
     assert collected(machine) == [first.head]
     assert not refusal(machine, RemoveCatalogue("shop", "team", "r"))
     assert sorted(collected(machine)) == sorted([first.head, second.head])
+
+
+def test_a_state_that_is_read_from_the_disk_holds_them_too():
+    machine = Machine()
+    add(machine, "shop", "team")
+    again = schema().state()
+    for table in (PAYLOADS, CATALOGUES):
+        rows = table.of(machine.state).items()
+        table.of(again).load((key, table.unpack(table.pack(row))) for key, row in rows)
+    again.loaded()
+    assert len(again.payloads.rows) == 1
+    assert not list(again.payloads.expired(machine.state.now + YEAR))
 
 
 def test_a_slower_node_brings_back_neither_an_older_state_nor_a_removed_catalogue():

@@ -124,7 +124,8 @@ def test_each_refusal_is_shown_in_the_list_and_the_gallery_stays(
     assert run_cli("catalogues", "remove", "team", node=served).returncode == 0
     assert not served.request("GET", "/v1/templates?q=greet+colleague&tag=people")["total"]
     records = served.request("GET", "/v1/audit?target=team")["records"]
-    assert {each["action"] for each in records} >= {"addCatalogue", "refreshCatalogue", "removeCatalogue"}
+    done = [each["action"] for each in records if each.get("outcome", "done") == "done"]
+    assert done == ["removeCatalogue", "refreshCatalogue", "addCatalogue"]
 
 
 def test_a_node_fetches_with_a_connection_and_only_where_http_steps_may_go(
