@@ -31,7 +31,7 @@ async def test_files_dates_and_any_text_go_in_and_come_out():
 
 
 async def test_a_script_may_wait_and_what_it_logs_is_printed(capsys):
-    code = "await new Promise(go => setTimeout(go, 1)); console.log('n', {a: 1}); return 7 // the end"
+    code = "await new Promise(go => setTimeout(go, 0)); console.log('n', {a: 1}); return 7 // the end"
     assert await run_step(run, code=code) == 7
     assert capsys.readouterr().out == 'n {"a":1}\n'
 

@@ -26,6 +26,8 @@ _FILE: Final = "script.js"
 _AROUND: Final = r"""
 (() => {
   const {parse, stringify} = JSON, lines = [];
+  const later = setTimeout;  // the library's fails for 0, and never ends without a time
+  globalThis.setTimeout = (call, ms, ...given) => later(call, Math.max(1, Number(ms) || 0), ...given);
   const shown = (value) => {
     try { return typeof value === "object" && !(value instanceof Error) ? stringify(value) : String(value); }
     catch { return "[a value that cannot be shown]"; }
