@@ -118,6 +118,17 @@ def test_jq_and_jsonata_compute_and_what_overruns_ends_alone(user):
     assert user.run(orders, step("jq.run", program="[., env]", input="{{ null }}")) == [None, {}]
 
 
+def test_javascript_computes_before_and_after_a_script_that_overran(user):
+    (total,) = user.add("javascript")
+    lines = step("expression", expression="[{price: 2.5, count: 4}]")
+    assert user.run(lines, total) == 10
+    with pytest.raises(ExecutionFailed, match="more than 1 s"):
+        user.run(step("javascript.run", code="for (;;);", time_limit=1))
+    with pytest.raises(ExecutionFailed, match="512 MiB"):
+        user.run(step("javascript.run", code="return new Uint8Array(1e9).length"))
+    assert user.run(lines, total) == 10
+
+
 def test_each_item_of_a_loop_is_a_write_of_its_own(user, tmp_path):
     (add,) = user.add("sqlite")
     user.connect("shop", "sqlite", {"path": f"{tmp_path}/shop.db", "mode": "create"}, tmp_path)

@@ -26,8 +26,11 @@ def confine(
     address_space_bytes_max: int,
     open_files_max: int,
     user: tuple[int, int, str] | None = None,
+    reserves_addresses: bool = False,
 ) -> None:
     """Set the limits of this process for good; its children inherit them. `user`: uid, gid and home of whom it becomes.
+
+    With `reserves_addresses` only those count that it can write to and does not share.
 
     Raises OSError when the system refuses one, ProcessLookupError when the parent is already gone.
     """
@@ -42,7 +45,7 @@ def confine(
     if os.getppid() != parent_pid:  # it died before the signal was armed
         raise ProcessLookupError("the node that started this runner is gone")
     for kind, wanted in (
-        (resource.RLIMIT_AS, address_space_bytes_max),
+        (resource.RLIMIT_DATA if reserves_addresses else resource.RLIMIT_AS, address_space_bytes_max),
         (resource.RLIMIT_NOFILE, open_files_max),
         (resource.RLIMIT_CORE, 0),
     ):

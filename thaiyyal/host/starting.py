@@ -21,6 +21,8 @@ from thaiyyal.host.server import Server
 from thaiyyal.step_types import StepFailed
 
 ENTRY_POINTS: Final = "thaiyyal.steps"
+WISHES: Final = "thaiyyal.host"
+"""Entry points that are never loaded: their names say what the package needs of its host."""
 _THREADS_MAX: Final = 64  # of `asyncio.to_thread`: they wait for servers, however few processors there are
 
 
@@ -55,11 +57,14 @@ def start(inbox: int, outbox: int, written: str) -> NoReturn:
 def _confine(setup: wire.Setup) -> str:
     """Where the package is found from here on."""
     held = -1 if setup.user is None else os.open(setup.folder, os.O_PATH | os.O_DIRECTORY)
+    found = metadata.distributions(name=setup.name, path=[setup.folder])
+    wishes = {entry.name for each in found for entry in each.entry_points.select(group=WISHES)}
     confine(
         parent_pid=setup.parent_pid,
         address_space_bytes_max=setup.address_space_bytes_max,
         open_files_max=setup.open_files_max,
         user=setup.user,
+        reserves_addresses="reserves_addresses" in wishes,
     )
     # another user may not be able to enter the node's directory
     return setup.folder if held < 0 or os.access(setup.folder, os.R_OK) else f"/proc/self/fd/{held}"
