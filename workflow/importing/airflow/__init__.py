@@ -1,0 +1,153 @@
+"""A file of Airflow as workflows, one for each DAG. It is a program, and is read with `ast`, never run.
+
+`walk.py` goes through it, and `library.py` knows what Airflow's calls do: together they find the DAGs of `model.py`.
+`tasks.py`, `rules.py` and `settings.py` make workflows of these, and `stubs.py` a package of their Python.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from graphlib import CycleError, TopologicalSorter
+from itertools import pairwise
+from typing import Any, Final
+
+from workflow.importing.airflow import rules
+from workflow.importing.airflow.model import Dag, Remark, Task
+from workflow.importing.airflow.settings import carry_settings
+from workflow.importing.airflow.source import Source
+from workflow.importing.airflow.stubs import Stubs
+from workflow.importing.airflow.tasks import Made, Tasks
+from workflow.importing.airflow.walk import Walk
+from workflow.importing.building import Building, Flow
+from workflow.importing.report import Imported, NotImportable, ToMake, Verdict
+
+_IMPORTS_AIRFLOW: Final = re.compile(r"^[ \t]{0,40}(from|import) +airflow\b", re.MULTILINE)
+
+
+def recognises(parsed: Any) -> bool:
+    return isinstance(parsed, str) and _IMPORTS_AIRFLOW.search(parsed) is not None
+
+
+def imported(parsed: str, name: str) -> Imported:
+    """Raises NotImportable."""
+    try:
+        return _imported(Source(parsed), name)
+    except RecursionError:
+        raise NotImportable("it is nested too deeply: write long expressions as several statements") from None
+
+
+def _imported(source: Source, name: str) -> Imported:
+    found = Walk(source, name).library
+    if not found.dags:
+        raise NotImportable(
+            "no DAG is found in it without running it: import the file that has `DAG(…)`, or that calls the function "
+            "with `@dag`"
+        )
+    building, stubs = Building("airflow"), Stubs(source, name)
+    flows = {dag: building.workflow(dag.id, **_described(dag)) for dag in found.dags}
+    workflow_ids = {dag.id: flow.id for dag, flow in flows.items()}
+    for dag, flow in flows.items():
+        _carry(dag, flow, source, Tasks(flow, source, stubs, workflow_ids))
+    main = flows[found.dags[0]]
+    for remark in found.remarks:
+        main.report(_line(source, remark), "code", remark.verdict, remark.how)
+    for task in found.tasks:
+        if task.dag is None:
+            main.report(
+                task.id, task.kind, "not_carried_over", "It belongs to no DAG that is found in the file."
+            )
+    for secret in source.secrets:
+        building.needs(ToMake("secret", secret, "Its value was written in the file, and is left out."))
+    if files := stubs.files():
+        building.imported.files |= files
+        about = f"Fill in its stubs, then: thaiyyal-node packages add {stubs.package}"
+        building.needs(ToMake("package", stubs.package, about))
+    return building.imported
+
+
+def _described(dag: Dag) -> dict[str, str]:
+    given = {
+        "name": dag.options.get("dag_display_name") or dag.id,
+        "description": dag.options.get("description"),
+    }
+    return {key: value for key, value in given.items() if isinstance(value, str)}
+
+
+def _carry(dag: Dag, flow: Flow, source: Source, tasks: Tasks) -> None:
+    ids = {task: flow.new_id(task.id) for task in dag.tasks.values()}
+    for task in _in_order(dag):
+        tasks.add(task, ids[task])
+    has_ends = rules.needs_ends(dag)
+    (rules.join_by_ends if has_ends else rules.join_by_edges)(flow, tasks.made)
+    is_a_line = sum(not task.upstream for task in ids) <= 1 and all(len(task.downstream) <= 1 for task in ids)
+    if has_ends or is_a_line:
+        flow.report(dag.id, "DAG", "same")
+    else:
+        flow.report(
+            dag.id, "DAG", "different", "A task that fails ends the execution, with the tasks beside it."
+        )
+    carry_settings(flow, dag)
+    for task in ids:
+        _report(flow, task, tasks.made[task])
+    for group in dag.groups.values():
+        flow.report(group.id, "TaskGroup", "same", steps=[ids[task] for task in group.tasks if task in ids])
+    _label(flow, dag, tasks)
+    stops = []
+    for remark in dag.remarks:
+        if remark.verdict == "not_carried_over":
+            original = source.shown(remark.node)
+            step_id = flow.new_id(f"line_{getattr(remark.node, 'lineno', 1)}")
+            stops.append(
+                flow.not_carried_over(_line(source, remark), "code", remark.how, original, step_id=step_id)
+            )
+        else:
+            flow.report(_line(source, remark), "code", remark.verdict, remark.how)
+    stops += [
+        flow.not_carried_over(
+            f"the trigger rule of {task.id}", "code", "Only running the file tells it.", None
+        )
+        for task in ids
+        if not rules.rule_of(task)
+    ]
+    for first, second in pairwise(stops):
+        flow.edge(first, second)
+    for task, step in ids.items():
+        if stops and not task.upstream:  # the graph may lack something, so none of it runs
+            flow.edge(stops[-1], step)
+    if not flow.steps:
+        flow.step("nothing", "expression", {"expression": "null"})
+
+
+def _in_order(dag: Dag) -> Iterable[Task]:
+    graph = {task: task.upstream for task in dag.tasks.values()}
+    try:
+        return list(TopologicalSorter(graph).static_order())
+    except CycleError as error:
+        names = " >> ".join(task.id for task in error.args[1][:10])
+        raise NotImportable(
+            f"the tasks of {dag.id} make a circle, which Airflow refuses too: {names}"
+        ) from None
+
+
+def _report(flow: Flow, task: Task, made: Made) -> None:
+    verdict: Verdict = "not_carried_over" if made.refusal else "different" if made.differences else "same"
+    how = " ".join([made.refusal, *list(dict.fromkeys(made.differences))[:8]]).strip()
+    flow.report(task.id, task.kind, verdict, how, made.steps)
+
+
+def _label(flow: Flow, dag: Dag, tasks: Tasks) -> None:
+    edges = {(edge["source"], edge["target"]): edge for edge in flow.tree["edges"]}
+    for (before, after), text in dag.labels.items():
+        edge = edges.get((tasks.made[before].step, tasks.made[after].step))
+        if edge is None:
+            flow.report(
+                text, "Label", "different", f"It is left out: steps stand between {before.id} and {after.id}."
+            )
+        else:
+            edge["label"] = text
+            flow.report(text, "Label", "same")
+
+
+def _line(source: Source, remark: Remark) -> str:
+    return f"line {getattr(remark.node, 'lineno', 1)}: {source.shown(remark.node).partition(chr(10))[0][:80]}"

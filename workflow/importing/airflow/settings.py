@@ -1,0 +1,221 @@
+"""What a DAG says beside its tasks: parameters, its schedule, and the rest."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Mapping
+from datetime import timedelta
+from typing import Any, Final
+
+from workflow.importing.airflow.constants import Moment, NotKnown
+from workflow.importing.airflow.model import Dag, Unknown
+from workflow.importing.building import Flow
+from workflow.importing.report import ToMake, Tree
+from workflow.level2.scope import ExpressionError
+from workflow.level2.zones import zone_of
+
+VALUES_MAX: Final = 10_000
+"""In one constant, which may hold the same list many times."""
+FOR_THE_EYE: Final = frozenset(
+    {
+        "doc",
+        "doc_md",
+        "doc_rst",
+        "doc_json",
+        "doc_yaml",
+        "owner",
+        "owner_links",
+        "tags",
+        "description",
+        "start_date",
+    }
+    | {"dag_display_name", "task_display_name", "default_view", "orientation", "ui_color", "ui_fgcolor"}
+)
+"""Options that change no run."""
+
+_SCHEDULES: Final = ("schedule", "schedule_interval", "timetable")
+_READ_ELSEWHERE: Final = frozenset({"default_args", "params", "catchup", "max_active_runs", *_SCHEDULES})
+_RUNS_AT_ONCE: Final = 16
+_PRESETS: Final = {
+    "@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *",
+    "@quarterly": "0 0 1 */3 *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",
+}  # fmt: skip
+_CRON: Final = re.compile(r"[\w*/,#-]{1,170}( +[\w*/,#-]{1,100}){4}", re.ASCII)
+_TYPES: Final = {
+    str: "string",
+    bool: "boolean",
+    int: "number",
+    float: "number",
+    list: "array",
+    dict: "object",
+}
+
+
+def plain(value: Any, other: Any = None) -> Any:
+    """As JSON. `other`: is given each text and what is no constant. Raises NotKnown."""
+    left = VALUES_MAX
+
+    def of(each: Any, depth: int) -> Any:
+        nonlocal left
+        left -= 1 + (len(each) // 100 if isinstance(each, str) else 0)
+        if left < 0 or depth > 50 or (isinstance(each, (int, float)) and not abs(each) < 1e300):
+            raise NotKnown
+        if isinstance(each, (list, tuple)) and not isinstance(each, Moment):
+            return [of(part, depth + 1) for part in each]
+        if isinstance(each, dict) and "**" not in each:
+            return {str(key): of(part, depth + 1) for key, part in each.items()}
+        if each is None or isinstance(each, (int, float)) or (isinstance(each, str) and other is None):
+            return each
+        if other is None:
+            raise NotKnown
+        return other(each)
+
+    return of(value, 0)
+
+
+def seconds_of(value: Any) -> float | None:
+    if isinstance(value, timedelta):
+        value = value.total_seconds()
+    return value if type(value) in (int, float) and 0 <= value <= 366 * 86_400 else None
+
+
+def passed_over(options: Mapping[str, Any], read: frozenset[str]) -> list[str]:
+    """The options that are switched on, and have no counterpart."""
+    return [
+        name
+        for name, value in options.items()
+        if name not in read | FOR_THE_EYE and value not in (None, False, [], {})
+    ]
+
+
+def carry_settings(flow: Flow, dag: Dag) -> None:
+    _parameters(flow, dag)
+    _schedule(flow, dag)
+    if type(most := dag.options.get("max_active_runs")) is int and 0 < most <= 10_000:
+        flow.tree["policy"] = {"concurrency": {"max": most, "on_full": "queue"}}
+        flow.report("max_active_runs", "setting", "same")
+    elif most is not None:
+        flow.report(
+            "max_active_runs", "setting", "not_carried_over", "Only running the file tells its value."
+        )
+    for name in passed_over(dag.options, _READ_ELSEWHERE):
+        flow.report(name, "setting", "not_carried_over", "A workflow has no such setting.")
+
+
+def _parameters(flow: Flow, dag: Dag) -> None:
+    given = dag.options.get("params") or {}
+    if not isinstance(given, dict):
+        flow.report("params", "setting", "not_carried_over", "Only running the file tells them.")
+        given = {}
+    for name, value in (given | dag.parameters).items():
+        schema: dict[str, Any] = {"default": value}
+        if isinstance(value, Unknown) and value.last == "Param" and value.arguments is not None:
+            schema = dict(zip(("default", "description"), value.arguments, strict=False)) | value.options
+        declared, lost = _declared(schema)
+        flow.tree.setdefault("inputs", {})[str(name)] = declared
+        how = f"The input has no {', '.join(lost)[:200]} as the parameter has." if lost else ""
+        flow.report(str(name), "parameter", "different" if lost else "same", how)
+
+
+def _declared(schema: dict[str, Any]) -> tuple[Tree, list[str]]:
+    """An input, and the keys of the schema that it has not."""
+    kind = schema.pop("type", None)
+    declared: Tree = {
+        "type": "number" if kind == "integer" else kind if kind in list(_TYPES.values()) else "any"
+    }
+    lost = ["type"] if kind is not None and kind != declared["type"] else []
+    try:
+        default = plain(schema.pop("default", None))
+        if default is not None:
+            declared["default"] = default
+            if _TYPES[type(default)] != declared["type"]:
+                declared["type"] = "any"
+    except NotKnown:
+        lost.append("default")
+    if "default" not in declared and (declared["type"] != "any" or "default" in lost):
+        declared["required"] = True
+    for key in ("title", "description"):
+        if isinstance(schema.get(key), str):
+            declared[key] = schema.pop(key)[:200]
+    choices = schema.get("enum")
+    are_texts = (
+        isinstance(choices, list)
+        and 0 < len(choices) <= 1000
+        and all(type(each) is str and each for each in choices)
+    )
+    if (
+        choices
+        and are_texts
+        and declared["type"] == "string"
+        and declared.get("default", choices[0]) in choices
+    ):
+        declared["choices"] = list(dict.fromkeys(schema.pop("enum")))
+    return declared, lost + [key for key in schema if key not in ("section", "description_md")]
+
+
+def _schedule(flow: Flow, dag: Dag) -> None:
+    given = next((dag.options[name] for name in _SCHEDULES if name in dag.options), None)
+    if given is None:
+        return
+    defaults = dag.options.get("default_args")
+    start = dag.options.get("start_date", defaults.get("start_date") if isinstance(defaults, dict) else None)
+    when, differences = _when(given, start)
+    if when is None:
+        flow.report("schedule", "setting", "not_carried_over", differences[0])
+        return
+    if dag.options.get("catchup"):
+        differences.append("The past is not caught up by itself: `schedules backfill` does that.")
+    most = dag.options.get("max_active_runs")
+    made = {
+        "workflow": flow.id,
+        "when": when,
+        "inputs": {"logical_date": "{{ schedule.time }}"},
+        "concurrency": {
+            "max": most if type(most) is int and 0 < most <= 1000 else _RUNS_AT_ONCE,
+            "on_full": "queue",
+        },
+    }
+    path = f"schedules/{flow.id}.json"
+    flow.building.imported.files[path] = json.dumps(made, indent=2) + "\n"
+    about = f"It starts the workflow: thaiyyal-node schedules put {flow.id} {path}"
+    flow.building.needs(ToMake("schedule", flow.id, about))
+    flow.report("schedule", "setting", "different" if differences else "same", " ".join(differences))
+
+
+def _when(given: Any, start: Any) -> tuple[Tree | None, list[str]]:
+    """The `when` of a schedule and how it differs; or None, and why."""
+    differences = []
+    zone = start.zone if isinstance(start, Moment) else "UTC"
+    if isinstance(start, Unknown):
+        differences.append(
+            "Its start_date is not known without running the file: the clocks are those of UTC."
+        )
+    if isinstance(given, Unknown) and re.fullmatch("(Cron|Delta)(Trigger|DataInterval)Timetable", given.last):
+        zone = given.options.get("timezone", zone)
+        if "DataInterval" in given.last or given.options.keys() - {"cron", "delta", "timezone"}:
+            differences.append("A run gets the time at which it is due as logical_date, and no interval.")
+        given = (given.arguments or [given.options.get("cron", given.options.get("delta"))])[0]
+    try:
+        zone_of(zone if isinstance(zone, str) else "")
+    except ExpressionError:
+        zone = "UTC"
+        differences.append("Its time zone is not known: the clocks are those of UTC.")
+    if isinstance(given, str) and _CRON.fullmatch(cron := _PRESETS.get(given, given.strip())):
+        return {"cron": cron, "zone": zone}, differences
+    seconds = seconds_of(given) if isinstance(given, timedelta) else None
+    if seconds and seconds % 60 == 0:
+        every = next(
+            f"{math.floor(seconds / each)}{unit}"
+            for unit, each in (("d", 86_400), ("h", 3600), ("m", 60))
+            if seconds % each == 0
+        )
+        begin = {"from": start.local.isoformat(timespec="minutes")} if isinstance(start, Moment) else {}
+        differences.append("Its times count from start_date, or else from when the schedule is made.")
+        return {"every": every, **begin, "zone": zone}, differences
+    if given == "@once":
+        return None, ["It runs once: start it by `thaiyyal-node run`."]
+    return None, [
+        "It is no cron expression and no span of whole minutes; for assets, see `after` and `event` of schedules."
+    ]

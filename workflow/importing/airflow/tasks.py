@@ -1,0 +1,290 @@
+"""One task as its steps: a counterpart, a stub, or a step that fails."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Any, Final, Literal
+
+from workflow.importing.airflow.constants import Moment, NotKnown
+from workflow.importing.airflow.library import by_name
+from workflow.importing.airflow.model import Defined, Output, Parameter, Task
+from workflow.importing.airflow.settings import passed_over, plain, seconds_of
+from workflow.importing.airflow.source import Source
+from workflow.importing.airflow.stubs import Stubs
+from workflow.importing.building import Flow, Names
+from workflow.importing.report import ToMake, Tree, as_written, failing_step
+
+_RETRY_DELAY_S: Final = 300
+_RETRY_DELAY_MAX_S: Final = 86_400
+_OF_EVERY_TASK: Final = frozenset(
+    {
+        "retries",
+        "retry_delay",
+        "retry_exponential_backoff",
+        "max_retry_delay",
+        "execution_timeout",
+        "trigger_rule",
+    }
+    | {"multiple_outputs", "do_xcom_push", "on_failure_fail_dagrun", "ignore_downstream_trigger_rules"}
+    | {"provide_context", "deferrable", "mode", "poke_interval"}
+)
+_OF_AIRFLOW_ITSELF: Final = re.compile(
+    "depends_on_past|wait_for_.*|pool.*|priority_weight|weight_rule|queue|email.*|sla|on_.*_callback|(in|out)lets"
+    "|(pre|post)_execute|executor.*|max_active_tis.*|retry_policy|run_as_user|end_date|params|map_index_template"
+)
+"""Options of all operators, where others are arguments of one."""
+_JINJA: Final = re.compile(r"\{\{\s*(?:params\.([A-Za-z_]\w*)|(ds|run_id))\s*\}\}", re.ASCII)
+_ABOUT: Final = {
+    "": "The body of a task.",
+    "branch": "A branch: returns the id of the task to go on with, as the DAG calls it, a list of them, or None.",
+    "short_circuit": "Returns whether the tasks behind it run.",
+}
+
+Steering = Literal["", "branch", "short_circuit"]
+
+
+@dataclass
+class Made:
+    """`step`: does the work, or is the loop around that. `port`: by which it goes on. `result`: an expression."""
+
+    step: str
+    port: str
+    result: str
+    steps: list[str]
+    refusal: str = ""
+    differences: list[str] = field(default_factory=list)
+
+
+def steering_of(task: Task) -> Steering:
+    """How its result decides which tasks run."""
+    names = " ".join((task.kind, *(task.code.bases if task.code else ()))).lower().replace("_", "")
+    if "shortcircuit" in names or "latestonly" in names:
+        return "short_circuit"
+    return "branch" if "branch" in names else ""
+
+
+class Tasks:
+    """Of one DAG. `made`: of the tasks so far; those that one reads come before it."""
+
+    def __init__(self, flow: Flow, source: Source, stubs: Stubs, workflow_ids: Mapping[str, str]) -> None:
+        self.made: dict[Task, Made] = {}
+        self._flow = flow
+        self._source = source
+        self._stubs = stubs
+        self._workflow_ids = workflow_ids
+
+    def add(self, task: Task, step: str) -> Made:
+        """Without edges to other tasks."""
+        made = self.made[task] = Made(step, "", f"node.{step}", [step])
+        own: dict[str, str] = {}
+        if task.mapped:
+            own = self._loop(task, made)
+            made.steps.append(step := self._flow.new_id(f"{step[:50]}_one"))
+            self._flow.edge(made.step, step, "item")
+        kind, data, read = self._step(task, made, own)
+        keys: Tree = {"label": task.id}
+        if kind == "fail":
+            keys["_source"] = self._source.shown(task.node)
+        if policy := _policy(task.options, made):
+            keys["policy"] = policy
+        self._flow.put(step, kind, data, **keys)
+        for name, value in task.options.items():
+            if name.endswith("conn_id") and isinstance(value, str):
+                about = f"Airflow's connection {value[:80]}, for the step that takes the place of {task.id}."
+                self._flow.building.needs(ToMake("connection", Names("-", "connection").new(value), about))
+        if others := passed_over(task.options, _OF_EVERY_TASK | read):
+            made.differences.append(f"Without a counterpart: {', '.join(others)[:300]}.")
+        return made
+
+    def _step(self, task: Task, made: Made, own: dict[str, str]) -> tuple[str, Tree, frozenset[str]]:
+        """Its type and data, and the options that are in them."""
+        options = task.options
+        specific = {
+            name for name in passed_over(options, _OF_EVERY_TASK) if not _OF_AIRFLOW_ITSELF.fullmatch(name)
+        }
+        function = options.get("python_callable")
+        if task.code is not None and task.kind[0] == "@":
+            return *self._stub(task, made, task.code, task.arguments, own), frozenset()
+        if task.code is not None:
+            given = {
+                name: value
+                for name, value in options.items()
+                if name in specific or name in _parameters(task.code)
+            }
+            return *self._stub(task, made, task.code, given, own), frozenset(given)
+        if isinstance(function, Defined):
+            places, named = options.get("op_args") or [], options.get("op_kwargs") or {}
+            given = (
+                by_name(function, list(places)) if isinstance(places, (list, tuple)) else {"op_args": places}
+            )
+            given |= (
+                {str(key): each for key, each in named.items()}
+                if isinstance(named, dict)
+                else {"op_kwargs": named}
+            )
+            return *self._stub(task, made, function, given, own), frozenset(
+                {"python_callable", "op_args", "op_kwargs"}
+            )
+        if not own and (found := self._counterpart(task, made)):
+            return found
+        what = "runs a command on a worker" if task.kind == "BashOperator" else "has no counterpart"
+        if function is not None:
+            what = "calls Python that is not in the file"
+        made.refusal = f"{task.kind[:80]} {what}: put a step of yours in its place."
+        return (
+            "fail",
+            failing_step("", f"{task.id} is not carried over. {made.refusal}", None)["data"],
+            frozenset(specific),
+        )
+
+    def _counterpart(self, task: Task, made: Made) -> tuple[str, Tree, frozenset[str]] | None:
+        options = task.options
+        if task.kind in ("EmptyOperator", "DummyOperator"):
+            return "expression", {"expression": "null"}, frozenset()
+        span = options.get("delta", options.get("time_to_wait"))
+        if task.kind in ("TimeDeltaSensor", "TimeDeltaSensorAsync", "WaitSensor") and isinstance(
+            span, timedelta
+        ):
+            if task.kind != "WaitSensor":
+                made.differences.append("It waits from when it is reached, not from the time of the run.")
+            return "delay", {"duration": max(0, span.total_seconds())}, frozenset({"delta", "time_to_wait"})
+        other, given = options.get("trigger_dag_id"), options.get("conf") or {}
+        if (
+            task.kind == "TriggerDagRunOperator"
+            and isinstance(other, str)
+            and "{" not in other
+            and isinstance(given, dict)
+        ):
+            workflow_id = self._workflow_ids.get(other) or Names("-", "workflow").new(other)
+            if other not in self._workflow_ids:
+                about = f"The DAG {other[:80]}: import it too, and register it under this id."
+                self._flow.building.needs(ToMake("workflow", workflow_id, about))
+            if options.get("wait_for_completion") is not True:
+                made.differences.append("It waits for the other workflow, and fails with it.")
+            data = {"workflow_id": workflow_id, "inputs": self._fields(given, made)}
+            return "sub_workflow", data, frozenset({"trigger_dag_id", "conf", "wait_for_completion"})
+        return None
+
+    def _stub(
+        self, task: Task, made: Made, code: Defined, given: dict[str, Any], own: dict[str, str]
+    ) -> tuple[str, Tree]:
+        values = self._fields(given, made) | {name: f"{{{{ {each} }}}}" for name, each in own.items()}
+        if "params" in _parameters(code):
+            values.setdefault("params", "{{ inputs }}")
+        kind, fields = self._stubs.step_of(code, _ABOUT[steering_of(task)], values)
+        name = kind.partition(".")[2]
+        made.refusal = (
+            f"Its Python is the stub {name} in {self._stubs.module_path}, which fails until it is filled in."
+        )
+        return kind, {fields[name]: value for name, value in values.items()}
+
+    def _loop(self, task: Task, made: Made) -> dict[str, str]:
+        """Over all combinations of what it expands; the expressions of these in the body."""
+        lists = {name: self._expression(value, made) for name, value in task.mapped.items()}
+        first, *others = lists.values()
+        items = f"{first}.map(each => [each])" if others else first
+        for other in others:
+            items = f"flatten({items}.map(some => {other}.map(each => some + [each])))"
+        self._flow.put(made.step, "for_each", {"items": f"{{{{ {items} }}}}"})
+        made.port, made.result = "done", f"node.{made.step}.results"
+        made.differences.append(
+            "It expands over arrays only, and over an empty one it succeeds and is not skipped."
+        )
+        names = ["arguments" if name == "**" else name for name in lists]
+        return {name: f"item[{at}]" if others else "item" for at, name in enumerate(names)}
+
+    def _expression(self, value: Any, made: Made) -> str:
+        if isinstance(value, (Output, Parameter)):
+            return self._read(value, made)
+        try:
+            text = json.dumps(plain(value))
+        except NotKnown:
+            text = ""
+        if 0 < len(text) < 2000:
+            return text
+        made.differences.append(
+            "What it expands over is too big or not known: give it as the input `expand`."
+        )
+        return "inputs.expand"
+
+    def _fields(self, given: Mapping[Any, Any], made: Made) -> Tree:
+        def other(value: Any) -> Any:
+            if isinstance(value, str):
+                return _templated(value, made)
+            if isinstance(value, (Output, Parameter)):
+                return f"{{{{ {self._read(value, made)} }}}}"
+            if isinstance(value, (timedelta, Moment)):
+                return value.total_seconds() if isinstance(value, timedelta) else value.local.isoformat()
+            raise NotKnown
+
+        fields: Tree = {}
+        for name, value in given.items():
+            try:
+                fields[str(name)] = plain(value, other)
+            except NotKnown:
+                fields[str(name)] = None
+                made.differences.append(
+                    f"Only running the file tells its argument {str(name)[:80]}, which is null."
+                )
+        return fields
+
+    def _read(self, value: Output | Parameter, made: Made) -> str:
+        if isinstance(value, Parameter):
+            return f"inputs[{json.dumps(value.name)}]"
+        if value.task not in self.made or not isinstance(value.key, (str, type(None))):
+            made.differences.append(f"What it reads of {value.task.id} is null.")
+            return "null"
+        part = "" if value.key in (None, "return_value") else f"[{json.dumps(value.key[:200])}]"
+        return f"({self.made[value.task].result}{part} ?? null)"
+
+
+def _parameters(code: Defined) -> list[str]:
+    """Of a function, or of a class's `__init__`."""
+    nodes = code.node.body if isinstance(code.node, ast.ClassDef) else [code.node]
+    found = [each for each in nodes if each is code.node or getattr(each, "name", "") == "__init__"]
+    return [name.arg for each in found for name in (*each.args.args, *each.args.kwonlyargs)]  # type: ignore[attr-defined]
+
+
+def _templated(text: str, made: Made) -> str:
+    pieces = _JINJA.split(text)
+    if any("{{" in each or "{%" in each for each in pieces[::3]):
+        made.differences.append("Its templates of Jinja stay text.")
+        return str(as_written(text))
+    known = {"ds": "formatDate(inputs.logical_date ?? now(), '%Y-%m-%d', 'UTC')", "run_id": "execution.id"}
+    return _JINJA.sub(lambda found: f"{{{{ text({known.get(found[2]) or f'inputs.{found[1]}'}) }}}}", text)
+
+
+def _policy(options: Mapping[str, Any], made: Made) -> Tree:
+    policy: Tree = {}
+    spans = {
+        name: seconds_of(options.get(name))
+        for name in ("execution_timeout", "retry_delay", "max_retry_delay")
+    }
+    unknown = [name for name, each in spans.items() if each is None and options.get(name) is not None]
+    retries = options.get("retries") or 0
+    if type(retries) is not int or not 0 <= retries < 1_000_000:
+        unknown.append("retries")
+    elif retries:
+        first = max(0.001, _RETRY_DELAY_S if spans["retry_delay"] is None else spans["retry_delay"])
+        factor = options.get("retry_exponential_backoff") or 1
+        factor = factor if type(factor) in (int, float) and 1 <= factor <= 1000 else 2
+        longest = max(first, spans["max_retry_delay"] or _RETRY_DELAY_MAX_S) if factor != 1 else first
+        policy["retry"] = {
+            "max_attempts": retries + 1,
+            "initial_interval_s": first,
+            "max_interval_s": longest,
+            "multiplier": factor,
+            "jitter": 0,
+        }
+        if factor != 1:
+            made.differences.append("Its growing waits have no part that differs from task to task.")
+    if spans["execution_timeout"]:
+        policy["timeout_s"] = spans["execution_timeout"]
+    if unknown:
+        made.differences.append(f"Only running the file tells its {', '.join(unknown)}.")
+    return policy

@@ -1,0 +1,137 @@
+"""The states that have states in them: Parallel and Map."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final
+
+from workflow.importing.report import Tree
+from workflow.importing.states.chain import Computed, as_array, literal
+from workflow.importing.states.fields import field, invalid, objects
+from workflow.importing.states.values import Values
+
+Inner = Callable[[Tree, str, int], str]
+"""Adds the states of a branch behind the chain, given their input and how many more loops are around them; the step
+that gives their output."""
+
+_AT_ONCE_INLINE: Final = 40
+_AT_ONCE_DISTRIBUTED: Final = 10_000
+_ITEMS_MAX: Final = 1_000_000
+
+
+def parallel(values: Values, base: str, inner: Inner) -> str:
+    """Branches are edges. With Retry or Catch they are the body of a loop over one item, whose failure is one."""
+    chain = values.chain
+    branches = objects(chain.where, chain.state, "Branches")
+    if not branches:
+        raise invalid(chain.where, "Branches must have a branch")
+    given = chain.value("arguments", values.arguments(base))
+    is_guarded = bool(chain.state.get("Retry") or chain.state.get("Catch"))
+    if is_guarded:
+        scope = chain.add("branches", "for_each", {"items": [Computed(given)]})
+        chain.risky.append(scope)
+        chain.at, given = (scope, "item"), "item"
+    if is_guarded or given != values.raw:
+        given = chain.hold("arguments", given)
+    chain.begin()
+    ends = [inner(branch, given, is_guarded) for branch in branches]
+    chain.at = (ends[0], "")
+    results = chain.hold("results", "[" + ", ".join(f"node.{end}" for end in ends) + "]")
+    for end in ends[1:]:
+        chain.flow.edge(end, chain.at[0])
+    if not is_guarded:
+        return results
+    chain.at = (scope, "done")
+    return f"node.{scope}.results[0]"
+
+
+def map_state(values: Values, base: str, inner: Inner) -> str:
+    chain, state = values.chain, values.chain.state
+    processor = field(chain.where, state, "Iterator" if "Iterator" in state else "ItemProcessor", dict)
+    is_distributed = field(chain.where, processor, "ProcessorConfig", dict, {}).get("Mode") == "DISTRIBUTED"
+    if is_distributed:
+        chain.differs("Its items run in this execution, and it fails with the error of an item.")
+    items = _items(values, base)
+    selector = next((state[name] for name in ("ItemSelector", "Parameters") if name in state), None)
+    if "ItemBatcher" in state:
+        if selector is not None:
+            loop = chain.add("select", "for_each", {"items": Computed(items)})
+            chain.hold("item", _item(values, loop, selector, base))
+            chain.at, items, selector = (loop, "done"), f"node.{loop}.results", None
+        items = _batches(values, items, base)
+    most = _AT_ONCE_DISTRIBUTED if is_distributed else _AT_ONCE_INLINE
+    at_once = values.setting(state, "MaxConcurrency", int, base)
+    data: Tree = {
+        "items": Computed(items),
+        "max_concurrency": Computed(f"{at_once} == 0 ? {most} : {at_once}")
+        if isinstance(at_once, str)
+        else at_once or most,
+    }
+    if tolerated := _tolerated(values, items, base):
+        data["tolerated_failures"] = tolerated
+    if is_distributed:
+        data["max_iterations"] = _ITEMS_MAX
+    loop = chain.add("each", "for_each", data)
+    given = chain.hold("item", _item(values, loop, selector, base))
+    reported = len(chain.flow.building.imported.constructs)
+    inner(processor, given, 1)
+    if tolerated:
+        chain.differs("The result of an item whose failure is tolerated is null.")
+        if any(
+            each.verdict == "not_carried_over" for each in chain.flow.building.imported.constructs[reported:]
+        ):
+            chain.differs(
+                "It tolerates no failure, which would hide what is not carried over: see _tolerated_failures."
+            )
+            written = chain.flow.steps[loop]["data"]
+            written["_tolerated_failures"] = written.pop("tolerated_failures")
+    chain.at = (loop, "done")
+    if "ResultWriter" in state:
+        return chain.cannot(
+            "Its ResultWriter writes to S3 in a layout of AWS: put an `s3` step in its place."
+        )
+    return f"node.{loop}.results"
+
+
+def _items(values: Values, base: str) -> str:
+    chain, state = values.chain, values.chain.state
+    if "ItemReader" in state:
+        return chain.cannot("Its ItemReader reads from S3: put an `s3` step and a `parse` step in its place.")
+    if "Items" in state:
+        return as_array(chain.value("items", values.payload(state["Items"], base)))
+    return as_array(values.read(field(chain.where, state, "ItemsPath", str, "$"), base))
+
+
+def _item(values: Values, loop: str, selector: Any, base: str) -> str:
+    """Begins the body of a loop; the expression for what an item's states get."""
+    chain = values.chain
+    chain.at = (loop, "item")
+    risky = [*chain.risky, loop]
+    own = replace(values, context={**values.context, ("Map", "Item"): "{Index: index, Value: item}"})
+    item = "item" if selector is None else chain.value("selected", own.payload(selector, base))
+    chain.risky = risky  # what fails in the body is the loop's failure
+    return item
+
+
+def _batches(values: Values, items: str, base: str) -> str:
+    chain = values.chain
+    batcher = field(chain.where, chain.state, "ItemBatcher", dict)
+    size = values.setting(batcher, "MaxItemsPerBatch", int, base)
+    if "MaxInputBytesPerBatch" in batcher or "MaxInputBytesPerBatchPath" in batcher:
+        chain.differs("Batches are bounded by their number of items alone, not by bytes.")
+    beside = ""
+    if "BatchInput" in batcher:
+        beside = f"BatchInput: {chain.value('batch_input', values.payload(batcher['BatchInput'], base))}, "
+    return chain.hold(
+        "batches", f"chunk({items}, {literal(size or _ITEMS_MAX)}).map(batch => {{{beside}Items: batch}})"
+    )
+
+
+def _tolerated(values: Values, items: str, base: str) -> Any:
+    count = values.setting(values.chain.state, "ToleratedFailureCount", int, base)
+    share = values.setting(values.chain.state, "ToleratedFailurePercentage", float, base)
+    if not share:
+        return count
+    of_share = f"floor(length({items}) * {literal(share)} / 100)"
+    return Computed(f"min({literal(count)}, {of_share})" if count else of_share)

@@ -1,0 +1,171 @@
+"""The state Task: a request, another state machine, or a service of AWS, which is not carried over."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from workflow.importing.building import Names
+from workflow.importing.report import NOT_CARRIED_OVER, ToMake, Tree
+from workflow.importing.states.chain import Computed, Formula, literal, member
+from workflow.importing.states.fields import invalid
+from workflow.importing.states.values import Values
+
+LONGEST_S: Final = 365 * 86_400
+"""Of an execution, as Step Functions has it."""
+
+_OF_STATES: Final = re.compile(r"arn:[^:]+:states:::(.+)")
+_REQUEST_S_MAX: Final = 60
+"""Of a request, as Step Functions has it."""
+_OF_A_REQUEST: Final = frozenset(
+    {"ApiEndpoint", "Method", "Headers", "QueryParameters", "RequestBody", "Transform"}
+    | {"Authentication", "InvocationConfig"}
+)
+_METHODS: Final = ("GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS")
+_CHILDREN: Final = ("states:startExecution", "states:startExecution.sync", "states:startExecution.sync:2")
+
+
+def task(values: Values, base: str) -> str:
+    """Adds the call; the expression for its result."""
+    chain, state = values.chain, values.chain.state
+    if "Resource" not in state:
+        raise invalid(chain.where, "Resource is missing")
+    resource = state["Resource"] if isinstance(state["Resource"], str) else ""
+    service = found[1] if (found := _OF_STATES.fullmatch(resource)) else ""
+    timeout = values.setting(state, "TimeoutSeconds", int, base)
+    if timeout == 0:
+        raise invalid(chain.where, "TimeoutSeconds must be 1 or more")
+    arguments = values.arguments(base)
+    if service == "http:invoke" or service in _CHILDREN:
+        if "HeartbeatSeconds" in state or "HeartbeatSecondsPath" in state:
+            chain.differs("No heartbeats are expected.")
+        if "Credentials" in state:
+            chain.differs("No role is assumed: Credentials is left out.")
+        if not isinstance(arguments, dict):
+            return _missing(
+                values, arguments, timeout, "Its arguments are computed as a whole: write their fields."
+            )
+        return (
+            _request(values, arguments, timeout)
+            if service == "http:invoke"
+            else _child(values, service, arguments, timeout)
+        )
+    if ":lambda:" in resource:
+        what = "a Lambda function"
+    else:
+        what = f"{service[:80]} of AWS" if service else "an activity or a resource of AWS"
+    return _missing(
+        values,
+        arguments,
+        timeout,
+        f"It calls {what}: put a step of yours in the place of the one that fails.",
+    )
+
+
+def _missing(values: Values, arguments: Any, timeout: Any, why: str) -> str:
+    """The step that fails gets the arguments as its input, and has what follows a call behind it."""
+    chain = values.chain
+    if arguments != values.raw or chain.steps:
+        if isinstance(arguments, dict) and arguments:
+            chain.add("arguments", "set", {"values": arguments})
+        else:
+            chain.hold("arguments", chain.value("arguments", arguments))
+    elif values.variables is not None or "Retry" in chain.state:
+        chain.hold("arguments", values.raw)
+    result = chain.cannot(why, **_policy(timeout))
+    chain.risky.append(chain.at[0])
+    return result
+
+
+def _request(values: Values, arguments: Tree, timeout: Any) -> str:
+    chain = values.chain
+    url, method, transform = (
+        arguments.get("ApiEndpoint"),
+        arguments.get("Method"),
+        arguments.get("Transform", {}),
+    )
+    if not isinstance(url, str) or not (isinstance(method, Computed) or method in _METHODS):
+        raise invalid(chain.where, "http:invoke needs ApiEndpoint and Method")
+    if unknown := sorted(arguments.keys() - _OF_A_REQUEST):
+        return _missing(
+            values, {}, timeout, f"The argument {unknown[0][:80]} of http:invoke has no counterpart."
+        )
+    is_form = transform == {"RequestBodyEncoding": "URL_ENCODED"}
+    if not is_form and transform not in ({}, {"RequestBodyEncoding": "NONE"}):
+        return _missing(values, {}, timeout, "Its Transform has no counterpart.")
+    if "${" in url and not isinstance(url, Computed):
+        return _missing(
+            values, {}, timeout, "Its ApiEndpoint has a ${…} that CloudFormation fills in: write it out."
+        )
+    data: Tree = {"url": url, "method": method}
+    for ours, theirs in (
+        ("headers", "Headers"),
+        ("query", "QueryParameters"),
+        ("form" if is_form else "body", "RequestBody"),
+    ):
+        if theirs in arguments:
+            if ours != "body" and not isinstance(arguments[theirs], (dict, Computed)):
+                return _missing(values, {}, timeout, f"Its {theirs} is no object.")
+            data[ours] = arguments[theirs]
+    login = arguments.get("Authentication") or arguments.get("InvocationConfig")
+    if login is not None:
+        arn = login.get("ConnectionArn") if isinstance(login, dict) else None
+        if not isinstance(arn, str) or isinstance(arn, Computed):
+            return _missing(values, {}, timeout, "Its connection is chosen while it runs: write it out.")
+        data["client"] = Names("-", "connection").new(arn.rpartition(":connection/")[2].partition("/")[0])
+        about = "In the place of the connection of EventBridge: the address that requests stay under, and the login."
+        chain.flow.building.needs(ToMake("connection", data["client"], about, "http"))
+    if isinstance(timeout, Computed):
+        chain.differs("A request that takes longer than its computed timeout fails as States.Http.Socket.")
+        data["timeout"], timeout = Computed(f"min({timeout}, {_REQUEST_S_MAX})"), None
+    else:
+        timeout = min(timeout or _REQUEST_S_MAX, _REQUEST_S_MAX)
+        data["timeout"] = timeout + 1  # the policy's comes first, whose code says that it was the time
+    data |= {"response": "full", "expected_statuses": ["2xx", "3xx", "4xx", "5xx"]}
+    chain.risky.append(chain.add("request", "http", data, **_policy(timeout)))
+    answer = member("node", chain.at[0])
+    is_good = chain.add("status", "condition", {"condition": Formula("input.status < 300")})
+    code = Computed(f'"States.Http.StatusCode." + {answer}.status')
+    chain.fail("refused", (is_good, "false"), code, Computed(f"text({answer}.body)"))
+    chain.at = (is_good, "true")
+    chain.differs("The result has no StatusText, and its Headers are texts under names in small letters.")
+    return f"{{Headers: {answer}.headers, ResponseBody: {answer}.body, StatusCode: {answer}.status}}"
+
+
+def _child(values: Values, service: str, arguments: Tree, timeout: Any) -> str:
+    chain = values.chain
+    arn = arguments.get("StateMachineArn")
+    if not isinstance(arn, str) or isinstance(arn, Computed):
+        return _missing(
+            values, arguments, timeout, "Its state machine is chosen while it runs: write it out."
+        )
+    name, _, version = arn.rpartition(":stateMachine:")[2].partition(":")
+    workflow_id = Names("-", "workflow").new(name)
+    about = f"The state machine {name[:80]}: import it too, and register it under this id."
+    chain.flow.building.needs(ToMake("workflow", workflow_id, about))
+    given = chain.hold("arguments", chain.value("arguments", arguments.get("Input", {})))
+    given = chain.hold("parsed", f'type({given}) == "text" ? parseJson({given}) : {given}')
+    inputs = Computed(f'type({given}) == "object" ? {given} : {{"$": {given}}}')
+    step = chain.add(
+        "call", "sub_workflow", {"workflow_id": workflow_id, "inputs": inputs}, **_policy(timeout)
+    )
+    kept = literal([NOT_CARRIED_OVER, "timeout"])
+    code = Computed(f'input.error.code in {kept} ? input.error.code : "States.TaskFailed"')
+    chain.fail("call_failed", (step, "error"), code, Computed("input.error.message"))
+    if service == _CHILDREN[0]:
+        chain.differs("It waits for the other workflow, and fails with it.")
+    if version:
+        chain.differs("The live version of the other workflow runs.")
+    if isinstance(timeout, Computed):
+        chain.differs("Its computed timeout does not hold.")
+    chain.differs(
+        "The result has only ExecutionArn (an id of ours), Status, Input and Output; a Cause is plain text."
+    )
+    sent, output = (given, f"node.{step}.value")
+    if service != _CHILDREN[2]:
+        sent, output = f"toJson({sent})", f"toJson({output})"
+    return f'{{ExecutionArn: node.{step}.execution_id, Status: "SUCCEEDED", Input: {sent}, Output: {output}}}'
+
+
+def _policy(timeout: Any) -> Tree:
+    return {"policy": {"timeout_s": min(timeout, LONGEST_S)}} if isinstance(timeout, int) else {}
