@@ -20,6 +20,7 @@ from tests.packages.folders import wheels_of
 from tests.packages.templates.servers import Servers
 from tests.packages.templates.shapes import difference, values_of
 from tests.s3_store import ACCESS_KEY, SECRET_KEY, signed
+from thaiyyal import WaitTimeout
 from thaiyyal.client import Execution, SyncClient
 from workflow.templates.needs import OWN_PREFIX, Needs, needs_of
 from workflow.templates.parameters import checked, filled, parameters_of, unanswered
@@ -129,7 +130,7 @@ class Used:
         def look() -> Any:
             try:
                 return self.client.wait(execution_id, timeout_s=1)
-            except TimeoutError:
+            except WaitTimeout:
                 return self.client.dead_letters.list(workflow=self.name)[0]
 
         found = eventually(look, timeout_s=WAIT_S, what=f"the end of {self.name}")

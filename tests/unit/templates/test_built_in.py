@@ -110,7 +110,8 @@ def test_its_addresses_are_those_for_examples(name: str) -> None:
 )
 def test_the_words_of_a_task_find_its_template_first(query: str, name: str) -> None:
     index = index_of([texts_of(card_of(built_in(each))) for each in NAMES])
-    assert NAMES[max(search([index], asked_in(query))).position] == name
+    (ranks,) = search([index], asked_in(query))
+    assert NAMES[max(ranks, key=ranks.__getitem__)] == name
 
 
 def test_each_example_is_a_link_to_its_template() -> None:
