@@ -17,7 +17,6 @@ from workflow.importing.engines import ENGINES
 from workflow.importing.report import Imported, ToMake
 
 _HEADINGS: Final = {"not_carried_over": "Not carried over", "different": "Different"}
-_OWN_PACKAGE: Final = "pyproject.toml"
 
 
 def write(imported: Imported, folder: Path, *, source: Path | None, force: bool) -> list[Path]:
@@ -95,19 +94,20 @@ def _lines(imported: Imported, file: str, folder: Path, written: list[Path]) -> 
 
 def _to_do(needed: ToMake, imported: Imported, folder: Path) -> str:
     name = needed.name
-    own = [path for path in imported.files if Path(path).name in (f"{name}.schedule.json", _OWN_PACKAGE)]
-    schedule = next((path for path in own if path.endswith(".json")), None)
+    schedules = [
+        path for path in (f"{name}.schedule.json", f"schedules/{name}.json") if path in imported.files
+    ]
+    if needed.kind == "package" and f"{name}/pyproject.toml" in imported.files:
+        return f"{_command('packages', 'add', str(folder / name))}   # When its stubs are filled in."
     if needed.kind == "secret":
         command = _command("secret", "set", name)
     elif needed.kind == "connection" and needed.type:
         command = _command("connections", "set", name, "--type", needed.type)
-    elif needed.kind == "package" and not any(
-        name.removeprefix("thaiyyal-") in imported.files[path] for path in own
-    ):
+    elif needed.kind == "package":
         wheel = f"thaiyyal_{name.removeprefix('thaiyyal-')}"
         command = f"{_command('packages', 'add')} dist/packages/{shlex.quote(wheel)}-*.whl"
-    elif needed.kind in ("schedule", "trigger") and schedule:
-        return _command("schedules", "put", name, str(folder / schedule))
+    elif needed.kind in ("schedule", "trigger") and schedules:
+        return _command("schedules", "put", name, str(folder / schedules[0]))
     else:
         return f"  Make the {needed.kind} {name}. {needed.about}"
     return f"{command}   # {needed.about}"
