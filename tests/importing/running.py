@@ -25,6 +25,7 @@ from node.coordinator.definitions import Compiled
 from node.coordinator.inprocess import InProcess
 from node.coordinator.leader.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
+from node.coordinator.state.effects import Effects
 from node.coordinator.state.state import AttemptKey
 from node.coordinator.state.tables import encode
 from node.worker.http_client import AiohttpClient
@@ -171,6 +172,7 @@ class _World(InProcess):
         super().__init__(main, run_task, clock)
         self._jumping = clock
         self._signals = list(signals)
+        self._changes = 0
 
     def register(self, id: str, compiled: Compiled) -> None:
         put = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
@@ -183,7 +185,15 @@ class _World(InProcess):
             name, value = self._signals.pop(0)
             self._do(c.Signal(self._execution.id, name, codec.encode(from_json(value))))
         super()._hand_out()
-        if self._running or self._ready or self._execution.status:
+        asyncio.get_running_loop().call_soon(self._jump_if_idle, self._changes)
+
+    def _perform(self, fx: Effects) -> None:
+        self._changes += 1
+        super()._perform(fx)
+
+    def _jump_if_idle(self, changes: int) -> None:
+        """One turn later, when the attempts that were being withdrawn have been."""
+        if changes != self._changes or self._running or self._ready or self._ended.done():
             return
         if not self._timers:
             self._ended.set_exception(AssertionError("the execution waits for ever"))
