@@ -1,0 +1,243 @@
+"""What the import of n8n's files says, refuses and leaves out."""
+
+from __future__ import annotations
+
+import json
+from importlib import import_module
+from itertools import pairwise
+from typing import Any
+
+import pytest
+
+from tests.importing.n8n_cases import SHOP, shop
+from tests.importing.running import run
+from workflow.importing.reading import read
+from workflow.importing.report import Imported, NotImportable
+
+KEY = "k3y-of-the-shop-0123456789"
+
+
+def node(name: str, kind: str, version: float = 1, parameters: Any = None, **keys: Any):
+    typed = {"type": f"n8n-nodes-base.{kind}", "typeVersion": version}
+    return {"name": name, **typed, "parameters": parameters or {}, "position": [0, 0], **keys}
+
+
+def graph(nodes: list[Any], *links: tuple[Any, ...]):
+    """A link is (source, target), or has the number of the output too."""
+    connections: dict[str, Any] = {}
+    for source, target, *output in links:
+        outputs = connections.setdefault(source, {"main": [[], []]})["main"]
+        outputs[sum(output)].append({"node": target, "type": "main", "index": 0})
+    return {"nodes": nodes, "connections": connections}
+
+
+def line(*nodes: Any, start: Any = None):
+    every = [start or node("Start", "manualTrigger"), *nodes]
+    return graph(every, *pairwise(each["name"] for each in every))
+
+
+def edit(value: str, name: str = "Edit"):
+    fields = [{"name": "made", "type": "string", "value": value}]
+    return node(name, "set", 3.4, {"assignments": {"assignments": fields}})
+
+
+def when_paid(name: str = "Paid"):
+    condition = {"leftValue": "={{ $json.paid }}", "operator": {"type": "boolean", "operation": "true"}}
+    return node(name, "if", 2.2, {"conditions": {"conditions": [condition]}})
+
+
+def imported(parsed: Any) -> Imported:
+    return read(json.dumps(parsed).encode(), "flow.json")
+
+
+def said(made: Imported, name: str):
+    return next(each for each in made.constructs if each.name == name)
+
+
+def test_what_has_an_exact_counterpart_needs_no_package():
+    made = imported(line(when_paid(), edit("thanks {{ inputs.x }}"), node("One", "limit")))
+    assert made.to_make == []
+    assert [step["type"] for step in made.workflows["flow"]["nodes"]].count("filter") == 2
+    assert run(made, {"items": [{"paid": True}] * 2}).output == [{"made": "thanks {{ inputs.x }}"}]
+
+
+@pytest.mark.parametrize(
+    ("given", "named"),
+    [
+        (edit("={{ $now.toISO() }}"), "$now"),
+        (edit("={{ `it's ${$env.HOME}, isn't it` }}"), "$env"),
+        (edit("={{ $json.mail.extractDomain() }}"), "extractDomain"),
+        (edit("={{ $json.tags.first() }}"), ".first"),
+        (edit("={{ DateTime.now() }}"), "DateTime"),
+        (edit("={{ $($json.name).item }}"), "written out"),
+        (edit("={{ $('Later').first().json.a }}"), "has not run"),
+        (edit("={{ $json.a"), "not closed"),
+        (node("Edit", "code", 2, {"language": "python"}), "python"),
+        (node("Edit", "code", 2, {"jsCode": "return this.helpers.httpRequest({});"}), "helpers"),
+        (node("Edit", "set", 9), "newer"),
+        (node("Edit", "set", 3.4, {"assignments": 7}), "assignments"),
+        (node("Edit", "httpRequest", 4.2, {"url": SHOP, "options": {"pagination": {"a": 1}}}), "pagination"),
+        (
+            node("Edit", "postgres", 2.5, {"operation": "executeQuery", "query": "=select {{ 1 }}"}),
+            "parameters",
+        ),
+        (node("Edit", "googleSheets", 4), "type of node"),
+    ],
+)
+def test_what_only_n8n_can_do_is_named_and_fails_in_its_place(given, named):
+    made = imported(line(given, node("Later", "noOp")))
+    assert said(made, "Edit").verdict == "not_carried_over"
+    assert named in said(made, "Edit").how
+    ran = run(made)
+    assert (ran.error.code, ran.error.node) == ("not_carried_over", said(made, "Edit").steps[0])
+    assert "later" not in ran.results
+
+
+def test_words_in_texts_comments_and_patterns_are_not_taken_for_needs():
+    made = imported(line(edit("={{ /* $now */ '$env'.replace(/\\$e'?/, `$&`) + $json.a / 2 / 1 }}")))
+    assert run(made, {"items": [{"a": 4}]}).output == [{"made": "$env2"}]
+
+
+def test_a_node_that_is_not_carried_over_fails_only_when_an_item_reaches_it_whatever_it_says_of_errors():
+    nodes = [node("Start", "manualTrigger"), when_paid(), node("Sheet", "googleSheets", continueOnFail=True)]
+    made = imported(graph(nodes, ("Start", "Paid"), ("Paid", "Sheet", 1)))
+    assert run(made, {"items": [{"paid": True}]}).status == "completed"
+    assert run(made, {"items": [{"paid": False}]}).error.code == "not_carried_over"
+
+
+def test_an_edge_that_leads_back_is_not_carried_over_and_nothing_of_the_circle_runs():
+    nodes = [node("Start", "manualTrigger"), edit("again"), when_paid()]
+    made = imported(graph(nodes, ("Start", "Edit"), ("Edit", "Paid"), ("Paid", "Edit", 1)))
+    assert "leads back" in said(made, "Edit").how
+    assert "paid" not in run(made).results
+
+
+def test_two_edges_into_one_input_differ_only_for_nodes_that_see_all_items():
+    nodes = [node("Start", "manualTrigger"), when_paid(), edit("x"), node("One", "limit")]
+    made = imported(graph(nodes, ("Start", "Paid"), ("Paid", "Edit"), ("Paid", "Edit", 1), ("Edit", "One")))
+    assert said(made, "Edit").verdict == "same"
+    assert "once for each edge" in said(made, "One").how
+
+
+def test_a_wait_takes_its_time_only_when_there_are_items():
+    made = imported(line(when_paid(), node("Wait", "wait", 1.1, {"amount": "={{ 1 + 1 }}", "unit": "hours"})))
+    assert run(made, {"items": [{"paid": True}]}).waited_s == pytest.approx(7200, abs=60)
+    assert run(made, {"items": [{}]}).waited_s == 0
+
+
+def test_keys_and_credentials_stay_behind_and_the_request_reads_a_secret():
+    with shop() as server:
+        header = {"parameters": [{"name": "X-Api-Key", "value": KEY}]}
+        url = f"={server.url}/a/{{{{ $json.id }}}}?api_key={KEY}"
+        ask = node("Ask", "httpRequest", 4.2, {"url": url, "sendHeaders": True, "headerParameters": header})
+        logins = {"googleApi": {"id": "its-own-id", "name": "Ann's Google", "data": "of-the-login"}}
+        made = imported(line(ask, node("Sheet", "googleSheets", credentials=logins)))
+        [secret] = [each.name for each in made.to_make if each.kind == "secret"]
+        run(made, {"items": [{"id": 7}]}, secrets={secret: "another"})
+        [got] = server.taken()
+    assert (got["path"], got["query"], got["headers"]) == (
+        "/a/7",
+        [["api_key", "another"]],
+        {"x-api-key": "another"},
+    )
+    assert [each.name for each in made.to_make if each.kind == "connection"] == ["ann-s-google"]
+    assert not [text for text in (KEY, "its-own-id", "of-the-login") if text in repr(made)]
+
+
+@pytest.mark.parametrize(
+    ("rule", "when"),
+    [
+        ({}, {"cron": "0 0 * * *"}),
+        ({"field": "seconds"}, {"every": "30s"}),
+        ({"field": "minutes", "minutesInterval": 15}, {"cron": "*/15 * * * *"}),
+        ({"field": "hours", "hoursInterval": 6, "triggerAtMinute": 5}, {"cron": "5 */6 * * *"}),
+        ({"field": "weeks", "triggerAtDay": [1, 5], "triggerAtHour": 9}, {"cron": "0 9 * * 1,5"}),
+        ({"field": "months", "monthsInterval": 3}, {"every": "3mo"}),
+        ({"field": "cronExpression", "expression": "0 30 2 * * 1"}, {"cron": "30 2 * * 1"}),
+    ],
+)
+def test_a_schedule_trigger_becomes_the_file_of_a_schedule(rule, when):
+    start = node("Nightly", "scheduleTrigger", 1.2, {"rule": {"interval": [rule]}})
+    made = imported(line(start=start) | {"settings": {"timezone": "Asia/Bangkok"}})
+    assert json.loads(made.files["schedules/flow.json"])["when"] == when | {"zone": "Asia/Bangkok"}
+    assert [(each.kind, each.name) for each in made.to_make] == [("schedule", "flow")]
+
+
+def test_each_trigger_gives_a_workflow_and_a_webhook_answers_with_the_first_item_of_the_last_node():
+    hook = node("Hook", "webhook", 2, {"responseMode": "lastNode"})
+    nodes = [node("Start", "manualTrigger"), hook, edit("={{ $json.body?.who }}")]
+    made = imported(graph(nodes, ("Start", "Edit"), ("Hook", "Edit")))
+    assert run(made).output == [{"made": None}]
+    assert run(made, {"body": {"who": "Ann"}}, workflow="flow-hook").output == {"made": "Ann"}
+    assert json.loads(made.files["schedules/flow-hook.json"])["when"] == {"hook": True, "answer": True}
+
+
+def test_a_copied_selection_begins_with_the_given_items_and_may_lead_to_nodes_that_are_not_there():
+    made = imported(graph([edit("={{ $json.n + 1 }}")], ("Edit", "Not copied")))
+    assert run(made, {"items": [{"n": 1}]}).output == [{"made": "2"}]
+
+
+def test_a_workflow_that_is_called_and_is_not_in_the_file_is_to_be_made():
+    called = {"workflowId": {"value": "aB3", "cachedResultName": "Send invoice"}}
+    made = imported({"data": [line(node("Call", "executeWorkflow", 1.2, called))]})
+    assert [(each.kind, each.name) for each in made.to_make] == [("workflow", "send-invoice")]
+
+
+@pytest.mark.parametrize(
+    ("given", "step_type", "fields"),
+    [
+        (
+            node("It", "mySql", 2.4, {"operation": "executeQuery", "query": "delete from a where b = $1"}),
+            "mysql.execute",
+            {"sql": "delete from a where b = %(p1)s"},
+        ),
+        (
+            node(
+                "It", "emailSend", 2.1, {"toEmail": "a@example.com, b@example.com", "html": "={{ $json.a }}"}
+            ),
+            "mail.send",
+            {"to": ["a@example.com", "b@example.com"]},
+        ),
+        (
+            node(
+                "It", "slack", 2.2, {"select": "channel", "channelId": {"value": "#sales"}, "text": "*New*"}
+            ),
+            "slack.post_blocks",
+            {"connection": "slack-sales", "text": "*New*"},
+        ),
+    ],
+)
+def test_services_become_steps_of_our_packages_with_a_connection_to_make(given, step_type, fields):
+    made = imported(line(given))
+    [step] = [step for step in made.workflows["flow"]["nodes"] if step["type"] == step_type]
+    package, _, function = step_type.partition(".")
+    assert fields.items() <= step["data"].items()
+    assert set(step["data"]) <= set(getattr(import_module(f"thaiyyal_{package}"), function).__annotations__)
+    assert ("connection", step["data"]["connection"]) in [(each.kind, each.name) for each in made.to_make]
+
+
+@pytest.mark.parametrize(
+    ("parsed", "text"),
+    [
+        (graph([node("A", "noOp"), node("A", "noOp")]), "two nodes"),
+        (graph([{"name": "A", "typeVersion": 1}]), "`type`"),
+        (graph([node(str(n), "noOp") for n in range(2001)]), "2,000"),
+        (
+            {"nodes": [node("A", "noOp")], "connections": {"A": {"main": [[{"node": "A", "index": 10**9}]]}}},
+            "index",
+        ),
+    ],
+)
+def test_a_file_of_another_shape_is_refused_with_the_reason(parsed, text):
+    with pytest.raises(NotImportable, match=text):
+        imported(parsed)
+
+
+def test_edges_that_meet_again_and_again_do_not_double_the_workflow():
+    names = [(f"a{n}", f"b{n}") for n in range(40)]
+    nodes = [node(name, "wait", 1.1) for pair in names for name in pair]
+    made = imported(
+        graph(nodes, *[(a, b) for before, after in pairwise(names) for a in before for b in after])
+    )
+    assert made.is_whole
+    assert len(json.dumps(made.workflows)) < 200_000

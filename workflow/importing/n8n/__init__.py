@@ -1,0 +1,144 @@
+"""Workflows of n8n: one of ours for each trigger. A node's items are a list that one step gives to the next.
+
+`exports.py` checks the file, `graph.py` orders its nodes, `wiring.py` joins their steps, and `kinds.py` names what
+makes the steps of each type. What is JavaScript stays so, with the functions of `runtime.js` around it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from workflow.importing.building import Building, Flow
+from workflow.importing.n8n.exports import Export, Link, exports_of, listed
+from workflow.importing.n8n.graph import Graph
+from workflow.importing.n8n.kinds import Kinds, kinds_for
+from workflow.importing.n8n.making import connection_for
+from workflow.importing.n8n.starts import is_trigger
+from workflow.importing.n8n.wiring import Wiring
+from workflow.importing.report import Imported
+
+_NOTE: Final = "stickyNote"
+_CALLED: Final = ("executeWorkflowTrigger", "start")
+_SETTINGS: Final = {
+    "executionOrder": "Branches run as in the order v1: one to its end, then the one below it.",
+    "errorWorkflow": "No workflow is started by a failure: name one as `tell` in the schedule.",
+    "executionTimeout": "The time limit is not part of a workflow: give one when you start it.",
+    "callerPolicy": "Who may start a workflow is a matter of the tenant's rules.",
+    "callerIds": "Who may start a workflow is a matter of the tenant's rules.",
+}
+_OTHER_SETTING: Final = (
+    "It is left out: what is kept of executions, and who sees them, is set for the cluster."
+)
+_Start = tuple[Flow, list[str]]
+
+
+def recognises(parsed: Any) -> bool:
+    first = next(iter(listed(parsed)), None)
+    if not isinstance(first, dict) or not isinstance(first.get("nodes"), list):
+        return False
+    return "connections" in first or any(
+        isinstance(node, dict) and "typeVersion" in node for node in first["nodes"]
+    )
+
+
+def imported(parsed: Any, name: str) -> Imported:
+    """Raises NotImportable."""
+    building, exports = Building("n8n"), exports_of(parsed)
+    starts = [_starts(building, export, export.name or name) for export in exports]
+    ids = {str(export.id): _called(export, each) for export, each in zip(exports, starts, strict=True)}
+    kinds = kinds_for(ids)
+    for export, each in zip(exports, starts, strict=True):
+        _import(export, each, kinds)
+    return building.imported
+
+
+def _links(export: Export) -> list[Link]:
+    """Those along which items go."""
+    nodes = {node.name: node for node in export.nodes if node.kind != _NOTE}
+    return [
+        link
+        for link in dict.fromkeys(export.links())
+        if link.kind == "main"
+        and link.source in nodes
+        and link.target in nodes
+        and not is_trigger(nodes[link.target])
+    ]
+
+
+def _starts(building: Building, export: Export, name: str) -> list[_Start]:
+    """A selection without a trigger begins at every node that nothing leads to, or else at its first."""
+    triggers = [node.name for node in export.nodes if is_trigger(node) and not node.disabled]
+    if triggers:
+        first = building.workflow(name, name=name)
+        more = [
+            (building.workflow(f"{name[:30]} {each}", name=f"{name}: {each}"), [each])
+            for each in triggers[1:]
+        ]
+        return [(first, triggers[:1]), *more]
+    attached = {link.source for link in export.links() if link.kind != "main"}
+    nodes = [
+        node
+        for node in export.nodes
+        if node.kind != _NOTE and node.name not in attached and not is_trigger(node)
+    ]
+    names = [node.name for node in sorted(nodes, key=lambda node: node.position[::-1])]
+    known = set(names)
+    fed = {link.target for link in _links(export) if link.source in known}
+    return [(building.workflow(name, name=name), [each for each in names if each not in fed] or names[:1])]
+
+
+def _called(export: Export, starts: Sequence[_Start]) -> str:
+    """The workflow that another one starts."""
+    triggers = {node.name for node in export.nodes if node.kind in _CALLED}
+    return next((flow for flow, names in starts if triggers.intersection(names)), starts[0][0]).id
+
+
+def _import(export: Export, starts: Sequence[_Start], kinds: Kinds) -> None:
+    nodes, links = {node.name: node for node in export.nodes}, _links(export)
+    reached: set[str] = set()
+    for flow, names in starts:
+        if export.settings:
+            flow.tree["_source"] = {"settings": dict(export.settings)}
+        if names:
+            graph = Graph(nodes, links, names)
+            Wiring(flow, graph, kinds).wire()
+            reached |= set(graph.order)
+        else:
+            flow.step("result", "expression", {"expression": "[]"})
+    _report_left_out(starts[0][0], export, reached)
+    _report_settings(starts[0][0], export)
+
+
+def _report_left_out(flow: Flow, export: Export, reached: set[str]) -> None:
+    """They are kept under `_source`."""
+    hosts = {link.source: link.target for link in export.links() if link.kind != "main"}
+    for node in export.nodes:
+        if node.name in reached:
+            continue
+        flow.tree.setdefault("_source", {}).setdefault("nodes", []).append(node.original())
+        if node.credentials:
+            connection_for(flow, node, "")
+        if node.kind == _NOTE:
+            flow.report(node.name, node.kind, "different", "It is not drawn, and its text is under _source.")
+        elif node.name in hosts:
+            how = f"It is a part of {hosts[node.name][:60]!r}, and is kept under _source."
+            flow.report(node.name, node.kind, "not_carried_over", how)
+        else:
+            how = "It is disabled" if node.disabled else "No trigger leads to it"
+            flow.report(node.name, node.kind, "different", f"{how}, so it is only kept under _source.")
+
+
+def _report_settings(flow: Flow, export: Export) -> None:
+    settings = {"executionOrder": "v0", **export.settings} if export.settings is not None else {}
+    for name, value in settings.items():
+        if name == "timezone" or (name, value) == ("executionOrder", "v1"):
+            flow.report(name, "setting", "same")
+        else:
+            flow.report(name, "setting", "different", _SETTINGS.get(name, _OTHER_SETTING))
+    for name in export.pin_data or ():
+        flow.report(name, "pinData", "different", "Pinned items are left out, and the node itself runs.")
+    if export.static_data:
+        flow.report(
+            "staticData", "staticData", "different", "What n8n has kept between executions is left out."
+        )

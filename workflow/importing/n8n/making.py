@@ -1,0 +1,188 @@
+"""The steps of one node.
+
+An item is `{json}`, and has under `paired` the items of earlier nodes that `$('Name').item` asks for. Every step
+runs, with an empty list where n8n would not run the node; what would act even then stands behind a `gate`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple
+
+from workflow.importing.building import Flow, Names
+from workflow.importing.n8n.exports import Node, NotCarried
+from workflow.importing.n8n.expressions import Script, quoted, script_of
+from workflow.importing.n8n.runtime import with_functions
+from workflow.importing.n8n.scripts import nodes_read
+from workflow.importing.report import ToMake, Tree
+from workflow.level2.grammar import compile_expression
+from workflow.level2.scope import ExpressionError
+
+SCOPE: Final = "{ $json, $input, $itemIndex, $, $node, $items }"
+End = tuple[str, str]
+"""A step and its port."""
+
+
+class Items(NamedTuple):
+    """A list: our expression for it, and what a step that reads it has to come behind."""
+
+    value: str = "[]"
+    ends: tuple[End, ...] = ()
+
+
+def joined(lists: Sequence[Items]) -> Items:
+    values = [each.value for each in lists if each.value != "[]"] or ["[]"]
+    value = values[0] if len(values) == 1 else f"flatten([{', '.join(values)}])"
+    return Items(value, tuple(dict.fromkeys(end for each in lists for end in each.ends)))
+
+
+def template(expression: str) -> str:
+    return "{{ " + expression + " }}"
+
+
+def fits(expression: str) -> bool:
+    """Is it within the bounds of our expressions?"""
+    try:
+        compile_expression(expression)
+    except ExpressionError:
+        return False
+    return True
+
+
+class Making:
+    """Steps are kept here until `finish`, so a node that is not carried over after all leaves none behind.
+
+    `find`: our expression for the items of another node, or "" if the paired one is asked for; raises NotCarried.
+    `has_effect`: it acts outside. `sees_all`: what it gives for an item depends on the others. `may_drop`: it may give
+    nothing for an item. `handles_errors`: items that failed go on, each with the text `failed`.
+    """
+
+    def __init__(
+        self, flow: Flow, node: Node, step_id: str, inputs: list[Items], find: Callable[[str, bool], str]
+    ) -> None:
+        self.flow, self.node, self.id, self.inputs = flow, node, step_id, inputs
+        self.given = node.parameters
+        self.items = inputs[0].value
+        self.ends = joined(inputs).ends
+        self.steps: list[Tree] = []
+        self.differences: list[str] = []
+        self.has_effect = self.sees_all = self.may_drop = self.handles_errors = False
+        self.answer = ""
+        self._edges: list[tuple[str, str, str]] = []
+        self._find = find
+        self._read: dict[str, str] = {}
+
+    def differs(self, how: str) -> None:
+        """`how`: a clause, in small letters."""
+        if how not in self.differences:
+            self.differences.append(how)
+
+    def step(
+        self, type: str, data: Tree, role: str = "", *, after: Sequence[End] | None = None, **keys: Any
+    ) -> str:
+        """Behind the step before it, or `after`. The one without a `role` has the node's name."""
+        step_id = self.flow.new_id(f"{self.id[:40]} {role}") if role else self.id
+        self.steps.append({"step_id": step_id, "type": type, "data": data, **keys})
+        self._edges += [(source, step_id, port) for source, port in (self.ends if after is None else after)]
+        self.ends = ((step_id, ""),)
+        return step_id
+
+    def computed(self, expression: str, role: str = "", *, after: Sequence[End] | None = None) -> Items:
+        if not fits(expression):
+            raise NotCarried("It takes more than one expression can hold.")
+        step_id = self.step("expression", {"expression": expression}, role, after=after)
+        return Items(f"node.{step_id}", self.ends)
+
+    def gate(self) -> End:
+        """The next step runs only if there are items. Returns the way around it."""
+        step_id = self.step("condition", {"condition": f"length({self.items}) > 0"}, "if any")
+        self.ends = ((step_id, "true"),)
+        return step_id, "false"
+
+    def script(self, value: Any) -> Script:
+        """The JavaScript for a parameter, or for several in a list or an object."""
+        expressions: list[str] = []
+        code = script_of(value, expressions)
+        for each in expressions:
+            self.reads(each, is_expression=True)
+        return Script(code)
+
+    def reads(self, code: str, *, is_expression: bool) -> None:
+        for name, is_paired in sorted(nodes_read(code, is_expression=is_expression)):
+            if found := self._find(name, is_paired):
+                self._read[name] = template(found)
+        self.sees_all |= any(word in code for word in ("$itemIndex", "$node", "$items()", "$input.all"))
+        self.sees_all |= "$input.first" in code or "$input.last" in code
+
+    def run(self, code: str, role: str = "", **more: Any) -> Items:
+        given = {"items": template(self.items), **({"nodes": self._read} if self._read else {}), **more}
+        step_id = self.step("javascript.run", {"code": with_functions(code), "input": given}, role)
+        return Items(f"node.{step_id}", self.ends)
+
+    def for_each_item(self, made: str, role: str = "") -> Items:
+        """`made`: JavaScript that gives the items for `item`."""
+        self.handles_errors = self.node.goes_on
+        return self.run(
+            f"return n8nEach(input, {quoted(self.node.goes_on)}, async (item, {SCOPE}) =>\n  {made});", role
+        )
+
+    def for_all_items(self, made: str, role: str = "") -> Items:
+        """`made`: JavaScript that gives the items for `items`. Expressions see the first one."""
+        self.sees_all = True
+        return self.run(
+            f"return n8nAll(input, {quoted(self.handles_errors)}, async (items, {SCOPE}) =>\n  {made});", role
+        )
+
+    def act_for_each(self, type: str, data: Tree, made: str, *, sent: Tree, at_once: int = 1) -> Items:
+        """A step with an effect for each item. `sent`: parameters that `data` reads as `item.sent.NAME`. `made`: our
+        expression for the `json` of the items that its result `input` becomes."""
+        self.has_effect, self.handles_errors = True, self.node.goes_on
+        items, failed = self.items, ""
+        if sent:
+            items = self.for_each_item(f"({{ ...item, sent: {self.script(sent)} }})", "values").value
+        if sent and self.handles_errors:
+            failed = f' + {items}.filter(item => "failed" in item)'
+            items += '.filter(item => !("failed" in item))'
+        loop = self.step("for_each", {"items": template(items), "max_concurrency": at_once}, "each")
+        self.step(type, data, after=[(loop, "item")], **self.retries())
+        self.computed(f'({made}).map(json => merge(omit(item, ["sent"]), {{json: json}}))', "items")
+        if self.handles_errors:
+            error = '[merge(omit(item, ["sent"]), {failed: input.error.message})]'
+            self.computed(error, "failed", after=[(self.id, "error")])
+        self.ends = ((loop, "done"),)
+        return Items(f"flatten(node.{loop}.results{failed})", self.ends)
+
+    def retries(self) -> Tree:
+        node = self.node
+        if not node.retry_on_fail:
+            return {}
+        self.differs("only the item that failed is tried again, and only after an error that may pass")
+        wait_s = min(5000, max(1, node.wait_between_tries or 1000)) / 1000
+        attempts = int(min(5, max(2, node.max_tries or 3)))
+        retry = {"max_attempts": attempts, "initial_interval_s": wait_s, "multiplier": 1, "jitter": 0}
+        return {"policy": {"retry": retry}}
+
+    def connection(self, type: str, wish: str = "") -> str:
+        return connection_for(self.flow, self.node, type, wish)
+
+    def finish(self) -> list[str]:
+        """Puts the steps into the workflow, and returns their ids."""
+        for step in self.steps:
+            if step["step_id"] == self.id:
+                step |= {"name": self.node.name, **({"notes": self.node.notes} if self.node.notes else {})}
+            self.flow.put(**step)
+        for edge in self._edges:
+            self.flow.edge(*edge)
+        return [step["step_id"] for step in self.steps]
+
+
+def connection_for(flow: Flow, node: Node, type: str, wish: str = "") -> str:
+    """Lists the node's credentials as connections to make. Returns the name of the first."""
+    names = []
+    for kind, login in (node.credentials or {type: None}).items():
+        called = login.get("name") if isinstance(login, dict) else login
+        called = called if isinstance(called, str) and called else kind
+        names.append(name := Names("-", "connection").new(wish or called))
+        about = f"In n8n the credential {called[:80]!r}, of the type {kind[:40]}."
+        flow.building.needs(ToMake("connection", name, about, type))
+    return names[0]

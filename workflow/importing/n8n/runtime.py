@@ -1,0 +1,28 @@
+"""The JavaScript that imported steps have in common. A step takes along only the functions of runtime.js that it calls,
+so the workflow needs nothing of the importer when it runs."""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+from importlib.resources import files
+from typing import Final
+
+_NAME: Final = re.compile(r"\bn8n[A-Z]\w+")
+
+
+@cache
+def _functions() -> dict[str, str]:
+    text = files(__package__).joinpath("runtime.js").read_text("utf-8")
+    return {_NAME.findall(each)[0]: each for each in text.strip().split("\n\n")}
+
+
+def with_functions(code: str) -> str:
+    known = _functions()
+    called = dict.fromkeys(name for name in _NAME.findall(code) if name in known)
+    ahead = list(called)
+    while ahead:
+        new = [name for name in dict.fromkeys(_NAME.findall(known[ahead.pop()])) if name not in called]
+        called |= dict.fromkeys(new)
+        ahead += new
+    return "\n\n".join([code, *[known[name] for name in called]])

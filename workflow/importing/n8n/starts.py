@@ -1,0 +1,126 @@
+"""Triggers: the first items, the inputs that they come from, and the schedule that starts the workflow."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any, Final
+
+from workflow.importing.building import Flow
+from workflow.importing.n8n.exports import Node, NotCarried, chosen, fixed, rows
+from workflow.importing.n8n.expressions import quoted
+from workflow.importing.n8n.making import Items, Making
+from workflow.importing.report import ToMake, Tree
+
+GIVEN_ITEMS: Final = "inputs.items.map(json => {json: json})"
+_OTHER_TRIGGERS: Final = frozenset({"cron", "interval", "emailReadImap"})
+
+
+def is_trigger(node: Node) -> bool:
+    return node.kind in TRIGGERS or node.kind in _OTHER_TRIGGERS or node.kind.endswith("Trigger")
+
+
+def declare_items(flow: Flow) -> None:
+    described = {"description": "An object for each item."}
+    flow.tree["inputs"] = {"items": {"type": "array", "default": [{}], **described}}
+
+
+def manual(making: Making) -> list[Items]:
+    declare_items(making.flow)
+    return [making.computed(GIVEN_ITEMS)]
+
+
+def called(making: Making) -> list[Items]:
+    source = chosen(making.given, "inputSource", "workflowInputs", "passthrough")
+    names = [fixed(row, "name", "") for row in rows(making.given, "workflowInputs", "values")]
+    if making.node.type_version < 1.1 or source == "passthrough":
+        return manual(making)
+    declare_items(making.flow)
+    fields = ", ".join(f"{quoted(name)}: json[{quoted(name)}] ?? null" for name in names)
+    return [making.computed(f"inputs.items.map(json => {{json: {{{fields}}} }})")]
+
+
+def webhook(making: Making) -> list[Items]:
+    given = making.given
+    if fixed(given, "multipleMethods", False) or ":" in fixed(given, "path", ""):
+        raise NotCarried(
+            "A webhook with several methods, or with parameters in its path, has no counterpart."
+        )
+    when: Tree = {"hook": True}
+    if chosen(given, "responseMode", "onReceived", "lastNode", "responseNode") != "onReceived":
+        when["answer"] = True
+    if chosen(given, "authentication", "none", "headerAuth") == "headerAuth":
+        when["signed"] = {"header": "X-Token"}
+        about = "The value of the header with which the webhook is called; name that header in the schedule."
+        making.flow.building.needs(ToMake("secret", f"hook_{making.flow.id}", about))
+    if other := {"ipWhitelist", "onlyRunIf", "binaryPropertyName", "rawBody"} & set(
+        given.get("options") or ()
+    ):
+        raise NotCarried(f"Its option {min(other)} has no counterpart.")
+    chosen(given, "responseData", *ANSWERS)
+    making.differs("it is called by POST at the address of its schedule, and the item has no webhookUrl")
+    making.flow.tree["inputs"] = {name: {"type": "object", "default": {}} for name in ("headers", "query")}
+    making.flow.tree["inputs"]["body"] = {"type": "any"}
+    inputs = {name: f"{{{{ schedule.event.{name} }}}}" for name in ("headers", "query", "body")}
+    _schedule(making, making.flow.id, when, inputs)
+    json_of_item = "{headers: inputs.headers, params: {}, query: inputs.query, body: inputs.body ?? {} }"
+    return [making.computed(f"[{{json: {json_of_item} }}]")]
+
+
+def schedule(making: Making) -> list[Items]:
+    zone = making.flow.tree.get("_source", {}).get("settings", {}).get("timezone")
+    times = [_when(making, row) for row in rows(making.given, "rule", "interval") or [{}]]
+    for number, when in enumerate(times, 1):
+        name = making.flow.id + (f"-{number}" if number > 1 else "")
+        zoned = when | ({"zone": zone} if isinstance(zone, str) and zone != "DEFAULT" else {})
+        _schedule(making, name, zoned, {"time": "{{ schedule.time }}"})
+    making.differs("the item has only timestamp, and times are in UTC unless the workflow names a zone")
+    making.flow.tree["inputs"] = {"time": {"type": "string", "description": "When it was due."}}
+    return [making.computed("[{json: {timestamp: inputs.time ?? formatDate(now())} }]")]
+
+
+def _when(making: Making, row: Tree) -> Tree:
+    unit = chosen(row, "field", "days", "seconds", "minutes", "hours", "weeks", "months", "cronExpression")
+    if unit == "cronExpression":
+        fields = fixed(row, "expression", "").split()
+        if len(fields) != 5 and (len(fields) != 6 or not fields[0].isdigit()):
+            raise NotCarried("Its cron expression has to have five fields, or one second before them.")
+        return {"cron": " ".join(fields[-5:])}
+    count = int(fixed(row, f"{unit}Interval", {"seconds": 30, "minutes": 5}.get(unit, 1)))
+    minute, hour = int(fixed(row, "triggerAtMinute", 0)), int(fixed(row, "triggerAtHour", 0))
+    if unit == "seconds":
+        return {"every": f"{count}s"}
+    if unit == "minutes":
+        return {"cron": f"*/{count} * * * *"} if count < 60 else {"every": f"{count}m"}
+    if unit == "hours" and count > 0 and 24 % count == 0:
+        return {"cron": f"{minute} {'*' if count == 1 else f'*/{count}'} * * *"}
+    weekdays = ",".join(str(day) for day in fixed(row, "triggerAtDay", [0])) or "*"
+    days = {
+        "days": "* * *",
+        "weeks": f"* * {weekdays}",
+        "months": f"{fixed(row, 'triggerAtDayOfMonth', 1)} * *",
+    }
+    if count == 1:
+        return {"cron": f"{minute} {hour} {days[unit]}"}
+    making.differs("its interval counts from when the schedule is made, unless you give that a `from`")
+    return {"every": f"{count}{'mo' if unit == 'months' else unit[0]}"}
+
+
+def _schedule(making: Making, name: str, when: Tree, inputs: Tree) -> None:
+    building, path = making.flow.building, f"schedules/{name}.json"
+    made = {"workflow": making.flow.id, "when": when, "inputs": inputs}
+    building.imported.files[path] = json.dumps(made, indent=2) + "\n"
+    building.needs(
+        ToMake("schedule", name, f"It starts the workflow: thaiyyal-node schedules put {name} {path}")
+    )
+
+
+ANSWERS: Final = {"firstEntryJson": "first(ITEMS)", "allEntries": "ITEMS", "noData": '""'}
+"""What a webhook answers with, of the items of the last node."""
+TRIGGERS: Final[dict[str, tuple[float, Callable[[Making], Any]]]] = {
+    "manualTrigger": (1, manual),
+    "start": (1, manual),
+    "executeWorkflowTrigger": (1.1, called),
+    "webhook": (2.1, webhook),
+    "scheduleTrigger": (1.3, schedule),
+}
