@@ -68,8 +68,8 @@ class _Engine:
         self._line.setblocking(False)
         with theirs:
             self.process = subprocess.Popen(  # noqa: S603 - a program of ours
-                [sys.executable, "-I", "-S", "-B", program, libraries],
-                stdin=theirs,
+                [sys.executable, "-I", "-S", "-B", str(program), str(libraries)],
+                stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 pass_fds=tuple(held),
