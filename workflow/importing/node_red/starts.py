@@ -89,7 +89,7 @@ def mqtt_in(site: Site, given: Letters) -> list[Letters]:
         "format": _FORMATS.get(kind, "text"),
     }
     inputs = {"topic": "topic", "payload": "value", "retain": "retained"}
-    schedule = {"when": {"mqtt.messages": trigger}}
+    schedule: Tree = {"when": {"mqtt.messages": trigger}}
     schedule["inputs"] = {name: filled(f"schedule.event.{field}") for name, field in inputs.items()}
     _schedule(site, "trigger", schedule, f"for each message of {node.text('topic')[:200]}")
     site.to_make.append(ToMake("package", "thaiyyal-mqtt", "for the trigger mqtt.messages"))

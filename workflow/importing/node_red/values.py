@@ -121,7 +121,7 @@ def with_variables(value: Any, env: dict[str, Any], depth: int = 0) -> Any:
 
 def asked(site: Site, given: Letters, values: list[Tree]) -> list[Letters]:
     """Lets those of JSONata be evaluated for each message, and gives the `answers` of the script that has them."""
-    answers = []
+    answers: list[Letters] = []
     for value in values:
         if value["kind"] == "jsonata":
             text, value["value"] = value["value"], len(answers)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import string
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -143,7 +144,9 @@ class _Workflow:
             or (node.text("topic") or node.text("url") if node.type in kinds.STARTS else "")
             or node.type
         )
-        self._flow: Flow = whole.building.workflow(f"{title[:30]} {own}", name=f"{title}: {own}"[:200])
+        self._flow: Flow = whole.building.workflow(
+            f"{title.lstrip(string.digits + ' .-_')[:30]} {own}", name=f"{title}: {own}"[:200]
+        )
         self._texts = {place: _text_of(nodes[place.id]) for place in self._reach.order}
         whole.spend(sum(map(len, self._texts.values())))
         mentions = frozenset(word for text in self._texts.values() for word in _MENTIONED.findall(text))

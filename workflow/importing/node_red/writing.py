@@ -15,6 +15,7 @@ from workflow.importing.node_red.nodes import Node
 from workflow.importing.report import ToMake, Tree, as_written
 
 MESSAGES_AT_ONCE_MAX: Final = 10
+SCRIPT_S_MAX: Final = 60  # for all messages of an execution
 _MERGED_MAX: Final = 50  # wires in one expression, which has a bound
 
 CONTEXT: Final = (
@@ -146,7 +147,12 @@ class Site:
             input["context"] = filled(self.context())
         code = own_code + "\n".join(_source(name) for name in ("around", *names.split()))
         after = [each.step for each in answers] or [given.step]
-        id = self.step(role, "javascript.run", {"code": code, "input": input | (more or {})}, *after)
+        id = self.step(
+            role,
+            "javascript.run",
+            {"code": code, "input": input | (more or {}), "time_limit": SCRIPT_S_MAX},
+            *after,
+        )
         if self.uses_context:
             self._context_step = id
         self.errors.append(self._like(given, f"node.{id}.errors", id))

@@ -1,6 +1,6 @@
 // Nothing waits here: each message gets the moment at which it is due.
 const memory = store("memory");
-let held = [], tick;
+let held = [], earliest = Infinity, tick;
 
 function release(isDue) {
   const moment = now;
@@ -8,11 +8,12 @@ function release(isDue) {
     if (isDue(each, index)) out[0].push({ at: Math.min(each.at, moment), order: each.order, msg: each.msg });
   }
   held = held.filter((each, index) => !isDue(each, index));
+  earliest = held.reduce((least, each) => Math.min(least, each.at), Infinity);
 }
 
 function until(moment) {
   now = moment;
-  release((each) => each.at <= moment);
+  if (earliest <= moment) release((each) => each.at <= moment);
 }
 
 function hold(msg) {
@@ -35,6 +36,7 @@ function hold(msg) {
     if (settings.mode === "queue" && held.length) at = held.at(-1).at + interval;
   }
   held.push({ at, order, msg });
+  earliest = Math.min(earliest, at);
 }
 
 function take(msg) {

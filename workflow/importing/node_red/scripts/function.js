@@ -1,12 +1,13 @@
 // Timers take no time here: what they send carries the moment at which it is due.
-const TIMERS_MAX = 10000, timers = new Map(), pause = globalThis.setTimeout;
+const TIMERS_MAX = 10000, timers = [], cleared = new Set(), pause = globalThis.setTimeout;
 let timersCount = 0, unsettledCount = 0;
 globalThis.setTimeout = (call, ms, ...given) => {
   if (++timersCount > TIMERS_MAX) throw new NotCarriedOver(`the function sets more than ${TIMERS_MAX} timers`);
-  timers.set(timersCount, { due: now + (Number(ms) || 0), order, call: () => call(...given) });
+  const due = now + (Number(ms) || 0);
+  timers.splice(timers.findLastIndex((each) => each.due <= due) + 1, 0, { id: timersCount, due, order, call: () => call(...given) });
   return timersCount;
 };
-globalThis.clearTimeout = (id) => timers.delete(id);
+globalThis.clearTimeout = (id) => void cleared.add(id);
 globalThis.Date = class extends Date {
   constructor(...given) { super(...(given.length ? given : [clock()])); }
   static now = clock;
@@ -62,12 +63,11 @@ const failed = (msg) => (error) => {
 
 async function until(moment) {
   for (;;) {
-    if (unsettledCount && moment === Infinity && !timers.size) await new Promise((go) => pause(go, 1));
+    if (unsettledCount && moment === Infinity && !timers.length) await new Promise((go) => pause(go, 1));
     if (fatal) throw fatal;
-    let id, timer;
-    for (const [number, each] of timers) if (!timer || each.due < timer.due) [id, timer] = [number, each];
-    if (!timer || timer.due > moment) break;
-    timers.delete(id);
+    if (!timers.length || timers[0].due > moment) break;
+    const timer = timers.shift();
+    if (cleared.has(timer.id)) continue;
     [now, order] = [timer.due, timer.order];
     try { timer.call(); } catch (error) { report(error, {}); }
     await settle();

@@ -11,7 +11,8 @@ function read(text, options) {
   const { attrkey, charkey } = options, open = [];
   const add = ({ fields }, name, value) => {
     if (!has(fields, name)) fields[name] = options.explicitArray === false ? value : [value];
-    else fields[name] = [fields[name], [value]].flat();
+    else if (Array.isArray(fields[name])) fields[name].push(value);
+    else fields[name] = [fields[name], value];
   };
   if (!text.trim()) return null;
   for (let at = 0; at < text.length; at = PIECE.lastIndex) {
