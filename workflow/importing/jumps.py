@@ -144,6 +144,11 @@ def handed_on(flow: Flow, way: Way, wish: str = "") -> tuple[str, str]:
     return step, ""
 
 
+def constant(value: str | Sequence[str] | None) -> str:
+    """Texts in an expression, where two braces would be refused as a template."""
+    return json.dumps(value, ensure_ascii=False).replace("{{", "{\\u007b")
+
+
 class _Wiring:
     def __init__(self, flow: Flow, states: Mapping[str, State]) -> None:
         self._flow = flow
@@ -152,7 +157,7 @@ class _Wiring:
         self.loop_of: dict[str, str] = {}
 
     def open(self, loop: Loop, rounds_max: int) -> str:
-        data = {"condition": f"input.next in {json.dumps(loop.heads)}", "max_iterations": rounds_max}
+        data = {"condition": f"input.next in {constant(loop.heads)}", "max_iterations": rounds_max}
         loop_id = self._flow.step(f"{self._states[loop.heads[0]].entry}_loop", "while_loop", data)
         self.loop_of |= dict.fromkeys(loop.states, loop_id)
         return loop_id
@@ -189,7 +194,7 @@ class _Wiring:
         if len(targets) <= 1:
             return [Way(source.step, to, source.port, f"{source.value}.value") for to in targets]
         cases = [
-            {"when": f"{source.value}.next == {json.dumps(to)}", "output_path": f"way_{at}"}
+            {"when": f"{source.value}.next == {constant(to)}", "output_path": f"way_{at}"}
             for at, to in enumerate(targets, 1)
         ]
         switch = self._flow.step(wish, "switch", {"cases": cases})
@@ -205,7 +210,7 @@ class _Wiring:
 
     def _jump(self, way: Way) -> str:
         wish = "to_end" if way.to is None else f"to_{self._states[way.to].entry}"
-        expression = f"{{next: {json.dumps(way.to)}, value: {way.value}}}"
+        expression = f"{{next: {constant(way.to)}, value: {way.value}}}"
         step = self._flow.step(wish, "expression", {"expression": expression})
         self._flow.edge(way.step, step, way.port)
         return step

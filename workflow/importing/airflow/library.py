@@ -390,7 +390,9 @@ class Library:
 
     def _tasks_in(self, value: Any) -> list[Task]:
         return [
-            getattr(each, "task", each) for each in self._parts(value) if isinstance(each, (Task, Output))
+            each.task if isinstance(each, Output) else each
+            for each in self._parts(value)
+            if isinstance(each, (Task, Output))
         ]
 
     def _parts(self, value: Any) -> list[Any]:

@@ -7,14 +7,14 @@ that always runs and says how it has ended, and its rule is a `switch` over thos
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from workflow.importing.airflow.model import Dag, Task, Unknown, relatives
+from workflow.importing.airflow.model import Dag, Task, relatives
 from workflow.importing.airflow.order import roots_of
 from workflow.importing.airflow.tasks import Made, steering_of
 from workflow.importing.building import Flow
+from workflow.importing.jumps import constant
 from workflow.importing.report import NOT_CARRIED_OVER
 
 _FAILED: Final = 'any(ENDS, end => end in ["failed", "upstream_failed"])'
@@ -49,8 +49,6 @@ def rule_of(task: Task) -> str:
     if task.role == "teardown":
         return "all_done_setup_success"
     rule = task.options.get("trigger_rule", "all_success")
-    if isinstance(rule, Unknown):
-        rule = rule.name.partition("TriggerRule.")[2].lower().removesuffix(".value")
     rule = _OLD_NAMES.get(rule, rule) if isinstance(rule, str) else ""
     return rule if rule in RULES else ""
 
@@ -188,4 +186,6 @@ def _goes_on(steering: Task, made: Made, task: Task) -> str:
         for group in task.dag.groups.values()
         if not leading.isdisjoint(group.tasks) and not leading.isdisjoint(roots_of(group))
     ]
-    return f"any(flatten([{made.result}]), id => id in {json.dumps(sorted(each.id for each in leading) + groups)})"
+    return (
+        f"any(flatten([{made.result}]), id => id in {constant(sorted(each.id for each in leading) + groups)})"
+    )

@@ -16,7 +16,7 @@ MODULE_CHARS_MAX: Final = 8 * 1024 * 1024
 _TAKEN: Final = ("ctx", "connection", "label", "sql", "command", "step_type")
 """They mean something of their own to a step."""
 
-_MODULE: Final = '''"""The Python of the DAGs. Each step has its original as a comment, and fails until it is filled in."""
+_MODULE: Final = '''"""The Python of the DAGs: stubs, which fail until they are filled in."""
 
 from typing import Any
 

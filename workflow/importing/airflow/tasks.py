@@ -245,12 +245,19 @@ class Tasks:
 
 def _parameters(code: Defined) -> list[str]:
     """Of a function, or of a class's `__init__`."""
-    nodes = code.node.body if isinstance(code.node, ast.ClassDef) else [code.node]
-    found = [each for each in nodes if each is code.node or getattr(each, "name", "") == "__init__"]
-    return [name.arg for each in found for name in (*each.args.args, *each.args.kwonlyargs)]  # type: ignore[attr-defined]
+    node = code.node
+    if isinstance(node, ast.ClassDef):
+        found = [
+            each.args for each in node.body if isinstance(each, ast.FunctionDef) and each.name == "__init__"
+        ]
+    else:
+        found = [node.args]
+    return [name.arg for each in found for name in (*each.args, *each.kwonlyargs)]
 
 
 def _templated(text: str, made: Made) -> str:
+    if "[secret " in text:
+        made.differences.append("A secret is left out of its arguments: write {{ secrets.NAME }} there.")
     pieces = _JINJA.split(text)
     if any("{{" in each or "{%" in each for each in pieces[::3]):
         made.differences.append("Its templates of Jinja stay text.")

@@ -417,6 +417,10 @@ class Walk:
 
 def _attribute(node: ast.expr, owner: Any, name: str) -> Any:
     match owner, name:
+        case Unknown(last="TriggerRule", arguments=None), _:
+            return name.lower()
+        case str(), "value":  # of such a rule
+            return owner
         case Unknown(name=str(first), arguments=None), _ if first:
             return Unknown(node, f"{first[:200]}.{name}")
         case Task(), "output":

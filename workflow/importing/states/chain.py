@@ -7,6 +7,7 @@ import re
 from typing import Any, Final
 
 from workflow.importing.building import Flow
+from workflow.importing.jumps import constant
 from workflow.importing.report import NOT_CARRIED_OVER, Tree, as_written
 from workflow.importing.states.fields import named
 from workflow.level2.grammar import compile_expression
@@ -47,7 +48,9 @@ def literal(value: Any) -> str:
         return "{" + ", ".join(f"{literal(str(name))}: {literal(each)}" for name, each in value.items()) + "}"
     if isinstance(value, list):
         return "[" + ", ".join(map(literal, value)) + "]"
-    text = json.dumps(value, ensure_ascii=False)
+    if isinstance(value, str):
+        return constant(value)
+    text = json.dumps(value)
     return f"({text})" if text.startswith("-") else text
 
 
@@ -77,6 +80,7 @@ class Chain:
         self._given = "input"
         self._differences: dict[str, None] = {}
         self._refusals: dict[str, None] = {}
+        self._missing: list[str] = []
 
     def add(self, part: str, kind: str, data: Tree, *, keeps: str | None = None, **keys: Any) -> str:
         """A step at `at`, which moves behind it.
@@ -133,7 +137,8 @@ class Chain:
         """A step that fails in the place of what has not come along; the expression that reads what it would give."""
         self._refusals[why] = None
         data = {"code": NOT_CARRIED_OVER, "message": f"{self.name[:200]} is not carried over. {why}"}
-        return "node." + self.add("missing", "fail", data, _source=self._source, **keys)
+        self._missing.append(self.add("missing", "fail", data, _source=self._source, **keys))
+        return f"node.{self._missing[-1]}"
 
     def differs(self, how: str) -> None:
         self._differences[how] = None
@@ -143,7 +148,10 @@ class Chain:
         more = [f"There are {len(reasons) - _REASONS_MAX} more."] if len(reasons) > _REASONS_MAX else []
         how = " ".join(reasons[:_REASONS_MAX] + more)
         if self._refusals:
-            self.flow.report(self.name, self.state["Type"], "not_carried_over", how, self.steps)
+            steps = dict.fromkeys(
+                [*self._missing, *self.steps]
+            )  # the first is the one that people are led to
+            self.flow.report(self.name, self.state["Type"], "not_carried_over", how, steps)
         else:
             self.flow.report(self.name, self.state["Type"], "different" if how else "same", how, self.steps)
 

@@ -19,6 +19,7 @@ NAMES: Final = {
     "timeout": "States.Timeout",
     "no_case": "States.NoChoiceMatched",
     "expression": "States.Runtime",
+    "invalid_data": "States.Runtime",
     "limit_exceeded": "States.Runtime",
     "output_too_large": "States.DataLimitExceeded",
     "http_failed": "States.Http.Socket",

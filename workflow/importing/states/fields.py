@@ -49,12 +49,12 @@ def field(where: str, tree: Tree, name: str, kind: type, default: Any = ...) -> 
         if default is ...:
             raise invalid(where, f"{name} is missing")
         return default
-    value = tree[name]
+    value: Any = tree[name]
     if kind is int and type(value) is float and value.is_integer():
         value = int(value)
     if type(value) is not kind and not (kind is float and type(value) is int):
         raise invalid(where, f"{name} must be {_KINDS[kind]}")
-    if kind in (int, float) and not 0 <= value < 1e15:
+    if isinstance(value, (int, float)) and not 0 <= value < 1e15:
         raise invalid(where, f"{name} is out of range")
     return value
 

@@ -100,8 +100,8 @@ def _function(chain: Chain, name: str, arguments: list[_Argument]) -> str:
             return _formatted(chain, arguments[0], rest)
         case "JsonMerge", [first, second, "false"]:
             return f"merge({first}, {second})"
-        case "Hash", [data, '"SHA-256"']:
-            return f"sha256({data})"
+        case "Hash", [text, '"SHA-256"']:
+            return f"sha256({text})"
         case "Hash", _:
             raise NoCounterpart("States.Hash comes along only where 'SHA-256' is written as its algorithm.")
         case "UUID", []:
