@@ -13,13 +13,13 @@ from thaiyyal.testing import Context, opened
 CONNECTIONS: dict[str, Callable[[], thaiyyal_postgres.Postgres]] = {}
 
 
-@step_type("postgres.query")
+@step_type("connected_postgres.query")
 async def query(*, connection: str, sql: str, parameters: Any = None) -> Any:
     async with opened(CONNECTIONS[connection]()) as database:
         return await thaiyyal_postgres.query(connection=database, sql=sql, parameters=parameters)
 
 
-@step_type("postgres.execute")
+@step_type("connected_postgres.execute")
 async def execute(*, connection: str, sql: str, parameters: Any = None) -> Any:
     async with opened(CONNECTIONS[connection]()) as database:
         ctx = Context(idempotency_key=str(uuid4()))

@@ -56,7 +56,8 @@ NOTES = [
     "items of the last node that ran. Pinned data is left out.",
     "A comparison of a field with a value, and fields that are written out, become our expressions. All else runs as "
     "JavaScript, with `$json`, `$itemIndex`, `$input`, `$node`, `$items` and `$('Node')`, also its paired `item`. "
-    "A name that is not defined fails the step, where n8n gives nothing.",
+    "A name that is not defined fails the step, where n8n gives nothing. Such a step has the limits of "
+    "`javascript.run` for all its items together: 10 s unless you raise `time_limit`, and a result of 8 MiB.",
     "Nodes that act outside keep n8n's order; those that only compute run side by side, so one that fails may end "
     "the execution sooner or later than in n8n. Requests have our `Accept`, `User-Agent` and `Idempotency-Key`, go ten "
     "at a time, and stop at the first that fails. An answer that is a single JSON number or text is the field `data`.",

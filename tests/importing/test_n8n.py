@@ -100,7 +100,10 @@ def test_queries_read_and_write_the_rows_that_they_do_in_n8n(started):
     items = [{"n": 1, "name": "O'Neil, Ann"}, {"n": 2, "name": None}]
     theirs = engine.run(engine.save({"name": "Guests", **workflow}), "Start", items)
     n8n_database.CONNECTIONS["shop"] = lambda: thaiyyal_postgres.Postgres(tls="off", **fields)
-    ours = run(imported(workflow), {"items": items}, step_types=load_step_types([n8n_database.__name__]))
+    made = imported(workflow)
+    for step in made.workflows["flow"]["nodes"]:
+        step["type"] = step["type"].replace("postgres.", "connected_postgres.")
+    ours = run(made, {"items": items}, step_types=load_step_types([n8n_database.__name__]))
     assert (
         ours.output == theirs["nodes"]["Find"][0] == [{"name": "O'Neil, Ann"}, {"name": None}, {"name": None}]
     )

@@ -148,7 +148,7 @@ def test_keys_and_credentials_stay_behind_and_the_request_reads_a_secret():
     ("rule", "when"),
     [
         ({}, {"cron": "0 0 * * *"}),
-        ({"field": "seconds"}, {"every": "30s"}),
+        ({"field": "seconds"}, {"every": "1m"}),
         ({"field": "minutes", "minutesInterval": 15}, {"cron": "*/15 * * * *"}),
         ({"field": "hours", "hoursInterval": 6, "triggerAtMinute": 5}, {"cron": "5 */6 * * *"}),
         ({"field": "weeks", "triggerAtDay": [1, 5], "triggerAtHour": 9}, {"cron": "0 9 * * 1,5"}),
@@ -241,3 +241,10 @@ def test_edges_that_meet_again_and_again_do_not_double_the_workflow():
     )
     assert made.is_whole
     assert len(json.dumps(made.workflows)) < 200_000
+
+
+def test_many_triggers_before_one_big_node_are_refused():
+    triggers = [node(f"t{n}", "manualTrigger") for n in range(30)]
+    big = node("Big", "noOp", 1, {"text": "x" * 1_000_000})
+    with pytest.raises(NotImportable, match="share so many"):
+        imported(graph([*triggers, big], *[(each["name"], "Big") for each in triggers]))

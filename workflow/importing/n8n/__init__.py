@@ -16,8 +16,10 @@ from workflow.importing.n8n.kinds import Kinds, kinds_for
 from workflow.importing.n8n.making import connection_for
 from workflow.importing.n8n.starts import is_trigger
 from workflow.importing.n8n.wiring import Wiring
-from workflow.importing.report import Imported
+from workflow.importing.report import SOURCE_BYTES_MAX, Imported, NotImportable
 
+WORK_MAX: Final = 2 * SOURCE_BYTES_MAX
+"""Characters of parameters, counted for each trigger that leads to their node."""
 _NOTE: Final = "stickyNote"
 _CALLED: Final = ("executeWorkflowTrigger", "start")
 _SETTINGS: Final = {
@@ -48,8 +50,9 @@ def imported(parsed: Any, name: str) -> Imported:
     starts = [_starts(building, export, export.name or name) for export in exports]
     ids = {str(export.id): _called(export, each) for export, each in zip(exports, starts, strict=True)}
     kinds = kinds_for(ids)
+    room = WORK_MAX
     for export, each in zip(exports, starts, strict=True):
-        _import(export, each, kinds)
+        room = _import(export, each, kinds, room)
     return building.imported
 
 
@@ -94,7 +97,9 @@ def _called(export: Export, starts: Sequence[_Start]) -> str:
     return next((flow for flow, names in starts if triggers.intersection(names)), starts[0][0]).id
 
 
-def _import(export: Export, starts: Sequence[_Start], kinds: Kinds) -> None:
+def _import(export: Export, starts: Sequence[_Start], kinds: Kinds, room: int) -> int:
+    """Returns what is left of `room`."""
+    sizes = {node.name: len(str(node.parameters)) for node in export.nodes}
     nodes, links = {node.name: node for node in export.nodes}, _links(export)
     reached: set[str] = set()
     for flow, names in starts:
@@ -102,12 +107,18 @@ def _import(export: Export, starts: Sequence[_Start], kinds: Kinds) -> None:
             flow.tree["_source"] = {"settings": dict(export.settings)}
         if names:
             graph = Graph(nodes, links, names)
+            room -= sum(sizes[name] for name in graph.order) + 10 * len(links)
+            if room < 0:
+                raise NotImportable(
+                    "its triggers share so many nodes that it would be too big: import it in parts"
+                )
             Wiring(flow, graph, kinds).wire()
             reached |= set(graph.order)
         else:
             flow.step("result", "expression", {"expression": "[]"})
     _report_left_out(starts[0][0], export, reached)
     _report_settings(starts[0][0], export)
+    return room
 
 
 def _report_left_out(flow: Flow, export: Export, reached: set[str]) -> None:

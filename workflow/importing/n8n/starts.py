@@ -52,7 +52,7 @@ def webhook(making: Making) -> list[Items]:
     if chosen(given, "authentication", "none", "headerAuth") == "headerAuth":
         when["signed"] = {"header": "X-Token"}
         about = "The value of the header with which the webhook is called; name that header in the schedule."
-        making.flow.building.needs(ToMake("secret", f"hook_{making.flow.id}", about))
+        making.flow.building.needs(ToMake("secret", f"hook_{making.flow.id.replace('-', '_')}", about))
     if other := {"ipWhitelist", "onlyRunIf", "binaryPropertyName", "rawBody"} & set(
         given.get("options") or ()
     ):
@@ -89,7 +89,8 @@ def _when(making: Making, row: Tree) -> Tree:
     count = int(fixed(row, f"{unit}Interval", {"seconds": 30, "minutes": 5}.get(unit, 1)))
     minute, hour = int(fixed(row, "triggerAtMinute", 0)), int(fixed(row, "triggerAtHour", 0))
     if unit == "seconds":
-        return {"every": f"{count}s"}
+        making.differs("its interval is in whole minutes, of which one is the least")
+        return {"every": f"{max(1, round(count / 60))}m"}
     if unit == "minutes":
         return {"cron": f"*/{count} * * * *"} if count < 60 else {"every": f"{count}m"}
     if unit == "hours" and count > 0 and 24 % count == 0:

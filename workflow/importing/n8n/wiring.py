@@ -18,7 +18,7 @@ from workflow.importing.n8n.making import End, Items, Making, connection_for, fi
 from workflow.importing.n8n.starts import ANSWERS, GIVEN_ITEMS, declare_items, is_trigger
 from workflow.importing.report import failing_step
 
-_PAIRED: Final = re.compile(r"""\$\(\s{0,9}(['"])(.{1,500}?)\1\s{0,9}\)\s{0,99}\??\.item\b""")
+_PAIRED: Final = re.compile(r"""\$\(\s{0,9}(['"])((?:(?!\$\().){1,500}?)\1\s{0,9}\)\s{0,99}\??\.item\b""")
 _LOOP: Final = "splitInBatches"
 
 
@@ -51,7 +51,8 @@ class Wiring:
 
     def _in_order(self, names: Sequence[str]) -> list[End]:
         """Returns the ends that nothing follows. What acts outside waits for what does so before it in n8n."""
-        acted, ends = "", {}
+        acted = ""
+        ends: dict[End, None] = {}
         for name in names:
             if name in self._made:
                 continue
