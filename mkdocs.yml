@@ -51,6 +51,7 @@ nav:
       - Analytics: analytics.md
       - Resources and cost: cost.md
       - Stepping through an execution: debugging.md
+      - Templates and catalogues: templates.md
       - Metrics: metrics.md
       - Differences from the original engine: compatibility.md
       - Changes: changelog.md
