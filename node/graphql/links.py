@@ -342,10 +342,18 @@ class Links:
             ("Decision", "getDecision", "id", "id", "request before move"),
             ("Erasure", "getErasure", "id", "id", "receipt"),
             ("Document", "getDocument", "id", "id", "text"),
+            ("Catalogue", "getCatalogue", "name", "name", "invalid packages"),
         ):
             self._whole(
                 types.named(name), set(props.split()), _asking(operations[operation], parameter, prop)
             )
+        self._whole(
+            types.named("Template"),
+            {"workflow", "readme", "parameters", "samples", "schedule", "python"},
+            lambda found, _: operations["getTemplate"].request(
+                {"catalogue": found["catalogue"], "name": found["name"]}
+            ),
+        )
 
     def _whole(
         self,

@@ -22,11 +22,12 @@ _CONSOLE: Final = "a file of the web console"
 
 LEFT_OUT: Final[dict[str, str]] = {
     **dict.fromkeys(("getBackup", "getPayload", "getQuestionPayload", "exportPerson"), _FILE),
-    **dict.fromkeys(("exportAnalytics", "getAnalyticsFile", "exportCost"), _FILE),
+    **dict.fromkeys(("exportAnalytics", "getAnalyticsFile", "exportCost", "getCatalogueFile"), _FILE),
     "listAnalyticsFiles": "it names files, which GraphQL does not give",
     **dict.fromkeys(("exportAudit", "exportHistory"), "its answer is a file whose very bytes are signed"),
     "exportDeadLetters": f"{_FILE}; `deadLetters` has the same in pages",
-    **dict.fromkeys(("putPayload", "putWheel", "putAnalyticsLog"), _UPLOAD),
+    **dict.fromkeys(("putPayload", "putWheel", "putAnalyticsLog", "putCataloguePart"), _UPLOAD),
+    "importWorkflow": "its body is a file, in the format of another engine",
     **dict.fromkeys(
         (
             "originalExecute",
@@ -66,6 +67,7 @@ STREAMS: Final = {"followChanges": "changes", "followExecution": "events", "foll
 
 ONLY_LOOK: Final = frozenset(
     {"planRules", "planReach", "tryMigration", "findPerson", "listPersonReads", "searchPerson", "checkData"}
+    | {"findSecrets"}
 )
 """Queries, though they are posted and need a permission to change something."""
 
@@ -86,6 +88,8 @@ FIELDS: Final = {
     "exportReport": "complianceReportFiles",
     "listStandards": "complianceStandards",
     "listClasses": "dataClasses",
+    "getDrawnSample": "executionSample",
+    "listMadeWorkflows": "workflowsFromTemplates",
     "runSql": "analyticsSql",
     "listTokens": "joinTokens",
     "createToken": "createJoinToken",
@@ -151,6 +155,22 @@ TYPES: Final = {
     "ForkForecastRun": "StepToRun",
     "ForkForecastWritesAgain": "RepeatedWrite",
     "MomentStepValuesGot": "MomentStepInput",
+    "CatalogueInvalid": "InvalidTemplate",
+    "CatalogueOf": "CatalogueOwner",
+    "DrawnSampleWithheld": "WithheldValue",
+    "FoundSecretsFound": "FoundSecret",
+    "MadeWorkflow": "WorkflowTemplate",
+    "WorkflowTemplateOrigin": "TemplateOrigin",
+    "SampleVerdictDifference": "SampleDifference",
+    "SampleVerdictStep": "SampleStep",
+    "TemplateChangeOf": "TemplateChangePart",
+    "TemplateMissing": "MissingNeed",
+    "TemplateNeedsConnection": "ConnectionNeed",
+    "TemplateSigner": "CatalogueSigner",
+    "TemplateTrialDifference": "SampleDifference",
+    "TemplateTrialStep": "SampleStep",
+    "TemplatesFacets": "TemplateFacets",
+    "UpdateFromTemplateChoice": "ConflictChoice",
 }
 """By the schema, or by the name that its place gives it."""
 

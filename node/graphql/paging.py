@@ -72,6 +72,8 @@ PAGED: Final = {
     "listDashboards": Paged("items", _by("name")),
     "listDocuments": Paged("items", _by("id")),
     "listBudgets": Paged("items", _by("id")),
+    "listTemplates": Paged("templates", next="next_cursor"),
+    "listMadeWorkflows": Paged("items", _by("id")),
 }
 
 

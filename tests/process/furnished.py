@@ -5,8 +5,10 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import io
 import json
 import threading
+import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -16,6 +18,7 @@ from typing import Any
 
 from tests import login
 from tests.cluster_process import eventually
+from tests.features.templates.to_be_used import greeting, values_of, written
 from tests.marked import flow, node_options, step
 from tests.node_process import node
 from tests.process.two_ways import Answer, Asker, Json, Wire
@@ -181,6 +184,7 @@ class Story:
             self.steering,
             self.letters,
             self.schedules,
+            self.templates,
             self.data,
             self.analytics,
             self.access,
@@ -369,6 +373,35 @@ class Story:
         self.until("/v1/schedules/tickets/log", lambda found: found["items"])
         do("pauseSchedule", name="tickets")
         do("beginTriggerElsewhere", name="tickets", at="latest")
+
+    def templates(self) -> None:
+        do, template = self.do, greeting()
+
+        def sent() -> list[str]:
+            archive = io.BytesIO()
+            with zipfile.ZipFile(archive, "w") as files:
+                for name in ("greeting", "welcome", "farewell"):
+                    for path, content in written(template).items():
+                        files.writestr(f"{name}/{path}", content)
+            part = self.owner.send("POST", "/v1/catalogue-parts", archive.getvalue(), "application/zip")
+            return [part.sure()["payload"]]
+
+        for name in ("team", "gone"):
+            do("addCatalogue", name=name, source="flows", folder=sent())
+        do("removeCatalogue", name="gone")
+        sample = template["samples/ann.json"]
+        self.ids["sample"] = do("trySample", workflow=template["workflow.json"], sample=sample)["id"]
+        chosen = {"catalogue": "team", "name": "greeting"}
+        do("tryTemplate", **chosen, sample="ann", answers={"word": "Hi"})
+        for id in ("hello", "hello-again", "welcome"):
+            do("useTemplate", **chosen, id=id, answers={"times": 2})
+        own = self.owner.get("/v1/workflows/hello")["workflow"]
+        values_of(own, "words")["unit"] = "t"
+        do("registerWorkflow", id="hello", workflow=own)
+        values_of(template["workflow.json"], "words")["unit"] = "g"
+        do("refreshCatalogue", name="team", folder=sent())
+        assert do("updateFromTemplate", id="hello", dry_run=True)["conflicts"]
+        do("updateFromTemplate", id="hello", choices={"*": "template"})
 
     def data(self) -> None:
         do, ids = self.do, self.ids

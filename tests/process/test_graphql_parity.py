@@ -105,7 +105,7 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
         spiffeBundle status stepsCa tokenKeys usage values whoAmI workflowSchema workflows
-        autoscaleWork budgets costNodeSizes costSizes prices"""
+        autoscaleWork budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}
     trial = {"workflow": double(), "step": "times", "inputs": {"n": 3}}
@@ -135,6 +135,7 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ),
         ("backfills", {"name": "yearly"}),
         ("calendar", {"name": "a"}),
+        *(("catalogue", {"name": each}) for each in ("team", "built-in")),
         ("checkCompatibility", {"id": "double", "workflow": MARKED}),
         ("checkData", {}),
         ("complianceReport", report),
@@ -152,9 +153,11 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ("evaluateAtMoment", {"id": ids["loop"], "expression": "[item, inputs]", "path": [1]}),
         ("evaluateAtMoment", {"id": ids["loop"], "expression": "index == 1", "at": 2, "first": True}),
         ("executionDefinition", {"id": ids["labelled"]}),
+        ("executionSample", {"id": ids["loop"]}),
         ("executions", {"status": "completed", "tag": "shop_id:7"}),
         ("findOrigin", {"id": ids["loop"], "expression": "node.each"}),
         ("findPerson", {"subject": EMAIL}),
+        ("findSecrets", {"texts": ["nothing", "say open sesame", "sesame-4711"]}),
         ("history", {"id": ids["loop"]}),
         ("identity", {"workflow": "double", "step": "times"}),
         ("logs", {"id": ids["failed"]}),
@@ -177,10 +180,15 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ("renameSteps", {"workflow": waits(), "steps": {"then": "after_that"}}),
         ("rights", {"permission": "workflows:write", "workflow": "wages"}),
         ("rules", {}),
+        ("sampleVerdict", {"id": ids["sample"]}),
         ("scheduleLog", {"name": "yearly"}),
         ("searchPerson", {"subject": EMAIL}),
         ("statistics", {"window_s": 86400, "parts": 2}),
         ("stepTypes", {"packages": f"desk-{story.tenant}==1.0.0"}),
+        ("template", {"catalogue": "team", "name": "greeting"}),
+        ("template", {"catalogue": "-", "name": "orders-to-sheet"}),
+        ("templates", {"catalogue": "team"}),
+        ("templates", {"q": "rows spreadsheet", "system": "postgres", "ready": False}),
         ("trial", {"id": ids["trial"]}),
         ("tryMigration", {"id": "waits", "from": 2, "to": 1}),
         ("validateWorkflow", {"workflow": {"language": 2, "nodes": [{"id": "a", "type": "none"}]}}),
@@ -188,6 +196,7 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ("workflow", {"id": "greets"}),
         ("workflowData", {"id": "marked"}),
         ("workflowLabels", {"id": "rolling"}),
+        *(("workflowTemplate", {"id": each}) for each in ("hello", "welcome")),
         ("workflowUse", {"id": "rolling"}),
         ("workflowVersion", {"id": "rolling", "version": "test"}),
         ("workflowVersions", {"id": "rolling"}),

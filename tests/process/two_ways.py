@@ -67,6 +67,8 @@ _WHOLE = {
     "Decision": "/v1/decisions/{id}",
     "Erasure": "/v1/data/erasures/{id}",
     "Document": "/v1/access/documents/{id}",
+    "Catalogue": "/v1/catalogues/{name}",
+    "Template": "/v1/templates/{catalogue}/{name}",
 }
 """Where the HTTP API has all of what its lists have a part of."""
 _PAGING = ("cursor", "next_cursor", "next_after", "next_before")
