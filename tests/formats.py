@@ -14,7 +14,9 @@ import json
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from enum import Enum
+from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Union, get_args
 from zlib import crc32
@@ -98,15 +100,23 @@ from node.features.schedules.triggers import wire as holding
 from node.features.statistics import questions as insight
 from node.features.statistics import summary
 from node.features.step_logs import lines as steplogs
+from node.features.templates import stored as catalogues
+from node.features.templates.publishing.questions import SampleDrawn
+from node.features.templates.using.questions import MadeFrom
 from node.identity import join_messages
 from node.links import call_messages, hello
+from node.sampling import questions as verdicts
 from node.worker import session
 from raft import messages as raft
 from raft import storage_api, transport
 from raft.journal import FileJournal, JournalSettings
 from raft.snapshots import FileSnapshotStore
+from tests.features.templates.to_be_used import greeting, template_of, written
 from tests.unit.coordinator.plans import Machine, chain
 from workflow import messages as workflow
+from workflow.templates import index, origin, packed
+from workflow.templates.parameters import filled
+from workflow.templates.template import read_template
 
 ASKED: Final = by_method(questions())
 CommandCall: Final = engine.CommandCall[ASKED[COMMAND]]  # type: ignore[valid-type]
@@ -270,6 +280,8 @@ FAMILIES: Final[dict[str, Family]] = {
     "feed": Family((), (feed.Piece, feed.Touched)),
     "recordings": Family((AnyMove,), (recording_rows.RecordingsPage,)),
     "forks": Family((), (operations.Fork, operations.Forecast, state.Kept, state.Brought)),
+    "catalogues": Family((), (catalogues.Head, MadeFrom)),
+    "samples": Family((), (verdicts.GetVerdict, verdicts.VerdictFound, SampleDrawn)),
     "rules": Family((), (rights.RuleText, past.Past)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
     "gossip": Family((gossip.DatagramMessage, gossip.StreamMessage), (NodeMeta,)),
@@ -591,12 +603,58 @@ def read_key_file(directory: Path, data: bytes) -> Any:
     return [told(decoder.header), told(list(decoder.frames()))]
 
 
+def _template_files() -> dict[str, bytes]:
+    return {f"greeting/{path}": content for path, content in written(greeting()).items()}
+
+
+def make_catalogue_index(directory: Path) -> bytes:
+    """catalogue.json, which people sign."""
+    files = {path: sha256(content).hexdigest() for path, content in _template_files().items()}
+    expires = datetime(2027, 1, 31, 12, tzinfo=UTC)
+    return index.written(index.Index(name="flows", number=7, expires=expires, files=files))
+
+
+def read_catalogue_index(directory: Path, data: bytes) -> Any:
+    """Its edition, by which a node tells the same number with other content; and its files."""
+    found = index.read_index(data)
+    return [told(index.edition_of(found.files, found)), found.files]
+
+
+def make_catalogue(directory: Path) -> bytes:
+    """What the payloads of a catalogue hold: its contents, and the pieces with its files."""
+    return encode(packed.pack(_template_files()))
+
+
+def read_catalogue(directory: Path, data: bytes) -> Any:
+    """The card and the files of its template, and the hash of these, which workflows remember."""
+    contents, pieces = msgspec.msgpack.decode(data, type=tuple[packed.Contents, list[bytes]])
+    [entry] = contents.entries
+    files = entry.files_in(pieces[entry.piece])
+    return [entry.card_object(), told(files), read_template(entry.name, files).hash]
+
+
+def make_template_origin(directory: Path) -> bytes:
+    """A workflow with `_template`."""
+    made = origin.made_from("team", template_of(greeting()), {"word": "Hi"}, "hello")
+    return json.dumps(made.workflow).encode()
+
+
+def read_template_origin(directory: Path, data: bytes) -> Any:
+    """What it is made from, and the template of then with the answers."""
+    found = origin.origin_of(data)
+    assert found is not None
+    return [told(found), *filled(origin.template_then(found), found.answers)]
+
+
 FILES: Final[dict[str, tuple[Callable[[Path], bytes], Callable[[Path, bytes], Any]]]] = {
     "journal": (make_journal, read_journal),
     "snapshot": (make_snapshot, read_snapshot),
     "live": (make_live, read_live),
     "backup": (make_backup, read_backup),
     "key_file": (make_key_file, read_key_file),
+    "catalogue_index": (make_catalogue_index, read_catalogue_index),
+    "catalogue": (make_catalogue, read_catalogue),
+    "template_origin": (make_template_origin, read_template_origin),
 }
 
 
