@@ -116,6 +116,15 @@ class TemplateCalls:
                 return found
             query["cursor"] = page["cursor"]
 
+    async def sample_from(self, execution_id: str) -> Answer:
+        """A `sample` with what an execution that has ended was given. What is marked is `withheld`, for everybody."""
+        path = f"/v1/executions/{quote(execution_id, safe='')}/sample"
+        return await self._call("GET", path, answer_s=_WORK_S)
+
+    async def find_secrets(self, texts: Sequence[str]) -> Answer:
+        """Where the texts have secrets and passwords of connections that the caller may set: `found`, `passed_over`."""
+        return await self._call("POST", "/v1/secrets:find", body={"texts": list(texts)}, answer_s=_WORK_S)
+
     async def package_files(self, catalogue: str) -> Sequence[Answer]:
         """The wheels and locks of a catalogue: `file`, `sha256`, `bytes`."""
         found = await self._call("GET", f"/v1/catalogues/{quote(catalogue, safe='')}")
@@ -171,6 +180,14 @@ class SyncTemplates:
     def update(self, workflow_id: str, **how: Unpack[Updating]) -> Answer:
         """See TemplateCalls.update."""
         return cast(Answer, self._wait(self._calls.update(workflow_id, **how)))
+
+    def sample_from(self, execution_id: str) -> Answer:
+        """See TemplateCalls.sample_from."""
+        return cast(Answer, self._wait(self._calls.sample_from(execution_id)))
+
+    def find_secrets(self, texts: Sequence[str]) -> Answer:
+        """See TemplateCalls.find_secrets."""
+        return cast(Answer, self._wait(self._calls.find_secrets(texts)))
 
     def origin(self, workflow_id: str) -> Answer:
         """See TemplateCalls.origin."""

@@ -23,11 +23,13 @@ from msgspec import UNSET, Struct
 
 from workflow.errors import WorkflowError
 from workflow.importing.report import as_written
-from workflow.templates.needs import connection_type_of, is_expression, steps_in, uses_in
+from workflow.policy import FLOW_FIELDS
+from workflow.templates.needs import connection_type_of, is_expression, uses_in
 from workflow.templates.template import Template, TemplateInvalid, Tree
 
 PARAMETERS_MAX: Final = 100
 PLACES_MAX: Final = 100  # of one parameter
+_DEPTH_MAX: Final = 32  # of a place
 ANSWERS_BYTES_MAX: Final = 256 * 1024
 _NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,63}")
 _AS_TYPED: Final = ("expression", "code")
@@ -80,15 +82,33 @@ class _Place(NamedTuple):
     connection: str = ""
 
 
+class _Taken:
+    """The places of parameters so far, and all that lies around them."""
+
+    def __init__(self) -> None:
+        self._places: dict[Path, str] = {}
+        self._around: dict[Path, str] = {}
+
+    def take(self, path: Path, name: str) -> str:
+        """The parameter that has it already, or something in it or around it; "": none."""
+        around = [path[:depth] for depth in range(1, len(path) + 1)]
+        if other := self._around.get(path) or next(filter(None, map(self._places.get, around)), ""):
+            return other
+        self._places[path] = name
+        self._around |= dict.fromkeys(around, name)
+        return ""
+
+
 def parameters_of(template: Template) -> list[Parameter]:
     """In the order of template.json. Raises TemplateInvalid. Runs no schema."""
     declared, found = template.about.parameters, []
     if len(declared) > PARAMETERS_MAX:
         raise TemplateInvalid(f"{template.name}/template.json: more than {PARAMETERS_MAX} parameters")
-    whole, taken = _whole(template), dict[Path, str]()
+    whole, taken = _whole(template), _Taken()
+    steps = _positions(whole)
     for name, written in declared.items():
         try:
-            found.append(_parameter(name, written, whole, taken))
+            found.append(_parameter(name, written, whole, steps, taken))
         except ValueError as error:
             raise TemplateInvalid(f"{template.name}/template.json: parameter {name[:64]}: {error}") from None
     return found
@@ -134,20 +154,40 @@ def unanswered(parameters: list[Parameter], answers: Mapping[str, Any]) -> list[
 def filled(template: Template, answers: Mapping[str, Any]) -> Filled:
     """Of answers that are `checked`. Places without one stay as they are. Raises TemplateInvalid."""
     original = _whole(template)
-    whole = copy.deepcopy(original)
+    whole, steps = copy.deepcopy(original), _positions(original)
     for parameter in parameters_of(template):
         for at in parameter.at if parameter.name in answers else ():
-            place, value = _place(at, original), copy.deepcopy(answers[parameter.name])
+            place, value = _place(at, original, steps), copy.deepcopy(answers[parameter.name])
             is_text = place.has_templates and parameter.schema.get("format") not in _AS_TYPED
-            _at(whole, place.path[:-1])[place.path[-1]] = as_written(value) if is_text else value
+            value_at(whole, place.path[:-1])[place.path[-1]] = as_written(value) if is_text else value
     return Filled(whole["workflow"], whole["schedule"])
+
+
+def path_of(at: str, whole: Tree) -> Path:
+    """To a place, within `{"workflow": …, "schedule": …}`. Empty where there is no such place."""
+    try:
+        return _place(at, whole, _positions(whole)).path
+    except ValueError:
+        return ()
+
+
+def is_run_at(at: str, whole: Tree) -> bool:
+    """Of a place that there is: is it an expression, or code?"""
+    return _place(at, whole, _positions(whole)).is_run
 
 
 def _whole(template: Template) -> Tree:
     return {"workflow": template.workflow, "schedule": template.about.schedule}
 
 
-def _parameter(name: str, written: Tree, whole: Tree, taken: dict[Path, str]) -> Parameter:
+def _positions(whole: Tree) -> dict[str, int]:
+    """Of the steps, by their ids."""
+    nodes = whole["workflow"].get("nodes")
+    listed = enumerate(nodes if isinstance(nodes, list) else ())
+    return {str(step.get("id")): at for at, step in listed if isinstance(step, dict)}
+
+
+def _parameter(name: str, written: Tree, whole: Tree, steps: Mapping[str, int], taken: _Taken) -> Parameter:
     if not _NAME.fullmatch(name):
         raise ValueError("a name begins with a small letter, and has up to 64 of these, digits, `-` and `_`")
     at = [written.get("at")] if isinstance(written.get("at"), str) else written.get("at")
@@ -160,18 +200,16 @@ def _parameter(name: str, written: Tree, whole: Tree, taken: dict[Path, str]) ->
     if type(required) is bool:  # an array is JSON Schema's own word
         del schema["required"]
     _refuse_remote(schema)
-    places = [_place(each, whole) for each in at]
+    places = [_place(each, whole, steps) for each in at]
     for text, place in zip(at, places, strict=True):
         if place.is_run and schema.get("format") not in _AS_TYPED:
             raise ValueError(
                 f"what stands at {text} is run. Let it read an input, and name `inputs.NAME`; or say that the answer "
                 'is meant to be run: "format": "expression", or "code"'
             )
-        for path, other in taken.items():
-            if path[: len(place.path)] == place.path[: len(path)]:
-                raise ValueError(f"{text} is, or overlaps, a place of the parameter {other}")
-        taken[place.path] = name
-    holder, key = _at(whole, places[0].path[:-1]), places[0].path[-1]
+        if other := taken.take(place.path, name):
+            raise ValueError(f"{text} is, or overlaps, a place of the parameter {other}")
+    holder, key = value_at(whole, places[0].path[:-1]), places[0].path[-1]
     value = holder.get(key, UNSET) if isinstance(holder, dict) else holder[key]
     return Parameter(
         name,
@@ -186,34 +224,43 @@ def _parameter(name: str, written: Tree, whole: Tree, taken: dict[Path, str]) ->
     )
 
 
-def _place(at: str, whole: Tree) -> _Place:
+def _place(at: str, whole: Tree, steps: Mapping[str, int]) -> _Place:
     """Raises ValueError."""
+    if at.count(".") >= _DEPTH_MAX:
+        raise ValueError(f"{at[:200]} lies more than {_DEPTH_MAX} levels deep")
     workflow, (word, _, rest) = whole["workflow"], at.partition(".")
     inputs = workflow.get("inputs")
     if word == "inputs" and isinstance(inputs, dict) and isinstance(inputs.get(rest), dict):
         return _Place(("workflow", "inputs", rest, "default"))
-    if word == "policy" and (path := _path_in(workflow.get("policy"), rest)):
-        return _Place(("workflow", "policy", *path), is_run="key" in path)
-    if word == "schedule" and (path := _path_in(whole["schedule"], rest)):
-        trigger = path[0] == "when" and len(path) > 2
-        inner = (
-            _of_package(str(path[1]), path[2:])
-            if trigger
-            else _Place((), is_run=path[0] != "inputs" and "key" in path)
-        )
-        return inner._replace(path=("schedule", *path), has_templates=path[0] == "inputs")
-    for step in steps_in(workflow):
-        if not at.startswith(f"{step.get('id')}."):
-            continue
-        head, rest = ("workflow", "nodes", workflow["nodes"].index(step)), at[len(str(step.get("id"))) + 1 :]
-        if path := _path_in(step.get("data"), rest):
+    if word == "policy" and (path := path_in(workflow.get("policy"), rest)):
+        return _Place(("workflow", "policy", *path), is_run=_has_key(path))
+    if word == "schedule" and (path := path_in(whole["schedule"], rest)):
+        place = _in_schedule(whole["schedule"], path)
+        return place._replace(path=("schedule", *path))
+    for id in filter(steps.__contains__, _beginnings(at)):
+        head, step, rest = ("workflow", "nodes", steps[id]), workflow["nodes"][steps[id]], at[len(id) + 1 :]
+        if path := path_in(step.get("data"), rest):
             place = _in_data(step, path, is_level_2=str(workflow.get("language")) == "2")
             return place._replace(path=(*head, "data", *path))
-        if rest.startswith("policy.") and (path := _path_in(step, rest)):
-            return _Place((*head, *path), is_run="key" in path)
+        if rest.startswith("policy.") and (path := path_in(step, rest)):
+            return _Place((*head, *path), is_run=_has_key(path[1:]))
     raise ValueError(
         f"nothing stands at {at[:200]}: a place is STEP.FIELD, inputs.NAME or schedule.FIELD, and has a value"
     )
+
+
+def _has_key(path: Path) -> bool:
+    """Within a policy or a schedule: is it a `key`, which is computed, or an object that takes one?"""
+    return bool(path) and path[0] in FLOW_FIELDS and path[1:] in ((), ("key",))
+
+
+def _in_schedule(schedule: Tree, path: Path) -> _Place:
+    if path[0] != "when" or not isinstance(schedule["when"], dict):
+        return _Place((), has_templates=path[0] == "inputs", is_run=_has_key(path))
+    if len(path) > 2:
+        return _of_package(str(path[1]), path[2:])
+    is_trigger = any("." in str(name) for name in path[1:] or schedule["when"])  # with all its code
+    return _Place((), is_run=is_trigger)
 
 
 def _in_data(step: Tree, path: Path, *, is_level_2: bool) -> _Place:
@@ -233,20 +280,32 @@ def _of_package(step_type: str, path: Path) -> _Place:
     )
 
 
-def _path_in(value: Any, dotted: str) -> Path:
-    """Empty where it leads nowhere. Keys may have points in them, as `kafka.messages` has."""
-    keys: list[Any] = list(value) if isinstance(value, dict) else []
-    if isinstance(value, list) and (word := dotted.partition(".")[0]).isdecimal() and len(word) < 8:
-        keys = [int(word)] if int(word) < len(value) else []
-    for key in keys:
-        if dotted == str(key):
-            return (key,)
-        if dotted.startswith(f"{key}.") and (rest := _path_in(value[key], dotted[len(str(key)) + 1 :])):
-            return (key, *rest)
-    return ()
+def path_in(value: Any, dotted: str) -> Path:
+    """Empty where it leads nowhere. Keys may have points in them, as `kafka.messages` has: the longest counts."""
+    path: list[str | int] = []
+    while True:
+        word = dotted.partition(".")[0]
+        if isinstance(value, list) and re.fullmatch("0|[1-9][0-9]{0,6}", word) and int(word) < len(value):
+            path.append(int(word))
+        elif isinstance(value, dict) and (keys := [each for each in _beginnings(dotted) if each in value]):
+            path.append(word := keys[0])
+        else:
+            return ()
+        if word == dotted:
+            return tuple(path)
+        value, dotted = value[path[-1]], dotted[len(word) + 1 :]
 
 
-def _at(value: Any, path: Path) -> Any:
+def _beginnings(dotted: str) -> Iterator[str]:
+    """Itself, and what stands before each point; the longest first."""
+    end = len(dotted)
+    while end >= 0:
+        yield dotted[:end]
+        end = dotted.rfind(".", 0, end)
+
+
+def value_at(value: Any, path: Path) -> Any:
+    """Of a path that leads somewhere."""
     for key in path:
         value = value[key]
     return value
@@ -265,7 +324,6 @@ def _problem_with(parameter: Parameter, value: Any) -> str:
     from jsonschema import Draft202012Validator, FormatChecker, SchemaError
     from jsonschema.exceptions import best_match
     from referencing import Registry
-    from referencing.exceptions import Unresolvable
 
     try:
         Draft202012Validator.check_schema(parameter.schema)
@@ -277,8 +335,10 @@ def _problem_with(parameter: Parameter, value: Any) -> str:
         error = best_match(validator.iter_errors(value))
     except SchemaError as wrong:
         return f"its schema is no JSON Schema: {wrong.message[:300]}"
-    except (Unresolvable, RecursionError, re.error):
-        return "its schema is no JSON Schema: a $ref leads nowhere or in a circle, or a pattern is wrong"
+    except MemoryError:
+        raise
+    except Exception:  # a $ref may lead to anything, and what jsonschema then raises has no common base
+        return "its schema is no JSON Schema: a $ref leads to none or in a circle, or a pattern is wrong"
     if error is not None:
         return "".join(f"at {key}: " for key in list(error.absolute_path)[-1:]) + str(error.message[:300])
     if parameter.connection and (type(value) is not str or not value or "{{" in value):

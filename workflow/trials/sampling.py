@@ -24,7 +24,7 @@ from workflow.plan import Plan, compile_plan
 from workflow.steps.base import Step, StepType
 from workflow.steps.registry import LEVEL1
 from workflow.trials.given import ON_SAMPLE, PREFIX, TRIAL
-from workflow.trials.sampled import ASKED, SAMPLE, SAMPLED
+from workflow.trials.sampled import ASKED, PASSING, SAMPLE, SAMPLED
 from workflow.trials.samples import Sample, Sampled, check, faults_of_entry, meant
 from workflow.values import Value
 
@@ -108,6 +108,17 @@ def loops_around(plan: Plan) -> dict[str, tuple[str, ...]]:
         if segment.body is not None:
             bodies[segment.body] = (*bodies[segment.scope], plan.steps[segment.steps[0]].id)
     return found
+
+
+def answered_steps(plan: Plan) -> dict[str, str]:
+    """Those for which a sample has to have a result, with their types; "" for one that is not built into level 2."""
+    workflow = plan.definition
+    own = {step.id for step in workflow.steps if python_name(step, workflow.level)}
+    return {
+        step.id: step.type if workflow.level == 2 and step.id not in own else ""
+        for step in workflow.steps
+        if not _computes(workflow, step) and (step.id in own or step.type not in PASSING)
+    }
 
 
 def _misfits(plan: Plan, sample: Sample) -> Iterator[Problem]:

@@ -38,6 +38,9 @@ class Reading(Protocol):
     def opened_text(self, text: str) -> str:
         """The same of the text of an error."""
 
+    def withhold_marked(self) -> None:
+        """Before anything is opened: what is marked gives its mask, whatever the caller may see."""
+
     def sealed(self, value: Value) -> bytes:
         """One that was computed, for an answer: on its way it is sealed, if anything was that this job has opened."""
 

@@ -30,6 +30,7 @@ from node.coordinator.state.levels import TEMPLATES_LEVEL
 from node.errors import Conflict, RequestInvalid, TooLarge
 from node.features.templates import render
 from node.features.templates.background import Keeping
+from node.features.templates.publishing.api import PUBLISHING_SCHEMAS, find_secrets, get_drawn_sample
 from node.features.templates.questions import Listed, RemoveCatalogue
 from node.features.templates.state import BUILT_IN
 from node.features.templates.using.api import (
@@ -45,6 +46,8 @@ from node.rights.permissions import Permission
 
 # Routes, which are looked for here.
 __all__ = [
+    "find_secrets",
+    "get_drawn_sample",
     "get_workflow_template",
     "list_made_workflows",
     "try_template",
@@ -54,7 +57,7 @@ __all__ = [
 
 TAG: Final = "templates"
 TAG_ABOUT: Final = "Catalogues of ready workflows"
-SCHEMAS: Final[dict[str, Json]] = {**render.SCHEMAS, **USING_SCHEMAS}
+SCHEMAS: Final[dict[str, Json]] = {**render.SCHEMAS, **USING_SCHEMAS, **PUBLISHING_SCHEMAS}
 
 part_bytes_max: Final = 32 * 1024 * 1024
 parts_max: Final = 12

@@ -35,6 +35,17 @@ def files_in(folder: Path) -> Iterator[tuple[str, bytes]]:
     for top in sorted(folder.iterdir()):
         if _counts(top) and (top.name == PACKAGES or any((top / mark).exists() for mark in _MARKS)):
             _collect(folder, top, paths)
+    yield from _read(folder, paths)
+
+
+def files_of(folder: Path, name: str) -> dict[str, bytes]:
+    """Of one template, by their paths within it. Raises CatalogueRefused, OSError."""
+    paths: list[str] = []
+    _collect(folder, folder / name, paths)
+    return {path.partition("/")[2]: content for path, content in _read(folder, paths)}
+
+
+def _read(folder: Path, paths: list[str]) -> Iterator[tuple[str, bytes]]:
     check_paths(paths)
     sizes = Sizes()
     for path in paths:

@@ -13,13 +13,14 @@ from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import encode
 from node.errors import NotFound
 from node.features.templates import state
+from node.features.templates.publishing.questions import GetDrawnSample
 from node.features.templates.state import CATALOGUES, Catalogue, Taken
 from node.features.templates.using.questions import ListMade
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-__all__ = ["ListMade"]  # questions are looked for here
+__all__ = ["GetDrawnSample", "ListMade"]  # questions are looked for here
 
 
 class Listed(Struct, frozen=True, array_like=True):

@@ -62,6 +62,7 @@ class ReadingOfNode:
         self._compiled: dict[bytes, Plan] = {}
         self._parts: dict[bytes, dict[str, bytes]] = {}
         self._whys: dict[Lock, str | None] = {}
+        self._withholds = False
 
     def give_back(self) -> None:
         """Its timelines may serve again: the job was not broken off in the midst of one."""
@@ -153,6 +154,10 @@ class ReadingOfNode:
             text = self._unlocked(locks).open_text(text, self._mask)
         return text
 
+    def withhold_marked(self) -> None:
+        """See Reading. The keys of classes are not even asked for."""
+        self._withholds = True
+
     def sealed(self, value: Value) -> bytes:
         """See Reading. Whatever marked value has gone into it, its caller may see: so it needs no class, only a key."""
         sealer: Seals | None = self._sealer
@@ -180,7 +185,7 @@ class ReadingOfNode:
 
     def _unlocked(self, locks: Iterable[Lock]) -> ClassKeys:
         wanted = sorted([lock for lock in locks if lock.classes and lock not in self._whys])
-        for at in range(0, len(wanted), _LOCKS_MAX):
+        for at in () if self._withholds else range(0, len(wanted), _LOCKS_MAX):
             some = wanted[at : at + _LOCKS_MAX]
             unlocked, _ = _given(m.WantUnlocked(some), Unlocked)
             self._whys.update(zip(some, unlocked.whys, strict=True))

@@ -1,0 +1,1 @@
+"""What `templates publish` and `templates check` ask a node: a sample of an execution, and what its vault knows."""

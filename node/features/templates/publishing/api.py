@@ -1,0 +1,103 @@
+"""A sample of an execution, and secrets in texts. Handlers import what they need."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from node.api.openapi.schema import COUNT, TEXT, Json, object_of
+from node.api.render import value_json
+from node.api.replies import AnyReply, Reply, as_json
+from node.api.router import FOUND, Route
+from node.api.server import Call
+from node.api.short_ids import execution_id_of
+from node.cluster.payloads.aside import aside
+from node.coordinator.state.levels import TEMPLATES_LEVEL
+from node.features.templates.publishing.questions import GetDrawnSample
+from node.rights.permissions import Permission
+
+searched_texts_max: Final = 20_000
+
+_FOUND: Final = object_of(
+    {
+        "text": {**COUNT, "description": "Its place among the texts."},
+        "start": COUNT,
+        "end": COUNT,
+        "kind": {"enum": ["secret", "connection"]},
+        "name": TEXT,
+    }
+)
+PUBLISHING_SCHEMAS: Final[dict[str, Json]] = {
+    "DrawnSample": object_of(
+        {
+            "id": TEXT,
+            "workflow_id": TEXT,
+            "status": TEXT,
+            "sample": {
+                "type": "object",
+                "description": "`now`, `inputs` and `results`; it expects nothing yet.",
+            },
+            "withheld": {
+                "type": "array",
+                "items": object_of({"place": TEXT, "mask": TEXT}),
+                "description": "Where the sample has null for a value that is marked, or gone.",
+            },
+            "steps": {"type": "array", "items": TEXT, "description": "Those that ran."},
+        }
+    ),
+    "FoundSecrets": object_of(
+        {
+            "found": {"type": "array", "items": _FOUND},
+            "more": {"type": "boolean", "description": "There are more than are listed."},
+            "passed_over": {**COUNT, "description": "Linked secrets, and what the caller may not set."},
+        }
+    ),
+}
+
+
+class FindSecretsBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/secrets:find`."""
+
+    texts: Annotated[list[str], Meta(max_length=searched_texts_max)]
+
+
+@Route(
+    "GET /v1/executions/{id}/sample",
+    "getDrawnSample",
+    Permission.READ,
+    {200: "DrawnSample"},
+    problems=(400, 404, 409, 413, 429, 503),
+    thing=FOUND,
+)
+async def get_drawn_sample(call: Call) -> AnyReply:
+    """A sample with what an execution was given: its inputs, and the results of its steps with an effect.
+
+    Marked values are withheld, also from those who may see them.
+    """
+    call.query()
+    call.check_level(TEMPLATES_LEVEL, "samples of executions")
+    drawn = (await call.ask(GetDrawnSample(await execution_id_of(call)))).drawn
+    return Reply(await aside(len(drawn), lambda: value_json(drawn) + b"\n"))
+
+
+@Route(
+    "POST /v1/secrets:find",
+    "findSecrets",
+    Permission.WRITE,
+    {200: "FoundSecrets"},
+    body=FindSecretsBody,
+    problems=(400, 408, 413, 415, 422, 429, 503),
+    is_secret=True,
+    has_secret_body=True,
+    is_dry_run=True,
+    is_told=True,
+)
+async def find_secrets(call: Call) -> AnyReply:
+    """Where texts have a secret of the tenant, or a secret field of a connection.
+
+    Only those are looked for that the caller may set, and only whole. The audit log has each call, without the texts.
+    """
+    from node.features.templates.publishing.finding import found_in
+
+    return Reply(as_json(await found_in(call, (await call.read(FindSecretsBody)).texts)))

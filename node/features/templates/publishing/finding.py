@@ -1,0 +1,95 @@
+"""Where texts have what the vault keeps for a tenant.
+
+An answer confirms a guess. So only those values are looked for that the caller may set, and only whole ones: a part
+that matched would let them be guessed letter by letter.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any, Final
+
+from msgspec import json
+
+from node.api.server import Call
+from node.errors import Forbidden, Overloaded, TooLarge
+from node.rights.judge import Thing
+from node.rights.permissions import Permission
+from node.worker.redaction import PART_CHARS_MIN, forms_of
+from workflow.templates.publishing.pieces import leaves
+
+searched_chars_max: Final = 2 * 1024 * 1024
+found_max: Final = 1000
+searches_max: Final = 2
+"""At one node; one more is refused."""
+
+
+class Searches:
+    """Those under way at a node."""
+
+    count = 0
+
+
+async def found_in(call: Call, texts: Sequence[str]) -> dict[str, Any]:
+    """Raises TooLarge, Overloaded, KeyMissing, Unavailable."""
+    if sum(map(len, texts)) > searched_chars_max:
+        raise TooLarge(
+            f"the texts may have {searched_chars_max:,} characters (limit: searched_chars_max): send fewer"
+        )
+    searches = call.server.own(Searches)
+    if searches.count >= searches_max:
+        raise Overloaded(
+            "others have texts searched for secrets here; ask again in a moment", limit="searches_max"
+        )
+    searches.count += 1
+    try:
+        values, passed_over = await _kept(call)
+        found = await asyncio.to_thread(lambda: list(islice(_found(texts, values), found_max + 1)))
+    finally:
+        searches.count -= 1
+    return {"found": found[:found_max], "more": len(found) > found_max, "passed_over": passed_over}
+
+
+async def _kept(call: Call) -> tuple[list[tuple[Thing, str]], int]:
+    vault, tenant = call.node.vault, call.caller.tenant
+    await vault.catch_up(tenant)
+    values, passed_over = [], len(vault.links(tenant))
+    for (kind, name), row in sorted(vault.rows_of(tenant).items(), key=lambda each: each[0]):
+        if kind not in ("secret", "credentials") or not row.value:
+            continue
+        thing = Thing("Secret" if kind == "secret" else "Connection", name)
+        try:
+            await call.check(Permission.WRITE, thing)
+        except Forbidden:
+            passed_over += 1
+            continue
+        fields = (
+            vault.secrets(tenant, [name])
+            if kind == "secret"
+            else json.decode(vault.open_credentials(tenant, name, row.value))
+        )
+        values += [(thing, each) for _, each in leaves(fields) if isinstance(each, str)]
+    return values, passed_over
+
+
+def _found(texts: Sequence[str], values: list[tuple[Thing, str]]) -> Iterator[dict[str, Any]]:
+    joined = "\0".join(texts)
+    for thing, value in values:
+        scheme, _, key = value.partition(" ")  # of a header
+        parts = (value, value.strip(), *([key] if scheme.lower() in ("bearer", "basic", "token") else []))
+        forms = {
+            form for part in parts if len(part) >= PART_CHARS_MIN for form in forms_of(part) if form in joined
+        }
+        longest_first = sorted(forms, key=lambda form: (-len(form), form))
+        for number, text in enumerate(texts) if forms else ():
+            if form := next((each for each in longest_first if each in text), ""):
+                start = text.index(form)
+                yield {
+                    "text": number,
+                    "start": start,
+                    "end": start + len(form),
+                    "kind": thing.kind.lower(),
+                    "name": thing.name,
+                }

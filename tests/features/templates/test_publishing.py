@@ -1,0 +1,298 @@
+"""`templates publish`, as a person gives it: from a workflow that has run to another tenant's."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.identity.master_keys import new_key_text
+from tests.features.templates.catalogue_rig import serving
+from tests.features.templates.test_checking import TOKEN, write
+from tests.features.templates.test_using import Here
+from tests.features.templates.to_be_used import chain, setting
+from tests.node_process import node
+from tests.ssh_keys import Key
+from thaiyyal import SyncClient
+from thaiyyal.client import ApiError
+from workflow.templates.publishing.draft import Draft, next_version
+
+PLAIN = "correct horse battery"  # no pattern takes it for a secret
+
+
+class Desk(Here):
+    """A node, a service with two items, and a key."""
+
+    service: str
+    key: Key
+
+    def token(self, role: str, tenant: str) -> str:
+        return self.says(f"access create {role}-{tenant} --role {role} --tenant {tenant}").split()[0]
+
+    def ran(self, id: str, workflow: Any, **inputs: Any) -> str:
+        self.client.register_workflow(workflow, workflow_id=id)
+        return self.client.run(workflow_id=id, inputs=inputs).id
+
+
+@pytest.fixture(scope="module")
+def desk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Desk]:
+    home = tmp_path_factory.mktemp("publishing")
+    write(home, {"stock/a": b"3", "stock/b": b"4", "master.key": new_key_text(os.urandom(32)).encode()})
+    (home / "master.key").chmod(0o600)
+    with serving(home) as server:
+        options = ("--master-key-file", str(home / "master.key"), "--allow-http", "--allow-localhost")
+        with node(home / "data", *options) as process, process.client() as client:
+            found = Desk(process, client, home)
+            found.service, found.key = server.url, Key(home / "key")
+            client.set_secret("PHRASE", PLAIN)
+            yield found
+
+
+def stock(service: str) -> dict[str, Any]:
+    call = {"workflow_id": "Count", "inputs": {"n": "{{ inputs.items.length }}"}}
+    return {
+        "language": 2,
+        "name": "Look at the stock",
+        "inputs": {"items": {"type": "array"}},
+        "_samples": {"get": "pinned in the editor"},
+        "nodes": [
+            {"id": "each", "type": "for_each", "data": {"items": "{{ inputs.items }}"}},
+            {"id": "get", "type": "http", "data": {"url": service + "/files/stock/{{ item }}"}},
+            setting("none", missing="{{ input.error.code }}"),
+            {"id": "go", "type": "wait_signal", "data": {"name": "go"}},
+            {"id": "count", "type": "sub_workflow", "data": call},
+            setting(
+                "told", to="ann@acme-works.de", twice="{{ input.value.twice }}", by="{{ node.go.payload }}"
+            ),
+        ],
+        "edges": [
+            {"source": "each", "sourceHandle": "item", "target": "get"},
+            {"source": "get", "sourceHandle": "error", "target": "none"},
+            {"source": "each", "sourceHandle": "done", "target": "go"},
+            {"source": "go", "target": "count"},
+            {"source": "count", "target": "told"},
+        ],
+    }
+
+
+def read(path: Path) -> Any:
+    return json.loads(path.read_text())
+
+
+def contents(folder: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def saved(folder: Path, workflow: Any, sample: Any = None) -> str:
+    """The arguments that publish it from files."""
+    write(folder, {"flow.json": json.dumps(workflow).encode(), "one.json": json.dumps(sample or {}).encode()})
+    return (
+        f"templates publish {folder}/flow.json --sample {folder}/one.json --to {folder}/flows --licence MIT"
+    )
+
+
+def test_what_has_run_is_published_signed_added_and_used_by_another_tenant(
+    desk: Desk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def run(client: SyncClient, id: str, items: list[str]) -> Any:
+        started = client.start(workflow_id=id, inputs={"items": items})
+        client.signal(started.id, "go", "bo")
+        return client.get(started.id, wait_s=60)
+
+    desk.client.register_workflow(chain(setting("twice", twice="{{ inputs.n * 2 }}")), workflow_id="Count")
+    desk.client.register_workflow(stock(desk.service), workflow_id="stock")
+    whole, gap = run(desk.client, "stock", ["a"]), run(desk.client, "stock", ["a", "x", "b"])
+    flows = tmp_path / "flows"
+    publish = f"templates publish stock --to {flows} --sign {desk.key.path}"
+    first = f"{publish} --licence MIT --rename get_url=shop --execution {whole.id}"
+    assert "no sample takes the branch get:error" in desk.says(f"{first} --yes", 1)
+    shown = desk.says(f"{first} --execution gap={gap.id}", 1)
+    assert 'results.go = "bo"' in shown
+    assert "give --yes" in shown
+    assert not flows.exists()
+
+    desk.says(f"{first} --execution gap={gap.id} --yes")
+    sample = read(flows / "stock/samples/gap.json")
+    assert len(sample["results"]["get"]) == 3
+    assert sample["results"]["get"][1]["$error"]["code"] == "http_status"
+    assert sample["expect"] == {"to": "told-to@example.com", "twice": 6, "by": "bo"}
+    assert read(flows / "count/samples/completed.json")["expect"] == {"twice": 2}
+    assert not any(
+        word in text for text in contents(flows).values() for word in (b"127.0", b"acme", b"pinned")
+    )
+    desk.says(f"templates check {flows}")
+
+    token = desk.token("admin", "shop")
+    with monkeypatch.context() as patched, SyncClient(desk.process.address, token=token) as theirs:
+        patched.setenv("THAIYYAL_API_TOKEN", token)
+        desk.says(f"catalogues add team {flows} --key {desk.key.public_path}")
+        desk.says(f"templates use team/stock --id ours -p shop={desk.service} -p told_to=cy@example.org")
+        assert run(theirs, "ours", ["b", "a"]).final_output == {
+            "to": "cy@example.org",
+            "twice": 4,
+            "by": "bo",
+        }
+        with pytest.raises(ApiError) as refusal:
+            theirs.templates.sample_from(gap.id)
+        assert refusal.value.status == 404
+        assert theirs.templates.find_secrets([PLAIN])["found"] == []
+
+    about = read(flows / "stock/template.json")
+    about["parameters"]["shop"]["title"] = "Your shop"
+    write(flows, {"stock/README.md": b"# Mine\n", "stock/template.json": json.dumps(about).encode()})
+    before = contents(flows)
+    desk.change("stock", "told", copy="ann@acme-works.de")
+    desk.says(publish)
+    changed = {str(path.relative_to(flows)) for path, text in contents(flows).items() if before[path] != text}
+    assert changed == {"catalogue.json", "catalogue.json.sig", "stock/template.json", "stock/workflow.json"}
+    about["parameters"]["told_to"]["at"] = ["told.values.to", "told.values.copy"]
+    assert read(flows / "stock/template.json") == about | {"version": "1.1.0"}
+    desk.says(f"templates check {flows}")
+
+
+@pytest.mark.parametrize(
+    ("value", "what"),
+    [
+        (TOKEN, "looks like a secret"),
+        (f"say {PLAIN}!", "the value of the secret PHRASE"),
+        (base64.b64encode(f"ann:{PLAIN}".encode()).decode(), "the value of the secret PHRASE"),
+        ("ask 10.4.0.7 first", "a private address"),
+        ("ask ann@acme-works.de first", "a person's mail address"),
+    ],
+)
+def test_a_secret_an_inner_address_or_a_mail_address_is_refused_with_its_place(
+    desk: Desk, tmp_path: Path, value: str, what: str
+) -> None:
+    said = desk.says(saved(tmp_path, chain(setting("note", text=value))) + " --vault", 1)
+    assert f"flows/flow/workflow.json:9: note.values.text: {what}" in said
+    assert value not in said
+    assert not (tmp_path / "flows").exists()
+
+
+def test_a_value_of_an_execution_is_refused_until_another_is_put_in_its_place(
+    desk: Desk, tmp_path: Path
+) -> None:
+    id = desk.ran("greet", chain(setting("hi", to="{{ inputs.to }}")), to="ann@acme-works.de", word=PLAIN)
+    publish = f"templates publish greet --to {tmp_path} --licence MIT --execution {id} --yes"
+    said = desk.says(publish, 1)
+    assert "inputs.to: a person's mail address" in said
+    assert "inputs.word: the value of the secret PHRASE" in said
+    assert PLAIN not in said
+    desk.says(f"{publish} --set inputs.word=hello --replace acme-works.de example.com")
+    assert read(tmp_path / "greet/samples/completed.json")["expect"] == {"to": "ann@example.com"}
+
+
+def test_an_answer_a_failure_and_a_schedule_come_along(desk: Desk, tmp_path: Path) -> None:
+    workflow = chain(
+        {"id": "ok", "type": "approval", "data": {"title": "Pay?"}},
+        {"id": "no", "type": "fail", "data": {"code": "refused", "message": "not now"}},
+    )
+    workflow["edges"][0]["sourceHandle"] = "rejected"
+    desk.client.register_workflow(workflow, workflow_id="ask")
+    desk.client.schedules.put(
+        "ask", {"workflow": "ask", "when": {"cron": "0 3 2 1 *"}, "inputs": {"to": "a@acme.de"}}
+    )
+    id = desk.client.start(workflow_id="ask").id
+    desk.client.signal(id, "approval:ok", {"approved": False, "comment": "later"})
+    assert desk.client.get(id, wait_s=60).status == "failed"
+    desk.says(f"templates publish ask --to {tmp_path} --licence MIT --execution {id} --schedule ask --yes")
+    sample, about = read(tmp_path / "ask/samples/failed.json"), read(tmp_path / "ask/template.json")
+    assert (sample["results"]["ok"]["comment"], sample["expect_error"]) == (
+        "later",
+        {"code": "refused", "node": "no"},
+    )
+    assert (about["parameters"]["to"]["at"], about["schedule"]["inputs"]) == (
+        "schedule.inputs.to",
+        {"to": "to@example.com"},
+    )
+
+
+def test_marked_values_stay_out_even_for_who_may_see_them(desk: Desk, tmp_path: Path) -> None:
+    workflow = chain(setting("pay", to="{{ inputs.iban }}"))
+    unmarked = desk.ran("pay", workflow, iban="DE-7788", n=1)
+    marked = desk.ran("pay", workflow | {"inputs": {"iban": {"class": "payment"}}}, iban="DE-7788", n=2)
+    assert desk.client.get(marked).final_output == {"to": "DE-7788"}
+    assert "7788" not in repr(desk.client.templates.sample_from(marked))
+    publish = (
+        f"templates publish pay --to {tmp_path} --licence MIT --execution {marked} --execution old={unmarked}"
+    )
+    said = desk.says(f"{publish} --yes", 1)
+    assert "--set completed:inputs.iban=VALUE   for [payment]" in said
+    assert "--set old:inputs.iban=VALUE" in said
+    said += desk.says(f"{publish} --yes --set inputs.iban=XX-1")
+    assert "7788" not in said + repr(contents(tmp_path).values())
+
+
+def test_the_vault_confirms_only_whole_values_and_only_to_who_may_set_them(desk: Desk) -> None:
+    fields = {"base_url": "https://example.com", "token": "staple and more"}
+    desk.client.connections.set("crm", fields, type="http")
+    found = desk.client.templates.find_secrets([PLAIN[:-1], f"a {PLAIN}", "staple and more"])["found"]
+    assert sorted((each["text"], each["name"]) for each in found) == [(1, "PHRASE"), (2, "crm")]
+    with SyncClient(desk.process.address, token=desk.token("operator", "default")) as client:
+        with pytest.raises(ApiError) as refusal:
+            client.templates.find_secrets([PLAIN])
+        assert refusal.value.status == 403
+
+
+def test_a_rule_that_keeps_somebody_from_a_secret_keeps_them_from_guessing_it(desk: Desk) -> None:
+    rule = (
+        '@id("not-that") forbid (principal, action == Action::"workflows:write", resource == Secret::"KEPT");'
+    )
+    with SyncClient(desk.process.address, token=desk.token("admin", "ruled")) as client:
+        client.set_secret("KEPT", PLAIN)
+        client.set_secret("OPEN", "another phrase")
+        client.access.put_rules(rule)
+        answer = client.templates.find_secrets([PLAIN, "another phrase"])
+    assert ([each["name"] for each in answer["found"]], answer["passed_over"]) == (["OPEN"], 1)
+
+
+def test_at_a_terminal_a_person_renames_declines_and_agrees(desk: Desk, tmp_path: Path) -> None:
+    fields = {"connection": "prod-eu", "bucket": "acme-books", "key": "2026/ledger.csv"}
+    publish = saved(tmp_path, chain({"id": "get", "type": "s3.get", "data": fields}), {"results": {"get": 1}})
+    desk.talks(publish, ("[s3]", "storage"), ("[bucket]", "-"), ("[file]", ""), ("Write this", "y"))
+    assert read(tmp_path / "flows/flow/workflow.json")["nodes"][0]["data"] == fields | {
+        "connection": "storage",
+        "key": "file.csv",
+    }
+    desk.says(publish)
+    assert list(read(tmp_path / "flows/flow/template.json")["parameters"]) == ["storage", "file"]
+
+
+def test_the_folder_is_as_it_was_when_signing_fails(desk: Desk, tmp_path: Path) -> None:
+    publish = saved(tmp_path, chain(setting("note", text="Acme 10.2.0.1")))
+    publish += f" --allow 10.2.0.1 {shlex.quote('a version')}"
+    assert "allowed: a private address (a version)" in desk.says(publish)
+    before = contents(tmp_path)
+    desk.says(f"{publish} --name other --sign {tmp_path}/one.json", 1)
+    desk.says(f"{publish} --sign {tmp_path}/one.json", 1)
+    assert contents(tmp_path) == before
+    assert not (tmp_path / "flows/other").exists()
+
+
+def test_one_value_is_one_parameter_and_code_is_none() -> None:
+    steps = [
+        {"id": "a", "type": "postgres.query", "data": {"connection": "live", "sql": "https://x.corp"}},
+        {"id": "b", "type": "postgres.query", "data": {"connection": "live"}, "policy": {"queue": "dmz"}},
+        {"id": "c", "type": "kafka.send", "data": {"connection": "live", "topic": "orders"}},
+        {"id": "d", "type": "mail.send", "data": {"to": ["Ann <a@acme.de>", "b@acme.de"], "text": "{{ 1 }}"}},
+    ]
+    schedule = {"when": {"kafka.messages": {"connection": "live", "topic": "carts"}}}
+    draft = Draft(
+        "flow", chain(*steps) | {"_template": {}, "packages": {"thaiyyal-kafka": "1"}}, {}, schedule
+    )
+    assert [(each.kind, each.at) for each in draft.proposals] == [
+        ("connection", ["a.connection", "b.connection"]),
+        ("queue", ["b.policy.queue"]),
+        ("connection", ["c.connection", "schedule.when.kafka.messages.connection"]),
+        ("queue", ["c.topic"]),
+        ("mail", ["d.to"]),
+        ("queue", ["schedule.when.kafka.messages.topic"]),
+    ]
+    assert not draft.workflow.keys() & {"_template", "packages"}
+    assert [*map(next_version, ("1.9.3", "2026-09", "first"))] == ["1.10.0", "2026-10", "first.1"]
