@@ -24,8 +24,8 @@ ACCESS_KEY, SECRET_KEY = "AKIATEST", "secret/+key"
 
 
 @contextmanager
-def s3_store(directory: Path) -> Iterator[str]:
-    """Its address. Only who signs with the keys above may do anything there."""
+def s3_store(directory: Path, *, volumes_max: int = 4) -> Iterator[str]:
+    """Its address. Only who signs with the keys above may do anything there. Each bucket takes up to 7 volumes."""
     assert WEED is not None
     directory.mkdir()
     who = {"name": "test", "credentials": [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}]}
@@ -37,7 +37,7 @@ def s3_store(directory: Path) -> Iterator[str]:
     ]
     options += ["-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-filer", "-s3", "-s3.config=who.json"]
     options += ["-s3.port.iceberg=0", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]
-    options += ["-volume.max=4", "-volume.minFreeSpace=1MiB", "-master.volumeSizeLimitMB=16"]
+    options += [f"-volume.max={volumes_max}", "-volume.minFreeSpace=1MiB", "-master.volumeSizeLimitMB=16"]
     with (directory / "log").open("wb") as log:
         process = subprocess.Popen([WEED, "server", *options], cwd=directory, stdout=log, stderr=log)
     try:

@@ -7,11 +7,16 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from email.message import EmailMessage
+from functools import cache
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
 
 import psycopg
+from botocore.config import Config
+from botocore.session import Session
+from imapclient import IMAPClient
 
 from node.identity.master_keys import new_key_text
 from tests.built_in import built_in
@@ -71,6 +76,18 @@ def running_rig(folder: Path, names: list[str]) -> Iterator[Rig]:
         ):
             rig.add(package for name in names for package in _needs(name).packages)
             yield rig
+
+
+@cache
+def _s3_client(address: str) -> Any:
+    return Session().create_client(
+        "s3",
+        "us-east-1",
+        endpoint_url=address,
+        aws_access_key_id=ACCESS_KEY,
+        aws_secret_access_key=SECRET_KEY,
+        config=Config(proxies={}, request_checksum_calculation="when_required"),
+    )
 
 
 def _needs(name: str) -> Needs:
@@ -151,12 +168,20 @@ class Used:
 
     def outputs(self, count: int) -> list[Any]:
         """Of all its executions, oldest first, once there are so many."""
-        eventually(lambda: len(self._executions()) >= count, timeout_s=WAIT_S, what=f"{count} executions")
-        return [self._output(each) for each in self._executions()]
+        eventually(lambda: len(self.executions()) >= count, timeout_s=WAIT_S, what=f"{count} executions")
+        return [self._output(each) for each in self.executions()]
 
     def sql(self, statement: str, *values: Any, on: str = "database") -> list[tuple[Any, ...]]:
         """At the database of the parameter `on`."""
-        return self._sql(self._connections[on], statement, *values)
+        return self.sql_at(self._connections[on], statement, *values)
+
+    def executions(self) -> list[str]:
+        return [each.id for each in reversed(self.client.list(workflow=self.name, limit=200).executions)]
+
+    def sql_at(self, database: str, statement: str, *values: Any) -> list[tuple[Any, ...]]:
+        with psycopg.connect(**self._login(database), autocommit=True) as session:
+            cursor = session.execute(statement, values or None)
+            return cursor.fetchall() if cursor.description else []
 
     def mails(self, subject: str) -> list[dict[str, Any]]:
         """Those at Mailpit with this in their subject, oldest first; `Files` has their attachments by name."""
@@ -168,6 +193,54 @@ class Used:
             mail["Files"] = {name: post.get(f"message/{mail['ID']}/part/{id}") for name, id in parts.items()}
         return found
 
+    def posts(self, word: str) -> list[str]:
+        """The texts with this word that the stand-in for Slack has got, oldest first."""
+        sections = [body["blocks"][0]["elements"][0] for body in self.services.bodies("chat")]
+        texts = ["".join(part.get("text", "") for part in each["elements"]) for each in sections]
+        return [text for text in texts if word in text]
+
+    def deliver(
+        self, folder: str, subject: str, text: str = "Hello.", files: Iterable[tuple[str, bytes]] = ()
+    ) -> str:
+        """A mail arrives at Dovecot. Its id."""
+        mail = EmailMessage()
+        mail["From"], mail["To"], mail["Subject"] = "ann@example.org", "office@example.com", subject
+        mail.set_content(text)
+        for name, content in files:
+            mail.add_attachment(content, "application", "octet-stream", filename=name)
+        with self.mailbox(folder) as mailbox:
+            mailbox.append(folder, mail.as_bytes())
+            return f"{folder}:{mailbox.select_folder(folder)[b'UIDVALIDITY']}:{max(mailbox.search())}"
+
+    @contextmanager
+    def mailbox(self, folder: str) -> Iterator[IMAPClient]:
+        """With this folder open, which is made if it is missing."""
+        server = self.servers["imap"]
+        with IMAPClient("127.0.0.1", server.plain_port, ssl=False) as mailbox:
+            mailbox.plain_login(server.fields["user"], server.fields["password"])
+            if not mailbox.folder_exists(folder):
+                mailbox.create_folder(folder)
+            mailbox.select_folder(folder)
+            yield mailbox
+
+    def store(self, objects: Mapping[str, bytes]) -> None:
+        """Into the bucket of the parameter `bucket`."""
+        for key, content in objects.items():
+            _s3_client(self.servers["s3"]).put_object(
+                Bucket=self._connections["bucket"], Key=key, Body=content
+            )
+
+    def objects(self) -> dict[str, bytes]:
+        """All of that bucket."""
+        bucket, name = _s3_client(self.servers["s3"]), self._connections["bucket"]
+        keys = [each["Key"] for each in bucket.list_objects_v2(Bucket=name).get("Contents", ())]
+        return {key: bucket.get_object(Bucket=name, Key=key)["Body"].read() for key in keys}
+
+    @property
+    def login(self) -> str:
+        """Of the test, as `approvers` names it."""
+        return self.client.access.whoami()["subject"]
+
     def close(self) -> None:
         """Also sets up a schedule that no run has: the node has to take it."""
         if self._schedule and not self._is_followed:
@@ -178,7 +251,7 @@ class Used:
     def wrong_samples(self) -> list[str]:
         """For each result in a sample, the step has to have given one of its shape."""
         ended: dict[str, list[tuple[str, Any]]] = {}
-        for execution_id in self._executions():
+        for execution_id in self.executions():
             for event in self.client.history(execution_id):
                 if event.type == "step_completed":
                     ended.setdefault(event.step, []).append((execution_id, event))
@@ -208,18 +281,10 @@ class Used:
                         )
         return wrong
 
-    def _executions(self) -> list[str]:
-        return [each.id for each in reversed(self.client.list(workflow=self.name, limit=200).executions)]
-
     def _output(self, execution_id: str) -> Any:
         execution = self.end(execution_id)
         assert execution.error is None
         return execution.final_output
-
-    def _sql(self, database: str, statement: str, *values: Any) -> list[tuple[Any, ...]]:
-        with psycopg.connect(**self._login(database), autocommit=True) as session:
-            cursor = session.execute(statement, values or None)
-            return cursor.fetchall() if cursor.description else []
 
     def _login(self, database: str) -> dict[str, Any]:
         server = self.servers["postgres"]
@@ -236,11 +301,12 @@ class Used:
             case "http":
                 return {"base_url": f"{self.services.address}/{in_the_file}"}
             case "slack" | "teams":
+                self.services.routes["POST", in_the_file] = lambda _: (200, "ok")
                 return {"url": f"{self.services.address}/{in_the_file}"}
             case "postgres":
-                if not self._sql("postgres", "select 1 from pg_database where datname = %s", name):
-                    self._sql("postgres", f'create database "{name}"')
-                    self._sql(name, "".join(_SQL.findall(self.template.readme)))
+                if not self.sql_at("postgres", "select 1 from pg_database where datname = %s", name):
+                    self.sql_at("postgres", f'create database "{name}"')
+                    self.sql_at(name, "".join(_SQL.findall(self.template.readme)))
                 login = self._login(name)
                 return {"database": login.pop("dbname"), **login, "tls": "off"}
             case "s3":

@@ -78,7 +78,7 @@ KINDS = {  # by the type of the connection
     "rabbitmq": Kind(not rabbitmq.MISSING, lambda _: rabbitmq.RabbitServer()),
     "mqtt": Kind(not mqtt.MISSING, lambda _: mqtt.Mosquitto()),
     "redis": Kind(VALKEY, lambda _: Valkey()),
-    "s3": Kind(WEED, lambda folder: s3_store(folder / "s3")),
+    "s3": Kind(WEED, lambda folder: s3_store(folder / "s3", volumes_max=100)),
     "llm": Kind(LLAMA, lambda _: llama()),
 }
 

@@ -106,6 +106,12 @@ def test_its_addresses_are_those_for_examples(name: str) -> None:
         ("two-way sync", "contact-sync"),
         ("refund", "payment"),
         ("new employee", "onboarding"),
+        ("attachments s3", "mail-attachments"),
+        ("overdue reminder", "unpaid-bills"),
+        ("gdpr", "deletion-request"),
+        ("uptime", "website-watch"),
+        ("rollback", "deploy"),
+        ("classify mail", "mail-sorting"),
     ],
 )
 def test_the_words_of_a_task_find_its_template_first(query: str, name: str) -> None:

@@ -1,0 +1,80 @@
+"""The templates with a language model.
+
+That of llama.cpp has random weights: it shows that the requests are taken, and nothing of how good an answer is. Where
+an answer decides the way, a stand-in gives it.
+"""
+
+from __future__ import annotations
+
+import json
+
+from tests.packages.templates.runs import of
+
+FOLDERS = {"Orders": "orders", "Support": "complaints"}
+
+
+def subjects(used, folder):
+    with used.mailbox(folder) as mailbox:
+        return [
+            each[b"ENVELOPE"].subject.decode()
+            for each in mailbox.fetch(mailbox.search(), "ENVELOPE").values()
+        ]
+
+
+@of("mail-sorting")
+def llama_cpp_takes_the_schema_and_the_mail_is_moved_once(used):
+    used.use(folder="Post", folders=FOLDERS)
+    first = used.deliver("Post", "First")
+    used.follow(
+        when={"mail.received": {"connection": f"{used.name}-mailbox", "folder": "Post"}, "begin": "earliest"}
+    )
+    (output,) = used.outputs(1)
+    assert output.get("why") in (None, "not sure")
+    assert (subjects(used, "Post"), subjects(used, output["folder"])) == ([], ["First"])
+    assert used.run(mail={"id": first, "subject": "First", "text": "Hello.", "problems": []}) == {
+        "status": "gone"
+    }
+
+
+@of("mail-sorting")
+def a_model_that_obeys_the_mail_reaches_no_other_folder(used):
+    def obey(body):
+        said = json.loads(body["messages"][-1]["content"])["text"]
+        return 200, {
+            "choices": [{"message": {"content": said}, "finish_reason": "stop"}],
+            "model": "obedient",
+        }
+
+    used.services.routes["POST", "model/chat/completions"] = obey
+    fields = {"url": f"{used.services.address}/model", "model": "obedient", "token": "of-the-test"}
+    used.client.connections.set(f"{used.name}-model", fields, type="llm")
+    for folder, sure in [("Orders", True), ("Support", False), ("Trash", True)]:
+        used.deliver("Post", f"To {folder}", json.dumps({"folder": folder, "sure": sure}))
+    used.outputs(5)
+    assert "To Orders" in subjects(used, "Orders")
+    assert {"To Support", "To Trash"} <= set(subjects(used, "To sort"))
+    assert (subjects(used, "Post"), subjects(used, "Trash")) == ([], [])
+    for body in used.services.bodies("model/chat/completions"):
+        assert "To " not in body["messages"][0]["content"]
+
+
+@of("summarise-documents")
+def only_new_and_changed_documents_are_summarised(used):
+    used.use(part_chars=100, max_tokens=8)
+    documents = {"long.md": b"word " * 50, "sub/short.txt": "ร้านปิด".encode(), "empty.txt": b""}
+    documents |= {"latin.txt": "für".encode("latin-1"), "huge.txt": b"a" * 2501, "scan.pdf": b"%PDF"}
+    used.store({f"documents/{name}": content for name, content in documents.items()})
+    assert used.run() == {"summarised": 2, "passed_over": 3, "left": 0}
+    written = {
+        key.removeprefix("summaries/").rsplit(".", 2)[0]: content.decode()
+        for key, content in used.objects().items()
+        if key.startswith("summaries/")
+    }
+    assert sorted(written) == ["empty.txt", "huge.txt", "latin.txt", "long.md", "sub/short.txt"]
+    head, summary = written["long.md"].split("\n\n", 1)
+    assert head == "Written by a language model (tiny) from documents/long.md. An answer was cut off."
+    assert summary.strip()
+    assert written["latin.txt"].startswith("No summary: ")
+    assert used.run() == {"summarised": 0, "passed_over": 0, "left": 0}
+    used.store({"documents/sub/short.txt": b"The shop is open."})
+    assert used.run() == {"summarised": 1, "passed_over": 0, "left": 0}
