@@ -31,6 +31,37 @@ def having(workflow: dict[str, Any] | None = None, **parameters: Any) -> Templat
     return template_of(folder | {"workflow.json": workflow or folder["workflow.json"]})
 
 
+@pytest.mark.parametrize("at", ["when", "when.postgres.rows", "when.postgres.rows.where", "concurrency"])
+def test_what_has_code_or_a_key_of_a_schedule_in_it_is_run(at: str) -> None:
+    folder = greeting()
+    schedule = {"when": {"postgres.rows": {"where": "true"}}, "concurrency": {"max": 1}}
+    folder["template.json"] |= {"schedule": schedule, "parameters": {"x": {"at": f"schedule.{at}"}}}
+    with pytest.raises(TemplateInvalid, match="is run"):
+        parameters_of(template_of(folder))
+
+
+@pytest.mark.timeout(60)
+def test_as_many_places_as_may_be_are_found_among_many_steps_and_keys() -> None:
+    steps = [{"id": f"s{number}"} for number in range(10_000)]
+    workflow = {"nodes": [*steps, setting("a.b", **{f"k.{number}": 0 for number in range(10_000)})]}
+    places = [f"a.b.values.k.{number}" for number in range(10_000)]
+    template = having(workflow, **{f"p{each}": {"at": places[each::100]} for each in range(100)})
+    assert list(values_of(filled(template, {"p99": 1}).workflow, "a.b").values()) == ([0] * 99 + [1]) * 100
+
+
+@pytest.mark.parametrize(
+    "schema",
+    [
+        {"pattern": "a{99999999999999}"},
+        {"$ref": "#/title", "title": "x"},
+        {"$ref": "#/x", "x": {"type": "y"}},
+    ],
+)
+def test_a_schema_that_breaks_its_validator_is_named_as_the_cause(schema: dict[str, Any]) -> None:
+    with pytest.raises(AnswersInvalid, match="x: its schema is no JSON Schema"):
+        checked(parameters_of(having(x={"at": "inputs.who", **schema})), {"x": "a"})
+
+
 def test_an_answer_goes_to_all_its_places_and_the_template_stays_as_it_is() -> None:
     template = having(x={"at": ["words.values.word", "inputs.who", "schedule.when.cron"]})
     workflow, schedule = filled(template, {"x": "new"})
@@ -54,6 +85,8 @@ def test_an_answer_with_braces_stays_text(at: str, answer: str) -> None:
         ({"type": "condition", "data": {"condition": "input > 5"}}, "s.condition"),
         ({"type": "switch", "data": {"cases": [{"when": "true"}]}}, "s.cases.0.when"),
         ({"type": "switch", "data": {"cases": [{"when": "true"}]}}, "s.cases"),
+        ({"type": "ssh.run", "data": {}, "policy": {"concurrency": {"max": 1}}}, "s.policy.concurrency"),
+        ({"type": "ssh.run", "data": {}, "policy": {"rate": {"key": "input"}}}, "s.policy.rate.key"),
         ({"type": "ssh.run", "data": {"command": "df"}}, "s.command"),
         ({"type": "task", "data": {"step": "postgres.query", "args": {"sql": "select 1"}}}, "s.args.sql"),
     ],
@@ -70,6 +103,8 @@ def test_a_place_that_is_run_takes_an_answer_only_where_the_template_says_so(ste
     ("parameter", "says"),
     [
         ({"at": "words.values.nothing"}, "nothing stands at"),
+        ({"at": ["words.values.word", "words.values"]}, "overlaps"),
+        ({"at": "words" + ".values" * 40}, "levels deep"),
         ({"at": []}, "`at` must be"),
         ({"at": ["words.values", "words.values.word"]}, "overlaps"),
         ({"at": "inputs.who", "default": "x"}, "take `default` out"),
