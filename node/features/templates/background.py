@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, Self
@@ -68,14 +69,19 @@ class Keeping(Part):
                     await self.renewing.look_at(due)
 
     def _due(self) -> Listed | None:
-        """The one that has waited longest."""
         leader = self.node.coordinator
         if leader is None or not leader.is_leading:
             return None
-        now = leader.cluster_clock.now()
-        due = [
-            Listed(*key, row)
-            for key, row in CATALOGUES.of(leader.state).items()
-            if row.source.kind != "folder" and row.checked_at + row.source.every_s <= now
-        ]
-        return min(due, key=lambda each: each.row.checked_at, default=None)
+        rows = [Listed(*key, row) for key, row in CATALOGUES.of(leader.state).items()]
+        due = in_turn(rows, leader.cluster_clock.now())
+        return next((each for each in due if not self.renewing.is_busy_for(each.owner)), None)
+
+
+def in_turn(rows: Sequence[Listed], now: float) -> list[Listed]:
+    """Those whose time has come. Owners take turns, however many slow ones each has; of one, the longest wait first."""
+    fetched = sorted(
+        (each for each in rows if each.row.source.kind != "folder"), key=lambda each: each.row.checked_at
+    )
+    served_at = {each.owner: each.row.checked_at for each in fetched}
+    due = [each for each in fetched if each.row.checked_at + each.row.source.every_s <= now]
+    return sorted(due, key=lambda each: served_at[each.owner])

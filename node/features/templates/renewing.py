@@ -43,9 +43,10 @@ log = logging.getLogger(__name__)
 fetch_s_max: Final = 600.0
 """For fetching and checking one catalogue."""
 fetches_max: Final = 2
-"""At once on one node."""
+"""At once on one node, and one of each owner: a server that drips keeps only the tenant waiting that has named it."""
 waiting_max: Final = 8
 """That run or wait; one more is refused."""
+waiting_of_owner_max: Final = 4
 REFUSED: Final = "catalogue_refused"
 _PROBLEM_CHARS_MAX: Final = 1000
 
@@ -58,7 +59,12 @@ class Renewing:
     def __init__(self, node: Around) -> None:
         self._node = node
         self._turns = asyncio.Semaphore(fetches_max)
-        self._waiting = 0
+        self._waiting: list[str] = []  # their owners
+        self._own_turns: dict[str, asyncio.Lock] = {}
+
+    def is_busy_for(self, owner: str) -> bool:
+        """Would another fetch wait for one of theirs?"""
+        return owner in self._waiting
 
     async def add(self, owner: str, name: str, source: Source, parts: Sequence[str], *, by: str) -> None:
         """A source of the kind `http` is tried as Git first. Raises RequestInvalid, Conflict, Overloaded and what the
@@ -66,7 +72,7 @@ class Renewing:
         if why := await self._node.ask(WhyNoRoom(owner, name)):
             raise Conflict(why)
         try:
-            async with self._turn():
+            async with self._turn(owner):
                 found = await self._fetch(owner, name, source, None, parts, source.tenant, is_brief=False)
         except CatalogueRefused as error:
             raise RequestInvalid(f"the catalogue {name} is not added: {error}", code=REFUSED) from None
@@ -76,7 +82,7 @@ class Renewing:
 
     async def refresh(self, listed: Listed, parts: Sequence[str], *, sender: str) -> None:
         """Every file is read. Raises as `add`; the catalogue then says why."""
-        async with self._turn():
+        async with self._turn(listed.owner):
             problem, _ = await self._renew(listed, parts, sender, is_brief=False)
         if problem:
             text = f"nothing is taken, and the catalogue {listed.name} stays as it was: {problem}"
@@ -85,7 +91,7 @@ class Renewing:
     async def look_at(self, listed: Listed) -> None:
         """Its time has come. Raises ThaiyyalError, unless its row has been told."""
         is_brief = not listed.row.problem and time.time() < listed.row.taken.edition.expires_at
-        async with self._turn():
+        async with self._turn(listed.owner):
             problem, is_new = await self._renew(listed, (), listed.owner, is_brief=is_brief)
         if is_new or problem not in ("", listed.row.problem):
             me = Caller(f"node:{self._node.node_id}", listed.owner, "", "node")
@@ -114,16 +120,21 @@ class Renewing:
         return problem[:_PROBLEM_CHARS_MAX], False
 
     @contextlib.asynccontextmanager
-    async def _turn(self) -> AsyncIterator[None]:
-        if self._waiting >= waiting_max:
+    async def _turn(self, owner: str) -> AsyncIterator[None]:
+        if self._waiting.count(owner) >= waiting_of_owner_max:
+            text = f"{waiting_of_owner_max} catalogues of yours wait to be fetched by this node"
+            raise Overloaded(text, limit="waiting_of_owner_max", retry_after_s=5.0)
+        if len(self._waiting) >= waiting_max:
             text = f"{waiting_max} catalogues wait to be fetched by this node"
             raise Overloaded(text, limit="waiting_max", retry_after_s=5.0)
-        self._waiting += 1
+        self._waiting.append(owner)
         try:
-            async with self._turns:
+            async with self._own_turns.setdefault(owner, asyncio.Lock()), self._turns:
                 yield
         finally:
-            self._waiting -= 1
+            self._waiting.remove(owner)
+            if owner not in self._waiting:
+                del self._own_turns[owner]
 
     async def _fetch(
         self,

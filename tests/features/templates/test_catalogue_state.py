@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from node.coordinator.run import commands as c
 from node.coordinator.state.audit_records import CLUSTER
 from node.coordinator.state.effects import Refused
 from node.coordinator.state.payloads import PAYLOADS
 from node.features import schema
+from node.features.templates.background import in_turn
+from node.features.templates.questions import Listed
 from node.features.templates.state import (
     CATALOGUES,
     AddCatalogue,
@@ -97,3 +101,12 @@ def test_a_name_means_one_catalogue_to_each_tenant_and_each_has_fifty():
     assert not any(add(machine, "shop", f"c{number}") for number in range(catalogues_max - 1))
     assert "catalogues_max" in add(machine, "shop", "one-more")
     assert not add(machine, "bank", "one-more")
+
+
+def test_owners_take_turns_at_the_looks_of_the_leader():
+    source, taken = replace(SOURCE, kind="git", every_s=60), stored(Machine(), 1)
+    looks = [("slow", "a", 1), ("slow", "b", 2), ("slow", "c", 990), ("shop", "d", 500), ("bank", "e", 999)]
+    rows = [
+        Listed(owner, name, Catalogue(source, taken, "r", "me", checked_at=at)) for owner, name, at in looks
+    ]
+    assert [each.name for each in in_turn(rows, 1000)] == ["d", "a", "b"]

@@ -5,9 +5,12 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import socket
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 from typing import Any
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
@@ -222,6 +225,29 @@ def test_the_rules_of_a_tenant_say_where_its_catalogues_come_from(
         with pytest.raises(ApiError, match="templates:catalogues/no may not connect"):
             client.catalogues.add("no", **given)
         assert client.catalogues.add("yes", **given).templates == 2
+
+
+def test_a_server_that_never_answers_keeps_only_its_own_tenant_waiting(served: NodeProcess, keeper: Keeper):
+    def add(name: str) -> str:
+        given = {"name": name, "source": f"http://{place}/", "key": keeper.key.public, "connection": "web"}
+        request = Request(f"{served.address}/v1/catalogues", json.dumps(given).encode(), as_slow)
+        with pytest.raises(HTTPError) as refusal:
+            urlopen(request, timeout=120)
+        with refusal.value:
+            return str(json.load(refusal.value)["code"])
+
+    with ThreadPoolExecutor(5) as pool, socket.create_server(("127.0.0.1", 0)) as mute:
+        place = f"127.0.0.1:{mute.getsockname()[1]}"
+        with SyncClient(served.address, tenant="slow") as client:
+            client.connections.set("web", {"base_url": f"http://{place}"}, type="http")
+            client.connections.allow("web", place)
+        as_slow = {"Authorization": f"Bearer {token_of(served, 'slow')}", "Content-Type": "application/json"}
+        calls = [pool.submit(add, name) for name in "abcde"]
+        assert next(as_completed(calls)).result() == "overloaded"
+        with SyncClient(served.address, tenant="quick") as client:
+            assert client.catalogues.add("own", "flows", files=files_of("mango")).templates == 1
+        assert sum(each.done() for each in calls) == 1
+    assert {each.result() for each in calls} == {"overloaded", "catalogue_refused"}
 
 
 @in_the_soak
