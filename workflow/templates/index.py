@@ -9,7 +9,7 @@ import hashlib
 import re
 import unicodedata
 from collections.abc import Collection, Mapping
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Annotated, Final
 
 import msgspec
@@ -39,6 +39,7 @@ wheels_bytes_max: Final = 256 * _MIB
 wheels_max: Final = 500
 path_chars_max: Final = 255
 
+_LATEST: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)  # that RFC 3339 can say in UTC
 _NO_PART: Final = re.compile(r"^$|^\.|[\\:]")
 
 
@@ -79,7 +80,7 @@ def written(index: Index) -> bytes:
 
 def edition_of(files: Mapping[str, str], index: Index | None = None) -> Edition:
     """`files`: the SHA-256 of each."""
-    head = (index.name, index.number, index.expires.timestamp()) if index else ("", 0, 0.0)
+    head = (index.name, index.number, min(index.expires, _LATEST).timestamp()) if index else ("", 0, 0.0)
     return Edition(*head, hashlib.sha256(msgspec.json.encode([head, sorted(files.items())])).hexdigest())
 
 

@@ -266,3 +266,8 @@ def test_a_login_is_sent_to_the_source_and_not_to_where_that_redirects(rig: Rig,
             address = f"{rig.server.url}/moved/{path}/flows"
             assert rig.fetch(way, address=address, headers={"authorization": rig.server.login}).kind == way
         assert {login for _, login in other.asked} == {""}
+
+
+def test_an_expiry_beyond_the_last_year_is_the_end_of_that(rig: Rig):
+    rig.sign_index(expires="9999-12-31T23:59:59-23:00")
+    assert time.gmtime(rig.fetch("folder").edition.expires_at).tm_year == 9999
