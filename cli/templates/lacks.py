@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 
 import click
@@ -11,9 +12,10 @@ import click
 from cli.output import note, one_line
 from cli.questions import ask
 from cli.templates.connections import make_connection
-from cli.templates.packages import add_packages, admin_line, may_add
+from cli.templates.packages import add_packages, admin_line, may_add, with_source
 from cli.templates.showing import short_name
 from thaiyyal import Client
+from thaiyyal.client import ApiError
 from thaiyyal.templates import Answer
 
 
@@ -27,7 +29,8 @@ def mend_packages(
     if not (add or asks) or not may_add(addresses):
         return False
     if not add:
-        note(one_line(f"It needs {', '.join(names)}: code that runs on every node, and sees connections."))
+        sources = ", ".join(with_source(template, each) for each in names)
+        note(one_line(f"It needs {sources}: code that runs on every node, and sees connections."))
         if not click.confirm(
             f"Add {'it' if len(names) == 1 else 'them'}?", template["catalogue"] == "built-in", err=True
         ):
@@ -37,27 +40,45 @@ def mend_packages(
 
 
 def mend_by_asking(addresses: list[str], lacks: Sequence[Answer]) -> None:
-    """Connections and secrets."""
+    """Connections and secrets. One that is refused goes on lacking, and the answers so far are not lost."""
     wanted = [each for each in lacks if each["kind"] == "connection"]
     had = {each.name for each in ask(addresses, lambda client: client.connections.list())} if wanted else ()
     for each in wanted:
         if each["name"] not in had:
-            make_connection(addresses, each["name"], each["type"])
+            with _going_on():
+                make_connection(addresses, each["name"], each["type"])
     for name in [each["name"] for each in lacks if each["kind"] == "secret"]:
         label = one_line(f"The secret {name} (not shown; Enter: later)")
         if value := click.prompt(label, "", hide_input=True, show_default=False, err=True):
-            ask(addresses, partial(_keep_secret, name, value))
+            with _going_on():
+                ask(addresses, partial(_keep_secret, name, value))
+
+
+@contextmanager
+def _going_on() -> Iterator[None]:
+    try:
+        yield
+    except ApiError as refusal:
+        note(one_line(f"  it is not kept: {refusal.detail}"))
+
+
+def reading_line(plan: Answer) -> str:
+    """A secret that is there already is asked for nowhere. "": it reads none."""
+    names = plan["needs"]["secrets"]
+    return (
+        one_line(f"{plan['id']} reads the secret{'s' * (len(names) > 1)} {', '.join(names)}") if names else ""
+    )
 
 
 async def _keep_secret(name: str, value: str, client: Client) -> None:
     await client.set_secret(name, value)
 
 
-def lack_lines(template: Answer, lacks: Sequence[Answer]) -> list[str]:
+def lack_lines(addresses: list[str], template: Answer, lacks: Sequence[Answer]) -> list[str]:
     """Each with what mends it."""
     lines = [f"- {each['why']}; {_advice(template, each)}" for each in lacks if each["kind"] != "package"]
     if packages := ", ".join(each["name"] for each in lacks if each["kind"] == "package"):
-        advice = f"an admin of the cluster gives --add-packages, or runs: {admin_line(template)}"
+        advice = f"an admin of the cluster gives --add-packages, or runs: {admin_line(addresses, template)}"
         lines.insert(0, f"- packages: {packages}; {advice}")
     return [*map(one_line, lines)]
 

@@ -7,12 +7,13 @@ itself: its name is only read from a step's type, and whatever has that name the
 from __future__ import annotations
 
 import re
+import shlex
 import tempfile
 from collections.abc import Sequence
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, Final, cast
 
 import click
 
@@ -26,6 +27,9 @@ from cli.templates.own_wheels import own_wheel
 from cli.templates.showing import fetched, full_name, short_name, template_argument
 from thaiyyal import Client
 from thaiyyal.templates import Answer
+from workflow.templates.needs import OWN_PREFIX
+
+_PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9-]*(==[0-9][0-9A-Za-z.!+_-]*)?")
 
 
 @click.command("add-packages")
@@ -51,21 +55,47 @@ def may_add(addresses: list[str]) -> bool:
     return "cluster:admin" in ask(addresses, lambda client: client.access.whoami())["permissions"]
 
 
-def admin_line(template: Answer) -> str:
-    """For who may not."""
-    return f"thaiyyal-node templates add-packages {full_name(template)}"
+def with_source(template: Answer, package: str) -> str:
+    """For whoever decides to add it."""
+    if package.startswith(OWN_PREFIX):
+        return f"{package} (comes with this program)"
+    signer = template["signer"]
+    signed = f"signed by {signer['fingerprint']}" if signer else "which nobody has signed"
+    return f"{package} (from the catalogue {template['catalogue']}, {signed})"
+
+
+def admin_line(addresses: list[str], template: Answer) -> str:
+    """For who may not. The catalogue may be only their tenant's."""
+    tenant = ask(addresses, lambda client: client.access.whoami())["tenant"]
+    is_seen = template["catalogue"] == "built-in" or tenant == "default"
+    where = "" if is_seen else f"THAIYYAL_TENANT={shlex.quote(tenant)} "
+    return f"{where}thaiyyal-node templates add-packages {full_name(template)}"
 
 
 def add_packages(addresses: list[str], template: Answer, packages: Sequence[str]) -> None:
     """Each is NAME or NAME==VERSION. Ends the command for one that is not to be had."""
+    for package in packages:
+        if not _PACKAGE.fullmatch(package):
+            text = (
+                f"{full_name(template)} asks for {package[:200]!r}, which is neither NAME nor NAME==VERSION"
+            )
+            raise exits.Stop(f"{text}: tell whoever keeps the catalogue", exits.NOT_OK)
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
         for package in packages:
             if wheel := own_wheel(package, Path(scratch)):
                 added = add_package(addresses, str(wheel))
+            elif package.startswith(OWN_PREFIX):
+                text = f"{package} does not come with this program, and a catalogue is not believed under such a name"
+                how = (
+                    "an admin who has the sources of that release adds it: thaiyyal-node packages add FOLDER"
+                )
+                raise exits.Stop(one_line(f"{text}; {how}"), exits.NOT_OK)
             else:
+                note(one_line(f"adding {with_source(template, package)}"))
                 folder = Path(tempfile.mkdtemp(dir=scratch))
                 lock = ask(addresses, partial(_download, template["catalogue"], package, folder))
-                added = add_package(addresses, package, folders=[folder], lock=lock, no_index=True)
+                wanted = package if "==" in package else f"{package}>=0"  # a bare name may be a folder here
+                added = add_package(addresses, wanted, folders=[folder], lock=lock, no_index=True)
             note(f"{added.pin} is added")
             for node, reason in added.lacking.items():
                 note(one_line(f"warning: {node} lacks it: {reason}"))
@@ -81,7 +111,7 @@ async def _download(catalogue: str, package: str, folder: Path, client: Client) 
     wheels = [each for each in files if each.endswith(".whl")]
     if not any(re.sub(r"[_.]+", "-", each.partition("-")[0]).lower() == name for each in wheels):
         text = f"the catalogue {catalogue} has no wheel of {package}; an admin who knows where it comes from adds it"
-        raise exits.Stop(one_line(f"{text}: thaiyyal-node packages add {package}"), exits.NOT_OK)
+        raise exits.Stop(one_line(f"{text}: thaiyyal-node packages add {shlex.quote(package)}"), exits.NOT_OK)
 
     async def fetch(file: str) -> Path:
         with (folder / file).open("wb") as written:

@@ -46,6 +46,11 @@ def schedule_line(workflow_id: str, schedule: Answer) -> str:
     return f"printf %s {text} | thaiyyal-node schedules put {shlex.quote(workflow_id)} -"
 
 
+def register_line(path: Path, workflow_id: str) -> str:
+    """The command that registers a file that was written."""
+    return one_line(f"thaiyyal-node workflows register {shlex.join([str(path), '--id', workflow_id])}")
+
+
 def tell_how_to_run(registered: Answer, workflow: Any) -> None:
     """With the inputs that it cannot do without."""
     id, version = registered["id"], registered["version"]
@@ -53,7 +58,10 @@ def tell_how_to_run(registered: Answer, workflow: Any) -> None:
         note(one_line(f"warning: {text}"))
     declared = workflow.get("inputs")
     needed = [name for name in missing_inputs(workflow, ()) if "default" not in declared[name]]
-    options = [f" {'--file' if declared[name].get('type') == 'bytes' else '-i'} {name}=…" for name in needed]
+    options = [
+        f" {'--file' if declared[name].get('type') == 'bytes' else '-i'} {shlex.quote(name)}=…"
+        for name in needed
+    ]
     is_live = registered.get("live_version", version) == version
     note(one_line(f"run it: thaiyyal-node run --id {id}{'' if is_live else f'@{version}'}{''.join(options)}"))
     if not is_live:

@@ -10,7 +10,7 @@ import click
 from cli import exits
 from cli.hints import again
 from cli.options import json_option, node_option
-from cli.output import note, one_line, print_json, print_table, shown, value_text
+from cli.output import json_text, note, one_line, print_json, print_table, shown, value_text
 from cli.questions import ask
 from thaiyyal.templates import Answer
 
@@ -135,7 +135,7 @@ def _lines(template: Answer) -> Iterator[str]:
         "secrets": needs["secrets"],
         "Python steps": needs["python"],
         "workflows": needs["workflows"],
-        "started by": [value_text(template["schedule"].get("when"))] if template["schedule"] else [],
+        "started by": [json_text(template["schedule"])] if template["schedule"] else [],
         "samples": list(template["samples"]),
     }
     yield from (f"  {what + ':':14}{', '.join(values)}" for what, values in facts.items() if any(values))

@@ -14,6 +14,7 @@ from cli.output import note, one_line, print_json, value_text
 from cli.questions import ask
 from cli.templates.answers import parameter_option, parameters_in, read_answers
 from cli.templates.showing import fetched, full_name, short_name, template_argument
+from thaiyyal.client import ApiError
 from thaiyyal.templates import Answer
 
 
@@ -68,10 +69,20 @@ def trial(
 ) -> Answer:
     """To its end."""
     name = full_name(template)
-    return ask(
-        addresses,
-        lambda client: client.templates.trial(name, sample=sample, answers=answers, asks_others=asks_others),
-    )
+    try:
+        return ask(
+            addresses,
+            lambda client: client.templates.trial(
+                name, sample=sample, answers=answers, asks_others=asks_others
+            ),
+        )
+    except ApiError as refusal:
+        if refusal.code == "unsigned":
+            refusal.what_to_do = (
+                f"Try it on this machine: take workflow.json and a sample by `thaiyyal-node templates show {name} "
+                "--file NAME`, then `thaiyyal-node run workflow.json --local --samples FILE`."
+            )
+        raise
 
 
 def outcome_lines(outcome: Answer, *, steps: bool = False) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Literal
@@ -15,9 +16,9 @@ from cli.options import json_option, node_option
 from cli.output import note, one_line, print_json, print_table, value_text
 from cli.questions import ask
 from cli.templates.answers import asked, can_ask, parameter_option, parameters_in, read_answers, required_text
-from cli.templates.lacks import lack_lines, mend_by_asking, mend_packages
+from cli.templates.lacks import lack_lines, mend_by_asking, mend_packages, reading_line
 from cli.templates.origins import state_text
-from cli.templates.results import schedule_line, tell_how_to_run, write_workflow
+from cli.templates.results import register_line, schedule_line, tell_how_to_run, write_workflow
 from cli.templates.showing import fetched, full_name
 from cli.templates.using import Wishes, called_templates, make_called
 from cli.workflow_git import change_lines, print_lines
@@ -101,11 +102,14 @@ def update_command(
         note(one_line(f"{workflow_id} is up to date with {full_name(template)} {template['version']}"))
         return
     print_lines(_change_lines(update.plan, template), err=as_json)
+    _warn_of_held(addresses, workflow_id, update.plan["version"])
+    if line := reading_line(update.plan):
+        note(line)
     if asks:
         update.ask_what_is_open()
     print_lines(_verdict_lines(update.plan), err=as_json)
     if dry_run:
-        for line in lack_lines(template, update.plan["lacks"]):
+        for line in lack_lines(addresses, template, update.plan["lacks"]):
             note(line)
         return
     update.check(despite_samples=despite_samples)
@@ -170,7 +174,7 @@ class _Update:
             f"- an answer: {required_text(each)}" for each in parameters if each.name in plan["unanswered"]
         ]
         lines += [
-            one_line(f"- a choice: --mine '{each['key']}' or --template '{each['key']}'")
+            one_line("- a choice: --mine {0} or --template {0}".format(shlex.quote(each["key"])))
             for each in plan["conflicts"]
             if not each["chosen"]
         ]
@@ -194,13 +198,24 @@ class _Update:
                 make_called(wishes, called, self.plan["workflow"]["_template"]["answers"], typed, (self._id,))
         lacks = self._call(Updating(dry_run=True))["lacks"]
         if lacks and not wishes.despite_lacks:
-            lines = [f"{self._id} stays as it is. The new version lacks:", *lack_lines(template, lacks)]
+            lines = [
+                f"{self._id} stays as it is. The new version lacks:",
+                *lack_lines(wishes.addresses, template, lacks),
+            ]
             raise exits.Stop("\n".join(lines), exits.NOT_OK)
 
     def registered(self, more: Updating) -> Answer:
         """Only in the place of the version that was shown."""
         fixed = Updating(if_version=self._version, despite_lacks=self._wishes.despite_lacks)
         return {**self.plan, **self._call(more | fixed)}
+
+
+def _warn_of_held(addresses: list[str], id: str, live: int) -> None:
+    """Of a version that somebody has registered, and not released yet."""
+    newest = ask(addresses, lambda client: client.get_workflow(id)).newest_version or live
+    if newest > live and not ask(addresses, lambda client: client.get_workflow(f"{id}@{newest}")).turned_back:
+        text = f"version {newest} is not live, and what it changes does not come along"
+        note(f"warning: {text}; to keep that, first: thaiyyal-node workflows release {id}@{newest}")
 
 
 def _choices(mine: Sequence[str], theirs: Sequence[str]) -> dict[str, Side]:
@@ -258,9 +273,7 @@ def _write(path: Path, plan: Answer) -> None:
             )
             raise exits.Stop(text, exits.NOT_OK)
     write_workflow(path, workflow)
-    note(
-        one_line(f"{path} is written; register it: thaiyyal-node workflows register {path} --id {plan['id']}")
-    )
+    note(one_line(f"{path} is written; register it: {register_line(path, plan['id'])}"))
 
 
 def _tell(made: Answer, *, as_json: bool) -> None:

@@ -12,11 +12,11 @@ import click
 from cli import exits
 from cli.held import held_options
 from cli.options import json_option, node_option
-from cli.output import note, one_line, print_json, value_text
+from cli.output import json_text, note, one_line, print_json, value_text
 from cli.questions import ask
 from cli.templates.answers import asked, can_ask, parameter_option, parameters_in, read_answers, required_text
-from cli.templates.lacks import lack_lines, mend_by_asking, mend_packages
-from cli.templates.results import schedule_line, tell_how_to_run, write_workflow
+from cli.templates.lacks import lack_lines, mend_by_asking, mend_packages, reading_line
+from cli.templates.results import register_line, schedule_line, tell_how_to_run, write_workflow
 from cli.templates.showing import fetched, full_name, short_name, template_argument
 from cli.templates.trying import outcome_lines, trial
 from thaiyyal.client import ApiError
@@ -81,7 +81,7 @@ def use_command(
     use = Use(wishes, template, workflow_id or template["name"], typed)
     made = use.written(output) if output is not None else use.registered(replace=replace)
     if output is not None:
-        note(one_line(f"register it: thaiyyal-node workflows register {output} --id {use.id}"))
+        note(f"register it: {register_line(output, use.id)}")
     elif not as_json:
         click.echo(f"{use.id} version {made['registered']['version']}")
     if as_json:
@@ -126,8 +126,8 @@ class Use:
         self._try()
         write_workflow(path, plan["workflow"])
         note(one_line(f"{path} is written"))
-        if plan["lacks"]:
-            note("\n".join(["in this cluster it lacks:", *lack_lines(self._template, plan["lacks"])]))
+        if lines := lack_lines(self._wishes.addresses, self._template, plan["lacks"]):
+            note("\n".join(["in this cluster it lacks:", *lines]))
         return plan
 
     def registered(self, *, replace: bool = False) -> Answer:
@@ -156,6 +156,8 @@ class Use:
         left = [each for each in plan["lacks"] if each["kind"] != "workflow" or each["name"] not in called]
         self._check_whole(plan, [] if self._goes_despite(left) else left)
         self._try()
+        if line := reading_line(plan):
+            note(line)
         for name, template in called.items():
             if name not in self._callers and len(self._callers) < _depth_max:
                 make_called(wishes, template, self._answers, self._for_others, (*self._callers, self.id))
@@ -192,7 +194,7 @@ class Use:
 
     def _goes_despite(self, lacks: Sequence[Answer]) -> bool:
         if not lacks or self._wishes.despite_lacks or self._wishes.asks:
-            for line in lack_lines(self._template, lacks):
+            for line in lack_lines(self._wishes.addresses, self._template, lacks):
                 note(line)
         if not lacks or self._wishes.despite_lacks:
             return True
@@ -212,7 +214,7 @@ class Use:
         lines = [f"- an answer: {each.replace('-p ', f'-p {prefix}', 1)}" for each in wanted]
         coming = ("workflow", "package") if self._wishes.add_packages and unanswered else ("workflow",)
         told = [each for each in lacks if each["kind"] not in coming] or lacks
-        lines += lack_lines(self._template, told)
+        lines += lack_lines(self._wishes.addresses, self._template, told)
         raise exits.Stop("\n".join([f"{self.id} is not made yet, as it lacks:", *lines]), exits.NOT_OK)
 
     def _try(self) -> None:
@@ -223,9 +225,10 @@ class Use:
                     self._wishes.addresses, self._template, sample, self._answers, asks_others=False
                 )
             except ApiError as refusal:
-                if refusal.status != 403:
+                if refusal.status not in (403, 409):  # no right to it, or a cluster below its level
                     raise
-                note(one_line(f"it is not tried: {refusal.detail}"))
+                why = "only what is signed runs here" if refusal.code == "unsigned" else refusal.detail
+                note(one_line(f"it is not tried: {why}"))
                 return
             code = (outcome["error"] or {}).get("code")
             is_by_answers = bool(self._answers) and code in (None, "sample_missing")
@@ -275,10 +278,11 @@ def make_called(
 
 
 def _start(wishes: Wishes, id: str, schedule: Answer, is_wanted: bool | None) -> None:
-    if is_wanted is None and wishes.asks:
-        is_wanted = click.confirm(
-            one_line(f"Have it started by {value_text(schedule.get('when'))}?"), err=True
-        )
+    is_asked = is_wanted is None and wishes.asks
+    if is_wanted or is_asked:  # all of it: `tell` starts another workflow
+        note(one_line(f"the template suggests the schedule {json_text(schedule)}"))
+    if is_asked:
+        is_wanted = click.confirm("Have it started by that?", err=True)
     if not is_wanted:
         note(f"have it started: {schedule_line(id, schedule)}")
         return

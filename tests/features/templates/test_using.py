@@ -20,7 +20,7 @@ from node.features.templates.background import Keeping
 from tests import forks
 from tests.api_server import Missing
 from tests.decisions_rig import deciding
-from tests.features.templates.to_be_used import chain, greeting, put, setting, values_of
+from tests.features.templates.to_be_used import chain, greeting, put, setting, values_of, written
 from tests.node_process import NodeProcess, node, run_cli
 from tests.terminal import Screen
 from thaiyyal import SyncClient, WaitsForAgreement
@@ -224,6 +224,61 @@ def test_an_update_that_fails_a_sample_is_no_version_and_a_withdrawn_template_is
         assert "withdrawn: It greets  [2Jthe wrong" in done.stdout + done.stderr
     with pytest.raises(ApiError, match="is withdrawn"):
         here.client.templates.use("ending", workflow_id="other")
+
+
+def test_an_update_warns_of_a_held_version_and_quotes_what_is_to_be_typed(here: Here) -> None:
+    odd, files = "it's; reboot #", greeting()
+    files["workflow.json"]["inputs"][odd] = {"required": True}
+    values_of(files["workflow.json"], "words")[odd] = 1
+    files["template.json"]["parameters"]["odd"] = {"at": f"words.values.{odd}"}
+    here.publish("odd", files)
+    assert f"{odd}=…" in shlex.split(here.says("templates use odd --no-try").partition("run it:")[2])
+    here.change("odd", "words", **{odd: 2})
+    held = here.client.get_workflow("odd").payload
+    values_of(held, "words")["mine"] = True
+    here.process.request("POST", "/v1/workflows", {"id": "odd", "workflow": held, "hold": True})
+    told = here.says("templates update odd -p odd=3 --yes", 1)
+    assert "version 3 is not live" in told
+    assert shlex.split(told.partition("--mine")[2])[0] == f"words.data.values.{odd}"
+
+
+def test_the_wizard_shows_secrets_and_the_whole_schedule_and_outlives_a_refusal(here: Here) -> None:
+    request = {"url": "https://example.invalid/", "headers": {"key": "{{ secrets.KEY }}"}}
+    about = {"title": "Tell", "schedule": {"when": {"cron": "0 2 1 1 *"}, "tell": "payout"}}
+    workflow = chain({"id": "send", "type": "http", "data": request})
+    here.publish("telling", {"workflow.json": workflow, "template.json": about})
+    screen = here.talks(  # the node has no master key
+        "templates use telling",
+        ("The secret KEY", "hunter2"),
+        ("all the same?", "y"),
+        ("started by that?", ""),
+    )
+    assert "telling reads the secret KEY" in screen
+    assert "hunter2" not in screen
+    assert "payout" in screen.partition("started by that?")[0]
+    with pytest.raises(ApiError, match="not_found"):
+        here.client.schedules.get("telling")
+
+
+@pytest.mark.parametrize(
+    ("step", "pins", "says"),
+    [
+        ("postgres.query", {"thaiyyal-postgres": "99"}, "a catalogue is not believed"),
+        ("acme.x", {"acme": "1; reboot"}, "neither NAME nor NAME==VERSION"),
+    ],
+)
+def test_a_catalogue_brings_no_package_under_our_name_or_a_wrong_one(
+    here: Here, monkeypatch: pytest.MonkeyPatch, step: str, pins: dict[str, str], says: str
+) -> None:
+    workflow = chain({"id": "a", "type": step, "data": {}}, packages=pins)
+    files = written({"x/workflow.json": workflow, "x/template.json": {"title": "X"}})
+    files["packages/thaiyyal_postgres-99-py3-none-any.whl"] = b"wheel"
+    tenant = step.partition(".")[0]
+    with SyncClient(here.process.address, tenant=tenant) as client:
+        client.catalogues.add("own", "flows", files=files)
+    monkeypatch.setenv("THAIYYAL_TENANT", tenant)
+    assert f"THAIYYAL_TENANT={tenant} thaiyyal-node templates add-packages" in here.says("templates use x", 1)
+    assert says in here.says("templates add-packages x", 1)
 
 
 def test_a_workflow_that_is_kept_in_a_file_is_updated_there(here: Here, tmp_path: Path) -> None:
