@@ -271,16 +271,21 @@ def test_beyond_its_recording_an_execution_has_its_history_and_says_why(page: Pa
     page.goto(f"/#/executions/{id}?at={event_of(shop.client, id, 'step_completed', 'size', 7)}&step=first")
     expect(slider(page).get_by_role("status").last).to_contain_text("The recording reaches to event")
     expect(value(page, "output")).to_have_text("7")
-    expect(page.get_by_role("button", name="Fork from here…")).to_be_disabled()
+    expect(page.get_by_role("button", name="Fork from here…")).to_have_count(0)
     expect(page.get_by_role("alert")).to_have_count(0)
     page.get_by_label("State after event").press("Home")
     expect_panel(page, "first", 1)
     expect(value(page, "output")).to_have_count(0)
+    expect(page.get_by_role("button", name="Fork from here…")).to_be_enabled()
     press(page, "To the end")
     expect(page).not_to_have_url(re.compile("at="))
     page.reload()
     expect(slider(page)).to_contain_text("The recording reaches to event")
     expect(value(page, "output")).to_have_text("7")
+    page.goto(f"/#/executions/{id}")
+    page.reload()
+    expect(slider(page)).to_contain_text("execution completed")
+    expect(page.get_by_role("button", name="Fork from here…")).to_have_count(0)
 
 
 def test_a_moment_of_a_live_execution_stays_and_has_masks_until_they_are_opened(

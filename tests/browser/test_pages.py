@@ -58,7 +58,8 @@ def test_a_page_is_one_folder(page: playwright.Page, tmp_path: Path) -> None:
     places = page.get_by_role("navigation", name="Pages").locator(".pages a")
     expect(places).to_have_text(
         [
-            *("Executions", "Workflows", "Schedules", "Analytics", "Cost", "Queues", "Dead letters"),
+            *("Executions", "Workflows", "Templates", "Schedules", "Analytics", "Cost", "Queues"),
+            "Dead letters",
             re.compile("^Decisions"),  # and how many wait
             *("Notes", "Connections", "Packages", "Cluster", "People", "Access", "Audit", "API"),
         ]

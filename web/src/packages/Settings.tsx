@@ -89,19 +89,30 @@ export const labelOf = (name: string) => words(name.replace(/_s$/, " in seconds"
 
 interface SettingProps {
   name: string
+  /** In the place of its name. */
+  title?: string
   schema: Schema
   required: boolean
-  isSet: boolean
+  isSet?: boolean
   value: Json | undefined
   problem: string | undefined
   onChange: (value: Json | undefined) => void
 }
 
-function Setting({ name, schema, required, isSet, value, problem, onChange }: SettingProps) {
+export function Setting({
+  name,
+  title,
+  schema,
+  required,
+  isSet = false,
+  value,
+  problem,
+  onChange,
+}: SettingProps) {
   const id = useId()
   const { description = "", default: preset } = schema
   const type = typesOf(schema).join()
-  const label = `${labelOf(name)}${required ? " *" : ""}`
+  const label = `${title ?? labelOf(name)}${required ? " *" : ""}`
   const placeholder = textOf(preset)
   const field = { required, value, onChange, hint: description.replaceAll("`", "") }
   const text = { label, required, hint: coded(description) }

@@ -29,7 +29,7 @@ export const MarkChanges = ({ marks }: Pick<Difference, "marks">) =>
     </div>
   )
 
-export function Changes({ of: { changes, marks } }: { of: Difference }) {
+export function Changes({ of: { changes, marks } }: { of: Pick<Difference, "changes" | "marks"> }) {
   return (
     <>
       <MarkChanges marks={marks} />

@@ -181,7 +181,7 @@ export function Dialog({ title, onClose, children, wide }: DialogProps) {
       ref={dialog}
       className={wide ? "wide" : ""}
       aria-label={title}
-      onClose={onClose}
+      onClose={({ target }) => target === dialog.current && onClose()} // React tells it of one that it has opened, too
       onInput={() => setTyped(true)}
       onCancel={(event) => {
         const isForm = !!dialog.current?.querySelector("form")

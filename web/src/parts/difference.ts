@@ -25,6 +25,8 @@ export interface Difference {
 }
 
 const IGNORED = new Set(["nodes", "edges", "position", "width", "height", "selected", "measured", "dragging"])
+/** Of the template that a workflow is made from: its version and the answers say what has changed. */
+const UNREADABLE = new Set(["_template.base", "_template.hash"])
 
 export const edgeKey = (edge: WorkflowEdge) =>
   `${edge.source}\0${edge.sourceHandle ?? edge.condition ?? ""}\0${edge.target}`
@@ -74,7 +76,7 @@ function* reordered(...sides: [Definition, Definition]): Iterable<Change> {
 export function difference(before: Definition, after: Definition): Difference {
   const old = new Map((before.nodes ?? []).map((node) => [node.id, node]))
   const steps = new Map<string, Mark>()
-  const changes = fields(before, after, "")
+  const changes = fields(before, after, "").filter(({ field }) => !UNREADABLE.has(field))
   for (const node of after.nodes ?? []) {
     const known = old.get(node.id)
     old.delete(node.id)

@@ -6,7 +6,7 @@ import { textOfBytes } from "./reading"
 import { go } from "../route"
 import { type Fault, faultOf } from "./useValidation"
 
-export const KINDS = ".json,.yaml,.yml,application/json,application/yaml"
+export const KINDS = ".json,.yaml,.yml,.py,application/json,application/yaml"
 
 interface Opened {
   definition: Definition

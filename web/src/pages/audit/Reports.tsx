@@ -11,7 +11,7 @@ import { SelectField, TextField } from "../../parts/SimpleFields"
 import { refine, useRoute } from "../../route"
 import { useSession } from "../../session"
 import { RecordLink, When } from "./parts"
-import { zipOf } from "./zip"
+import { zipOf } from "../../parts/zip"
 
 const RESULTS = { exceptions: "Exceptions", holds: "Holds", not_ours: "Not ours" }
 const SHOWN_MAX = 200 // exceptions of one check; the download has more

@@ -22,6 +22,7 @@ import { SaveDialog } from "./drafts/SaveDialog"
 import { type Opened, useStory } from "./drafts/useStory"
 import { definitionOf } from "./drawing"
 import { type Editing, EditingContext, useEditing } from "./editing"
+import { Report } from "./importing/Report"
 import { Asked } from "./running/Asked"
 import { RunButtons } from "./running/RunButtons"
 import { RunLine } from "./running/RunLine"
@@ -143,6 +144,7 @@ function Drawn(start: Opened) {
           <Stage editing={editing} steps={steps} look={running.look} />
           {knowing(
             <>
+              <Report steps={steps} />
               <RunLine />
               <VerdictLine />
             </>,

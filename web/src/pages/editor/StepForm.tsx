@@ -7,6 +7,7 @@ import { StepFindings } from "../../parts/Findings"
 import { withStep } from "./drawing"
 import { useEditing } from "./editing"
 import { isAtField, StepFields } from "./fields/StepFields"
+import { Source } from "./importing/Source"
 import { Panel } from "./Panel"
 import { StepResult } from "./running/StepResult"
 import { About } from "./steps/About"
@@ -51,6 +52,7 @@ export function StepForm({ node, onRename, onRemove, edges }: StepFormProps) {
     <Panel title={node.id} onRemove={onRemove}>
       <StepFindings verdict={told} step={node.id} />
       <About node={node} onChange={onChange} />
+      <Source node={node} />
       <div className="named">
         <div className="field">
           <label htmlFor="step-id">Id</label>

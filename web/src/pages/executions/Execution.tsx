@@ -21,7 +21,7 @@ import { Logs } from "./Logs"
 import type { Sought } from "./moments/shapes"
 import { Slider } from "./moments/Slider"
 import { bodiesOf, inRound, roundFor } from "./moments/stepping"
-import { useMoment } from "./moments/useMoment"
+import { isRecorded, useMoment } from "./moments/useMoment"
 import { usePlace } from "./moments/usePlace"
 import { useSought } from "./moments/useSought"
 import { Holdings } from "./moments/Values"
@@ -267,8 +267,8 @@ export function ExecutionPage({ id }: { id: string }) {
             sight={sight}
             onOrigin={showOrigin}
           >
-            {mayFork && (
-              <button disabled={!event || !definition || sight.isUnrecorded} onClick={() => setForking(true)}>
+            {mayFork && isRecorded(sight, event?.seq) && (
+              <button disabled={!definition} onClick={() => setForking(true)}>
                 <GitFork size={14} aria-hidden="true" /> Fork from here…
               </button>
             )}

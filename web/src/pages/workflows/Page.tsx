@@ -11,10 +11,11 @@ import { KINDS, openInEditor } from "../../parts/opening"
 import { useQuery } from "../../live"
 import { Empty, ProblemNote } from "../../parts/basics"
 import type { Statistics } from "../../parts/Bars"
-import { listOf, useRows } from "../../parts/rows"
+import { listOf, useAll, useRows } from "../../parts/rows"
 import { Count, Table } from "../../parts/Table"
 import { go, href } from "../../route"
 import { If } from "../../session"
+import type { Origin } from "../../templates/shapes"
 import { ExampleList } from "../editor/steps/ExampleList"
 import { StartDialog } from "../../parts/StartDialog"
 import { WorkflowPage } from "./Workflow"
@@ -25,11 +26,14 @@ export const page: Page = { place: 20, title: "Workflows", key: "w", icon: Flow,
 export default ({ id }: { id?: string }) => (id ? <WorkflowPage key={id} id={id} /> : <WorkflowsPage />)
 
 const WORKFLOWS = listOf<Workflow>("workflows")
+const ORIGINS = listOf<Origin>("items")
 const idOf = ({ id }: Workflow) => id
 
 function WorkflowsPage() {
   const { rows: known, isLoading, hasMore, error, onView } = useRows("/v1/workflows", WORKFLOWS)
   const { data: lately } = useQuery<Statistics>("/v1/statistics?window_s=86400&parts=1", { gap_ms: 5000 })
+  const { rows: made } = useAll("/v1/workflows:from-templates", ORIGINS)
+  const origins = useMemo(() => new Map(made.map((one) => [one.id, one])), [made])
   const [text, setText] = useState("")
   const file = useRef<HTMLInputElement>(null)
   const [starting, setStarting] = useState<string>()
@@ -79,8 +83,8 @@ function WorkflowsPage() {
       {!rows.length && !isLoading && !(text && hasMore) && !error ? (
         <Empty title={text ? "No workflow has such a name" : "No workflow is registered yet"}>
           <If may="workflows:write">
-            <a href={href(["editor"])}>Draw one</a>, or open a file of the Thaiyyal editor, or any workflow in
-            JSON or YAML.
+            <a href={href(["editor"])}>Draw one</a>, take a <a href={href(["templates"])}>template</a>, or
+            open a file of the Thaiyyal editor, or any workflow in JSON or YAML.
           </If>
           {!text && <ExampleList />}
         </Empty>
@@ -102,7 +106,9 @@ function WorkflowsPage() {
               <span role="columnheader">Median</span>
               <span role="columnheader">95 %</span>
               <span role="columnheader">Changed</span>
-              <span role="columnheader" aria-label="Actions" />
+              <span role="columnheader">
+                <span className="unseen">Actions</span>
+              </span>
             </>
           }
           cells={(row) => {
@@ -115,6 +121,7 @@ function WorkflowsPage() {
                   <a className="strong" href={href(["workflows", row.id])}>
                     {row.id}
                   </a>{" "}
+                  <OriginCell of={origins.get(row.id)} />
                   {row.name !== row.id && <em>{row.name}</em>}
                 </span>
                 <span role="gridcell" className="figure">
@@ -175,6 +182,19 @@ function WorkflowsPage() {
     </div>
   )
 }
+
+const OriginCell = ({ of }: { of: Origin | undefined }) =>
+  of?.withdrawn ? (
+    <span className="bad" title={of.withdrawn}>
+      template withdrawn: {of.withdrawn}{" "}
+    </span>
+  ) : (
+    of?.state === "newer" && (
+      <>
+        <span className="tag">newer template</span>{" "}
+      </>
+    )
+  )
 
 function VersionCell({ row }: { row: Workflow }) {
   const { version, live_version, newest_version = version, releasing_version } = row

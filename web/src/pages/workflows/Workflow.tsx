@@ -1,7 +1,7 @@
 /** One workflow: its graph, its versions and what each has changed, its labels and release, and how it has done. */
 
 import { ChartColumn, Pencil, Play, Rocket, Trash2 } from "lucide-react"
-import { useEffect, useMemo, useState } from "react"
+import { lazy, Suspense, useEffect, useMemo, useState } from "react"
 import { at, send, type Summary, type Workflow } from "../../api"
 import { ago, duration, ms } from "../../format"
 import { Changes } from "../../parts/Changes"
@@ -24,6 +24,8 @@ import { MigrateDialog, MigrationDialog, MigrationList } from "./Migrate"
 import { type Asked, Moving } from "./Moving"
 import { ReleaseCard } from "./Release"
 import { drawnWay, type Way, WayTable } from "./Way"
+
+const MadeFrom = lazy(() => import("./MadeFrom"))
 
 export function WorkflowPage({ id }: { id: string }) {
   const { query } = useRoute()
@@ -133,6 +135,11 @@ export function WorkflowPage({ id }: { id: string }) {
           </If>
         </div>
       </header>
+      {!!definition._template && (
+        <Suspense>
+          <MadeFrom id={id} known={known} ask={ask} />
+        </Suspense>
+      )}
       <Lately id={id} />
       {/* 409: some members know no labels yet. */}
       {unknown?.status !== 409 && <ProblemNote problem={unknown} />}
@@ -158,7 +165,7 @@ export function WorkflowPage({ id }: { id: string }) {
           {changed && (
             <div className="below">
               <div className="pane" tabIndex={0} role="region" aria-label="Changes">
-                <h3>
+                <h3 aria-level={2}>
                   Version {against} → {workflow.version}: {told(changed)}
                 </h3>
                 <Changes of={changed} />

@@ -82,8 +82,8 @@ export function Stage({ editing, steps, look }: StageProps) {
       {!shown.nodes.length && (
         <div className="invitation">
           <p>
-            Add a step, or drag one here. A file can be dropped here too: of the Thaiyyal editor, or any
-            workflow in JSON or YAML.
+            Add a step, or drag one here. A file can be dropped here too: any workflow in JSON or YAML, or one
+            of n8n, Node-RED, Step Functions, Serverless Workflow or Airflow.
           </p>
           <ExampleList />
         </div>

@@ -6,10 +6,14 @@ import type { Definition, Problem } from "../../../api"
 import { type Box, freePlace, layered, type Point } from "../../../graph/layout"
 import { say } from "../../../parts/basics"
 import { takeHanded, workflowIn, workflowOf } from "../../../parts/opening"
+import { textIn } from "../../../parts/reading"
 import type { Fault } from "../../../parts/useValidation"
 import { definitionOf, drawingOf, placed } from "../drawing"
 import type { Editing } from "../editing"
+import { imported, isForeign } from "../importing/foreign"
+import { useImport } from "../importing/useImport"
 import { beginningOf } from "../steps/catalogue"
+import { drawable } from "../story"
 import { type Where, withNewStep, withoutChosen } from "./adding"
 import { takenOf } from "./boxes"
 import { choiceOf, chosen } from "./choosing"
@@ -23,7 +27,7 @@ export type Steps = ReturnType<typeof useSteps>
 
 const TOO_MANY_NOTES = `A drawing has ${NOTES_MAX} notes at most: remove one, or write into one that is there.`
 
-export function useSteps({ drawing, level, types, change }: Editing) {
+export function useSteps({ drawing, definition, level, types, change }: Editing) {
   const { screenToFlowPosition } = useReactFlow()
   const canvas = useRef<HTMLDivElement>(null)
   const present = useRef(drawing)
@@ -34,6 +38,7 @@ export function useSteps({ drawing, level, types, change }: Editing) {
   const [isGathering, setGathering] = useState(false)
   const [fits, setFits] = useState(0)
   const showAll = () => setFits((before) => before + 1)
+  const lastImport = useImport(definition)
 
   const seen = (): Box => {
     const { left, right, top, bottom } = canvas.current!.getBoundingClientRect()
@@ -133,9 +138,16 @@ export function useSteps({ drawing, level, types, change }: Editing) {
     change("", (before) => placed(before, positions))
     showAll()
   }
+  /** The main workflow of another engine's file. */
+  const carriedOver = async (file: File) => {
+    const found = await imported(file)
+    lastImport.keep({ ...found, name: file.name })
+    return { definition: drawable(Object.values(found.workflows)[0]), doubts: [] }
+  }
   const open = async (chosenFile: File) => {
     try {
-      const opened = await workflowIn(chosenFile)
+      const text = textIn(new Uint8Array(await chosenFile.arrayBuffer()))?.text
+      const opened = await (text && isForeign(text, chosenFile.name) ? carriedOver : workflowIn)(chosenFile)
       const drawn = drawingOf(opened.definition)
       change("", () => drawn, opened.doubts)
       showAll()
@@ -149,7 +161,7 @@ export function useSteps({ drawing, level, types, change }: Editing) {
   }, [])
   const withdraw = () => setOffered(undefined)
   return {
-    ...{ canvas, fits, offered, offer, withdraw, isGathering, setGathering },
-    ...{ add, addNote, removeSteps, rename, paste, duplicate, tidy, open },
+    ...{ canvas, fits, offered, offer, withdraw, isGathering, setGathering, lastImport },
+    ...{ add, addNote, removeSteps, rename, paste, duplicate, tidy, open, showAll },
   }
 }

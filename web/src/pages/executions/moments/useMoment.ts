@@ -29,6 +29,11 @@ export interface Sight {
   again: () => void
 }
 
+/** Whether the recording is known to reach to an event: only a computed moment tells. One that was whole then is taken
+ * to go on. */
+export const isRecorded = ({ near, isUnrecorded }: Sight, seq: number | undefined) =>
+  !!near && !!seq && !isUnrecorded && (seq <= near.last_event || near.last_event >= near.events)
+
 /** `edition` changes when the same question may have another answer: the execution was retried, or has ended. */
 export function useMoment(id: string, wanted: Wanted | undefined, edition: string): Sight {
   const reader = useReader()

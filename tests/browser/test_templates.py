@@ -1,0 +1,294 @@
+"""Templates and imports in the console, on a node that has had nothing before."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import zipfile
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from cli.catalogue_folders import files_to_send, seal
+from node.identity.master_keys import new_key_text
+from tests.browser.conftest import WAIT_MS, login
+from tests.browser.drawing import panel, press, step_on
+from tests.browser.hands import Keys, Mouse
+from tests.cluster_process import running_cluster
+from tests.features.templates.to_be_used import chain, greeting, put, values_of
+from tests.ledger import ledger
+from thaiyyal import ApiError
+
+axe = pytest.importorskip(
+    "axe_playwright_python.sync_playwright", reason="axe-playwright-python is not installed"
+)
+pytestmark = pytest.mark.timeout(300)
+
+MARKUP = "<img src=x alt=markup>"
+PHONE = {"width": 390, "height": 800}
+N8N = Path(__file__).parents[1] / "data" / "importing" / "n8n" / "workflows"
+DROP = """(canvas, [name, text]) => {
+    const dataTransfer = new DataTransfer()
+    dataTransfer.items.add(new File([text], name))
+    canvas.dispatchEvent(new DragEvent("drop", {dataTransfer, bubbles: true, cancelable: true}))
+}"""
+
+
+@pytest.fixture(scope="module")
+def cluster(browser, tmp_path_factory):
+    key = tmp_path_factory.mktemp("keys") / "master.key"
+    key.write_text(new_key_text(os.urandom(32)))
+    options = ("--slots", "1", "--allow-http", "--allow-localhost", "--master-key-file", str(key))
+    with running_cluster(tmp_path_factory.mktemp("templates"), voters=1, options=options) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def client(cluster):
+    with cluster.client() as found:
+        yield found
+
+
+@pytest.fixture
+def page(browser, cluster):
+    """At its end: no script has failed."""
+    address = cluster.leader().address
+    context = browser.new_context(base_url=address, viewport={"width": 1400, "height": 900})
+    context.set_default_timeout(WAIT_MS)
+    page, errors = context.new_page(), []
+    page.on("pageerror", lambda error: errors.append(str(error)))
+    page.goto(login(address))
+    page.get_by_role("heading", name="Executions").wait_for()
+    yield page
+    context.close()
+    assert not errors
+
+
+def look_over(page):
+    """It is accessible, no wider than its window, and no text has become an element."""
+    found = axe.Axe().run(page).response["violations"]
+    assert [f"{one['id']}: {one['nodes'][0]['html']}" for one in found] == []
+    assert page.locator("main").evaluate("(main) => main.scrollWidth <= main.clientWidth")
+    expect(page.get_by_alt_text("markup")).to_have_count(0)
+
+
+def sealed(folder, **templates):
+    for name, files in templates.items():
+        put(folder, name, files)
+    seal(folder)
+    return files_to_send(folder)
+
+
+def test_by_keys_alone_a_template_is_found_tried_and_used_and_its_workflow_runs(page, client):
+    keys, cards = Keys(page), page.get_by_role("list", name="Templates").get_by_role("heading")
+    page.keyboard.type("gt")
+    expect(cards.nth(20)).to_be_attached()
+    look_over(page)
+    page.get_by_role("group", name="System").get_by_role("button", name="postgres").click()
+    expect(cards.filter(has_text="shopping basket")).to_have_count(0)
+    expect(cards.filter(has_text="spreadsheet by mail")).to_have_count(1)
+    keys.press("Ready to run")
+    keys.press("See all", "link")
+    page.keyboard.type("/basket discount")
+    expect(page).to_have_url(re.compile(r"q=basket\+discount"))
+    page.reload()
+    expect(cards).to_have_text(["Price a shopping basket, with a discount"])
+    keys.use(cards.get_by_role("link"))
+
+    keys.press("Try it")
+    values = page.get_by_role("region", name="Values")
+    expect(page.get_by_text("As the sample expects")).to_be_visible()
+    keys.enter(page.get_by_label("State after step"))
+    page.keyboard.press("Home")
+    expect(page.locator(".step.is-completed")).to_have_count(0)
+    page.keyboard.press("ArrowRight")
+    expect(page.locator(".step.is-completed")).to_have_count(1)
+    keys.use(step_on(page, "basket"))
+    expect(values.get_by_role("heading", level=2)).to_contain_text("basket")
+    expect(values.get_by_role("region", name="It gives")).to_be_visible()
+    look_over(page)
+
+    keys.press("Use…")
+    keys.write("Id of the workflow", "first")
+    keys.write("Discount", "7")
+    expect(keys.field("Discount")).to_have_attribute("aria-invalid", "true")
+    keys.write("Discount", "0.25")
+    keys.press("Try")
+    expect(page.get_by_role("list", name="Samples")).to_contain_text("Sample big passes")
+    keys.press("Register")
+    keys.press("Open the workflow", "link")
+    expect(page.get_by_role("group", name="Its template")).to_contain_text("built-in/order")
+    keys.press("Start…")
+    keys.press("Start")
+    expect(page.locator(".top .status")).to_have_text("completed")
+    assert client.get_workflow("first").payload["_template"]["answers"] == {"discount": 0.25}
+
+
+def test_a_template_is_tried_without_its_packages_and_the_wizard_has_the_line_that_adds_them(page):
+    page.goto("/#/templates/orders-to-sheet")
+    expect(page.locator(".readme pre")).to_contain_text("create table orders")
+    press(page, "Try it")
+    expect(page.get_by_text("As the sample expects")).to_be_visible()
+    step_on(page, "read").click()
+    expect(page.get_by_role("region", name="It gives, by the sample")).to_be_visible()
+    page.set_viewport_size(PHONE)
+    page.emulate_media(color_scheme="dark")
+    press(page, "Use…")
+    line = "thaiyyal-node templates add-packages built-in/orders-to-sheet"
+    expect(page.get_by_role("list", name="What lacks")).to_contain_text(line)
+    look_over(page)
+    press(page, "Register")
+    expect(page.get_by_role("alert")).to_contain_text("the cluster has no package thaiyyal-postgres")
+
+
+def test_the_wizard_makes_the_connection_the_secret_the_called_workflow_and_the_schedule(
+    page, client, tmp_path
+):
+    request = {"client": "shop", "url": "/stock", "headers": {"X-Key": "{{ secrets.SHOP_KEY }}"}}
+    steps = [
+        {"id": "ask", "type": "http", "data": request},
+        {"id": "greet", "type": "sub_workflow", "data": {"workflow_id": "hello"}},
+    ]
+    about = {
+        "title": f"Stock {MARKUP}",
+        "description": MARKUP,
+        "parameters": {"service": {"at": "ask.client", "type": "string", "title": "Service"}},
+        "schedule": {"when": {"cron": "0 2 1 1 *"}},
+    }
+    stock = {"workflow.json": chain(*steps), "template.json": about}
+    client.catalogues.add("shop", "shop", files=sealed(tmp_path, stock=stock, hello=greeting()))
+    page.goto("/#/templates?catalogue=shop")
+    expect(page.get_by_text("shop, not signed")).to_have_count(2)
+    page.get_by_role("link", name=about["title"]).click()
+    press(page, "Use…")
+    top = page.get_by_role("dialog").last
+    with ledger() as sink:
+        press(page, "New connection")
+        top.get_by_label("base url").fill(sink.url("").rstrip("/"))
+        press(top, "Test")
+        expect(top.get_by_label("Result of the test")).to_contain_text(re.compile("Works|Fails"))
+        press(top, "Save")
+        expect(page.get_by_role("dialog")).to_have_count(1)
+        press(page, "Set SHOP_KEY…")
+        press(top, "Close")  # only that one
+        press(page, "Set SHOP_KEY…")
+        top.get_by_label("Value", exact=True).fill("xyzzy-xyzzy")
+        press(top, "Save")
+        expect(page.get_by_role("dialog")).to_have_count(1)
+        press(page, "Use the template hello…")
+        top.get_by_label("Word").fill("Ahoy")
+        press(top, "Try")
+        expect(top.get_by_role("list", name="Samples")).to_contain_text("differs with your answers")
+        press(top, "Register")
+        expect(page.get_by_role("dialog")).to_have_count(1)
+        expect(page.get_by_role("list", name="What lacks")).to_have_count(0)
+        top.get_by_label("Set up its schedule").check()
+        press(top, "Register")
+        page.get_by_role("link", name="Its schedule").click()
+        expect(page.get_by_role("heading", name="stock", exact=True)).to_be_visible()
+        assert client.run(workflow_id="stock").final_output["value"]["text"] == "Ahoy world!"
+
+
+def test_an_update_asks_at_a_conflict_keeps_what_is_ones_own_and_can_be_undone(page, client, tmp_path):
+    template, mouse = greeting(), Mouse(page)
+    client.catalogues.add("team", "team", files=sealed(tmp_path, greeting=template))
+    client.templates.use("team/greeting", workflow_id="greet")
+    mine = client.get_workflow("greet").payload
+    values_of(mine, "words").update(unit="lb", colour="red")
+    client.register_workflow(mine, workflow_id="greet")
+    values_of(template["workflow.json"], "words").update(unit="g", size=3)
+    template["template.json"]["version"] = "2.0"
+    client.catalogues.refresh("team", files=sealed(tmp_path, greeting=template))
+
+    page.goto("/#/workflows/greet")
+    origin, dialog = page.get_by_role("group", name="Its template"), page.get_by_role("dialog")
+    expect(origin).to_contain_text("There is a version 2.0")
+    mouse.press("Update…")
+    expect(dialog.get_by_role("region", name="You have changed")).to_contain_text("colour")
+    expect(dialog.get_by_role("button", name="Update")).to_be_disabled()
+    dialog.get_by_role("group", name="words.data.values.unit").get_by_label("Template").check()
+    expect(dialog.get_by_role("list", name="Samples")).to_have_text("Sample ann passes")
+    expect(dialog.get_by_role("region", name="The update changes")).to_contain_text(re.compile("unit.*lb.*g"))
+    look_over(page)
+    mouse.press("Update")
+    expect(page.get_by_role("region", name="Changes")).to_contain_text("Version 2 → 3")
+    merged = values_of(client.get_workflow("greet").payload, "words")
+    assert merged == {"word": "Hello", "mark": "!", "unit": "g", "colour": "red", "size": 3}
+
+    mouse.press("Undo the update…")
+    mouse.press("Roll back to version 2")
+    expect(origin).to_contain_text("There is a version 2.0")
+    assert client.get_workflow("greet").payload == mine
+    mouse.press("Update…")
+    dialog.get_by_label("Yours").check()
+    mouse.press("Update")
+    expect(dialog).to_have_count(0)
+    assert values_of(client.get_workflow("greet").payload, "words") == merged | {"unit": "lb"}
+
+
+def test_a_withdrawal_and_a_refused_refresh_are_told_and_the_editor_keeps_the_origin(page, client, tmp_path):
+    template = greeting()
+    client.catalogues.add("old", "old", files=sealed(tmp_path, greeting=template))
+    client.templates.use("old/greeting", workflow_id="wave")
+    origin = client.get_workflow("wave").payload["_template"]
+    page.goto("/#/editor/wave")
+    step_on(page, "line").click()
+    Mouse(page).write("Id", "sentence")
+    page.keyboard.press("Enter")
+    expect(step_on(page, "sentence")).to_be_visible()
+    press(page, "Save…")
+    press(page, "Save")
+    expect(page.get_by_text("version 2", exact=True).first).to_be_visible()
+    assert client.get_workflow("wave").payload["_template"] == origin
+
+    why = template["template.json"]["withdrawn"] = f"It greets twice {MARKUP}"
+    files = sealed(tmp_path, greeting=template)
+    client.catalogues.refresh("old", files=files)
+    expect(page.get_by_role("group", name="Its template")).to_contain_text(f"It is withdrawn: {why}")
+    page.goto("/#/workflows")
+    expect(page.get_by_role("row", name="wave")).to_contain_text(why)
+    with pytest.raises(ApiError):
+        client.catalogues.refresh("old", files=files | {"greeting/workflow.json": b"{}"})
+    page.goto("/#/templates?catalogue=old")
+    expect(page.get_by_text("The last refresh of the catalogue old was refused")).to_be_visible()
+    look_over(page)
+    page.get_by_role("link", name="Greet somebody").click()
+    expect(page.get_by_role("button", name="Use…")).to_be_disabled()
+
+
+def test_a_dropped_file_of_n8n_is_imported_and_its_report_leads_to_the_steps(page, client):
+    flows = json.loads((N8N / "sub-workflows.json").read_text())
+    start = {"name": "Start", "type": "n8n-nodes-base.manualTrigger", "parameters": {}}
+    post = {"name": f"Post {MARKUP}", "type": "n8n-nodes-base.mastodon", "parameters": {"text": "sold out"}}
+    edges = {"Start": {"main": [[{"node": post["name"], "type": "main", "index": 0}]]}}
+    flows.append({"id": "posting", "name": "Posting", "nodes": [start, post], "connections": edges})
+    page.goto("/#/editor?draft=new")
+    page.locator(".canvas").evaluate(DROP, ["other.json", '{"jobs": {}}'])
+    expect(page.get_by_text("none of the engines that are read")).to_be_visible()
+    page.locator(".canvas").evaluate(DROP, ["flows.json", json.dumps(flows)])
+    report = page.get_by_role("region", name="Report of the import")
+    expect(report.get_by_role("status")).to_contain_text("1 not carried over")
+    workflows = report.get_by_label("Workflow of the import")
+    main = workflows.input_value()
+    press(report, post["name"])
+    expect(workflows).not_to_have_value(main)
+    expect(panel(page).get_by_label("Type", exact=True)).to_have_value("fail")
+    expect(panel(page).get_by_role("region", name="The original")).to_contain_text("sold out")
+    look_over(page)
+    with page.expect_download() as download:
+        press(report, "Download all")
+    with zipfile.ZipFile(download.value.path()) as archive:
+        assert json.loads(archive.read(f"{main}.json"))["workflow_id"] == main
+        assert len(archive.namelist()) == len(flows)
+
+    other = workflows.input_value()
+    press(page, "Save…")
+    press(page, "Save")
+    expect(page).to_have_url(re.compile(f"workflows/{other}"))
+    sources = [step.get("_source", {}) for step in client.get_workflow(other).payload["nodes"]]
+    assert post["parameters"] in [each.get("parameters") for each in sources]
+    page.goto("/#/editor?draft=new")
+    workflows.select_option(main)
+    expect(page.locator(".react-flow__node").first).to_be_visible()

@@ -1,0 +1,207 @@
+/** The templates of all catalogues, searched while one types. Words and filters are part of the address. */
+
+import { useEffect, useState } from "react"
+import { count, moment, several } from "../../format"
+import { useQuery } from "../../live"
+import { coded, Empty, ProblemNote } from "../../parts/basics"
+import { href, refine, useRoute } from "../../route"
+import type { Card } from "../../templates/shapes"
+import { TemplateCard } from "./Card"
+
+const PAGE = 36
+const PAUSE_MS = 120 // browsers limit how often an address may change
+const CHIPS_MAX = 10 // until all are asked for
+const FILTERS = ["q", "system", "tag", "catalogue", "ready"]
+
+interface Facet {
+  name: string
+  count: number
+}
+
+interface Found {
+  templates: Card[]
+  total: number
+  /** None has all words; these have some. */
+  partial: boolean
+  facets: Record<"systems" | "tags" | "catalogues", Facet[]>
+  next_cursor: string | null
+}
+
+interface Catalogue {
+  name: string
+  expired: boolean
+  taken_at: string | null
+  problem: string | null
+}
+
+export function Gallery() {
+  const { query } = useRoute()
+  const asked = new URLSearchParams([...query].filter(([name]) => FILTERS.includes(name)))
+  const path = `/v1/templates?limit=${PAGE}${asked.size ? `&${asked}` : ""}`
+  const { data, error } = useQuery<Found>(path, { gap_ms: 5000 })
+  const catalogues = useQuery<{ catalogues: Catalogue[] }>("/v1/catalogues", { gap_ms: 5000 }).data
+    ?.catalogues
+  // The cards stay until those of the next letter have come.
+  const [last, setLast] = useState<{ path: string; found: Found }>()
+  if (data && data !== last?.found) setLast({ path, found: data })
+  const shown = data || !error ? last : undefined
+  const found = shown?.found
+  const systems = new Set(found?.facets.systems.map(({ name }) => name))
+  const catalogue = query.get("catalogue") ?? ""
+  const names = new Set([...(catalogues ?? []).map(({ name }) => name), ...(catalogue ? [catalogue] : [])])
+  return (
+    <div className="page gallery">
+      <header className="top">
+        <h1>Templates</h1>
+      </header>
+      <div className="filters">
+        <Search text={query.get("q") ?? ""} />
+        {(names.size > 1 || catalogue) && (
+          <select
+            aria-label="Catalogue"
+            value={catalogue}
+            onChange={({ target }) => refine({ catalogue: target.value })}
+          >
+            <option value="">All catalogues</option>
+            {[...names].map((name) => (
+              <option key={name}>{name}</option>
+            ))}
+          </select>
+        )}
+        <button
+          aria-pressed={query.has("ready")}
+          title="Only what the cluster's packages and your connections allow"
+          onClick={() => refine({ ready: query.has("ready") ? undefined : "1" })}
+        >
+          Ready to run
+        </button>
+        <span className="hint" role="status">
+          {found && several(found.total, "template")}
+          {found?.partial && ` with some of these words; none has all`}
+        </span>
+      </div>
+      <div className="facets">
+        <Chips title="System" name="system" facets={found?.facets.systems ?? []} />
+        <Chips
+          title="Task"
+          name="tag"
+          facets={found?.facets.tags.filter(({ name }) => !systems.has(name)) ?? []}
+        />
+      </div>
+      {catalogues?.map((one) => (
+        <Trouble key={one.name} of={one} />
+      ))}
+      <ProblemNote problem={error} />
+      {found?.total === 0 ? (
+        <Empty title="No template fits">
+          <a href={href(["templates"])}>See all</a>, or add a catalogue by{" "}
+          <code>thaiyyal-node catalogues add</code>.
+        </Empty>
+      ) : (
+        shown && (
+          <ul className="cards" aria-label="Templates" aria-busy={!data}>
+            <Cards {...shown} />
+          </ul>
+        )
+      )}
+    </div>
+  )
+}
+
+function Search({ text }: { text: string }) {
+  const [typed, setTyped] = useState<string>() // until the address has it
+  if (typed === text) setTyped(undefined)
+  useEffect(() => {
+    if (typed === undefined) return
+    const timer = setTimeout(() => refine({ q: typed }), PAUSE_MS)
+    return () => clearTimeout(timer)
+  }, [typed])
+  return (
+    <input
+      type="search"
+      data-filter=""
+      maxLength={200}
+      aria-label="Search templates"
+      placeholder="What is to be done? new rows spreadsheet"
+      value={typed ?? text}
+      onChange={({ target }) => setTyped(target.value)}
+    />
+  )
+}
+
+/** A template has to have all that are chosen. */
+function Chips({ title, name, facets }: { title: string; name: string; facets: Facet[] }) {
+  const chosen = useRoute().query.get(name)?.split(",").filter(Boolean) ?? []
+  const [isAll, setAll] = useState(false)
+  const others = chosen.filter((one) => !facets.some((facet) => facet.name === one))
+  const shown = [
+    ...others.map((one) => ({ name: one, count: 0 })),
+    ...facets.filter((facet, place) => isAll || place < CHIPS_MAX || chosen.includes(facet.name)),
+  ]
+  const turn = (one: string) =>
+    refine({
+      [name]: (chosen.includes(one) ? chosen.filter((each) => each !== one) : [...chosen, one]).join(),
+    })
+  if (!shown.length) return null
+  return (
+    <div className="facet" role="group" aria-label={title}>
+      <span className="hint" aria-hidden="true">
+        {title}
+      </span>
+      <div className="chips">
+        {shown.map((facet) => (
+          <button
+            key={facet.name}
+            aria-pressed={chosen.includes(facet.name)}
+            onClick={() => turn(facet.name)}
+          >
+            {facet.name} {facet.count > 0 && <small>{count(facet.count)}</small>}
+          </button>
+        ))}
+        {facets.length > CHIPS_MAX && (
+          <button className="hint" aria-expanded={isAll} onClick={() => setAll(!isAll)}>
+            {isAll ? "fewer" : "more…"}
+          </button>
+        )}
+      </div>
+    </div>
+  )
+}
+
+const Trouble = ({ of: { name, problem, expired, taken_at } }: { of: Catalogue }) =>
+  (problem || expired) && (
+    <p className="note wait">
+      <strong>
+        {problem
+          ? `The last refresh of the catalogue ${name} was refused:`
+          : `The index of the catalogue ${name} has expired.`}
+      </strong>{" "}
+      {problem && coded(problem.replace(/\.?$/, "."))} Its templates are those of {moment(taken_at)}.
+    </p>
+  )
+
+/** One page, and the way to the next. */
+function Cards({ path, found }: { path: string; found: Found }) {
+  const [wantedOf, setWanted] = useState<string>()
+  const cursor = wantedOf === path && found.next_cursor
+  const next = useQuery<Found>(cursor ? `${path}&cursor=${encodeURIComponent(cursor)}` : null, {
+    live: false,
+  })
+  return (
+    <>
+      {found.templates.map((card) => (
+        <TemplateCard key={`${card.catalogue}/${card.name}`} card={card} />
+      ))}
+      {next.data ? (
+        <Cards path={path} found={next.data} />
+      ) : (
+        found.next_cursor && (
+          <li className="further">
+            <button onClick={() => (cursor ? next.reload() : setWanted(path))}>Show more</button>
+            <ProblemNote problem={next.error} />
+          </li>
+        )
+      )}
+    </>
+  )
+}

@@ -1,0 +1,21 @@
+/** The page of templates, which is fetched when somebody first opens it. */
+
+import { LayoutTemplate } from "lucide-react"
+import { lazy, Suspense } from "react"
+import type { Page } from ".."
+
+export const page: Page = {
+  place: 22,
+  title: "Templates",
+  key: "t",
+  icon: LayoutTemplate,
+  may: "workflows:read",
+}
+
+const Templates = lazy(() => import("./Templates"))
+
+export default () => (
+  <Suspense>
+    <Templates />
+  </Suspense>
+)

@@ -1,0 +1,45 @@
+import { expect, test } from "vitest"
+import { blocksOf, spansOf } from "./markdown"
+
+const README = [
+  ...[
+    "# Title",
+    "",
+    "Two lines",
+    "of text.",
+    "```sql",
+    "# no heading",
+    "",
+    "```",
+    "- one",
+    "  more",
+    "- two",
+  ],
+  ...["1. first", "", "| a | b |", "| --- | --- |", "| `x` | y \\| z |"],
+]
+
+test.each(["\n", "\r\n"])("headings, code, lists and tables are told apart, with any end of lines", (end) => {
+  expect(blocksOf(README.join(end))).toEqual([
+    { kind: "heading", text: "Title" },
+    { kind: "paragraph", text: "Two lines of text." },
+    { kind: "code", text: "# no heading\n" },
+    { kind: "list", isNumbered: false, items: ["one more", "two"] },
+    { kind: "list", isNumbered: true, items: ["first"] },
+    { kind: "table", head: ["a", "b"], rows: [["`x`", "y | z"]] },
+  ])
+})
+
+test("code that is not closed goes to the end", () => {
+  expect(blocksOf("```\na")).toEqual([{ kind: "code", text: "a" }])
+})
+
+test("only an address of the web is a link, and a picture is no more than that", () => {
+  expect(spansOf("[a](javascript:go) [b](#/access) ![c](https://example.com/c.png)")).toEqual([
+    ...["a", " ", "b", " "].map((text) => ({ kind: "text", text })),
+    { kind: "link", text: "c", target: "https://example.com/c.png" },
+  ])
+})
+
+test("stars in code and between spaces mean nothing", () => {
+  expect(spansOf("`0 * * * *` 2 * 3 * 4 **so**").map(({ kind }) => kind)).toEqual(["code", "text", "strong"])
+})

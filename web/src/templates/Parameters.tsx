@@ -1,0 +1,54 @@
+/** A field for each parameter, by its schema. One that is left empty keeps what the template has. */
+
+import type { Json } from "../api"
+import { ConnectionField } from "../connections/ConnectionField"
+import { brief } from "../format"
+import { textOf } from "../json"
+import { type Schema, withField } from "../packages/described"
+import { Setting } from "../packages/Settings"
+import type { Answers, Parameter } from "./shapes"
+
+interface ParametersProps {
+  parameters: Parameter[]
+  answers: Answers
+  onChange: (answers: Answers, name: string) => void
+  faults: ReadonlyMap<string, string>
+}
+
+export function Parameters({ parameters, answers, onChange, faults }: ParametersProps) {
+  const field = (parameter: Parameter) => {
+    const { name, required, connection } = parameter
+    const title = parameter.title || name
+    const value = Object.hasOwn(answers, name) ? answers[name] : undefined
+    const common = {
+      problem: faults.get(name),
+      onChange: (next: Json | undefined) => onChange(withField(answers, name, next), name),
+    }
+    return connection && connection !== "*" ? (
+      <ConnectionField
+        key={name}
+        {...common}
+        label={title}
+        type={connection}
+        value={textOf(value ?? parameter.default)}
+        hint={parameter.description || `A connection to ${connection}.`}
+        required
+      />
+    ) : (
+      <Setting key={name} {...common} {...{ name, title, value, required }} schema={formOf(parameter)} />
+    )
+  }
+  return <div className="settings">{parameters.map(field)}</div>
+}
+
+/** What a form needs of a schema; the node checks all of it. No answer is a secret: they are stored readable. */
+function formOf({ schema, description, example, ...parameter }: Parameter): Schema {
+  return {
+    type: schema.type,
+    enum: Array.isArray(schema.enum) ? schema.enum : undefined,
+    items: { type: schema.items?.type },
+    "x-code": schema.format === "code" || schema.format === "expression",
+    default: parameter.default,
+    description: example === undefined ? description : `${description} For example: ${brief(example)}`.trim(),
+  }
+}
