@@ -52,7 +52,8 @@ class WorkerSettings:
     wall_write: tuple[str, ...] = ()  # --wall-write: folders below which rules may let steps write, absolute
     resources: Mapping[str, int] = field(default_factory=dict)  # to reserve: things to count; cpu and memory
 
-    address_space_bytes_max: int = 2048 * MIB  # RLIMIT_AS: one workflow cannot take the host's memory
+    address_space_bytes_max: int = 2048 * MIB
+    """RLIMIT_AS: one workflow cannot take the host's memory. RLIMIT_DATA for a package with `reserves_addresses`."""
     open_files_max: int = 1024  # RLIMIT_NOFILE: room for io_tasks_max connections and their files
     result_bytes_max: int = MIB  # encoded result of one task: what an entry of the log can hold
     loop_bytes_max: int = (

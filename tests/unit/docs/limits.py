@@ -63,6 +63,7 @@ from node.features.drafts import api as drafts
 from node.features.graphql import background as resolvers
 from node.features.graphql import changes, sockets
 from node.features.graphql import state as documents
+from node.features.importing import background as imports
 from node.features.login import api as login
 from node.features.members import api as members
 from node.features.moments import api as moments
@@ -74,6 +75,12 @@ from node.features.schedules.triggers import rows as triggers
 from node.features.secrets import fetching, places, store
 from node.features.step_logs.store import StepLogSettings
 from node.features.step_names import signing as step_names
+from node.features.templates import api as gallery
+from node.features.templates import over_git, renewing, stored
+from node.features.templates import state as catalogues
+from node.features.templates.publishing import api as publishing
+from node.features.templates.publishing import finding
+from node.features.templates.using import filling
 from node.features.trials import background as trials
 from node.features.workflows import questions as signers
 from node.graphql import limits as graphql
@@ -83,6 +90,7 @@ from node.links.settings import ClassLimits, LinkSettings
 from node.process import peer
 from node.process.settings import ClusterSettings, NodeSettings
 from node.rights import rules, step_faults
+from node.sampling import local as local_trials
 from node.telemetry.tracing import TraceSettings
 from node.worker import lobby, secret_stores
 from node.worker.agent import AgentSettings
@@ -94,8 +102,11 @@ from thaiyyal import meters
 from thaiyyal.client import RetrySettings
 from thaiyyal.host.wire import message_values_max
 from workflow import resources
+from workflow.importing import building, report
 from workflow.level2 import questions
 from workflow.steps.base import Settings as LanguageSettings
+from workflow.templates import index, packed, parameters, template
+from workflow.trials import verdicts
 
 DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "limits.md"
 _REGION: Final = re.compile(r"(<!-- limits: (\w+) -->\n).*?(<!-- end of limits -->)", re.DOTALL)
@@ -392,6 +403,69 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("strangers_max", sockets.strangers_max, "websockets of a node's API that have not logged in yet"),
     ("documents_max", documents.documents_max, "trusted documents of a tenant"),
     ("documents_bytes_max", documents.documents_bytes_max, "of their texts"),
+    ("catalogues_max", catalogues.catalogues_max, "of the cluster, and of each tenant"),
+    ("all_catalogues_max", catalogues.all_catalogues_max, "of all of them together"),
+    ("templates_max", index.templates_max, "of one catalogue"),
+    ("files_max", index.files_max, "of one catalogue"),
+    ("catalogue_bytes_max", index.catalogue_bytes_max, "of the files of its templates"),
+    ("wheels_max", index.wheels_max, "files under its `packages/`"),
+    ("wheels_bytes_max", index.wheels_bytes_max, "of these together"),
+    (
+        "template_bytes_max",
+        packed.template_bytes_max,
+        "of the files of one template; a bigger one is left out",
+    ),
+    ("FILE_BYTES_MAX", template.FILE_BYTES_MAX, "of one file of a template"),
+    ("part_bytes_max", gallery.part_bytes_max, "of one part of a folder that is sent as a catalogue"),
+    ("pack_bytes_max", over_git.pack_bytes_max, "of a catalogue's commit, as Git sends it"),
+    ("unpacked_bytes_max", over_git.unpacked_bytes_max, "of that commit, unpacked"),
+    ("fetch_s_max", renewing.fetch_s_max, "to fetch and check a catalogue"),
+    ("fetches_max", renewing.fetches_max, "catalogues that a node fetches at once"),
+    (
+        "waiting_of_owner_max",
+        renewing.waiting_of_owner_max,
+        "fetches of one tenant at a node; one of them runs",
+    ),
+    ("waiting_max", renewing.waiting_max, "fetches that run or wait at a node; more are refused"),
+    (
+        "opened_bytes_max",
+        stored.opened_bytes_max,
+        "of the cards of catalogues in a node's memory; then those used longest ago go",
+    ),
+    (
+        "query_chars_max",
+        gallery.query_chars_max,
+        "of the words of a search for templates, and of each filter",
+    ),
+    ("PARAMETERS_MAX", parameters.PARAMETERS_MAX, "of a template"),
+    ("PLACES_MAX", parameters.PLACES_MAX, "of one parameter"),
+    ("ANSWERS_BYTES_MAX", parameters.ANSWERS_BYTES_MAX, "of the answers to a template"),
+    (
+        "job_s_max",
+        filling.job_s_max,
+        "to check answers, merge, and run the samples of an update, for one request",
+    ),
+    ("jobs_max", filling.jobs_max, "such requests at one node; more are refused"),
+    ("jobs_of_caller_max", filling.jobs_of_caller_max, "the same of one caller"),
+    (
+        "searched_texts_max",
+        publishing.searched_texts_max,
+        "in which one request looks for the tenant's secrets",
+    ),
+    ("searched_chars_max", finding.searched_chars_max, "of these texts together"),
+    ("searches_max", finding.searches_max, "such requests at one node; more are refused"),
+    ("trial_s_max", local_trials.trial_s_max, "of a trial on a sample without a node"),
+    ("differences_max", verdicts.differences_max, "that the verdict of a trial on a sample lists"),
+    ("steps_told_max", verdicts.steps_told_max, "runs of steps that it lists; `steps_total` counts all"),
+    ("value_bytes_max", verdicts.value_bytes_max, "of one step's value there; a bigger one is left out"),
+    ("values_bytes_max", verdicts.values_bytes_max, "of all these values; further ones are left out"),
+    ("SOURCE_BYTES_MAX", report.SOURCE_BYTES_MAX, "of a file to import"),
+    ("WORKFLOWS_MAX", building.WORKFLOWS_MAX, "that one import gives"),
+    ("STEPS_IN_ALL_MAX", building.STEPS_IN_ALL_MAX, "of these together"),
+    ("import_s_max", imports.import_s_max, "of an import at a node"),
+    ("processes_max", imports.processes_max, "imports that a node runs at once"),
+    ("imports_max", imports.imports_max, "that run or wait; more are refused"),
+    ("imports_of_caller_max", imports.imports_of_caller_max, "the same of one caller"),
     ("KEPT_MAX", snapshots.KEPT_MAX, "snapshots kept"),
     ("WINDOW_CHUNKS", calls.WINDOW_CHUNKS, "chunks under way in one stream between nodes"),
     ("SERVED_MAX", calls.SERVED_MAX, "calls of other nodes carried out at once; more are refused"),
