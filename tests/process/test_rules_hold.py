@@ -93,6 +93,8 @@ class Things(NamedTuple):
         if "/backfills/" in route.path:
             id = self.backfill
         path = route.path.replace("{id}", quote(id)).replace("{seq}", "last")
+        if route.name in ("getTemplate", "useTemplate"):
+            path = path.replace("{catalogue}/{name}", "built-in/order")
         if route.name == "getStatistics":  # figures move from part to part each minute
             path += "?parts=1"
         return re.sub(r"\{\w+\}", quote(self.name), path)
@@ -112,6 +114,7 @@ def make(admin: Caller, name: str) -> Things:
     waits = {"id": f"{name}-waits", "type": "wait_signal", "data": {"name": name}}
     policy = {"retry": {"max_attempts": 1}, "on_exhausted": "dead_letter"}
     fails = {"id": f"{name}-fails", "type": "fail", "data": {"message": name}, "policy": policy}
+    origin = {"catalogue": "built-in", "name": "order", "version": name, "hash": name}
     body = {"id": name, "name": name, "description": name}
     start = {"workflow_id": name, "inputs": {name: name}, "tags": {name: name}}
     done("POST", "/v1/workflows", {**body, "workflow": {**step, "nodes": [fails]}})
@@ -123,7 +126,7 @@ def make(admin: Caller, name: str) -> Things:
     )
     done("POST", "/v1/workflows", {**body, "workflow": {**step, "nodes": [waits]}})
     waiting = done("POST", "/v1/executions", {**start, "idempotency_key": name})["id"]
-    done("POST", "/v1/workflows", {**body, "workflow": {**step, "nodes": [says, buys]}})
+    done("POST", "/v1/workflows", {**body, "workflow": {**step, "nodes": [says, buys], "_template": origin}})
     ended = done("POST", "/v1/executions", start)["id"]
     done("PUT", f"/v1/cost/budgets/{TENANT}:month:{name}", {"amount": "1000000"})
     done("PUT", f"/v1/drafts/{name}", {"workflow": {"name": name}, "workflow_id": name, "version": 1})
@@ -195,6 +198,9 @@ def body_of(route: Route, about: Things) -> Any:
         "lookAtStep": tried,
         "evaluateText": {**tried, "text": "inputs"},
         "startTrial": tried,
+        "trySample": {"workflow": tried["workflow"], "sample": {}},
+        "useTemplate": {"id": about.name, "dry_run": True},
+        "updateFromTemplate": {"dry_run": True},
         "startExecution": start,
         "startExecutions": {"executions": [start]},
         "evaluateAtMoment": {"expression": "inputs"},
@@ -231,6 +237,7 @@ def body_of(route: Route, about: Things) -> Any:
         "putGoal": {"share": 0.99},
         "setPrices": PRICES,
         "putBudget": {"amount": "1000"},
+        "findSecrets": {"texts": [about.name]},
         "putSecret": {"value": about.name},
         "linkSecret": {"place": "file:absent"},
         "sendEvents": {"specversion": "1.0", "id": about.name, "source": "test", "type": "none"},
@@ -340,6 +347,8 @@ LISTS = [
     "/v1/calendars/days",
     "/v1/workflows",
     "/v1/workflows?limit=1",
+    "/v1/workflows:from-templates",
+    "/v1/workflows:from-templates?limit=1",
     "/api/v1/workflow/list",
     "/v1/statistics?parts=1",
     "/v1/statistics?parts=1&workflow=hidden",
@@ -366,7 +375,7 @@ LISTS = [
     "/v1/secrets",
     "/v1/decisions",
 ]
-MAKES_A_NEW_ONE = {"originalExecute", "originalSave"}  # under an id of its own
+MAKES_A_NEW_ONE = {"originalExecute", "originalSave", "trySample"}  # under an id of its own
 
 
 class Hidden(NamedTuple):
@@ -407,6 +416,7 @@ def test_lists_say_the_same_as_before_there_was_what_is_hidden(served: NodeProce
     assert "shown" in hidden.before["reader: /v1/executions"]
     for path in ("usage", "cost", "cost?by=step", "cost/export", "cost/budgets", "cost/sizes"):
         assert "shown" in hidden.before[f"author: /v1/{path}"], path
+    assert "shown" in hidden.before["reader: /v1/workflows:from-templates"]
     assert lists(hidden.callers) == hidden.before
     served.kill()  # what has ended is in another place now
     served.start()

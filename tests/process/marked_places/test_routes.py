@@ -149,6 +149,7 @@ ELSEWHERE = {
     "test_kv.py": "putValue",
     "test_strangers.py": "showLink sendByLink sendToHook",
     "test_agreements.py": "getDecision agree urgentDecision refuseDecision withdrawDecision",
+    "test_trials.py": "trySample tryTemplate getSampleVerdict",
     "tests/features/people": "exportPerson searchPerson checkData",
     "tests/features/analytics/test_facts.py": "runSql exportAnalytics getAnalyticsFile",
     "tests/features/backup": "getBackup",
@@ -183,7 +184,9 @@ getAnalyticsTables getAnalyticsWorkflows getAnalyticsStatus getAnalyticsTime get
 getAnalyticsAnomalies listAnalyticsFiles listAnalyticsLogs putAnalyticsLog deleteAnalyticsLog listGoals getGoal putGoal
 deleteGoal listSavedQueries getSavedQuery putSavedQuery deleteSavedQuery listDashboards getDashboard putDashboard
 deleteDashboard getAutoscaleWork getCost exportCost getPrices setPrices listBudgets getBudget putBudget deleteBudget
-getCostSizes getCostNodeSizes
+getCostSizes getCostNodeSizes listCatalogues getCatalogue getCatalogueFile addCatalogue refreshCatalogue removeCatalogue
+putCataloguePart listTemplates getTemplate useTemplate listMadeWorkflows getWorkflowTemplate updateFromTemplate
+importWorkflow getDrawnSample findSecrets
 """
 ROUTES = {route.name: route for route in routes()}
 
@@ -240,7 +243,7 @@ def test_without_the_class_comes_the_mask_and_with_it_the_value_and_one_record(
 
 def test_the_other_routes_that_read_show_no_value_and_leave_no_record(admin, scenes):
     given = scenes[admin].failed | {"name": "s", "workflow": "fails", "tenant": "routes", "key": "k"}
-    given |= {"standard": "gdpr", "number": "1", "migration": "0" * 26}
+    given |= {"standard": "gdpr", "number": "1", "migration": "0" * 26, "catalogue": "-", "file": "a.whl"}
     scenes[admin].repeated_run()
     names = [name for name in GIVE_NONE.split() if ROUTES[name].method == "GET" and name != "followChanges"]
     answers = {name: asked(admin, name, given) for name in names}

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL
+from node.sampling.trying import SAMPLE_TAG
 from tests.marked import Refused, flow, step
-from tests.process.marked_places.asking import MARKS, erase, files_with
+from tests.process.marked_places.asking import MARKS, answer_to, erase, files_with, reads_in
+from workflow.trials.given import PREFIX
+from workflow.trials.sampled import SAMPLE
 
 STEPS = step("a", "expression", expression="inputs.email"), step("b", "expression", expression='input + "!"')
 MARKED, PLAIN = flow(*STEPS, edges="a>b", **MARKS), flow(*STEPS, edges="a>b")
@@ -49,3 +53,23 @@ def test_no_trial_runs_on_masks(support):
         tried(support, MARKED, execution=run)
     with pytest.raises(Refused, match="class_unknown"):
         tried(support, PLAIN | {"inputs": {"email": {"class": "persnal"}}}, inputs={"email": "e"})
+
+
+def test_a_sample_is_test_data_whatever_its_workflow_marks(admin, support):
+    nobody = "sample@example.org"
+    verdict = support.post("/v1/trials:sample", workflow=MARKED, sample={"inputs": {"email": nobody}})
+    assert verdict["final_output"] == f"{nobody}!"
+    assert support.get(f"/v1/trials/{verdict['id']}/verdict") == verdict
+    assert admin.post("/v1/data/find", subject=nobody)["items"] == []
+
+
+def test_a_run_that_passes_for_a_trial_on_a_sample_has_no_verdict_for_who_sees_masks(admin, support):
+    ann = "plugh-verdict@example.org"
+    inputs = {"email": ann, PREFIX + SAMPLE: {"results": {}, "expect": [], "expect_error": None}}
+    workflow = MARKED | {"inputs": MARKS["inputs"] | {PREFIX + SAMPLE: {}}}
+    tags = {TRIAL_TAG: WHOLE_TRIAL, SAMPLE_TAG: "-"}
+    id = support.post("/v1/executions", workflow=workflow, inputs=inputs, tags=tags, wait_s=60)["id"]
+    masked, opened = (answer_to(each, f"GET /v1/trials/{id}/verdict") for each in (support, admin))
+    assert (masked.status, ann in masked.text) == (403, False)
+    assert ann in opened.text
+    assert opened.request in reads_in(admin)
