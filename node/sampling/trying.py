@@ -82,7 +82,7 @@ async def try_sample(
     if call.node.level() < TEMPLATES_LEVEL:
         raise Conflict(
             f"a trial on a sample needs feature level {TEMPLATES_LEVEL} of the cluster: "
-            "upgrade the nodes that `status` names first, or try it with --local"
+            "upgrade the nodes that `status` names first; `run --samples FILE --local` needs no node"
         )
     definition, inputs = await call.node.part(Deriver).on_sample(call, workflow, sample)
     if held is not None:
