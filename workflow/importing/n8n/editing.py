@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from workflow.importing.javascript import with_braces_apart
 from workflow.importing.n8n.exports import NotCarried, chosen, fixed, options_of, part, rows
-from workflow.importing.n8n.expressions import embedded, is_computed, quoted, written
+from workflow.importing.n8n.expressions import is_computed, quoted, written
 from workflow.importing.n8n.making import Items, Making, fits
 
 _TYPES: Final = {"string": (str,), "number": (int, float), "boolean": (bool,), "array": (), "object": ()}
@@ -124,4 +125,4 @@ def _function(making: Making, parameter: str, argument: str) -> str:
     if not text.strip():
         raise NotCarried("Its code is not in the file.")
     making.reads(text, is_expression=False)
-    return "(" + embedded(f"({argument}) => (async () => {{\n{text}\n}})()") + ")"
+    return "(" + with_braces_apart(f"({argument}) => (async () => {{\n{text}\n}})()") + ")"

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final
 
+from workflow.importing.javascript import with_braces_apart
 from workflow.importing.n8n.exports import NotCarried
 
 _PATH: Final = re.compile(r"""\$json((?:\??\.[A-Za-z_]\w*|\[(?:"[\w -]+"|'[\w -]+')\])+)""", re.ASCII)
@@ -61,11 +62,6 @@ def quoted(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False).replace("{{", "{\\u007b")
 
 
-def embedded(code: str) -> str:
-    """An expression of JavaScript in code, where nothing may look like a template."""
-    return f"eval({quoted(f'({code})')})" if "{{" in code else code
-
-
 def script_of(value: Any, found: list[str]) -> str:
     """The JavaScript that gives a parameter's value. Its expressions are added to `found`."""
     if isinstance(value, Script):
@@ -80,7 +76,7 @@ def script_of(value: Any, found: list[str]) -> str:
     pieces = pieces_of(value)
     found += pieces[1::2]
     parts = [
-        f"n8nValue(() => ({embedded(piece + _end_of_line(piece))}))" if place % 2 else quoted(piece)
+        f"n8nValue(() => ({with_braces_apart(piece + _end_of_line(piece))}))" if place % 2 else quoted(piece)
         for place, piece in enumerate(pieces)
         if piece
     ]

@@ -3,21 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from typing import Final
 
+from workflow.importing.javascript import tokens_of
 from workflow.importing.n8n.exports import NotCarried
 
 CHARS_MAX: Final = 200_000
 
-_TOKEN: Final = re.compile(
-    r"""\s+ | //[^\n]* | /\*.*?(?:\*/|\Z)
-    | (?P<token>"(?:[^"\\\n]|\\.)*"? | '(?:[^'\\\n]|\\.)*'? | [\w$]+ | \.\.\. | \?\.(?!\d) | .)""",
-    re.VERBOSE | re.DOTALL,
-)
-_PATTERN: Final = re.compile(r"/(?:[^/\\\[\n]|\\.|\[(?:[^\]\\\n]|\\.)*\]?)*/?[a-z]*")
-_TEMPLATE_TEXT: Final = re.compile(r"(?:[^`\\$]|\\.|\$(?!\{))*(\$\{|`?)", re.DOTALL)
-_BEFORE_A_PATTERN: Final = frozenset([*"(,=:[!&|?{;+-*%<>~^", "return", "typeof", "case"])
 _POINTS: Final = (".", "?.")
 
 _GIVEN: Final = frozenset({"$json", "$input", "$itemIndex", "$", "$node", "$items"})
@@ -40,28 +32,6 @@ _METHODS: Final = frozenset(
 _STATIC: Final = frozenset({"Math", "JSON", "Object", "Array", "Number", "String", "Date"})
 
 
-def tokens_of(code: str) -> Iterator[str]:
-    """Without comments. Of a template text only what stands in `${ }` is there, and a pattern is `/…/`."""
-    at, last = 0, "("
-    braces: list[str] = []
-    while at < len(code):
-        found = _TOKEN.match(code, at)
-        assert found
-        token, at = found["token"], found.end()
-        if token is None:
-            continue
-        if token == "/" and last in _BEFORE_A_PATTERN and (pattern := _PATTERN.match(code, at - 1)):  # noqa: S105
-            token, at = "/…/", pattern.end()
-        elif token == "{":  # noqa: S105
-            braces.append(token)
-        elif token == "`" or (token == "}" and braces and braces.pop() == "${"):  # noqa: S105
-            text = _TEMPLATE_TEXT.match(code, at)
-            assert text
-            token, at = ("(" if text[1] == "${" else ")"), text.end()
-            braces += ["${"] if text[1] == "${" else []
-        yield (last := token)
-
-
 def nodes_read(code: str, *, is_expression: bool) -> set[tuple[str, bool]]:
     """The names of the nodes that it reads, each with whether it asks for the paired item.
 
@@ -70,7 +40,7 @@ def nodes_read(code: str, *, is_expression: bool) -> set[tuple[str, bool]]:
     """
     if len(code) > CHARS_MAX:
         raise NotCarried(f"Its JavaScript has more than {CHARS_MAX:,} characters.")
-    tokens = ["", "", *tokens_of(code), *[""] * 8]
+    tokens = ["", "", *(token for _, token in tokens_of(code)), *[""] * 8]
     declared = {
         tokens[at + 1] for at, word in enumerate(tokens) if word in ("const", "let", "var", "function")
     }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from workflow.importing.javascript import with_braces_apart
 from workflow.importing.node_red.keys import property_without_keys, without_keys
 from workflow.importing.node_red.nodes import Unfit, number_of
 from workflow.importing.node_red.values import asked, reads_env, typed
@@ -278,8 +279,5 @@ def _type_by_look(value: object) -> str:
 
 
 def _as_function(name: str, body: str) -> str:
-    """It begins in the first line, so that errors name the author's. Code may have nothing that looks like a
-    template."""
-    if "{{" in body:
-        return f"const {name} = (async () => 0).constructor({literal(_PARAMETERS)}, {literal(body)});\n"
-    return f"async function {name}({_PARAMETERS}) {{ {body}\n}}\n"
+    """It begins in the first line, so that errors name the author's."""
+    return f"async function {name}({_PARAMETERS}) {{ {with_braces_apart(body)}\n}}\n"
