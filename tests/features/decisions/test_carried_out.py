@@ -139,8 +139,11 @@ def test_every_route_that_changes_something_by_its_name_says_what() -> None:
         "revokeGrant",
         "deleteDocument",
     }  # they are there, or gone
+    # What waits is the call of registerWorkflow inside: tests/features/templates/test_using.py
+    registering = {"useTemplate", "updateFromTemplate"}
     for route in routes():
         is_never_held = changes_nothing(route) or route.is_dry_run or route.permission in ("open", "look")
+        is_never_held |= route.name in registering
         if "{" in route.path and not is_never_held:
             # the leader names the workflow of a release: tests/features/releases
             is_of_workflow = (

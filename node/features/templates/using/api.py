@@ -22,6 +22,7 @@ _PROBLEMS = (*ADDITIONS, 404)
     body_optional=True,
     problems=_PROBLEMS,
     thing=FOUND,
+    row="catalogues catalogue",
 )
 async def try_template(call: Call) -> AnyReply:
     """Run a template on one of its samples; nothing is sent anywhere.
