@@ -17,6 +17,7 @@ from cli import exits
 from cli.files import read_text
 from cli.output import note, shown
 from cli.package_index import Index, Locked, Unresolved, read_lock, sha256_of
+from cli.templates.own_wheels import own_wheel
 from node.coordinator.state.packages import Wheel
 from node.features.packages.choosing import NoBuild, choose
 from node.features.packages.machines import Machine
@@ -46,6 +47,9 @@ class Gathering:
                 for each, path in self._local.items()
                 if (each.name, each.version) in versions or (each.name == self.name and _is_path(source))
             }
+        is_here = any(each.name == self.name for each in self._local)
+        if not is_here and not index.url and (wheel := own_wheel(self.name, index.scratch)):
+            self._take([wheel])
         own = [each.version for each in self._local if each.name == self.name]
         if fitting := list(self._wanted.specifier.filter(own)):
             self._settle(max(fitting, key=Version))
@@ -163,9 +167,8 @@ class Gathering:
     def _check_origin(self, name: str) -> None:
         if name.startswith(_OURS) and not self._index.url:
             raise _stop(
-                f"{name} is not taken from a public index, where anybody may have published it. Add it from the "
-                f"sources of Thaiyyal Node: `thaiyyal-node packages add ./packages/{name.removeprefix(_OURS)}`; or "
-                "say where yours is, by --find-links DIR or --index-url URL"
+                f"{name} is not taken from a public index, where anybody may have published it. Say where it is, "
+                "by --find-links DIR or --index-url URL; one that comes with this program is also added by its name"
             )
 
     def _check_lock(self, path: Path) -> None:

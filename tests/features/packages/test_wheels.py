@@ -201,11 +201,14 @@ def test_wheels_of_this_machine_go_before_newer_ones_of_an_index(tmp_path, gathe
 
 def test_the_projects_own_names_come_only_from_an_index_that_was_named(tmp_path, gather, monkeypatch):
     make_wheel(tmp_path, "thaiyyal-postgres")
+    make_wheel(tmp_path, "thaiyyal-other")
     make_wheel(tmp_path, "acme", requires=["thaiyyal-postgres"])
     with package_index(tmp_path) as url:
         monkeypatch.setenv("UV_DEFAULT_INDEX", url)
-        for source in ("Thaiyyal_Postgres==1.0.0", "acme"):
-            with pytest.raises(Stop, match=r"packages add \./packages/postgres"):
+        with pytest.raises(Stop, match="psycopg"):  # which only the one that comes with the program needs
+            gather("Thaiyyal_Postgres==1.0.0")
+        for source in ("Thaiyyal_Other==1.0.0", "acme"):
+            with pytest.raises(Stop, match="not taken from a public index"):
                 gather(source, is_off=False)
         assert gather("thaiyyal-postgres", url)
         with pytest.raises(Stop, match="401") as refused:
