@@ -14,7 +14,7 @@ from cli import exits
 from cli.hints import as_called
 from cli.output import one_line, out_console
 from workflow.importing.engines import ENGINES
-from workflow.importing.report import Imported, ToMake
+from workflow.importing.report import Imported, ToMake, schedule_path
 
 _HEADINGS: Final = {"not_carried_over": "Not carried over", "different": "Different"}
 
@@ -94,9 +94,6 @@ def _lines(imported: Imported, file: str, folder: Path, written: list[Path]) -> 
 
 def _to_do(needed: ToMake, imported: Imported, folder: Path) -> str:
     name = needed.name
-    schedules = [
-        path for path in (f"{name}.schedule.json", f"schedules/{name}.json") if path in imported.files
-    ]
     if needed.kind == "package" and f"{name}/pyproject.toml" in imported.files:
         return f"{_command('packages', 'add', str(folder / name))}   # When its stubs are filled in."
     if needed.kind == "secret":
@@ -104,10 +101,9 @@ def _to_do(needed: ToMake, imported: Imported, folder: Path) -> str:
     elif needed.kind == "connection" and needed.type:
         command = _command("connections", "set", name, "--type", needed.type)
     elif needed.kind == "package":
-        wheel = f"thaiyyal_{name.removeprefix('thaiyyal-')}"
-        command = f"{_command('packages', 'add')} dist/packages/{shlex.quote(wheel)}-*.whl"
-    elif needed.kind in ("schedule", "trigger") and schedules:
-        return _command("schedules", "put", name, str(folder / schedules[0]))
+        command = _command("packages", "add", name)
+    elif needed.kind in ("schedule", "trigger") and schedule_path(name) in imported.files:
+        return _command("schedules", "put", name, str(folder / schedule_path(name)))
     else:
         return f"  Make the {needed.kind} {name}. {needed.about}"
     return f"{command}   # {needed.about}"

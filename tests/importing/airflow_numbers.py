@@ -25,7 +25,7 @@ _TABLE = [
     Row(
         "a cron `schedule`",
         "same",
-        "`schedules/ID.json`, with the zone of `start_date`; a run gets `logical_date`",
+        "`ID.schedule.json`, with the zone of `start_date`; a run gets `logical_date`",
     ),
     Row(
         "branches, short circuits, setup and teardown, trigger rules",

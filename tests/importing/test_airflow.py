@@ -106,7 +106,7 @@ def test_every_example_is_compared_and_its_schedules_and_stubs_are_sound() -> No
         made = import_of(name)
         assert all(bool(each.how) == (each.verdict != "same") for each in made.constructs), name
         for path, text in made.files.items():
-            if path.startswith("schedules/"):
+            if path.endswith(".schedule.json"):
                 definition_of(text.encode())
             elif path.endswith(".py"):
                 ast.parse(text)
@@ -262,8 +262,8 @@ def test_a_schedule_is_a_file_that_schedules_takes(options: str, when: Any) -> N
     made = imported(f'with DAG("My Dag", {options}): Empty(task_id="b")')
     assert made.is_whole == (when is not None)
     if when:
-        definition_of(made.files["schedules/my-dag.json"].encode())
-        assert json.loads(made.files["schedules/my-dag.json"])["when"] == when
+        definition_of(made.files["my-dag.schedule.json"].encode())
+        assert json.loads(made.files["my-dag.schedule.json"])["when"] == when
 
 
 def test_one_dag_starts_another_of_the_file() -> None:

@@ -7,6 +7,9 @@ import shlex
 
 import pytest
 
+from cli.exits import Stop
+from cli.package_index import Index
+from cli.package_wheels import Gathering
 from tests.node_process import node, run_cli
 from thaiyyal import ApiError, SyncClient
 
@@ -36,6 +39,16 @@ def test_the_commands_of_the_report_lead_to_a_workflow_with_its_schedule(tmp_pat
     assert [words[0] for words in commands] == ["workflows", "schedules"]
     for words in commands:
         assert (followed := run_cli(*words, node=served)).returncode == 0, followed.stderr
+
+
+def test_the_package_that_the_report_names_comes_with_the_program(tmp_path):
+    done = importing(tmp_path, HEAD + 'do: [{sum: {set: {all: "${ .n | add }"}}}]')
+    words = shlex.split(done.stdout.partition("Next\n")[2].splitlines()[0], comments=True)
+    assert words[1:] == ["packages", "add", "thaiyyal-jq"]
+    index = Index(tmp_path, is_off=True)
+    assert Gathering(words[-1], index, folders=(), lock=None).name == words[-1]
+    with pytest.raises(Stop, match="not taken from a public index"):
+        Gathering("thaiyyal-other", index, folders=(), lock=None)
 
 
 def test_what_is_not_carried_over_is_written_and_told_with_status_1(tmp_path):

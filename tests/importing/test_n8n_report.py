@@ -159,7 +159,7 @@ def test_keys_and_credentials_stay_behind_and_the_request_reads_a_secret():
 def test_a_schedule_trigger_becomes_the_file_of_a_schedule(rule, when):
     start = node("Nightly", "scheduleTrigger", 1.2, {"rule": {"interval": [rule]}})
     made = imported(line(start=start) | {"settings": {"timezone": "Asia/Bangkok"}})
-    assert json.loads(made.files["schedules/flow.json"])["when"] == when | {"zone": "Asia/Bangkok"}
+    assert json.loads(made.files["flow.schedule.json"])["when"] == when | {"zone": "Asia/Bangkok"}
     assert [(each.kind, each.name) for each in made.to_make] == [("schedule", "flow")]
 
 
@@ -169,7 +169,7 @@ def test_each_trigger_gives_a_workflow_and_a_webhook_answers_with_the_first_item
     made = imported(graph(nodes, ("Start", "Edit"), ("Hook", "Edit")))
     assert run(made).output == [{"made": None}]
     assert run(made, {"body": {"who": "Ann"}}, workflow="flow-hook").output == {"made": "Ann"}
-    assert json.loads(made.files["schedules/flow-hook.json"])["when"] == {"hook": True, "answer": True}
+    assert json.loads(made.files["flow-hook.schedule.json"])["when"] == {"hook": True, "answer": True}
 
 
 def test_a_copied_selection_begins_with_the_given_items_and_may_lead_to_nodes_that_are_not_there():
@@ -248,3 +248,14 @@ def test_many_triggers_before_one_big_node_are_refused():
     big = node("Big", "noOp", 1, {"text": "x" * 1_000_000})
     with pytest.raises(NotImportable, match="share so many"):
         imported(graph([*triggers, big], *[(each["name"], "Big") for each in triggers]))
+
+
+def test_the_options_of_a_webhook_that_are_left_out_are_named() -> None:
+    hook = node("Hook", "webhook", 2, {"options": {"ignoreBots": True, "responseData": "ok"}})
+    made = read(json.dumps({"nodes": [hook], "connections": {}}).encode())
+    assert "left out: ignoreBots, responseData" in made.constructs[0].how
+
+
+def test_a_connection_to_a_node_that_is_not_in_the_file_is_reported() -> None:
+    made = read(json.dumps(graph([node("Start", "manualTrigger")], ("Start", "Gone"))).encode())
+    assert ("Start to Gone", "different") in [(each.name, each.verdict) for each in made.constructs]

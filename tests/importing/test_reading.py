@@ -290,3 +290,123 @@ def test_a_damaged_file_is_imported_or_refused_and_nothing_else(engine):
         imported_count += 1
         assert all(each.how for each in imported.constructs if each.verdict != "same"), text
     assert imported_count
+
+
+def after_start(*nodes):
+    """A file of n8n."""
+    ends = [{"node": each["name"]} for each in nodes]
+    return {
+        "nodes": [of_n8n("Start", "manualTrigger", 1), *nodes],
+        "connections": {"Start": {"main": [ends]}},
+    }
+
+
+def after_inject(*nodes):
+    """A file of Node-RED, whose nodes with wires stand in a row."""
+    row = [{"id": "start", "type": "inject"}, *[each for each in nodes if each["type"] != "mqtt-broker"]]
+    wired = [
+        each | {"wires": [[after["id"] for after in row[at : at + 1]]]} for at, each in enumerate(row, 1)
+    ]
+    return [*wired, *[each for each in nodes if each["type"] == "mqtt-broker"]]
+
+
+def sets(name, value):
+    fields = [{"name": name, "value": value, "type": "string"}, {"name": "n", "value": "={{ 1 }}"}]
+    return of_n8n("Set", "set", 3.4, assignments={"assignments": fields})
+
+
+def posts(**body):
+    return of_n8n("Post", "httpRequest", 4.2, method="POST", url="https://a.example", sendBody=True, **body)
+
+
+def code(text):
+    return of_n8n("Code", "code", 2, jsCode=text)
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        after_start(sets("API Token", KEY)),
+        after_start(posts(specifyBody="json", jsonBody=f'={{"api_key": "{KEY}", "q": "{{{{ $json.q }}}}"}}')),
+        after_start(code(f"const CLIENT_SECRET = `{KEY}`")),
+        after_start(code(f"const k = '-----BEGIN PRIVATE KEY-----\\n{KEY}\\n-----END PRIVATE KEY-----'")),
+        after_inject({"id": "a", "type": "function", "func": f"msg.password = '{KEY}'"}),
+        after_inject({"id": "a", "type": "change", "rules": [{"t": "set", "p": "payload.token", "to": KEY}]}),
+        {"StartAt": "A", "States": {"A": {"Type": "Pass", "Result": {"password": KEY}, "End": True}}},
+        serverless(a={"set": {"password": KEY}}),
+    ],
+)
+def test_a_key_that_a_step_only_sets_stays_behind_and_that_step_does_not_run(file):
+    imported = read(json.dumps(file).encode())
+    assert KEY not in repr(imported)
+    assert "secret" in {each.kind for each in imported.to_make}
+    assert run(imported).error.code == "not_carried_over"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "pass  # password = KEY",
+        "connect(f'host={host} password=KEY dbname=shop')",
+        "connect('HostName=a;SharedAccessKey=KEY=')",
+        "get(url, auth=('ann', 'KEY'))",
+        "smtp.login(user, 'KEY')",
+        "DB_PASS = b'KEY'",
+        "MAPS_KEY = 'KEY'",
+        "system('curl -s -u ann:KEY shop')",
+        "system('curl -H \"X-Api-Key: KEY\" shop')",
+        "system('dump --password=KEY')",
+    ],
+)
+def test_a_key_in_code_that_is_only_shown_stays_behind(line):
+    line = line.replace("KEY'", f"{KEY}'") if "_KEY" in line else line.replace("KEY", KEY)
+    text = f"{DAG}    @task\n    def stub():\n        {line}\n    stub()\n    BashOperator(task_id='b', env={line!r})"
+    imported = read(f"from airflow.sdk import task\n{text}".replace(URL, "").encode())
+    assert KEY not in repr(imported)
+    assert "[secret " in imported.files["imported_tasks/imported_tasks_steps.py"]
+
+
+def test_what_only_names_a_key_in_code_stays():
+    text = """const token = answer2.data.access_token, secret = sha256(body), auth = 'required';
+        return [{token: 'access_token', password: 'password', key: 'address_line_1_street', apiKey: keyOfShop2}]"""
+    assert read(json.dumps(after_start(code(text), sets("token", "={{ $json.token2 }}"))).encode()).is_whole
+
+
+def test_a_key_that_node_red_puts_into_a_payload_is_not_sent_as_its_mark():
+    with serving() as server:
+        made = {"id": "a", "type": "function", "func": f"msg.payload = {{apikey: '{KEY}'}}; return msg"}
+        sent = {"id": "b", "type": "http request", "method": "POST", "url": f"{server.url}/echo"}
+        imported = read(json.dumps(after_inject(made, sent)).encode())
+        secrets = {each.name: KEY for each in imported.to_make if each.kind == "secret"}
+        assert (run(imported, secrets=secrets).status, server.asked) == ("failed", [])
+
+
+def queries(name, login):
+    asked = of_n8n(name, "postgres", 2.5, operation="executeQuery", query="delete from a")
+    return asked | {"credentials": {"postgres": {"id": login, "name": login}}}
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        after_start(queries("A", "ทดสอบ"), queries("B", "ร้าน"), queries("C", "ทดสอบ")),
+        after_inject(
+            *[{"id": f"to {at}", "type": "mqtt out", "broker": port} for at, port in enumerate("121")],
+            *[{"id": port, "type": "mqtt-broker", "broker": "hall", "port": port} for port in "12"],
+        ),
+    ],
+)
+def test_two_logins_are_two_connections_whatever_their_names(file):
+    if isinstance(file, list):
+        file[0]["wires"] = [["to 0", "to 1", "to 2"]]
+    imported = read(json.dumps(file).encode())
+    (tree,) = imported.workflows.values()
+    used = [step["data"]["connection"] for step in tree["nodes"] if "connection" in step["data"]]
+    made = [each.name for each in imported.to_make if each.kind == "connection"]
+    assert sorted(map(used.count, made)) == [1, 2]
+
+
+@pytest.mark.timeout(20)
+def test_a_long_query_is_read_quickly():
+    asked = of_n8n("A", "postgres", 2.5, operation="executeQuery", query=f"select 1{' ' * 200_000}; x")
+    assert read(json.dumps(after_start(asked)).encode()).is_whole

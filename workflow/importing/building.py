@@ -2,13 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from workflow.importing.report import Construct, Imported, NotImportable, ToMake, Tree, Verdict, failing_step
+from workflow.importing.report import (
+    Construct,
+    Imported,
+    NotImportable,
+    ToMake,
+    Tree,
+    Verdict,
+    failing_step,
+    schedule_path,
+)
 
 ID_CHARS_MAX: Final = 60
 STEPS_MAX: Final = 10_000
@@ -50,6 +60,8 @@ class Building:
         self.steps_count = 0
         self._workflow_ids = Names("-", "workflow")
         self._places: dict[tuple[str, str], int] = {}  # in `to_make`
+        self._connection_names = Names("-", "connection")
+        self._connections: dict[str, str] = {}
 
     def workflow(self, wish: object, **keys: Any) -> Flow:
         """A new one, with an id like `wish`. The first is the main one. `keys`: such as `name` and `inputs`."""
@@ -58,6 +70,13 @@ class Building:
         flow = Flow(self, self._workflow_ids.new(wish), keys)
         self.imported.workflows[flow.id] = flow.tree
         return flow
+
+    def connection_name(self, wish: str, *told_by: object) -> str:
+        """The same for the same arguments, and for no others: names that differ may have the same letters a to z."""
+        key = repr((wish, told_by))
+        if key not in self._connections:
+            self._connections[key] = self._connection_names.new(wish)
+        return self._connections[key]
 
     def needs(self, to_make: ToMake) -> None:
         """Said once, however often it is needed."""
@@ -133,6 +152,18 @@ class Flow:
             self._edges.add((source, target, port))
             handle = {"sourceHandle": port} if port else {}
             self.tree["edges"].append({"source": source, **handle, "target": target})
+
+    def schedule(
+        self, definition: Tree, about: str = "It starts the workflow.", *, is_trigger: bool = False
+    ) -> ToMake:
+        """Writes the file of one that starts it. Returns what is then to be made, for `needs`."""
+        files, name, number = self.building.imported.files, self.id, 1
+        while schedule_path(name) in files:
+            number += 1
+            name = f"{self.id}-{number}"
+        text = json.dumps({"workflow": self.id, **definition}, indent=2, ensure_ascii=False)
+        files[schedule_path(name)] = text + "\n"
+        return ToMake("trigger" if is_trigger else "schedule", name, about)
 
     def report(
         self, name: str, kind: str, verdict: Verdict, how: str = "", steps: Iterable[str] = ()

@@ -1,4 +1,4 @@
-"""Keys that stand in an address or a header do not come along.
+"""Keys that are written out in a file do not come along.
 
 In an `http` step one becomes `{{ secrets.NAME }}`. No other step may read a secret: there it becomes `[secret NAME]`,
 and a step that fails is put before. The same mark stands in `_source`, in the report and in other files.
@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from workflow.importing.amending import Amending
 from workflow.importing.building import Names
+from workflow.importing.keys_in_code import is_named_key, keys_in_code
 from workflow.importing.report import Imported, NotImportable, ToMake, Tree
 
 KEYS_MAX: Final = 1000
@@ -56,14 +57,16 @@ _IN_CODE: Final = re.compile(
     r"""(?<![\w-])["']?((?i:authorization|x-[\w-]{1,40}|api-?key))["']?\]?\s{0,9}[:=]\s{0,9}["']([^"'\\\n{}]{8,500})["']"""
 )
 _ONLY_SHOW: Final = ("fail", "log")
+_NEVER_CARRIED: Final = ("pinData", "staticData")
 
 Mark = Callable[[str, str], str]
 """(key, what it is to its service) -> what stands in its place."""
 
 
-def take_keys_out(imported: Imported) -> None:
-    """Raises NotImportable for more than `KEYS_MAX`."""
-    keys = _Keys(imported)
+def take_keys_out(imported: Imported, parsed: Any = None) -> None:
+    """`parsed`: the file, in which a key still stands beside its name. Raises NotImportable for more than
+    `KEYS_MAX`."""
+    keys = _Keys(imported, _named_in(parsed))
     for tree in imported.workflows.values():
         for step in tree["nodes"]:
             if step["type"] == "http":
@@ -91,13 +94,44 @@ def _looks_like_key(text: str, least: int = 16) -> bool:
     return len(text) >= least and " " not in text and not text.isdigit() and any(map(str.isdigit, text))
 
 
+def _word_of(name: str) -> str:
+    return "".join(_WORD.findall(name[-80:])).lower()
+
+
+def _is_of_keys(name: str) -> bool:
+    return _OF_KEYS.search(_word_of(name)) is not None
+
+
 def _is_key(name: str, value: str) -> bool:
-    word = "".join(_WORD.findall(name[-80:])).lower()
-    return bool(_OF_KEYS.search(word) or (_PERHAPS_OF_KEYS.search(word) and _looks_like_key(value)))
+    return _is_of_keys(name) or bool(_PERHAPS_OF_KEYS.search(_word_of(name)) and _looks_like_key(value))
 
 
-def _keys_in(text: str, *, is_address: bool) -> Iterator[tuple[int, int, str]]:
+def _named_in(parsed: Any) -> dict[str, str]:
+    """The names of keys, by their values. In the code that an importer writes the two may stand apart."""
+    found: dict[str, str] = {}
+
+    def note(name: str, text: str) -> str:
+        key = _SCHEME.sub("", text, count=1)
+        if name and is_named_key(name, key, _is_of_keys):
+            found.setdefault(key, name)
+        return text
+
+    for each in parsed if isinstance(parsed, list) else [parsed]:
+        if isinstance(each, dict):
+            _walked({name: part for name, part in each.items() if name not in _NEVER_CARRIED}, note)
+    if len(found) > KEYS_MAX:
+        raise _too_many()
+    return found
+
+
+def _too_many() -> NotImportable:
+    return NotImportable(f"it has more than {KEYS_MAX:,} keys written out: import it in parts")
+
+
+def _keys_in(text: str, *, is_address: bool, of_requests: bool) -> Iterator[tuple[int, int, str]]:
     """Where each begins and ends, and what it is."""
+    if not of_requests:
+        yield from keys_in_code(text, _is_of_keys)
     for found in _WELL_KNOWN.finditer(text):
         yield *found.span(found.lastindex or 0), "token"
     for found in _IN_CODE.finditer(text):
@@ -117,9 +151,9 @@ def _keys_in(text: str, *, is_address: bool) -> Iterator[tuple[int, int, str]]:
         yield *found.span(1), "hook"
 
 
-def _replaced(text: str, mark: Mark, *, is_address: bool = False) -> str:
+def _replaced(text: str, mark: Mark, *, is_address: bool = False, of_requests: bool = False) -> str:
     pieces, done = [], 0
-    for start, end, what in sorted(_keys_in(text, is_address=is_address)):
+    for start, end, what in sorted(_keys_in(text, is_address=is_address, of_requests=of_requests)):
         if start >= done and not text.startswith("[secret", start):
             pieces += [text[done:start], mark(text[start:end], what)]
             done = end
@@ -138,6 +172,10 @@ def _walked(value: Any, of_text: Callable[[str, str], str], name: str = "") -> A
     for naming, named in (
         ("name", "value"),
         ("key", "value"),
+        ("name", "stringValue"),
+        ("Name", "Value"),
+        ("p", "to"),
+        ("p", "v"),
         ("keyType", "valueValue"),
         ("keyValue", "valueValue"),
     ):
@@ -146,32 +184,36 @@ def _walked(value: Any, of_text: Callable[[str, str], str], name: str = "") -> A
     return {key: _walked(each, of_text, names.get(key, str(key))) for key, each in value.items()}
 
 
-def without_keys_in(mark: Mark, name: str, text: str) -> str:
-    """A text that stands under this name, with what `mark` gives in the place of each key."""
+def without_keys_in(mark: Mark, name: str, text: str, *, of_requests: bool = False) -> str:
+    """A text that stands under this name, with what `mark` gives in the place of each key.
+
+    `of_requests`: only those that seem to be for an address or a header.
+    """
     scheme = _SCHEME.match(text)
     assert scheme is not None
     key = text[scheme.end() :]
     if key.strip() and not _COMPUTED.search(key) and _is_key(name, key):
         return scheme[0] + mark(key, name)
-    return _replaced(text, mark)
+    return _replaced(text, mark, of_requests=of_requests)
 
 
 class _Keys:
     """Owner of the keys that were found. `names`: of their secrets, by their values."""
 
-    def __init__(self, imported: Imported) -> None:
+    def __init__(self, imported: Imported, named: dict[str, str]) -> None:
         self.names: dict[str, str] = {}
+        self._named = named
         self.to_make: list[ToMake] = []
         self._names = Names(otherwise="key")
         self._taken = {each.name for each in imported.to_make if each.kind == "secret"}
         self._read: dict[int, dict[str, None]] = {}  # names, by the identity of their steps; as the next
         self._lost: dict[int, dict[str, None]] = {}
-        self._known: tuple[int, re.Pattern[str] | None] = (0, None)
+        self._known: tuple[int, re.Pattern[str] | None] = (-1, None)
 
     def _name(self, key: str, what: str, owner: str) -> str:
         if key not in self.names:
             if len(self.names) >= KEYS_MAX:
-                raise NotImportable(f"it has more than {KEYS_MAX:,} keys written out: import it in parts")
+                raise _too_many()
             while (name := self._names.new(f"{owner[:30]} {what}").upper()) in self._taken:
                 pass
             self.names[key] = name
@@ -255,9 +297,13 @@ class _Keys:
     def _without_known(self, value: Any, mark: Mark) -> Any:
         if self._known[0] != len(self.names):
             keys = [key for key in self.names if _looks_like_key(key, 8) or len(key) >= 16]
+            keys += self._named
             pattern = "|".join(map(re.escape, sorted(keys, key=len, reverse=True)))
             self._known = (len(self.names), re.compile(pattern) if keys else None)
         known = self._known[1]
         if known is None:
             return value
-        return _walked(value, lambda _, text: known.sub(lambda found: mark(found[0], ""), text))
+        return _walked(
+            value,
+            lambda _, text: known.sub(lambda found: mark(found[0], self._named.get(found[0], "")), text),
+        )

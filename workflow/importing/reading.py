@@ -38,7 +38,7 @@ def read(content: bytes, file_name: str = "", engine: str | None = None) -> Impo
         if not imported.workflows:
             raise NotImportable("there is no workflow in it")
         imported.workflows = _plain(imported.workflows)
-        take_keys_out(imported)
+        take_keys_out(imported, parsed)
         make_it_load(imported)
     except RecursionError:
         raise NotImportable("it is nested too deeply") from None

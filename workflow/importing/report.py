@@ -59,6 +59,11 @@ class Imported(Struct):
         return all(each.verdict != NOT_CARRIED_OVER for each in self.constructs)
 
 
+def schedule_path(name: str) -> str:
+    """Among the `files`, for a schedule or trigger that is to be made."""
+    return f"{name}.schedule.json"
+
+
 def as_written(value: Any) -> Any:
     """A value of the file for the `data` of a step, where two braces would begin a template."""
     if isinstance(value, str):

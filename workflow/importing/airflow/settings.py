@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 import re
 from collections.abc import Mapping
@@ -12,7 +11,7 @@ from typing import Any, Final
 from workflow.importing.airflow.constants import Moment, NotKnown
 from workflow.importing.airflow.model import Dag, Unknown
 from workflow.importing.building import Flow
-from workflow.importing.report import ToMake, Tree
+from workflow.importing.report import Tree
 from workflow.level2.scope import ExpressionError
 from workflow.level2.zones import zone_of
 
@@ -169,7 +168,6 @@ def _schedule(flow: Flow, dag: Dag) -> None:
         differences.append("The past is not caught up by itself: `schedules backfill` does that.")
     most = dag.options.get("max_active_runs")
     made = {
-        "workflow": flow.id,
         "when": when,
         "inputs": {"logical_date": "{{ schedule.time }}"},
         "concurrency": {
@@ -177,10 +175,7 @@ def _schedule(flow: Flow, dag: Dag) -> None:
             "on_full": "queue",
         },
     }
-    path = f"schedules/{flow.id}.json"
-    flow.building.imported.files[path] = json.dumps(made, indent=2) + "\n"
-    about = f"It starts the workflow: thaiyyal-node schedules put {flow.id} {path}"
-    flow.building.needs(ToMake("schedule", flow.id, about))
+    flow.building.needs(flow.schedule(made))
     flow.report("schedule", "setting", "different" if differences else "same", " ".join(differences))
 
 

@@ -96,7 +96,8 @@ class Tasks:
         for name, value in task.options.items():
             if name.endswith("conn_id") and isinstance(value, str):
                 about = f"Airflow's connection {value[:80]}, for the step that takes the place of {task.id}."
-                self._flow.building.needs(ToMake("connection", Names("-", "connection").new(value), about))
+                building = self._flow.building
+                building.needs(ToMake("connection", building.connection_name(value), about))
         if others := passed_over(task.options, _OF_EVERY_TASK | read):
             made.differences.append(f"Without a counterpart: {', '.join(others)[:300]}.")
         return made

@@ -138,6 +138,11 @@ def _report_left_out(flow: Flow, export: Export, reached: set[str]) -> None:
         else:
             how = "It is disabled" if node.disabled else "No trigger leads to it"
             flow.report(node.name, node.kind, "different", f"{how}, so it is only kept under _source.")
+    names = {node.name for node in export.nodes}
+    for source, target in dict.fromkeys((link.source, link.target) for link in export.links()):
+        if not {source, target} <= names:
+            how = "It is left out: one of its nodes is not in the file."
+            flow.report(f"{source[:80]} to {target[:80]}", "connection", "different", how)
 
 
 def _report_settings(flow: Flow, export: Export) -> None:

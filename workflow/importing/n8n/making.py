@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from workflow.importing.building import Flow, Names
+from workflow.importing.building import Flow
 from workflow.importing.n8n.exports import Node, NotCarried
 from workflow.importing.n8n.expressions import Script, quoted, script_of
 from workflow.importing.n8n.runtime import with_functions
@@ -182,7 +182,8 @@ def connection_for(flow: Flow, node: Node, type: str, wish: str = "") -> str:
     for kind, login in (node.credentials or {type: None}).items():
         called = login.get("name") if isinstance(login, dict) else login
         called = called if isinstance(called, str) and called else kind
-        names.append(name := Names("-", "connection").new(wish or called))
+        login_id = login.get("id") if isinstance(login, dict) else None
+        names.append(name := flow.building.connection_name(wish or called, called, kind, login_id))
         about = f"In n8n the credential {called[:80]!r}, of the type {kind[:40]}."
         flow.building.needs(ToMake("connection", name, about, type))
     return names[0]

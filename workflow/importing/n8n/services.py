@@ -11,7 +11,9 @@ from workflow.importing.n8n.making import Items, Making, template
 from workflow.importing.report import Tree, as_written
 
 _PLACE: Final = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|\$(\d+)(:\w+|[~^#])?""")
-_READS: Final = re.compile(r"\s*select\b(?!.*\b(?:into|update|nextval|setval)\b)[^;]*;?\s*", re.I | re.DOTALL)
+_READS: Final = re.compile(
+    r"\s*select\b(?!.*\b(?:into|update|nextval|setval)\b)[^;]*+;?\s*", re.I | re.DOTALL
+)
 
 
 def sql(making: Making) -> list[Items]:

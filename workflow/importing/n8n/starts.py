@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from typing import Any, Final
 
 from workflow.importing.building import Flow
-from workflow.importing.n8n.exports import Node, NotCarried, chosen, fixed, rows
+from workflow.importing.n8n.exports import Node, NotCarried, chosen, fixed, part, rows
 from workflow.importing.n8n.expressions import quoted
 from workflow.importing.n8n.making import Items, Making
 from workflow.importing.report import ToMake, Tree
@@ -59,10 +58,13 @@ def webhook(making: Making) -> list[Items]:
         raise NotCarried(f"Its option {min(other)} has no counterpart.")
     chosen(given, "responseData", *ANSWERS)
     making.differs("it is called by POST at the address of its schedule, and the item has no webhookUrl")
+    if options := part(given, "options"):
+        making.differs(f"these options are left out: {', '.join(options)[:200]}")
     making.flow.tree["inputs"] = {name: {"type": "object", "default": {}} for name in ("headers", "query")}
     making.flow.tree["inputs"]["body"] = {"type": "any"}
     inputs = {name: f"{{{{ schedule.event.{name} }}}}" for name in ("headers", "query", "body")}
-    _schedule(making, making.flow.id, when, inputs)
+    about = "A hook starts the workflow."
+    making.flow.building.needs(making.flow.schedule({"when": when, "inputs": inputs}, about, is_trigger=True))
     json_of_item = "{headers: inputs.headers, params: {}, query: inputs.query, body: inputs.body ?? {} }"
     return [making.computed(f"[{{json: {json_of_item} }}]")]
 
@@ -70,10 +72,11 @@ def webhook(making: Making) -> list[Items]:
 def schedule(making: Making) -> list[Items]:
     zone = making.flow.tree.get("_source", {}).get("settings", {}).get("timezone")
     times = [_when(making, row) for row in rows(making.given, "rule", "interval") or [{}]]
-    for number, when in enumerate(times, 1):
-        name = making.flow.id + (f"-{number}" if number > 1 else "")
+    for when in times:
         zoned = when | ({"zone": zone} if isinstance(zone, str) and zone != "DEFAULT" else {})
-        _schedule(making, name, zoned, {"time": "{{ schedule.time }}"})
+        making.flow.building.needs(
+            making.flow.schedule({"when": zoned, "inputs": {"time": "{{ schedule.time }}"}})
+        )
     making.differs("the item has only timestamp, and times are in UTC unless the workflow names a zone")
     making.flow.tree["inputs"] = {"time": {"type": "string", "description": "When it was due."}}
     return [making.computed("[{json: {timestamp: inputs.time ?? formatDate(now())} }]")]
@@ -105,15 +108,6 @@ def _when(making: Making, row: Tree) -> Tree:
         return {"cron": f"{minute} {hour} {days[unit]}"}
     making.differs("its interval counts from when the schedule is made, unless you give that a `from`")
     return {"every": f"{count}{'mo' if unit == 'months' else unit[0]}"}
-
-
-def _schedule(making: Making, name: str, when: Tree, inputs: Tree) -> None:
-    building, path = making.flow.building, f"schedules/{name}.json"
-    made = {"workflow": making.flow.id, "when": when, "inputs": inputs}
-    building.imported.files[path] = json.dumps(made, indent=2) + "\n"
-    building.needs(
-        ToMake("schedule", name, f"It starts the workflow: thaiyyal-node schedules put {name} {path}")
-    )
 
 
 ANSWERS: Final = {"firstEntryJson": "first(ITEMS)", "allEntries": "ITEMS", "noData": '""'}

@@ -30,7 +30,9 @@ def without_keys(site: Site, value: Any, name: str = "") -> Any:
         return value
     if isinstance(value, dict):
         return {key: without_keys(site, each, key) for key, each in value.items()}
-    return field_without_keys(partial(marked, site), name, value) if isinstance(value, str) else value
+    if not isinstance(value, str):
+        return value
+    return field_without_keys(partial(marked, site), name, value, of_requests=True)
 
 
 def property_without_keys(site: Site, path: str, value: Any) -> Any:

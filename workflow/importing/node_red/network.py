@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from workflow.importing.building import Names
 from workflow.importing.node_red.functions import follow_tags
 from workflow.importing.node_red.keys import mark_of, marked, without_keys
 from workflow.importing.node_red.nodes import Unfit
@@ -90,12 +89,14 @@ def broker_of(site: Site) -> str:
     """The name of the connection that stands for the node's broker."""
     broker = site.sheet.nodes.get(site.node.text("broker"))
     host = broker.text("broker").rpartition("@")[2] if broker else ""
-    name = Names("-", "broker").new((broker and broker.name) or host or "broker")
+    name = site.sheet.flow.building.connection_name(
+        (broker and broker.name) or host or "broker", site.node.text("broker")
+    )
     at = (
         f"{host[:200]}, port {broker.text('port', '1883')[:10]}" if broker else "which the file does not have"
     )
     tls = "" if broker is None or broker.is_set("usetls") else ", with tls off"
-    site.to_make.append(ToMake("connection", name, f"the broker {at}{tls}", "mqtt"))
+    site.to_make.append(ToMake("connection", name, f"The broker {at}{tls}.", "mqtt"))
     return name
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 import re
 from typing import Final
@@ -66,7 +65,7 @@ def http_in(site: Site, given: Letters) -> list[Letters]:
         "request": {"type": "object", "default": {}, "title": "method, headers, query, body"}
     }
     schedule = {"when": {"hook": True, "answer": True}, "inputs": {"request": filled("schedule.event")}}
-    _schedule(site, "trigger", schedule, f"a hook in the place of {method[:10]} {node.text('url')[:200]}")
+    _schedule(site, "trigger", schedule, f"by a hook, in the place of {method[:10]} {node.text('url')[:200]}")
     more = {"request": filled("inputs.request")}
     return site.script("http_in", {"method": method, "params": params}, given, more=more)
 
@@ -92,16 +91,12 @@ def mqtt_in(site: Site, given: Letters) -> list[Letters]:
     schedule: Tree = {"when": {"mqtt.messages": trigger}}
     schedule["inputs"] = {name: filled(f"schedule.event.{field}") for name, field in inputs.items()}
     _schedule(site, "trigger", schedule, f"for each message of {node.text('topic')[:200]}")
-    site.to_make.append(ToMake("package", "thaiyyal-mqtt", "for the trigger mqtt.messages"))
+    site.to_make.append(ToMake("package", "thaiyyal-mqtt", "It has the trigger mqtt.messages."))
     payload = "base64(inputs.payload)" if kind == "base64" else "inputs.payload ?? null"
     msg = f"{{topic: inputs.topic, payload: {payload}, retain: inputs.retain}}"
     return [site.computed("", f"{given.expression}.map(m => merge(m, {{msg: merge(m.msg, {msg})}}))", given)]
 
 
 def _schedule(site: Site, kind: str, schedule: Tree, when: str) -> None:
-    flow = site.sheet.flow
-    path = f"{flow.id}.schedule.json"
-    whole = {"workflow": flow.id, **schedule, "concurrency": _RUNS_MAX}
-    flow.building.imported.files[path] = json.dumps(whole, indent=2, ensure_ascii=False) + "\n"
-    about = f"{when}: thaiyyal-node schedules put {flow.id} {path}"
-    site.to_make.append(ToMake("trigger" if kind == "trigger" else "schedule", flow.id, about))
+    whole, about = schedule | {"concurrency": _RUNS_MAX}, f"It starts the workflow {when}."
+    site.to_make.append(site.sheet.flow.schedule(whole, about, is_trigger=kind == "trigger"))

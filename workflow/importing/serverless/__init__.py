@@ -6,7 +6,7 @@ import json
 from typing import Any, Final
 
 from workflow.importing.building import Building
-from workflow.importing.report import Imported, NotImportable, ToMake, Tree, Verdict
+from workflow.importing.report import Imported, NotImportable, Tree, Verdict
 from workflow.importing.serverless.paths import DONE, END, NO_CONTEXT, At, Paths
 from workflow.importing.serverless.shapes import (
     NoCounterpart,
@@ -189,9 +189,7 @@ def _setting(tasks: Tasks, key: str, value: Any) -> tuple[Verdict, str]:
     if key != "schedule":
         raise NoCounterpart("Version 1.0 has no such key.")
     flow = tasks.file.paths.flow
-    path, schedule = f"{flow.id}.schedule.json", _schedule(fields_of(value, key, ("cron", "every", "on")))
-    flow.building.imported.files[path] = json.dumps({"workflow": flow.id, **schedule}, indent=2) + "\n"
-    flow.building.needs(ToMake("schedule", flow.id, f"It is in {path}."))
+    flow.building.needs(flow.schedule(_schedule(fields_of(value, key, ("cron", "every", "on")))))
     return "different", "A schedule is kept apart from its workflow, and does nothing until it is put."
 
 

@@ -112,7 +112,9 @@ def _request(values: Values, arguments: Tree, timeout: Any) -> str:
         arn = login.get("ConnectionArn") if isinstance(login, dict) else None
         if not isinstance(arn, str) or isinstance(arn, Computed):
             return _missing(values, {}, timeout, "Its connection is chosen while it runs: write it out.")
-        data["client"] = Names("-", "connection").new(arn.rpartition(":connection/")[2].partition("/")[0])
+        data["client"] = chain.flow.building.connection_name(
+            arn.rpartition(":connection/")[2].partition("/")[0], arn
+        )
         about = "In the place of the connection of EventBridge: the address that requests stay under, and the login."
         chain.flow.building.needs(ToMake("connection", data["client"], about, "http"))
     if isinstance(timeout, Computed):

@@ -14,6 +14,8 @@ function take(msg) {
   const isGet = method === "GET" || method === "HEAD", payload = !isGet || settings.payload_of_get === "body" ? msg.payload ?? null : null;
   const query = isGet && settings.payload_of_get === "query" && isObject(msg.payload) ? msg.payload : {};
   const body = typeof payload === "object" ? payload : String(payload);
+  if (/\[secret \w+\]/.test(JSON.stringify([query, body instanceof Uint8Array ? "" : body])))
+    throw new NotCarriedOver("a key in the payload is not carried over: let the http step read its secret");
   send(msg, 0, { subject: { url, method, headers, query, body, timeout: (Number(msg.requestTimeout) || 120000) / 1000 } });
 }
 return takeAll({ take });
