@@ -1,6 +1,6 @@
 """Make the pictures of docs/features/console.md: every page, light and dark, of a real cluster with a scene on it.
 
-    python -m tests.browser.pictures [docs/console [cost|moment]]      # with a name: only those of that page
+    python -m tests.browser.pictures [docs/console [cost|moment|templates]]   # with a name: only those of that page
 
 They are part of the documentation, and no test: look at each before it is committed.
 """
@@ -81,9 +81,34 @@ def master_key(folder: Path) -> tuple[str, str]:
 def main() -> None:
     folder = Path(sys.argv[1] if len(sys.argv) > 1 else "docs/console")
     folder.mkdir(parents=True, exist_ok=True)
-    makers = {"shop": of_the_shop, "cost": of_cost, "moment": of_a_moment}
+    makers = {"shop": of_the_shop, "cost": of_cost, "moment": of_a_moment, "templates": of_templates}
     for name in sys.argv[2:] or makers:
         makers[name](folder)
+
+
+def of_templates(folder: Path) -> None:
+    """The gallery in light, and a trial in dark."""
+    with (
+        tempfile.TemporaryDirectory() as data,
+        running_cluster(Path(data), voters=1) as cluster,
+        sync_playwright() as running,
+    ):
+        address = cluster.leader().address
+        browser = running.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        page = browser.new_page(base_url=address, viewport=SIZE, device_scale_factor=1.5)
+        page.set_default_timeout(WAIT_MS)
+        page.goto(login(address))
+        page.get_by_role("link", name="Templates").click()
+        page.locator(".template-card").first.wait_for()
+        take(page, folder / "templates-light.webp")
+        page.emulate_media(color_scheme="dark")
+        page.goto("/#/templates/built-in/orders-to-sheet")
+        page.get_by_role("button", name="Try it").click()
+        page.get_by_text("As the sample expects").wait_for()
+        page.locator('.react-flow__node[data-id="read"]').click()
+        page.wait_for_timeout(1000)
+        take(page, folder / "template-dark.webp")
+        browser.close()
 
 
 def of_a_moment(folder: Path) -> None:

@@ -19,6 +19,8 @@ from tests.browser.hands import Keys, Mouse
 from tests.cluster_process import running_cluster
 from tests.features.templates.to_be_used import chain, greeting, put, values_of
 from tests.ledger import ledger
+from tests.ssh_keys import Key
+from tests.wheels import make_wheel
 from thaiyyal import ApiError
 
 axe = pytest.importorskip(
@@ -74,10 +76,10 @@ def look_over(page):
     expect(page.get_by_alt_text("markup")).to_have_count(0)
 
 
-def sealed(folder, **templates):
+def sealed(folder, key=None, **templates):
     for name, files in templates.items():
         put(folder, name, files)
-    seal(folder)
+    seal(folder, private_key=key)
     return files_to_send(folder)
 
 
@@ -85,10 +87,10 @@ def test_by_keys_alone_a_template_is_found_tried_and_used_and_its_workflow_runs(
     keys, cards = Keys(page), page.get_by_role("list", name="Templates").get_by_role("heading")
     page.keyboard.type("gt")
     expect(cards.nth(20)).to_be_attached()
-    look_over(page)
     page.get_by_role("group", name="System").get_by_role("button", name="postgres").click()
     expect(cards.filter(has_text="shopping basket")).to_have_count(0)
     expect(cards.filter(has_text="spreadsheet by mail")).to_have_count(1)
+    look_over(page)
     keys.press("Ready to run")
     keys.press("See all", "link")
     page.keyboard.type("/basket discount")
@@ -256,6 +258,27 @@ def test_a_withdrawal_and_a_refused_refresh_are_told_and_the_editor_keeps_the_or
     look_over(page)
     page.get_by_role("link", name="Greet somebody").click()
     expect(page.get_by_role("button", name="Use…")).to_be_disabled()
+
+
+def test_a_signed_catalogue_comes_page_by_page_and_the_wizard_notices_an_added_package(
+    page, client, tmp_path
+):
+    key, hello = Key(tmp_path / "key"), {"id": "hello", "type": "acme.hello"}
+    template = {"workflow.json": chain(hello), "template.json": {"title": "Hello"}}
+    files = sealed(tmp_path / "many", key.path, **{f"hello-{number}": template for number in range(40)})
+    client.catalogues.add("many", "many", files=files, key=key.public)
+    page.set_viewport_size(PHONE)
+    page.goto("/#/templates?catalogue=many")
+    press(page, "Show more")
+    expect(page.get_by_title(key.fingerprint)).to_have_count(40)
+    page.get_by_role("link", name="Hello").last.click()
+    expect(step_on(page, "hello")).to_be_in_viewport(ratio=1)
+    press(page, "Use…")
+    lacks = page.get_by_role("list", name="What lacks")
+    expect(lacks).to_contain_text("The cluster lacks acme")
+    source = "from thaiyyal import step_type\nstep_type('acme.hello', effect='pure')(lambda: 1)\n"
+    client.packages.add([make_wheel(tmp_path, "acme", source, version="1.0")])
+    expect(lacks).to_have_count(0)
 
 
 def test_a_dropped_file_of_n8n_is_imported_and_its_report_leads_to_the_steps(page, client):
