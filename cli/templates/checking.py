@@ -114,7 +114,8 @@ class Vault:
         """What it has not looked for."""
         if self.passed_over:
             note(
-                f"not looked for: {self.passed_over} secrets or connections that are linked, or not yours to set"
+                f"not looked for: {self.passed_over} secrets or connections that are linked, not yours to set, "
+                "or short (under 16 characters; for an admin under 6)"
             )
 
     def _ask(self, texts: list[str]) -> Answer:

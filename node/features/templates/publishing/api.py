@@ -50,7 +50,7 @@ PUBLISHING_SCHEMAS: Final[dict[str, Json]] = {
         {
             "found": {"type": "array", "items": _FOUND},
             "more": {"type": "boolean", "description": "There are more than are listed."},
-            "passed_over": {**COUNT, "description": "Linked secrets, and what the caller may not set."},
+            "passed_over": {**COUNT, "description": "Linked or short ones, and what the caller may not set."},
         }
     ),
 }

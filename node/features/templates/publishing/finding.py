@@ -1,7 +1,8 @@
 """Where texts have what the vault keeps for a tenant.
 
 An answer confirms a guess. So only those values are looked for that the caller may set, and only whole ones: a part
-that matched would let them be guessed letter by letter.
+that matched would let them be guessed letter by letter. One call holds a million guesses, which is all that a PIN or a
+word needs: so short values are looked for only for an admin.
 """
 
 from __future__ import annotations
@@ -16,12 +17,13 @@ from msgspec import json
 from node.api.server import Call
 from node.errors import Forbidden, Overloaded, TooLarge
 from node.rights.judge import Thing
-from node.rights.permissions import Permission
+from node.rights.permissions import Permission, permits
 from node.worker.redaction import PART_CHARS_MIN, forms_of
 from workflow.templates.publishing.pieces import leaves
 
 searched_chars_max: Final = 2 * 1024 * 1024
 found_max: Final = 1000
+unguessable_chars_min: Final = 16
 searches_max: Final = 2
 """At one node; one more is refused."""
 
@@ -56,6 +58,7 @@ async def _kept(call: Call) -> tuple[list[tuple[Thing, str]], int]:
     vault, tenant = call.node.vault, call.caller.tenant
     await vault.catch_up(tenant)
     values, passed_over = [], len(vault.links(tenant))
+    chars_min = PART_CHARS_MIN if permits(call.caller, Permission.ACCESS) else unguessable_chars_min
     for (kind, name), row in sorted(vault.rows_of(tenant).items(), key=lambda each: each[0]):
         if kind not in ("secret", "credentials") or not row.value:
             continue
@@ -70,18 +73,24 @@ async def _kept(call: Call) -> tuple[list[tuple[Thing, str]], int]:
             if kind == "secret"
             else json.decode(vault.open_credentials(tenant, name, row.value))
         )
-        values += [(thing, each) for _, each in leaves(fields) if isinstance(each, str)]
+        texts = [each for _, each in leaves(fields) if isinstance(each, str) and each]
+        long = [each for each in texts if len(_core_of(each)) >= chars_min]
+        passed_over += len(long) < len(texts)
+        values += [(thing, each) for each in long]
     return values, passed_over
+
+
+def _core_of(value: str) -> str:
+    """Without the spaces around it, and the scheme of a header."""
+    scheme, _, key = value.strip().partition(" ")
+    return (key if key and scheme.lower() in ("bearer", "basic", "token") else value).strip()
 
 
 def _found(texts: Sequence[str], values: list[tuple[Thing, str]]) -> Iterator[dict[str, Any]]:
     joined = "\0".join(texts)
     for thing, value in values:
-        scheme, _, key = value.partition(" ")  # of a header
-        parts = (value, value.strip(), *([key] if scheme.lower() in ("bearer", "basic", "token") else []))
-        forms = {
-            form for part in parts if len(part) >= PART_CHARS_MIN for form in forms_of(part) if form in joined
-        }
+        parts = {value, value.strip(), _core_of(value)}
+        forms = {form for part in parts for form in forms_of(part) if form in joined}
         longest_first = sorted(forms, key=lambda form: (-len(form), form))
         for number, text in enumerate(texts) if forms else ():
             if form := next((each for each in longest_first if each in text), ""):
