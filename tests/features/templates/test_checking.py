@@ -19,6 +19,7 @@ from cli.templates import checking
 from tests.built_in import FOLDER, NAMES
 from workflow.templates.publishing import pieces
 from workflow.templates.publishing.checking import Finding, findings_of
+from workflow.templates.publishing.secrets import keywords_max
 
 # In two parts, so that no scanner takes this file for a leak.
 TOKEN = "ghp_" + "Zq8xW3vN7mK2pL9rT5yB1cD4fG6hJ0sA8uEo"
@@ -290,3 +291,10 @@ def test_nothing_passes_without_the_detectors(tmp_path: Path, monkeypatch: pytes
     status, output = check(write(tmp_path / "ask", files()))
     assert status == 1
     assert "thaiyyal-node[publish]" in output
+
+
+def test_the_search_ends_with_a_refusal_in_a_text_full_of_keywords() -> None:
+    line = b"password= " * (keywords_max // 2 + 1) + b"\n"
+    [finding] = found({"notes.txt": b"fine\n" * 3 + line * 50})
+    assert (finding.kind, finding.file, finding.line) == ("secret", "ask/notes.txt", 5)
+    assert "keywords_max" in finding.message

@@ -26,7 +26,7 @@ from workflow.templates.needs import needs_of, steps_in
 from workflow.templates.parameters import Path, check_schemas, parameters_of, path_of
 from workflow.templates.publishing.addresses import inner_addresses, mail_addresses, readings
 from workflow.templates.publishing.pieces import Piece, leaves, pieces_of
-from workflow.templates.publishing.secrets import secrets_in
+from workflow.templates.publishing.secrets import keywords_in, keywords_max, secrets_in
 from workflow.templates.template import Template, TemplateInvalid, Tree, read_template
 from workflow.trials.sampling import loaded
 from workflow.trials.verdicts import Outcome, untaken
@@ -127,7 +127,13 @@ class _Check:
     def _of_texts(self) -> Iterator[_Found]:
         texts = list(dict.fromkeys(piece.text for piece in self._pieces if piece.text))
         known = self._known(texts) if self._known else {}
-        for piece in self._pieces:
+        keywords = 0
+        for at, piece in enumerate(self._pieces):
+            if (keywords := keywords + keywords_in(piece)) > keywords_max:
+                text = f"over {keywords_max:,} places like `password=` (limit: keywords_max), so the search ends here"
+                self._hidden.update(each.text or "" for each in self._pieces[at:] if each.path)
+                yield _Found("secret", piece.file, (), f"{text}: take them out", line=piece.line)
+                return
             if piece.text is None:
                 why = next((each.why for each in self._allowances if each.file == piece.file), "")
                 text = "an archive that is locked, damaged or too big to be looked into: unpack it, or take it out"

@@ -40,6 +40,13 @@ _OF_DIGESTS: Final = re.compile(
 _WINDOW: Final = 2000  # some of the patterns take quadratic time
 _OVERLAP: Final = 500
 _VALUE_CHARS_MAX: Final = 150
+keywords_max: Final = 2000
+"""In one template: each takes the detector up to a millisecond."""
+
+
+def keywords_in(piece: Piece) -> int:
+    """How often its text has the like of `password=`."""
+    return sum(1 for _ in _KEYWORD.finditer(piece.text or ""))
 
 
 def secrets_in(piece: Piece) -> Iterator[tuple[str, str]]:
