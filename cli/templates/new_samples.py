@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import Any, Final
 
@@ -18,13 +19,17 @@ from cli.templates.checking import tried
 from cli.templates.publish_wishes import Wishes
 from thaiyyal.client import ApiError
 from thaiyyal.files import to_json
+from workflow.classes.way import way_of
 from workflow.definition import LoadError
 from workflow.templates.parameters import path_in, value_at
 from workflow.templates.publishing.draft import Draft, slug_of
 from workflow.templates.publishing.drawn import expectation, with_replaced
 from workflow.templates.publishing.pieces import leaves
 from workflow.templates.template import NAME, Tree
+from workflow.trials.sampling import loaded
 from workflow.versions.calls import calls_in
+
+_Classes = Mapping[str, Sequence[str]]
 
 children_max: Final = 20
 """Of one execution; later ones are not looked at. One becomes a sample only if it takes a way that none has."""
@@ -70,7 +75,7 @@ class NewSamples:
         names = (drawn["status"] + f"-{number}" * (number > 1) for number in count(1))
         name = wished or next(each for each in names if each not in draft.samples and each not in kept)
         lacking = len(self._lacking)
-        sample = self._changed(name, drawn["sample"], self._withheld(drawn))
+        sample = self._changed(name, drawn["sample"], self._withheld(draft, drawn))
         if len(self._lacking) == lacking:
             sample |= _expected(draft, sample, drawn)
         if wished or sample not in [*kept.values(), *draft.samples.values()]:
@@ -88,26 +93,31 @@ class NewSamples:
             if called is not None and _way_of(called, child) not in self._ways:
                 self._draw(called, child, "")
 
-    def _withheld(self, drawn: Tree) -> dict[str, str]:
+    def _withheld(self, draft: Draft, drawn: Tree) -> dict[str, str]:
         """Masks by their places. An execution from before the marks of its workflow has those values unsealed."""
-        withheld = {each["place"]: each["mask"] for each in drawn["withheld"]}
+        sample, withheld = drawn["sample"], {each["place"]: each["mask"] for each in drawn["withheld"]}
+        for inputs, results in self._marks(draft, drawn["workflow_id"]):
+            marked = {f"inputs.{name}": inputs.get(name) or inputs.get("*") for name in sample["inputs"]}
+            marked |= {f"results.{id}": classes for id, classes in results.items()}
+            for place, classes in marked.items():
+                if classes and (path := path_in(sample, place)) and _is_open(value_at(sample, path)):
+                    value_at(sample, path[:-1])[path[-1]] = None
+                    withheld = {at: mask for at, mask in withheld.items() if not at.startswith(f"{place}.")}
+                    withheld[place] = f"[{', '.join(classes)}]"
+        return withheld
+
+    def _marks(self, draft: Draft, id: str) -> Iterator[tuple[_Classes, _Classes]]:
+        """(of inputs, of results): by what is published, which may be a file, and by what is registered."""
+        with suppress(LoadError):  # the check tells
+            own = way_of(loaded(draft.workflow).plan, None)
+            yield own.inputs, own.results
         try:
-            way = ask(self._wishes.addresses, lambda client: client.marks.way(drawn["workflow_id"]))
+            way = ask(self._wishes.addresses, lambda client: client.marks.way(id))
         except ApiError as refusal:
             if refusal.status not in (400, 404, 422):  # else it is not registered
                 raise
-            return withheld
-        marked = {f"inputs.{name}": classes for name, classes in way.inputs.items()}
-        marked |= {
-            f"inputs.{name}": way.inputs["*"] for name in drawn["sample"]["inputs"] if "*" in way.inputs
-        }
-        marked |= {f"results.{step.id}": step.classes for step in way.steps}
-        for place, classes in marked.items():
-            is_sealed = any(f"{each}.".startswith(f"{place}.") for each in withheld)
-            if classes and not is_sealed and (path := path_in(drawn["sample"], place)):
-                value_at(drawn["sample"], path[:-1])[path[-1]] = None
-                withheld[place] = f"[{', '.join(classes)}]"
-        return withheld
+            return
+        yield way.inputs, {step.id: step.classes for step in way.steps}
 
     def _changed(self, name: str, sample: Tree, withheld: Mapping[str, str]) -> Tree:
         sample = with_replaced(sample, {**self._replaced, **self._wishes.replace})
@@ -132,7 +142,7 @@ def value_lines(draft: Draft) -> Iterator[str]:
     """Every value of its new samples, whole, at the place by which `--set` names it."""
     for name, sample in draft.samples.items():
         yield f"{draft.name}/samples/{name}.json"
-        for path, value in leaves(sample):
+        for path, value in leaves(sample) if sample else ():
             is_file = path[-1:] == ("$bytes",) and isinstance(value, str)
             text = (
                 f"(a file of {len(value.rstrip('=')) * 3 // 4:,} bytes that is no text)"
@@ -145,6 +155,11 @@ def value_lines(draft: Draft) -> Iterator[str]:
 def plain(value: Any) -> Any:
     """As JSON has it: a file is an object."""
     return json.loads(to_json(value))
+
+
+def _is_open(value: Any) -> bool:
+    """Has it more than what is left where all is withheld?"""
+    return any(each is not None and path[-2:] != ("$error", "code") for path, each in leaves(value))
 
 
 def _put(sample: Tree, place: str, value: Any) -> bool:

@@ -69,6 +69,8 @@ class Publication:
             findings = self._checked(files)
             is_refused = any(not each.allowed for each in findings)
             self._show(findings)
+            for line in () if is_refused else self._losses(files):
+                note(one_line(line))
             sealed = self._write(files) if not (is_refused or wishes.dry_run) and self._is_agreed() else None
         if wishes.as_json:
             print_json(self._document(findings, sealed))
@@ -108,6 +110,13 @@ class Publication:
         before = files_of(folder, name) if os.path.lexists(folder / name) else {}
         draft = self._drafts[id] = Draft(name, tree, before, schedule)
         steps = {str(step.get("id")): step for step in steps_in(draft.workflow)}
+        is_named = name == self._wishes.name and len(self._drafts) == 1
+        if draft.old and not is_named and not _kinds_of(draft.old.workflow) & _kinds_of(draft.workflow):
+            text = f"{folder / name} has another workflow than {id}, with none of its steps, and that would be lost"
+            how = f"--name gives another name, and --name {name} replaces it"
+            if len(self._drafts) > 1:
+                how = f"rename that folder, or replace it first: templates publish {id} --name {name}"
+            raise exits.Stop(one_line(f"{text}: {how}"), exits.NOT_OK)
         calls = calls_in(draft.workflow)
         for call in calls:
             data = steps[call.step]["data"]
@@ -244,6 +253,16 @@ class Publication:
         if not self._wishes.as_json:
             print_findings(self._wishes.folder, findings)
 
+    def _losses(self, files: Mapping[str, dict[str, bytes]]) -> Iterator[str]:
+        """Told before the question."""
+        folder = self._wishes.folder
+        for draft in self._drafts.values():
+            for path, content in sorted(draft.before.items()):
+                if path != "template.json" and files[draft.name][path] != content:
+                    yield f"this replaces {folder / draft.name / path}, with whatever was changed there by hand"
+        if self._wishes.private_key is None and (folder / SIGNATURE).exists():
+            yield "warning: without --sign the catalogue loses its signature, and nodes that have its key refuse it"
+
     def _is_agreed(self) -> bool:
         wishes = self._wishes
         if wishes.asks:
@@ -255,16 +274,12 @@ class Publication:
 
     def _write(self, files: Mapping[str, dict[str, bytes]]) -> Sealed:
         folder = self._wishes.folder
-        was_signed = (folder / SIGNATURE).exists()
         with _undone_on_failure() as write:
             for draft in self._drafts.values():
                 for path, content in files[draft.name].items():
                     if content != draft.before.get(path):
                         write(folder / draft.name / path, content)
-            sealed = seal(folder, private_key=self._wishes.private_key)
-        if was_signed and self._wishes.private_key is None:
-            note("warning: the catalogue was signed, and its signature has gone with the former index")
-        return sealed
+            return seal(folder, private_key=self._wishes.private_key)
 
     def _document(self, findings: Sequence[Finding], sealed: Sealed | None) -> dict[str, Any]:
         templates = [
@@ -290,6 +305,10 @@ class Publication:
             note(f"nodes will leave out: {one_line(reason)}")
 
 
+def _kinds_of(workflow: Tree) -> set[tuple[str, str]]:
+    return {(str(step.get("id")), str(step.get("type"))) for step in steps_in(workflow)}
+
+
 def _key(proposal: Proposal) -> tuple[str, str]:
     return proposal.kind, repr(proposal.value)
 
@@ -311,6 +330,8 @@ def _hints(findings: Sequence[Finding]) -> Iterator[str]:
         yield "  another value in a new sample: --set PLACE=VALUE, or --replace OLD NEW"
     if kinds.intersection(of_values):
         yield "  a false alarm: --allow VALUE WHY, which template.json then says"
+    if any(each.kind == "sample" and "/samples/" in each.file for each in refusals):
+        yield "  a sample of before that is out of date: --execution NAME=ID replaces it, or change its file"
     if "branch" in kinds:
         yield "  a branch: one more --execution or --sample that takes it, or --untaken STEP:PORT WHY"
     if "licence" in kinds:

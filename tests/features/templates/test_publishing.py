@@ -229,6 +229,24 @@ def test_marked_values_stay_out_even_for_who_may_see_them(desk: Desk, tmp_path: 
     assert "7788" not in said + repr(contents(tmp_path).values())
 
 
+def test_the_marks_of_a_file_count_for_an_execution_that_had_none(desk: Desk, tmp_path: Path) -> None:
+    workflow = chain(setting("pay", to="{{ inputs.iban }}"))
+    id = desk.ran("open", workflow, iban="DE-7788")
+    write(tmp_path, {"pay.json": json.dumps(workflow | {"inputs": {"iban": {"class": "payment"}}}).encode()})
+    said = desk.says(
+        f"templates publish {tmp_path}/pay.json --to {tmp_path}/flows --licence MIT --execution {id} --yes", 1
+    )
+    assert "--set completed:inputs.iban=VALUE   for [payment]" in said
+    assert "7788" not in said
+
+
+def test_a_sample_of_before_that_fails_is_told_how_to_be_replaced(desk: Desk, tmp_path: Path) -> None:
+    desk.says(saved(tmp_path, chain(setting("note", n=1)), {"expect": {"n": 1}}))
+    assert "--execution NAME=ID" in desk.says(
+        saved(tmp_path, chain(setting("note", n=2)), {"expect": {"n": 1}}), 1
+    )
+
+
 def test_the_vault_confirms_only_whole_values_and_only_to_who_may_set_them(desk: Desk) -> None:
     fields = {"base_url": "https://example.com", "token": "staple and more"}
     desk.client.connections.set("crm", fields, type="http")
@@ -250,6 +268,36 @@ def test_a_rule_that_keeps_somebody_from_a_secret_keeps_them_from_guessing_it(de
         client.access.put_rules(rule)
         answer = client.templates.find_secrets([PLAIN, "another phrase"])
     assert ([each["name"] for each in answer["found"]], answer["passed_over"]) == (["OPEN"], 1)
+
+
+def test_a_short_secret_is_confirmed_only_to_an_admin(desk: Desk) -> None:
+    guesses = [" ".join(map(str, range(482_000, 483_000))), "Bearer sunshine12", PLAIN]
+    with SyncClient(desk.process.address, token=desk.token("admin", "short")) as client:
+        for name, value in {"PIN": "482913", "HEADER": guesses[1], "LONG": PLAIN}.items():
+            client.set_secret(name, value)
+        answer = client.templates.find_secrets(guesses)
+    assert ([each["name"] for each in answer["found"]], answer["passed_over"]) == (
+        ["HEADER", "LONG", "PIN"],
+        0,
+    )
+    with SyncClient(desk.process.address, token=desk.token("author", "short")) as client:
+        answer = client.templates.find_secrets(guesses)
+    assert ([each["name"] for each in answer["found"]], answer["passed_over"]) == (["LONG"], 2)
+
+
+def test_another_workflow_of_the_same_name_replaces_a_template_only_by_name(
+    desk: Desk, tmp_path: Path
+) -> None:
+    desk.says(saved(tmp_path, chain(setting("first", n=1))) + f" --sign {desk.key.path}")
+    before = contents(tmp_path / "flows")
+    publish = saved(tmp_path, chain(setting("second", n=2)))
+    assert "has another workflow than flow" in desk.says(publish, 1)
+    told = desk.says(f"{publish} --name flow --dry-run")
+    assert f"this replaces {tmp_path}/flows/flow/workflow.json" in told
+    assert "loses its signature" in told
+    assert contents(tmp_path / "flows") == before
+    desk.says(f"{publish} --name flow")
+    assert read(tmp_path / "flows/flow/workflow.json")["nodes"][0]["id"] == "second"
 
 
 def test_at_a_terminal_a_person_renames_declines_and_agrees(desk: Desk, tmp_path: Path) -> None:
