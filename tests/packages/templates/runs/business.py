@@ -108,6 +108,7 @@ def each_reminder_is_sent_once_and_a_refused_one_is_tried_again(used):
             ('U-held', 'ed@example.com', 9, 0, null, null, true),
             ('U-done', 'ed@example.com', 90, 4, 50, null, false)
         ) as given (number, email, late, sent, ago, paid, held)""")
+    used.sql("insert into bills values ('U-credit', 'Ed', 'ed@example.com', -20, 'EUR', current_date - 9)")
     assert used.end(used.start()).error.message.endswith("no mail for the bills U-refused (refused)")
     used.sql("update bills set email = 'di@example.com' where number = 'U-refused'")
     assert used.run() == {"reminded": 1, "handed_over": 0}
@@ -179,3 +180,18 @@ def one_person_goes_from_all_systems_and_the_neighbour_stays(used):
     assert used.sql("select id from customers") == [(70,)]
     assert used.sql("select customer_id, ship_to from orders order by id") == [(None, None), (70, "Berlin")]
     assert used.sql("select ticket, approved_by from deletions") == [("P-17", used.login)]
+    used.sql("insert into customers values (8, 'A guest', '')")
+    waiting = used.start(email=" ", ticket="P-18")
+    eventually(
+        lambda: used.client.signal(waiting, "approval:check", YES), timeout_s=WAIT_S, what="the question"
+    )
+    eventually(
+        lambda: any(
+            (event.type, event.step) == ("step_completed", "delete_rows")
+            for event in used.client.history(waiting)
+        ),
+        timeout_s=WAIT_S,
+        what="the deletion",
+    )
+    used.client.cancel(waiting)
+    assert used.sql("select id from customers order by id") == [(8,), (70,)]

@@ -69,3 +69,5 @@ def both_sides_get_the_later_change_and_nothing_is_sent_back(used):
     ]
     ours = [name for (name,) in used.sql("select name from contacts order by email")]
     assert theirs == ours == ["Ann of the shop", "Bo of the CRM", "Cy", "Di", "Ed"]
+    ask_graphql(used, save, contact={"email": "", "name": "No address", "updatedAt": "2999-01-01T00:00:00Z"})
+    assert used.run() == {"pulled": 0, "pushed": 0, "refused": 0}
