@@ -65,7 +65,7 @@ _ALIKE: Final = (
     ("http", "api", "rest"),
     ("webhook", "hook"),
     ("website", "site", "uptime"),
-    ("llm", "ai", "gpt"),
+    ("llm", "ai", "gpt", "chatgpt"),
     ("picture", "image", "photo", "thumbnail"),
     ("invoice", "bill"),
     ("alarm", "alert", "incident"),
@@ -73,7 +73,8 @@ _ALIKE: Final = (
     ("summary", "summarise", "summarised", "summarize"),
     ("copy", "sync", "replicate"),
     ("certificate", "cert", "tls", "ssl"),
-    ("leave", "vacation", "holiday"),
+    ("leave", "vacation", "holiday", "pto"),
+    ("crawl", "scrape"),
 )
 _SYNONYMS: Final = {word: group for group in _ALIKE for word in group}
 

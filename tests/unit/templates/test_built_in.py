@@ -108,6 +108,8 @@ def test_its_addresses_are_those_for_examples(name: str) -> None:
         ("new employee", "onboarding"),
         ("attachments s3", "mail-attachments"),
         ("overdue reminder", "unpaid-bills"),
+        ("pto", "leave-request"),
+        ("scrape", "crawl"),
         ("gdpr", "deletion-request"),
         ("uptime", "website-watch"),
         ("rollback", "deploy"),
