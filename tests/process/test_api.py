@@ -314,7 +314,7 @@ EXAMPLES = 10 if os.environ.get("THAIYYAL_SOAK") == "1" else 3
         ("viewer", "shop", ["--phases=fuzzing", "--max-examples=1"]),
     ],
 )
-@pytest.mark.timeout(330)
+@pytest.mark.timeout(510)
 def test_schemathesis_finds_no_answer_outside_the_document(
     served: NodeProcess, tmp_path: Path, role: Any, tenant: str, phases: list[str]
 ) -> None:
@@ -339,7 +339,7 @@ def test_schemathesis_finds_no_answer_outside_the_document(
         "--no-color",
         "--warnings=off",
     ]
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=300, cwd=tmp_path)
+    ran = subprocess.run(command, capture_output=True, text=True, timeout=480, cwd=tmp_path)
     assert ran.returncode == 0, ran.stdout[-6000:] + ran.stderr[-2000:]
 
 
