@@ -114,7 +114,7 @@ async def test_every_route_lets_in_the_roles_of_the_table_and_no_others(
 ) -> None:
     token = tokens.text_of(role, "*" if everywhere else "acme")
     for route in guarded.api.router.routes:
-        is_sent_along = route.name == "startTrial"  # who starts that writes it, too
+        is_sent_along = route.name in ("startTrial", "trySample")  # who starts that writes it, too
         rule = RULES[Permission.WRITE if is_sent_along else route.permission]
         wanted = rule.role is None or (
             ROLES.index(role) >= ROLES.index(rule.role) and (everywhere or not rule.everywhere)
