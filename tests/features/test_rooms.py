@@ -17,12 +17,16 @@ from tests.node_process import ROOT, NodeProcess
 
 ROOMS = Path(__file__).parent / "rooms"
 PACKAGES = ("cli", "node", "raft", "gossip", "workflow", "thaiyyal", "examples")
+CHANGED = ("cli", "cli/commands", "node", "node/features")
 
 
 def copy_of_the_tree(to: Path) -> Path:
-    """With its compiled modules, which stay valid: files keep their times."""
-    for package in PACKAGES:
-        shutil.copytree(ROOT / package, to / package)
+    """Of links, and so with its compiled modules. Only the folders that tests change are its own."""
+    for folder in (".", *CHANGED):
+        (to / folder).mkdir()
+        for name in PACKAGES if folder == "." else os.listdir(ROOT / folder):
+            if Path(folder, name).as_posix() not in CHANGED:
+                (to / folder / name).symlink_to(ROOT / folder / name)
     return to
 
 
@@ -86,7 +90,7 @@ def test_a_folder_is_a_feature(tmp_path: Path):
 @pytest.mark.parametrize("name", [feature.name for feature in features()])
 def test_a_node_starts_without_a_feature(name: str, tmp_path: Path):
     tree = copy_of_the_tree(tmp_path / "tree")
-    shutil.rmtree(tree / "node" / "features" / name)
+    (tree / "node" / "features" / name).unlink()
     node = NodeProcess(tmp_path / "data", env={"PYTHONPATH": str(tree)})
     node.cwd = tree
     try:
