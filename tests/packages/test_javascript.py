@@ -75,6 +75,13 @@ async def test_a_script_that_overruns_loses_its_process_while_others_go_on(code)
         os.kill(process.pid, 0)
 
 
+async def test_a_process_is_used_again_however_much_memory_its_host_has():
+    engines.end_idle()
+    taken = b"x" * (256 << 20)
+    assert await run_step(run, len(taken), code="return input") == len(taken)
+    assert len(engines._idle) == 1
+
+
 async def test_a_cancelled_script_loses_its_process():
     await run_step(run, code="")
     process = engines._idle[-1].process

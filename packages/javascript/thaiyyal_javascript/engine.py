@@ -71,8 +71,17 @@ def main() -> None:
         question = json.loads(questions.read(*HEAD.unpack(head)))
         signal.alarm(int(question["time_limit_s"]) + 5)  # ends it even if the host is gone
         answer = asyncio.run(_answer(question))
-        answer["is_spent"] = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss << 10 > kept_bytes_max
+        answer["is_spent"] = _peak_bytes() > kept_bytes_max
         signal.alarm(0)
+
+
+def _peak_bytes() -> int:
+    """On Linux `getrusage` has that of the host too, from before this program began."""
+    try:
+        with open("/proc/self/status", "rb") as status:
+            return next(int(line.split()[1]) for line in status if line.startswith(b"VmHWM:")) << 10
+    except (OSError, StopIteration):
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss << (0 if sys.platform == "darwin" else 10)
 
 
 def _limit_memory() -> None:
