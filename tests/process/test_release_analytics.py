@@ -7,7 +7,16 @@ import pytest
 from tests.cluster_process import Cluster, eventually
 from tests.features.analytics.hands import QUICK, ask, rows
 from tests.node_process import NodeProcess
-from tests.process.test_upgrade import LONG_RUN, OPTIONS, VERSIONS, WHEELS, hand_over, upgrade, version
+from tests.process.test_upgrade import (
+    LONG_RUN,
+    OPTIONS,
+    VERSIONS,
+    WHEELS,
+    first_and_newest,
+    hand_over,
+    upgrade,
+    version,
+)
 from tests.process.test_upgrade import release as release
 from thaiyyal.errors import ApiError
 
@@ -67,7 +76,9 @@ def test_upgraded_nodes_answer_beside_earlier_voters_and_goals_wait_for_the_last
         cluster.close()
 
 
-@pytest.mark.parametrize("release", WHEELS[WHEELS.index(WITHOUT) + 1 :], ids=version, indirect=True)
+@pytest.mark.parametrize(
+    "release", first_and_newest(WHEELS[WHEELS.index(WITHOUT) + 1 :]), ids=version, indirect=True
+)
 def test_rows_that_only_the_tables_have_and_goals_and_queries_open(tmp_path, release, request):
     node = release.run(NodeProcess(tmp_path / "data", *OPTIONS, "--limit", "history_keep_max=1")).start()
     try:

@@ -16,6 +16,7 @@ from tests.process.test_upgrade import (
     OPTIONS,
     VERSIONS,
     WHEELS,
+    first_and_newest,
     hand_over,
     level,
     order,
@@ -143,7 +144,9 @@ def test_cost_waits_for_the_last_node_and_earlier_work_usage_and_commands_go_on(
         cluster.close()
 
 
-@pytest.mark.parametrize("release", WHEELS[WHEELS.index(WITHOUT) + 1 :], ids=version, indirect=True)
+@pytest.mark.parametrize(
+    "release", first_and_newest(WHEELS[WHEELS.index(WITHOUT) + 1 :]), ids=version, indirect=True
+)
 def test_prices_what_was_occupied_and_a_budget_that_holds_open(tmp_path, release):
     def spent():
         return float(node.request("GET", "/v1/cost?workflow=sized")["total"]["amount"])

@@ -8,7 +8,17 @@ from node.coordinator.state.levels import LEVEL
 from tests.cluster_process import Cluster, eventually
 from tests.features.graphql.hands import QUICK
 from tests.node_process import NodeProcess
-from tests.process.test_upgrade import LONG_RUN, OPTIONS, VERSIONS, WHEELS, hand_over, level, upgrade, version
+from tests.process.test_upgrade import (
+    LONG_RUN,
+    OPTIONS,
+    VERSIONS,
+    WHEELS,
+    first_and_newest,
+    hand_over,
+    level,
+    upgrade,
+    version,
+)
 from tests.process.test_upgrade import release as release
 from thaiyyal import SyncClient
 from thaiyyal.errors import ApiError
@@ -61,7 +71,9 @@ def test_queries_work_under_an_earlier_leader_and_what_it_would_not_know_waits_f
         cluster.close()
 
 
-@pytest.mark.parametrize("release", WHEELS[VERSIONS.index("0.14.0") :], ids=version, indirect=True)
+@pytest.mark.parametrize(
+    "release", first_and_newest(WHEELS[VERSIONS.index("0.14.0") :]), ids=version, indirect=True
+)
 def test_a_token_for_documents_runs_its_document_and_still_nothing_else(tmp_path, release):
     node = release.run(NodeProcess(tmp_path / "data", "--slots", "1")).start()
     try:

@@ -9,7 +9,7 @@ import pytest
 from tests.marked import flow, node_options, step
 from tests.node_process import NodeProcess
 from tests.process.test_triggers import LINES, ended, lines
-from tests.process.test_upgrade import VERSIONS, WHEELS, upgrade, version
+from tests.process.test_upgrade import VERSIONS, WHEELS, first_and_newest, upgrade, version
 from tests.process.test_upgrade import release as release
 from tests.wheels import make_wheel
 
@@ -28,7 +28,9 @@ async def times(*, n: int, connection: Safe) -> int:
 TIMES = flow(step("a", "lines.times", n="{{ inputs.n }}", connection="safe"))
 
 
-@pytest.mark.parametrize("release", WHEELS[VERSIONS.index("0.13.0") :], ids=version, indirect=True)
+@pytest.mark.parametrize(
+    "release", first_and_newest(WHEELS[VERSIONS.index("0.13.0") :]), ids=version, indirect=True
+)
 def test_a_trigger_goes_on_from_its_position_with_its_package_and_its_secret(tmp_path, release):
     node = release.run(NodeProcess(tmp_path / "data", *node_options(tmp_path))).start()
     messages = [{"n": 1}]

@@ -9,7 +9,17 @@ from tests.cluster_load import check_engines
 from tests.cluster_process import Cluster, eventually
 from tests.node_process import NodeProcess, run_cli
 from tests.planted import FAULTS, plant, see_through, serving
-from tests.process.test_upgrade import LONG_RUN, OPTIONS, VERSIONS, WHEELS, hand_over, level, upgrade, version
+from tests.process.test_upgrade import (
+    LONG_RUN,
+    OPTIONS,
+    VERSIONS,
+    WHEELS,
+    first_and_newest,
+    hand_over,
+    level,
+    upgrade,
+    version,
+)
 from tests.process.test_upgrade import release as release
 from thaiyyal import NotRecorded
 
@@ -87,7 +97,9 @@ def test_what_began_before_the_last_node_was_upgraded_goes_on_unrecorded(tmp_pat
         cluster.close()
 
 
-@pytest.mark.parametrize("release", WHEELS[WHEELS.index(WITHOUT) + 1 :], ids=version, indirect=True)
+@pytest.mark.parametrize(
+    "release", first_and_newest(WHEELS[WHEELS.index(WITHOUT) + 1 :]), ids=version, indirect=True
+)
 def test_recordings_are_exact_to_their_ends_and_a_paused_fork_goes_on(tmp_path, release):
     with serving(tmp_path) as (_, options):
         node = release.run(NodeProcess(tmp_path / "data", *options)).start()

@@ -11,7 +11,17 @@ from tests.cluster_load import check_engines
 from tests.cluster_process import Cluster, eventually
 from tests.features.templates.to_be_used import greeting, put, values_of
 from tests.node_process import NodeProcess, run_cli
-from tests.process.test_upgrade import LONG_RUN, OPTIONS, VERSIONS, WHEELS, hand_over, level, upgrade, version
+from tests.process.test_upgrade import (
+    LONG_RUN,
+    OPTIONS,
+    VERSIONS,
+    WHEELS,
+    first_and_newest,
+    hand_over,
+    level,
+    upgrade,
+    version,
+)
 from tests.process.test_upgrade import release as release
 
 pytestmark = pytest.mark.timeout(300)
@@ -103,7 +113,9 @@ def test_catalogues_and_trials_on_samples_come_with_the_upgrade_of_the_last_node
         cluster.close()
 
 
-@pytest.mark.parametrize("release", WHEELS[WHEELS.index(WITHOUT) + 1 :], ids=version, indirect=True)
+@pytest.mark.parametrize(
+    "release", first_and_newest(WHEELS[WHEELS.index(WITHOUT) + 1 :]), ids=version, indirect=True
+)
 def test_a_catalogue_opens_and_a_workflow_that_is_made_from_it_is_updated(tmp_path, release):
     folder, template = tmp_path / "flows", greeting()
     put(folder, "greeting", template)

@@ -105,6 +105,12 @@ def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     release.check_used()
 
 
+def first_and_newest(wheels: Sequence[Path]) -> list[Any]:
+    """Of the releases that store what one feature has. Those between them are for `make soak`."""
+    ends = (*wheels[:1], *wheels[-1:])
+    return [pytest.param(wheel, marks=() if wheel in ends else LONG_RUN) for wheel in wheels]
+
+
 def order(number: int) -> Start:
     """A loop of two rounds with a timer in each, and a result that is known."""
     workflow = {
