@@ -155,9 +155,11 @@ def _meant_by(words: list[str], word: str) -> Iterator[tuple[int, float]]:
     groups = [_SYNONYMS[form] for form in forms if form in _SYNONYMS]
     if len(word) > 3:  # `spreads` is on its way to find what `spreadsheet` will
         groups += [group for other, group in _SYNONYMS.items() if other.startswith(word)]
-    alike = {form for group in groups for other in group for form in _forms_of(other)}
+    alike = {other for group in groups for other in group}
+    plurals = {form for other in alike for form in _forms_of(other)} - alike
     yield from _found(words, forms, 1.0)
     yield from _found(words, alike - forms, _SYNONYM)
+    yield from _found(words, plurals - forms, _SYNONYM * 0.9)  # `leaves` may be another word than `leave`
     for at in range(bisect_left(words, word), bisect_left(words, word + "\U0010ffff")):
         if words[at] not in forms:
             yield at, _PREFIX
