@@ -32,7 +32,7 @@ def confine(
 
     With `reserves_addresses` only those count that it can write to and does not share.
 
-    Raises OSError when the system refuses one, ProcessLookupError when the parent is already gone.
+    Raises OSError when the system refuses one. If the parent is already gone, it ends without a word.
     """
     if user is not None:  # first: the signal at the parent's death is forgotten with the old user
         uid, gid, home = user
@@ -43,7 +43,7 @@ def confine(
     _prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL))
     _prctl(_PR_SET_NO_NEW_PRIVS, 1)
     if os.getppid() != parent_pid:  # it died before the signal was armed
-        raise ProcessLookupError("the node that started this runner is gone")
+        os.kill(os.getpid(), signal.SIGKILL)
     for kind, wanted in (
         (resource.RLIMIT_DATA if reserves_addresses else resource.RLIMIT_AS, address_space_bytes_max),
         (resource.RLIMIT_NOFILE, open_files_max),
