@@ -1,0 +1,33 @@
+"""What a bundle is in memory. Nothing in it is sealed, or lies elsewhere: each value is as `workflow.codec` encodes it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from node.coordinator.replay.process.messages import Language
+from node.coordinator.replay.source import Source
+
+ALL_VALUES: Final = "*"
+
+
+class Bundle(Struct, frozen=True, kw_only=True):
+    """It belongs to one execution."""
+
+    id: str
+    sources: dict[str, Source]
+    """By id: the execution, and those below it that could be read."""
+    language: Language
+    version: str
+    """Of the node that has made it."""
+    made_at: float
+    values: tuple[str, ...] = (ALL_VALUES,)
+    """Which are real, as they were asked for: `node.price`, `inputs.total`. All others are stand-ins."""
+    masked: tuple[str, ...] = ()
+    """The masks that stand for what its maker may not see, such as `[payment]`."""
+
+    @property
+    def has_stand_ins(self) -> bool:
+        """Not all of its values are the real ones."""
+        return ALL_VALUES not in self.values
