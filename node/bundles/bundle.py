@@ -1,4 +1,4 @@
-"""What a bundle is in memory. Nothing in it is sealed, or lies elsewhere: each value is as `workflow.codec` encodes it."""
+"""What a bundle is in memory. Nothing in it is sealed or lies elsewhere: values are as `workflow.codec` has them."""
 
 from __future__ import annotations
 

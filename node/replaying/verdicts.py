@@ -1,4 +1,4 @@
-"""What the replay of one execution has come to: plain data, which crosses from other processes and is printed as JSON."""
+"""What the replay of one execution has come to: plain data, which crosses processes and is printed as JSON."""
 
 from __future__ import annotations
 
