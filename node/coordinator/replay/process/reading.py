@@ -9,19 +9,19 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterable
-from dataclasses import replace
 from functools import cached_property
 from typing import Any, Final
 
 import msgspec
 
 from node.coordinator.leader.unlocking import Unlocked
+from node.coordinator.replay.plans import compiled
 from node.coordinator.replay.process import messages as m
 from node.coordinator.replay.process.timelines import Kept, Timelines, computed
 from node.coordinator.replay.source import Source
 from node.coordinator.replay.timeline import Timeline
 from node.coordinator.state.recordings import Part
-from node.errors import Conflict, NotFound, Unavailable
+from node.errors import NotFound, Unavailable
 from node.failure import Failure, error_of
 from node.framing import read_from_node, write_to_node
 from node.values.class_keys import ClassKeys
@@ -31,16 +31,9 @@ from node.values.references import MARK, Reference, replaced
 from node.values.sealed import SEAL_MARK, TEXT_MARK, TEXT_MARK_BYTES, from_store
 from node.values.sealing import SALT_BYTES, SealBroken, Sealer, Seals
 from workflow import codec
-from workflow.definition import LoadError
-from workflow.node_labels import stand_in, stand_ins
-from workflow.packages.pins import Packages, pins_in
-from workflow.packages.removed import stand_ins_for
-from workflow.payload import load
-from workflow.plan import Plan, compile_plan
-from workflow.steps.base import Settings
-from workflow.steps.registry import LEVEL1
+from workflow.packages.pins import pins_in
+from workflow.plan import Plan
 from workflow.values import Value
-from workflow.versions.meaning import parsed
 
 GONE: Final = "[a big value that is kept no longer]"
 """Among the masks, where the name of a payload has stood for it."""
@@ -95,40 +88,12 @@ class ReadingOfNode:
         if payload not in self._compiled:
             language, _ = _given(m.WantLanguage(tuple(pins_in(payload))), m.Language)
             key = payload, tuple(package.pin for package in language.packages)
-            plan = self._plans.pop(key, None) or self._compile(payload, language)
+            timelines = (kept.timeline for kept in self._used.values())
+            plan = self._plans.pop(key, None) or compiled(payload, language, timelines)
             self._compiled[payload] = self._plans[key] = plan
             if len(self._plans) > _PLANS_MAX:
                 del self._plans[next(iter(self._plans))]
         return self._compiled[payload]
-
-    def _compile(self, payload: bytes, language: m.Language) -> Plan:
-        own = {
-            name: replace(stand_in(name, effect), parameters=parameters)
-            for name, (effect, parameters) in language.own.items()
-        }
-        packages: Packages = {package.pin: package for package in language.packages}
-        if len(packages) < len(pins_in(payload)):
-            packages = {**self._removed_packages(payload), **packages}
-        try:
-            try:
-                loaded = load(payload, registry={**LEVEL1, **own}, for_others=True, packages=packages)
-            except LoadError:  # it ran with modules that this node has not, or has otherwise
-                loaded = load(
-                    payload, registry=stand_ins(parsed(payload)), for_others=True, packages=packages
-                )
-            return compile_plan(loaded, Settings(**language.settings))
-        except LoadError as error:
-            raise Conflict(f"the definition of this execution does not load here: {error.text}") from None
-
-    def _removed_packages(self, payload: bytes) -> Packages:
-        for kept in self._used.values():
-            for definition in (
-                kept.timeline.definition,
-                *(turn.base.definition for turn in kept.timeline.turns),
-            ):
-                if definition.payload == payload:
-                    return stand_ins_for(payload, definition.plan)
-        return {}
 
     def opened(self, encoded: bytes) -> Value:
         """See Reading."""
