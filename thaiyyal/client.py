@@ -19,6 +19,7 @@ What it takes care of:
 - Executions that have ended, as tables: `client.analytics` (analytics.py).
 - What they cost, prices, budgets and sizes: `client.cost` (cost.py).
 - An execution as it was at any event: `at`, `evaluate` and `origin` (moments.py); `fork` (forks.py).
+- Holding live executions before a step: `client.breakpoints` (breakpoints.py).
 - GraphQL: `client.graphql` and `client.subscribe` (graphql.py).
 - Errors are `ApiError` (the node said no; `.code` is stable), `Unreachable` (nobody answered), or `WaitsForAgreement`
   (by a rule others have to agree first: `client.decisions`, decisions.py; `when_held` waits for them, held.py).
@@ -64,6 +65,7 @@ from thaiyyal.answers import (
     workflow_of,
 )
 from thaiyyal.audit import AuditCalls, SyncAudit
+from thaiyyal.breakpoints import BreakpointCalls, SyncBreakpoints
 from thaiyyal.catalogues import CatalogueCalls, SyncCatalogues
 from thaiyyal.cluster import ClusterCalls, SyncCluster
 from thaiyyal.compliance import ComplianceCalls, SyncCompliance
@@ -172,6 +174,7 @@ class Client:
         self.logins = LoginCalls(self._connection)
         self.decisions = DecisionCalls(self._connection)
         self.dead_letters = LetterCalls(self._connection)
+        self.breakpoints = BreakpointCalls(self._connection)
         self.values = ValueCalls(self._connection)
         self.releases = ReleaseCalls(self._connection)
         self.migrations = MigrationCalls(self._connection)
@@ -789,6 +792,7 @@ class SyncClient:
         self.logins = SyncLogins(self._client.logins, self._wait)
         self.decisions = SyncDecisions(self._client.decisions, self._wait)
         self.dead_letters = SyncLetters(self._client.dead_letters, self._wait)
+        self.breakpoints = SyncBreakpoints(self._client.breakpoints, self._wait)
         self.releases = SyncReleases(self._client.releases, self._wait)
         self.migrations = SyncMigrations(self._client.migrations, self._wait)
         self.connections = SyncConnections(self._client.connections, self._wait)
