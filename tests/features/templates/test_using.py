@@ -315,6 +315,8 @@ async def test_those_who_have_to_agree_see_the_workflow_and_a_viewer_makes_none(
             async with there.client("fay", "finance") as fay:
                 with pytest.raises(ApiError, match="forbidden"):
                     await fay.templates.use("order")
+                with pytest.raises(ApiError, match="forbidden"):
+                    await fay.templates.use("order", dry_run=True)
                 assert "_template" in repr(asdict(await fay.decisions.get(waits.value.request)))
                 await fay.decisions.agree(waits.value.request)
             assert (await art.templates.update("payout", dry_run=True))["is_current"]

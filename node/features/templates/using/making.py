@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -15,7 +15,7 @@ from node.api.problems import ApiError
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.server import Call
 from node.caller import DRY_RUN, acting_as
-from node.errors import AgreementNeeded, Conflict, Forbidden, Problem, RequestInvalid
+from node.errors import AgreementNeeded, Conflict, Forbidden, Problem, RequestInvalid, Unsigned
 from node.features.templates.background import Keeping
 from node.features.templates.gallery import Found, template_for
 from node.features.templates.using.bodies import TemplateTrialBody, TemplateUpdateBody, TemplateUseBody
@@ -49,6 +49,7 @@ async def tried(call: Call, fields: TemplateTrialBody) -> AnyReply:
 
 async def used(call: Call, fields: TemplateUseBody) -> AnyReply:
     """See `api.use_template`."""
+    await _check_author(call)
     source = await _template_of(call)
     card, id = source.entry.card_object(), fields.id or source.entry.name
     _check_offered(source, fields.hash)
@@ -72,6 +73,7 @@ async def used(call: Call, fields: TemplateUseBody) -> AnyReply:
 
 async def updated(call: Call, fields: TemplateUpdateBody) -> AnyReply:
     """See `api.update_from_template`."""
+    await _check_author(call)
     with _as_reader(call):
         view, origin = await made_workflow(call)
     source = await template_for(call, origin.catalogue, origin.name)
@@ -119,6 +121,12 @@ async def updated(call: Call, fields: TemplateUpdateBody) -> AnyReply:
         "check_callers": not fields.force,
     }
     return await _registered(call, answer, registration)
+
+
+async def _check_author(call: Call) -> None:
+    """Also a dry run is for those who write workflows. The registration judges the one that it is about."""
+    with suppress(AgreementNeeded, Unsigned):
+        await call.check(Permission.WRITE, SOME)
 
 
 @contextmanager
