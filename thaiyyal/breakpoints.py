@@ -99,6 +99,7 @@ class BreakpointCalls:
         path: Sequence[int] | None = None,
         input: Any = _NOTHING,
         reason: str = "",
+        by: str = "",
     ) -> Execution:
         """Let a held step run: in every round that is held, or in that of `path`; without `step` all that are held.
         `input` is what one step gets in place of what it would get.
@@ -106,7 +107,7 @@ class BreakpointCalls:
         `conflict` where nothing is held, or the input cannot be edited; the text says why.
         """
         key = new_idempotency_key()
-        body: dict[str, Any] = {"reason": reason, "key": key}
+        body: dict[str, Any] = {"reason": reason, "by": by, "key": key}
         if step is not None:
             body["step"] = step
         if path is not None:
