@@ -684,11 +684,9 @@ def _secret(name: str, position: int, fields: list[str]) -> Closure:
         if name not in scope.secrets:  # not Missing: `??` must not hide it
             text = f"there is no secret {name!r}: `thaiyyal-node secret set {name}` keeps one"
             raise ExpressionError(text, position)
-        value = scope.secrets[name]
-        if isinstance(scope.secrets, SampleSecrets):  # a linked one may have any field
-            for field in reversed(fields):
-                value = {field: value}
-        return value
+        if isinstance(scope.secrets, SampleSecrets):
+            return scope.secrets.with_fields(name, fields)
+        return scope.secrets[name]
 
     return run
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from datetime import datetime
 
@@ -70,6 +70,17 @@ class SampleSecrets(dict[str, str]):
 
     def __missing__(self, name: str) -> str:
         return "***"
+
+    def with_fields(self, name: str, fields: Sequence[str]) -> Value:
+        """The secret of which these fields are read, one in the other: a linked one may have any."""
+        value: Value = self.field(name, fields)
+        for field in reversed(fields):
+            value = {field: value}
+        return value
+
+    def field(self, name: str, fields: Sequence[str]) -> str:
+        """What stands at the end of that path."""
+        return self[name]
 
 
 def own_name(name: str, step_id: str) -> str:
