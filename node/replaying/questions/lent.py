@@ -1,0 +1,107 @@
+"""What a replay lends to steps in the place of what only nodes have: their settings, secrets, and links."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import datetime
+from functools import cached_property
+from typing import Final
+from urllib.parse import unquote_to_bytes
+
+from node.values.signal_links import PATH, Bound, SignalLinks
+from workflow.level2.links import LinkedQuestions
+from workflow.level2.scope import SampleSecrets
+from workflow.linking import MakesLinks
+from workflow.plan import Plan
+from workflow.steps.base import Services, Settings
+
+OPEN: Final = Settings(
+    allow_http=True,
+    allow_localhost=True,
+    allow_private_ips=True,
+    allow_link_local=True,
+    allow_cloud_metadata=True,
+    max_http_calls_per_exec=0,
+)
+"""For steps whose requests are only noted. What a node has refused is in the recording, as a failure."""
+SECRET: Final = "[secret "  # noqa: S105
+_NO_BASE: Final = "https://node.invalid"
+_BASE_CHARS_MAX: Final = 2000
+_PROOF_CHARS: Final = 32
+
+
+class NamedSecrets(SampleSecrets):
+    """Each is `[secret NAME]`, as a runner leaves it in a result."""
+
+    def __missing__(self, name: str) -> str:
+        return f"{SECRET}{name}]"
+
+    def field(self, name: str, fields: Sequence[str]) -> str:
+        return self[".".join([name, *fields])]
+
+
+_SECRETS: Final = NamedSecrets()
+
+
+def lent(now: Callable[[], datetime], link: MakesLinks | None = None) -> Services:
+    """For all steps of a replay, and for the questions of both definitions. It has no HTTP client."""
+    return Services(OPEN, now, secrets=_SECRETS, link=link)
+
+
+class Links:
+    """`link(…)` in the replay of one execution, which has not the key that signs them.
+
+    A link that stands in a recorded value is given again, so what is computed of it comes out the same. Any other is
+    of the same form, and opens nothing. `recorded`: encoded values; they are gone through when a link is first made.
+    """
+
+    def __init__(self, execution_id: str, recorded: Callable[[], Iterable[bytes]] = tuple) -> None:
+        self._unsigned = SignalLinks(_NO_BASE, execution_id, b"")
+        self._recorded = recorded
+
+    def of(
+        self, plan: Plan, step: int, path: tuple[int, ...], old_ids: Mapping[str, str] | None = None
+    ) -> MakesLinks:
+        """For the step of this index in the round `path`. `old_ids`: of renamed steps, by their new ones."""
+
+        def link(name: str, to: str = "", /) -> str:
+            questions = LinkedQuestions(plan)
+            question = questions.by_name.get(name)
+            if question is None:
+                return self._address(_old_signal(name, old_ids or {}), Bound(to))
+            bound = Bound(to, path[: questions.depth(question, step)])
+            return self._address((old_ids or {}).get(question.id, question.id), bound)
+
+        return link
+
+    def _address(self, name: str, bound: Bound) -> str:
+        made = self._unsigned.address(name, bound)
+        return self._known.get(made[len(_NO_BASE) : -_PROOF_CHARS], made)
+
+    @cached_property
+    def _known(self) -> dict[str, str]:
+        """By their paths without the proof."""
+        execution_id = self._unsigned.execution_id.encode("utf-8", "replace")
+        escaped, begin = (
+            PATH.replace("/", "%2F").encode(),
+            re.escape(b"%b/%b/" % (PATH.encode(), execution_id)),
+        )
+        pattern = re.compile(rb"(%b[\w.~%%:@-]+/(?:[\w-]+\.)?)[0-9a-f]{%d}" % (begin, _PROOF_CHARS))
+        known: dict[str, str] = {}
+        for value in self._recorded():
+            for text in (value, unquote_to_bytes(value)) if escaped in value else (value,):
+                for found in pattern.finditer(text):
+                    before = text[max(0, found.start() - _BASE_CHARS_MAX) : found.start()]
+                    at = max(before.rfind(b"http://"), before.rfind(b"https://"))
+                    if at >= 0:
+                        known.setdefault(
+                            found[1].decode(), (before[at:] + found[0]).decode("utf-8", "replace")
+                        )
+        return known
+
+
+def _old_signal(name: str, old_ids: Mapping[str, str]) -> str:
+    """An approval without a name of its own waits for `approval:<its id>`."""
+    kind, _, id = name.partition(":")
+    return f"{kind}:{old_ids[id]}" if kind == "approval" and id in old_ids else name

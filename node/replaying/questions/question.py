@@ -1,0 +1,70 @@
+"""A question, and whether the answer to one holds for another. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Final, Literal, NamedTuple
+
+from node.replaying.fields import FIELDS_MAX, differences
+from node.replaying.verdicts import Field
+from workflow.errors import StepFailed
+from workflow.values import Value
+
+Needs = Literal[
+    "answer",  # of the recording: a response, a function's result, what the cache held
+    "signal",  # one of that name, or the end of its time
+    "child",
+    "time",  # it only waits: any question can go on
+]
+_NOTHING: Final[Mapping[str, Value]] = MappingProxyType({})
+PACKAGE: Final = "package"
+"""In `beside`. It counts where both questions have it: a stand-in for a package's step does not know its pin."""
+
+
+class Question(NamedTuple):
+    """Of one step, in one round."""
+
+    type: str
+    """Of the step; of a `task`, its function."""
+    needs: Needs
+    asked: Mapping[str, Value] = _NOTHING
+    """All that an answer depends on."""
+    beside: Mapping[str, Value] = _NOTHING
+    """Worth telling when it changes, though the answer holds: how long a step waits."""
+    failure: StepFailed | None = None
+    """The step does not get as far as asking: this is its result."""
+
+
+class Comparison(NamedTuple):
+    """`answer_holds` is true beside `fields` where only what stands `beside` the questions differs."""
+
+    answer_holds: bool
+    fields: tuple[Field, ...] = ()
+    more: int = 0
+
+
+_SAME: Final = Comparison(True)
+
+
+def compared(old: Question, new: Question) -> Comparison:
+    """Two that fail before they ask are the same if they fail alike."""
+    if old.type != new.type:
+        return Comparison(False, (Field(place="type", was=old.type, would_be=new.type),))
+    if old.failure is not None or new.failure is not None:
+        failures = differences(_failure(old), _failure(new))
+        return Comparison(not failures, *failures)
+    asked = differences(dict(old.asked), dict(new.asked))
+    was, would_be = dict(old.beside), dict(new.beside)
+    if PACKAGE not in was or PACKAGE not in would_be:
+        was.pop(PACKAGE, None)
+        would_be.pop(PACKAGE, None)
+    beside = differences(was, would_be)
+    if not asked and not beside:
+        return _SAME
+    fields = asked.fields + beside.fields
+    return Comparison(not asked, fields[:FIELDS_MAX], asked.more + beside.more + len(fields[FIELDS_MAX:]))
+
+
+def _failure(question: Question) -> dict[str, Value]:
+    return {} if question.failure is None else {"error": question.failure.text}
