@@ -4,6 +4,8 @@ Refused are: sockets of other families than Unix, IPv4 and netlink (vsock leads 
 io_uring, which makes sockets without that call; the kernel's keyrings and log; control of other processes, as the
 wall's first one must end when it is told to; files with the set-user or set-group bit, which would have it outside too;
 and three large parts of the kernel that no step needs.
+
+A process that replays has another filter, which lets it reach nothing and start nothing.
 """
 
 from __future__ import annotations
@@ -50,17 +52,21 @@ _NUMBER, _ARCHITECTURE, _ARGUMENTS = 0, 4, 16  # places in seccomp_data
 _X32: Final = 0x40000000
 _SET_ID: Final = 0o6000
 
+_CONNECT, _SENDTO, _CLONE, _CLONE3 = (42, 203), (44, 206), (56, 220), (435, 435)
+_STARTING: Final = {"fork": (57, None), "vfork": (58, None), "execve": (59, 221), "execveat": (322, 281)}
+_CLONE_THREAD: Final = 0x10000
+_INTERNET_ADDRESS_BYTES: Final = (16, 28, 128)  # IPv4, IPv6, either
+_ALLOW, _TRAP = 0x7FFF0000, 0x00030000
+
 
 def filter_for(machine: str) -> bytes:
     """Classic BPF, as `bwrap --seccomp` reads it. `machine`: one of MACHINES."""
     at = MACHINES.index(machine)
-    allow = _do(_RETURN, 0x7FFF0000)
-    program = [_do(_LOAD, _ARCHITECTURE), _do(_IF_EQUAL, _ARCHITECTURES[at], then=1), _fail(errno.ENOSYS)]
-    program += [_do(_LOAD, _NUMBER), _do(_IF_AT_LEAST, _X32, otherwise=1), _fail(errno.ENOSYS)]
+    allow = _do(_RETURN, _ALLOW)
+    program = _beginning(at)
 
     def on(number: int | None, *body: bytes) -> None:
-        if number is not None:
-            program.extend([_do(_IF_EQUAL, number, otherwise=len(body)), *body])
+        program.extend(_on(number, *body))
 
     for numbers, place in _WITH_MODE.values():
         mode = _do(_LOAD, _ARGUMENTS + 8 * place)
@@ -72,6 +78,34 @@ def filter_for(machine: str) -> bytes:
         for each in calls.values():
             on(each[at], _fail(code))
     return b"".join([*program, allow])
+
+
+def filter_without_network(machine: str) -> bytes:
+    """No connection, no datagram to an address, no other process. A connection into the internet raises SIGSYS; others
+    only fail, since the C library tries Unix sockets by itself, as for the name of a user."""
+    at = MACHINES.index(machine)
+    allow, refuse = _do(_RETURN, _ALLOW), _fail(errno.EPERM)
+    sizes = _INTERNET_ADDRESS_BYTES
+    tests = [_do(_IF_EQUAL, size, then=len(sizes) - place) for place, size in enumerate(sizes)]
+    program = _beginning(at)
+    program += _on(_CONNECT[at], _do(_LOAD, _ARGUMENTS + 8 * 2), *tests, refuse, _do(_RETURN, _TRAP))
+    program += _on(_SENDTO[at], _do(_LOAD, _ARGUMENTS + 8 * 5), _do(_IF_EQUAL, 0, then=1), refuse, allow)
+    program += _on(_CLONE[at], _do(_LOAD, _ARGUMENTS), _do(_IF_ANY_BIT, _CLONE_THREAD, then=1), refuse, allow)
+    for numbers in _STARTING.values():
+        program += _on(numbers[at], refuse)
+    for unknown in (_CLONE3, _UNKNOWN["io_uring_setup"]):
+        program += _on(unknown[at], _fail(errno.ENOSYS))
+    return b"".join([*program, allow])
+
+
+def _beginning(at: int) -> list[bytes]:
+    """Refuses the calls of other architectures, and loads the number of this one."""
+    program = [_do(_LOAD, _ARCHITECTURE), _do(_IF_EQUAL, _ARCHITECTURES[at], then=1), _fail(errno.ENOSYS)]
+    return [*program, _do(_LOAD, _NUMBER), _do(_IF_AT_LEAST, _X32, otherwise=1), _fail(errno.ENOSYS)]
+
+
+def _on(number: int | None, *body: bytes) -> list[bytes]:
+    return [] if number is None else [_do(_IF_EQUAL, number, otherwise=len(body)), *body]
 
 
 def _do(code: int, value: int, *, then: int = 0, otherwise: int = 0) -> bytes:

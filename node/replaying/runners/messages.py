@@ -1,0 +1,101 @@
+"""Between a process that replays and its starter: a `Setup` and its `Ready`, then questions, each with one answer."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, Literal
+
+import msgspec
+from msgspec import Struct
+
+from node.replaying.change import Change
+from node.replaying.verdicts import Verdict
+
+if TYPE_CHECKING:
+    from node.coordinator.replay.source import Source
+
+Isolation = Literal["namespace", "audit_hook"]
+"""With a network namespace there is the hook, too."""
+
+NOTE_BYTES: Final = 8192
+
+
+class Setup(Struct, frozen=True, kw_only=True):
+    """What a process is started with."""
+
+    modules: tuple[str, ...] = ()
+    """With step types; the starter's folder is looked into first."""
+
+
+class Ready(Struct, frozen=True):
+    """`problem`: why the modules cannot be used; the process then ends."""
+
+    isolation: Isolation
+    problem: str = ""
+
+
+class Check(Struct, frozen=True, tag=True):
+    """Gives `Checked`."""
+
+    workflow: bytes
+
+
+class Checked(Struct, frozen=True):
+    """`error` is "" for a definition that may load: step types that only a cluster knows are taken on trust."""
+
+    workflow_id: str
+    error: str = ""
+    problems: tuple[tuple[str, str], ...] = ()  # path, message
+
+
+class Job(Struct, frozen=True, tag=True, kw_only=True):
+    """Gives `Done`."""
+
+    bundle: bytes  # packed
+    change: Change | None  # None: that of the job before
+    only_for: str = ""  # `change.workflow` stands for this workflow, and for no other
+    with_sources: bool = False
+
+
+class Done(Struct, frozen=True, kw_only=True):
+    """What has come of a bundle, whatever has happened to the process."""
+
+    verdict: Verdict
+    changed: tuple[str, ...] = ()
+    """The workflows of the bundle that the change has a definition for; "" is `Change.workflow`."""
+    masked: tuple[str, ...] = ()
+    has_stand_ins: bool = False
+    encoded_sources: bytes = b""
+    is_last: bool = False  # of this process
+
+    @property
+    def sources(self) -> dict[str, Source]:
+        """The replay's own recording, if it was asked for and the replay has come to an end."""
+        from node.coordinator.replay.source import Source  # half of the coordinator
+
+        return msgspec.msgpack.decode(self.encoded_sources or b"\x80", type=dict[str, Source])
+
+
+class Call(Struct, frozen=True, tag=True):
+    """Gives `Called`. `function`: `module:name` of our own, such as a debugger's, which gets `argument` and the user's
+    step types."""
+
+    function: str
+    argument: bytes
+
+
+class Called(Struct, frozen=True):
+    """What the function has returned."""
+
+    result: bytes
+
+
+class Note(Struct, array_like=True):
+    """Where a process is. It lies in memory that the starter reads when the process says nothing any more."""
+
+    root: str = ""  # the execution of the bundle
+    workflow_id: str = ""
+    version: int | None = None
+    execution: str = ""  # that, or a child: whose function runs
+    step: str = ""
+    path: tuple[int, ...] = ()
+    tried: str = ""  # the effect that it was denied
