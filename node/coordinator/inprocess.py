@@ -1,7 +1,8 @@
-"""One execution in this process, without a log, stores or workers: for `run --local`.
+"""One execution in this process, without a log, stores or workers: for `run --local`, and for replays.
 
 The same `apply` as in a cluster decides what runs when; this file only lends it a clock and runs what becomes ready.
-Nothing survives the process. Steps run in the functions that the caller hands in, many at once.
+Nothing survives the process. Steps run in the functions that the caller hands in: many at once and in real time under
+`run`, one after the other under `follow`, where a `World` says what comes when.
 """
 
 from __future__ import annotations
@@ -10,8 +11,8 @@ import asyncio
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable
-from functools import partial
-from typing import Final
+from functools import cached_property, partial
+from typing import Final, Protocol
 
 import msgspec
 
@@ -21,8 +22,10 @@ from node.coordinator.definitions import Compiled
 from node.coordinator.leader.scheduler import is_current, key_of
 from node.coordinator.leader.tasks import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.run.apply import apply
+from node.coordinator.run.apply import Rule, apply
+from node.coordinator.run.transition import Transition
 from node.coordinator.settings import Settings
+from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Accepted, Effects, Ready, TimerSet
 from node.coordinator.state.levels import LEVEL
 from node.coordinator.state.state import AttemptKey, Execution, Stage, State
@@ -36,21 +39,71 @@ WRITES_END_S: Final = Settings().writes_end_s
 RunTask = Callable[[Task], Awaitable[SegmentResult]]
 
 
+class World(Protocol):
+    """All that comes from outside, and when: reports, timers, signals, what operators do. Its time is virtual."""
+
+    def note(self, fx: Effects) -> None:
+        """A batch was applied: its timers, and the attempts that are to be stopped, are the world's matter."""
+
+    def take(self, task: Task, result: SegmentResult) -> None:
+        """A task has run. The world reports that when it is time, or never."""
+
+    def move_on(self) -> bool:
+        """Nothing is ready: set the clock, and `do` what comes next. False: nothing does."""
+
+
 class InProcess:
     """Owner of one execution and everything that it starts. Used once."""
 
-    def __init__(self, compiled: Compiled, run_task: RunTask, clock: Clock) -> None:
+    def __init__(
+        self,
+        compiled: Compiled,
+        run_task: RunTask,
+        clock: Clock,
+        *,
+        chance: Callable[[], float] = random.random,
+        rule: Rule = Transition,
+        world: World | None = None,
+    ) -> None:
+        """With a `world` it is driven by `follow`, else by `run`."""
         self._compiled = compiled
         self._run_task = run_task
         self._clock = clock
-        self._rng = random.Random()  # noqa: S311 - of delays
+        self._chance = chance
+        self._rule = rule
+        self._world = world
         self._state = State()
         self._state.level = LEVEL  # no other version takes part
         self._ready: deque[Ready] = deque()
         self._running: dict[AttemptKey, asyncio.Task[None]] = {}
         self._timers: dict[TimerSet, asyncio.TimerHandle] = {}
-        self._ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._execution: Execution | None = None
+
+    @property
+    def state(self) -> State:
+        """As a cluster would have it."""
+        return self._state
+
+    @cached_property
+    def _ended(self) -> asyncio.Future[None]:
+        return asyncio.get_running_loop().create_future()
+
+    def do(self, *commands: Command) -> Effects:
+        """One batch, at the time of the clock: a start, a workflow to register, a signal, what an operator asks."""
+        return self._do(*commands)
+
+    async def follow(self) -> None:
+        """Until its world has nothing more. It awaits nothing but `run_task`."""
+        world = self._world
+        assert world is not None
+        while True:
+            while self._ready:
+                ready = self._ready.popleft()
+                if is_current(ready) and ready.attempt.stage == Stage.ACTIVE:
+                    task = task_for(ready, ready.program.timeouts[ready.attempt.segment], self._state.level)
+                    world.take(task, await self._run_task(task))
+            if not world.move_on():
+                return
 
     async def run(self, execution_id: str, inputs: bytes | None) -> Execution:
         """The ended execution. Cancelling this ends everything that runs."""
@@ -83,9 +136,13 @@ class InProcess:
             if self._running:
                 await asyncio.wait(self._running.values())
 
-    def _do(self, *commands: c.Command) -> Effects:
-        fx = apply(self._state, c.Batch(self._clock.wall(), self._rng.random(), 0, list(commands)))
-        self._perform(fx)
+    def _do(self, *commands: Command) -> Effects:
+        fx = apply(self._state, c.Batch(self._clock.wall(), self._chance(), 0, list(commands)), self._rule)
+        if self._world is None:
+            self._perform(fx)
+        else:
+            self._ready.extend(fx.ready)
+            self._world.note(fx)
         return fx
 
     def _perform(self, fx: Effects) -> None:

@@ -7,6 +7,7 @@ state is then not trusted, and the replica stops.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from node.coordinator.run.audit import record_calls
@@ -21,13 +22,16 @@ from node.coordinator.state.state import AttemptKey, Stage, State, scopes_of
 DEDUPE_EXPIRED_PER_BATCH_MAX: Final = 256
 """Bounds the time that forgetting old keys adds to one apply; more than one moment can add."""
 
+Rule = Callable[[State, Effects, float, float], Transition]
+"""(state, effects, now, chance). Outside of a cluster, a subclass may answer for the tables that executions share."""
 
-def apply(state: State, batch: Batch[Any]) -> Effects:
+
+def apply(state: State, batch: Batch[Any], rule: Rule = Transition) -> Effects:
     """Apply one batch and say what it asks for."""
     if batch.now > state.now:
         state.now = batch.now  # cluster time never goes back
     fx = no_effects()
-    transition = Transition(state, fx, state.now, batch.chance)
+    transition = rule(state, fx, state.now, batch.chance)
     _forget_old_keys(state)
     state.keyed.expire(state.now)
     answers = fx.answers
