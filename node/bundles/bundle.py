@@ -26,6 +26,8 @@ class Bundle(Struct, frozen=True, kw_only=True):
     """Which are real, as they were asked for: `node.price`, `inputs.total`. All others are stand-ins."""
     masked: tuple[str, ...] = ()
     """The masks that stand for what its maker may not see, such as `[payment]`."""
+    edited: tuple[str, ...] = ()
+    """Those of the files that it was read from in which somebody has changed more than white space."""
 
     @property
     def has_stand_ins(self) -> bool:

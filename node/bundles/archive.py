@@ -1,0 +1,167 @@
+"""The ZIP around the files of a bundle. It is read in memory and nothing is written; no header is believed."""
+
+from __future__ import annotations
+
+import io
+import re
+import struct
+import zipfile
+import zlib
+from collections.abc import Mapping
+from typing import Final
+
+from node.bundles import file_limits as limits
+from node.bundles.invalid import BundleInvalid, quoted
+from node.errors import TooLarge
+
+VERSIONS: Final = "versions.json"
+_NUMBER: Final = "[1-9][0-9]{0,5}"
+_KNOWN: Final = re.compile(
+    rf"(?:versions|definition|definitions/{_NUMBER}|(?:children/{_NUMBER}/)?(?:recording|events))\.json"
+)
+_OF_A_DESKTOP: Final = re.compile(
+    r"(?:\A|/)(?:__MACOSX/|(?:\._[^/]*|\.DS_Store|Thumbs\.db|desktop\.ini)\Z)", re.IGNORECASE
+)
+_DIRECTORY_BYTES_MAX: Final = limits.files_max * 200
+_PIECE_BYTES: Final = 1024 * 1024
+_FAST_BYTES: Final = 16 * 1024  # below this, compressing better saves less than it takes
+_ENCRYPTED: Final = 0x41
+_DAMAGE: Final = (
+    zipfile.BadZipFile,
+    zlib.error,
+    struct.error,
+    EOFError,
+    ValueError,
+    OverflowError,
+    NotImplementedError,
+)
+_AGAIN: Final = "have it sent or exported again"
+
+
+def zipped(files: Mapping[str, bytes]) -> bytes:
+    """The same files give the same bytes. Unzipped, they are for their owner only. Raises TooLarge."""
+    if len(files) > limits.files_max:
+        raise TooLarge(f"a bundle would have more than {limits.files_max} files (files_max)")
+    if sum(map(len, files.values())) > limits.unpacked_bytes_max:
+        raise TooLarge(
+            f"a bundle would have more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)"
+        )
+    data = io.BytesIO()
+    with zipfile.ZipFile(data, "w") as archive:
+        for name, content in files.items():
+            member = zipfile.ZipInfo(name)
+            member.external_attr = 0o100600 << 16
+            archive.writestr(member, content, zipfile.ZIP_DEFLATED, 1 if len(content) < _FAST_BYTES else 3)
+    return data.getvalue()
+
+
+class Archive:
+    """The files of a ZIP, by their names below the folder that has `versions.json`. All raise BundleInvalid."""
+
+    def __init__(self, data: bytes) -> None:
+        self._left = limits.unpacked_bytes_max
+        try:
+            self._zip = zipfile.ZipFile(_Bounded(data))
+        except _DAMAGE:
+            raise BundleInvalid(_why_no_zip(data)) from None
+        self._members = _members_of(self._zip.infolist())
+
+    @property
+    def names(self) -> list[str]:
+        """But for folders, and what a desktop has added."""
+        return list(self._members)
+
+    def check_names(self) -> None:
+        """All are those of a bundle."""
+        for name in self._members:
+            if not _KNOWN.fullmatch(name):
+                raise BundleInvalid(f"it has a file {quoted(name)}, which no bundle has: take that out")
+
+    def read(self, name: str) -> bytes:
+        """One file."""
+        member = self._members.get(name)
+        if member is None:
+            raise BundleInvalid(f"it lacks the file {quoted(name)}")
+        if member.flag_bits & _ENCRYPTED:
+            raise BundleInvalid("this ZIP has a password: unzip it, and zip its files again without one")
+        if member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
+            method = zipfile.compressor_names.get(member.compress_type, "an unknown method")  # type: ignore[attr-defined]
+            raise BundleInvalid(f"{name} is compressed by {method}: zip the files again, by deflate")
+        if member.file_size > self._left:
+            raise _too_big()
+        pieces = []
+        try:
+            with self._zip.open(member) as file:
+                while piece := file.read(_PIECE_BYTES):
+                    self.count(len(piece))
+                    pieces.append(piece)
+        except _DAMAGE:
+            raise BundleInvalid(
+                f"{name} in it is damaged: it is not what the ZIP says of it; {_AGAIN}"
+            ) from None
+        return b"".join(pieces)
+
+    def count(self, size: int) -> None:
+        """So many more bytes come of it."""
+        self._left -= size
+        if self._left < 0:
+            raise _too_big()
+
+
+class _Bounded(io.BytesIO):
+    """`zipfile` reads the list of files in one piece, and makes an object of each before anybody can count them."""
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        if size is not None and size > _DIRECTORY_BYTES_MAX:
+            raise _too_many()
+        return super().read(size)
+
+
+def _members_of(members: list[zipfile.ZipInfo]) -> dict[str, zipfile.ZipInfo]:
+    if len(members) > limits.files_max:
+        raise _too_many()
+    found: dict[str, zipfile.ZipInfo] = {}
+    for member in members:
+        name = member.orig_filename.replace("\\", "/").removeprefix("./")
+        if name.startswith("/") or ".." in name.split("/"):
+            raise BundleInvalid(f"it has a file {quoted(name)}, whose name leads out of its folder")
+        if not name or name.endswith("/") or _OF_A_DESKTOP.search(name):
+            continue
+        if name in found:
+            raise BundleInvalid(f"it has the file {quoted(name)} twice")
+        found[name] = member
+    if VERSIONS in found:
+        return found
+    folders = [name.removesuffix(VERSIONS) for name in found if name.endswith("/" + VERSIONS)]
+    if len(folders) > 1:
+        raise BundleInvalid(f"this ZIP has the files of {len(folders)} bundles: zip each by itself")
+    if not folders:
+        inner = next((name for name in found if name.lower().endswith((".tnx", ".age"))), None)
+        hint = "" if inner is None else f"; unzip it, and give {quoted(inner)}"
+        raise BundleInvalid(f"this ZIP is no bundle: it has no {VERSIONS}{hint}")
+    for name in found:
+        if not name.startswith(folders[0]):
+            raise BundleInvalid(f"it has a file {quoted(name)} beside the bundle's folder: take that out")
+    return {name.removeprefix(folders[0]): member for name, member in found.items()}
+
+
+def _why_no_zip(data: bytes) -> str:
+    if not data:
+        return f"it is empty; {_AGAIN}"
+    if data.startswith(b"PK"):
+        return f"this ZIP is cut short or damaged; {_AGAIN}, as a binary file"
+    if data.startswith(b"version https://git-lfs"):
+        return "this is a pointer of Git LFS, and not the file: run `git lfs pull`"
+    if data.startswith(b"\x1f\x8b"):
+        return "this is a gzip file, and a bundle is a ZIP: unpack it first"
+    if data.startswith((b"\xff\xfeP\0K\0", b"\xef\xbb\xbfPK")):
+        return f"this ZIP was saved as text, as by `>` in PowerShell; {_AGAIN}, straight into a file"
+    return "this is no bundle, which is a ZIP that `thaiyyal-node debug ID --export FILE` makes"
+
+
+def _too_big() -> BundleInvalid:
+    return BundleInvalid(f"unpacked it has more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)")
+
+
+def _too_many() -> BundleInvalid:
+    return BundleInvalid(f"it has more than {limits.files_max} files (files_max)")

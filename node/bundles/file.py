@@ -1,0 +1,323 @@
+"""A bundle as one file: a ZIP of JSON files, which every later release has to open. Pure.
+
+    versions.json           the format, the release that has made it, which values are real, settings of the language
+    definition.json         the workflow, whole
+    recording.json          the execution as it is stored, with its inputs and results; its moves; its plan
+    events.json             its journal
+    children/1/…            `recording.json` and `events.json` of each execution below it
+    definitions/1.json      their workflows, and those from before a migration
+
+`layout.py` and `notation.py` say how structs and values stand in them. A release that writes a field which earlier
+ones lack needs no other `FORMAT`: those refuse just the bundles that have it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Any, Final
+from zlib import crc32
+
+import msgspec
+from msgspec import Meta, Struct
+
+from node.bundles import file_limits as limits
+from node.bundles import texts
+from node.bundles.archive import VERSIONS, Archive, zipped
+from node.bundles.bundle import Bundle
+from node.bundles.counts import Counts
+from node.bundles.invalid import BundleInvalid as BundleInvalid
+from node.bundles.invalid import quoted
+from node.bundles.layout import KIND, Misfit, form_of
+from node.coordinator.replay.process.messages import Language
+from node.coordinator.replay.source import AnyMove, Source, moves_of
+from node.coordinator.run.moves import Before
+from node.coordinator.state.journal import Entry
+from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.recordings import Part, encode_moves
+from node.coordinator.state.state import Execution, decode_control, decode_execution, encode_execution
+from node.errors import Conflict, TooLarge
+from workflow.codec import CodecError
+from workflow.messages import ControlPlan
+from workflow.steps.base import Settings
+
+FORMAT: Final = 1
+_DEFINITION: Final = "definition.json"
+_STEPS: Final = "about"  # in an entry, for people: the ids of its steps
+_UPGRADE: Final = "upgrade thaiyyal-node to open it"
+
+_RECORD: Final = form_of(Execution)
+_PLAN: Final = form_of(ControlPlan)
+_MOVES: Final = form_of(list[AnyMove])
+_JOURNAL: Final = form_of(list[Entry])
+_decode_moves: Final = msgspec.msgpack.Decoder(list[AnyMove]).decode
+
+Word = Annotated[str, Meta(max_length=1000)]
+
+
+class Versions(Struct, frozen=True, kw_only=True):
+    """`versions.json`; it belongs to its bundle. `feature_level`: the highest that its executions ran under.
+    `checksums`: by file."""
+
+    format: int
+    release: Annotated[str, Meta(pattern=r"\A[!-~]{0,100}\Z")]
+    feature_level: int
+    execution: Word
+    made_at: Annotated[float, Meta(ge=0, le=2**37)]
+    values: tuple[Word, ...]
+    masked: tuple[Word, ...]
+    children: Annotated[int, Meta(ge=0)]
+    language: Language
+    checksums: dict[str, int] = {}
+
+
+class _Recording(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """`recording.json`. `definition`: the name of its file; None: it was not kept any more."""
+
+    id: Word
+    definition: Word | None
+    record: dict[str, Any]
+    moves: list[Any]
+    plan: dict[str, Any]
+
+
+def packed(bundle: Bundle) -> bytes:
+    """The file. Raises TooLarge for what could not be opened; Conflict for a value that is sealed or lies elsewhere."""
+    try:
+        return _Packing(bundle).file()
+    except CodecError as error:
+        raise Conflict(f"a value of this execution cannot be put into a bundle: {error}") from None
+
+
+def unpacked(data: bytes) -> Bundle:
+    """Nothing of it is run, and nothing is written. Raises BundleInvalid."""
+    try:
+        return _Unpacking(Archive(data)).bundle()
+    except RecursionError:
+        raise BundleInvalid("its JSON is nested more deeply than any value may be") from None
+    except MemoryError:
+        raise BundleInvalid("there is not enough memory to open it") from None
+
+
+def _folder(number: int) -> str:
+    return f"children/{number}/" if number else ""
+
+
+class _Packing:
+    def __init__(self, bundle: Bundle) -> None:
+        self._bundle = bundle
+        self._files: dict[str, bytes] = {}
+        self._checksums: dict[str, int] = {}
+        self._definitions: dict[bytes, str] = {}
+        self._counts = Counts()
+        self._items = texts.Items()
+
+    def file(self) -> bytes:
+        bundle = self._bundle
+        ids = [bundle.id, *(id for id in bundle.sources if id != bundle.id)]
+        for number, id in enumerate(ids):
+            self._add_execution(_folder(number), id, bundle.sources[id])
+        versions = Versions(
+            format=FORMAT,
+            release=bundle.version,
+            feature_level=self._counts.level,
+            execution=bundle.id,
+            made_at=bundle.made_at,
+            values=bundle.values,
+            masked=bundle.masked,
+            children=len(ids) - 1,
+            language=bundle.language,
+            checksums=self._checksums,
+        )
+        return zipped({VERSIONS: self._text_of(versions), **self._files})
+
+    def _add_execution(self, folder: str, id: str, source: Source) -> None:
+        record, plan = decode_execution(source.record), decode_control(source.control)
+        moves = moves_of(source.parts, record.moves)
+        if problem := self._counts.problem_with(record, plan, moves):
+            raise TooLarge(f"execution {id} does not fit into a bundle: {problem}")
+        journal, record.journal = record.journal, []
+        recording: dict[str, Any] = {
+            "id": id,
+            "definition": self._name_of(source.payload, is_main=not folder),
+            "record": _RECORD.write(record),
+            "moves": _MOVES.write(moves),
+            "plan": _PLAN.write(plan),
+        }
+        del recording["record"]["journal"]
+        _name_steps(recording["record"], plan.step_ids)
+        is_of_plan = True
+        for move, written in zip(reversed(moves), reversed(recording["moves"]), strict=True):
+            if isinstance(move, Before) and move.control:
+                is_of_plan = False
+            if "payload" in written:
+                written["payload"] = self._name_of(written["payload"], is_main=False)
+            if is_of_plan and "command" in written and "result" in written["command"]:
+                _name_steps(written["command"]["result"], plan.step_ids)
+        events = _JOURNAL.write(journal)
+        for entry, written in zip(journal, events, strict=True):
+            if entry.steps is None and entry.segment >= 0:
+                written[_STEPS] = " ".join([plan.step_ids[at] for at in plan.segments[entry.segment].steps])
+        for name, document in ((f"{folder}recording.json", recording), (f"{folder}events.json", events)):
+            self._files[name], self._checksums[name] = self._text_of(document), texts.checksum_of(document)
+
+    def _name_of(self, payload: bytes, *, is_main: bool) -> str | None:
+        if payload and payload not in self._definitions:
+            number = len(self._definitions) + (_DEFINITION not in self._files)
+            name = self._definitions[payload] = _DEFINITION if is_main else f"definitions/{number}.json"
+            self._files[name], self._checksums[name] = texts.definition_text(payload), crc32(payload)
+        return self._definitions.get(payload)
+
+    def _text_of(self, document: Any) -> bytes:
+        text = texts.text_of(document)
+        if not self._items.take(text):
+            raise TooLarge(f"a bundle would have more than {limits.items_max} names and elements (items_max)")
+        return text
+
+
+def _name_steps(scope: dict[str, Any], ids: Sequence[str]) -> None:
+    """For people, who know a step by its id."""
+    scope["outputs"] = {
+        f"{at} {ids[int(at)]}" if int(at) in range(len(ids)) else at: value
+        for at, value in scope["outputs"].items()
+    }
+
+
+class _Unpacking:
+    def __init__(self, archive: Archive) -> None:
+        self._archive = archive
+        self._unread = set(archive.names)
+        self._items = texts.Items()
+        self._counts = Counts()
+        self._definitions: dict[str, bytes] = {}
+        self._edited: list[str] = []
+        self._versions = self._read_versions()
+
+    def bundle(self) -> Bundle:
+        versions = self._versions
+        self._archive.check_names()
+        sources: dict[str, Source] = {}
+        for number in range(versions.children + 1):
+            id, source = self._execution(_folder(number))
+            if id in sources or (id == versions.execution) != (number == 0):
+                raise BundleInvalid(
+                    f"{_folder(number)}recording.json is of the wrong execution, {quoted(id)}"
+                )
+            sources[id] = source
+        self._check_level(self._counts.level, versions.release)
+        if self._unread:
+            raise BundleInvalid(f"nothing in it refers to its file {min(self._unread)}: take that out")
+        return Bundle(
+            id=versions.execution,
+            sources=sources,
+            language=versions.language,
+            version=versions.release,
+            made_at=versions.made_at,
+            values=versions.values,
+            masked=versions.masked,
+            edited=tuple(self._edited),
+        )
+
+    def _read_versions(self) -> Versions:
+        """What a later format has beside its number, nobody can know."""
+        document = texts.document_in(VERSIONS, self._content(VERSIONS), self._items)
+        if type(document) is not dict or type(format := document.get("format")) is not int or format < 1:
+            raise BundleInvalid(f"this ZIP is no bundle: its {VERSIONS} has no number of a `format`")
+        release = document.get("release")
+        if format > FORMAT:
+            known = f"format {str(format)[:20]}, and this release opens formats up to {FORMAT}"
+            raise BundleInvalid(f"{_made_by(release)} in {known}: {_UPGRADE}")
+        if type(level := document.get("feature_level")) is int:
+            self._check_level(level, release)
+        try:
+            texts.checksum_of(document)
+            versions = msgspec.convert(document, Versions)
+            msgspec.convert(versions.language.settings, Settings)
+        except (msgspec.ValidationError, OverflowError) as error:
+            raise BundleInvalid(f"{VERSIONS}: {error}") from None
+        if unknown := versions.language.settings.keys() - Settings.__dataclass_fields__.keys():
+            raise BundleInvalid(
+                f"{VERSIONS}: a setting {quoted(min(unknown))} is not known; {_maybe_newer(versions.release)}"
+            )
+        return versions
+
+    def _check_level(self, level: int, release: Any) -> None:
+        if level > LEVEL:
+            known = f"feature level {str(level)[:20]}, and this release speaks levels up to {LEVEL}"
+            raise BundleInvalid(f"{_made_by(release)} of an execution at {known}: {_UPGRADE}")
+
+    def _execution(self, folder: str) -> tuple[str, Source]:
+        name, of_events = f"{folder}recording.json", f"{folder}events.json"
+        try:
+            recording = msgspec.convert(self._document(name), _Recording)
+            plan = self._read(name, "plan", _PLAN.read, recording.plan)
+            for move in recording.moves:
+                if type(move) is dict and move.get(KIND) == "Before" and "payload" in move:
+                    before = move.get("control")
+                    has_packages = type(before) is dict and "packages" in before
+                    move["payload"] = self._definition(move["payload"], has_packages=has_packages)
+                    self._archive.count(len(move["payload"]))  # each move has a copy
+            moves = self._read(name, "moves", _MOVES.read, recording.moves)
+            record = self._read(name, "record", _RECORD.read, recording.record | {"journal": []})
+            events = self._document(of_events)
+            for entry in events if type(events) is list else ():
+                if type(entry) is dict:
+                    entry.pop(_STEPS, None)
+            record.journal = self._read(of_events, "", _JOURNAL.read, events)
+            parts = [Part(record.recording, 0, len(moves), encode_moves(moves))] if moves else []
+            payload = self._definition(recording.definition, has_packages=bool(plan.packages))
+            source = Source(encode_execution(record), encode_moves(plan), payload, parts)
+            decode_execution(source.record), decode_control(source.control)
+            for part in parts:
+                _decode_moves(part.moves)
+        except msgspec.ValidationError as error:
+            raise BundleInvalid(f"{name}: {error}") from None
+        problem = self._counts.problem_with(record, plan, moves)
+        if problem or record.id != recording.id:
+            raise BundleInvalid(f"{name}: {problem or 'its record is of another execution'}")
+        return recording.id, source
+
+    def _read(self, name: str, place: str, read: Any, plain: Any) -> Any:
+        try:
+            return read(plain)
+        except Misfit as misfit:
+            advice = f"; {_maybe_newer(self._versions.release)}" if misfit.may_be_newer else ""
+            where = f" at {place}{misfit.place[:200]}" if place or misfit.place else ""
+            raise BundleInvalid(f"{name}{where}: {misfit.problem}{advice}") from None
+
+    def _document(self, name: str) -> Any:
+        document = texts.document_in(name, self._content(name), self._items)
+        try:
+            self._note(name, texts.checksum_of(document))
+        except OverflowError:
+            raise BundleInvalid(
+                f'{name}: a whole number beyond 64 bits is written {{"$whole": "…"}}'
+            ) from None
+        return document
+
+    def _definition(self, name: Any, *, has_packages: bool) -> bytes:
+        if name is None:
+            return b""
+        if type(name) is not str or not name.startswith("definition"):
+            raise BundleInvalid("a recording in it does not name the file of its definition")
+        if name not in self._definitions:
+            checksum = self._versions.checksums.get(name)
+            payload = texts.definition_in(name, self._content(name), checksum, has_packages=has_packages)
+            self._note(name, crc32(payload))
+            self._definitions[name] = payload
+        return self._definitions[name]
+
+    def _content(self, name: str) -> bytes:
+        self._unread.discard(name)
+        return self._archive.read(name)
+
+    def _note(self, name: str, checksum: int) -> None:
+        if self._versions.checksums.get(name) != checksum:
+            self._edited.append(name)
+
+
+def _made_by(release: Any) -> str:
+    return f"it was made by release {release[:40]}" if type(release) is str else "it was made"
+
+
+def _maybe_newer(release: str) -> str:
+    return f"{_made_by(release)}: if that is later than this one, {_UPGRADE}"

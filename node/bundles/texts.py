@@ -1,0 +1,139 @@
+"""The files of a bundle as texts: written for people, and read however an editor has saved them. Pure."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator
+from typing import Any, Final
+from zlib import crc32
+
+import msgspec
+
+from node.bundles import file_limits as limits
+from node.bundles.invalid import BundleInvalid
+from workflow.packages.pins import HEAD
+from workflow.payload import body_bytes_max
+from workflow.source import SourceInvalid, decode_text, encoding_of
+
+_INDENTED_BYTES_MAX: Final = 64 * 1024  # above this a move or an entry has one line
+_PIECE_BYTES: Final = 1024 * 1024
+_NO_MARKS: Final = bytes(set(range(256)) - set(b"[{,:"))
+_PINNED: Final = HEAD.encode()
+_PINNED_COMPACT: Final = _PINNED.replace(b" ", b"")
+
+_pack: Final = msgspec.msgpack.Encoder().encode
+_parse: Final = msgspec.json.Decoder().decode
+_print: Final = msgspec.json.Encoder().encode
+
+
+def text_of(document: Any) -> bytes:
+    """JSON, on lines."""
+    text = _print(document)
+    if len(text) <= _INDENTED_BYTES_MAX:
+        return msgspec.json.format(text, indent=1) + b"\n"
+    return text.replace(b',{"is":', b',\n{"is":').replace(b',{"kind":', b',\n{"kind":') + b"\n"
+
+
+def checksum_of(document: Any) -> int:
+    """Of what it says, however that is written. It tells an edit, and proves nothing. Raises OverflowError."""
+    return crc32(_pack(document))
+
+
+class Items:
+    """Counts those of the JSON of one bundle, before memory is taken for them."""
+
+    def __init__(self) -> None:
+        self._texts: list[bytes] = []
+        self._bytes = 0
+        self._count = 0
+
+    def take(self, text: bytes) -> bool:
+        """False: with these there are more than `items_max`."""
+        self._texts.append(text)
+        self._bytes += len(text)
+        if self._bytes > limits.items_max:  # else there cannot be
+            self._count += sum(map(_items_in, self._texts))
+            self._texts.clear()
+        return self._count <= limits.items_max
+
+
+def _items_in(text: bytes) -> int:
+    """Commas and brackets within texts do not count."""
+    text = text.replace(b"\\\\", b"").replace(b'\\"', b"")
+    count, within = 0, 0
+    for at in range(0, len(text), _PIECE_BYTES):
+        pieces = text[at : at + _PIECE_BYTES].split(b'"')
+        count += len(b"".join(pieces[within::2]).translate(None, _NO_MARKS))
+        within = (within + len(pieces) - 1) % 2
+        if count > limits.items_max:
+            break
+    return count
+
+
+def document_in(name: str, content: bytes, items: Items) -> Any:
+    """Raises BundleInvalid, RecursionError."""
+    text = _utf8(name, content)
+    if not items.take(text):
+        raise BundleInvalid(f"its JSON has more than {limits.items_max} names and elements (items_max)")
+    try:
+        return _parse(text)
+    except UnicodeDecodeError:
+        raise BundleInvalid(f"{name} is not UTF-8 text: save it as UTF-8") from None
+    except msgspec.DecodeError as error:
+        said, _, at = str(error).removeprefix("JSON is malformed: ").partition(" (byte ")
+        line = f", line {text.count(10, 0, int(at[:-1])) + 1}" if at[:-1].isdigit() else ""
+        raise BundleInvalid(f"{name}{line}: this is no JSON: {said}") from None
+
+
+def _utf8(name: str, content: bytes) -> bytes:
+    encoding, mark_length = encoding_of(content)
+    if encoding == "utf-8":
+        return content[mark_length:]
+    try:
+        return decode_text(content).encode()
+    except SourceInvalid as error:
+        raise BundleInvalid(f"{name}: {error.message}") from None
+
+
+def definition_text(payload: bytes) -> bytes:
+    """On lines, where its very bytes can be had back from that."""
+    if len(payload) <= _INDENTED_BYTES_MAX:
+        with contextlib.suppress(msgspec.DecodeError, ValueError):
+            text = msgspec.json.format(payload, indent=1) + b"\n"
+            if payload in _compacted(text):
+                return text
+    return payload
+
+
+def definition_in(name: str, content: bytes, checksum: int | None, *, has_packages: bool) -> bytes:
+    """The one with this checksum, if only white space and escapes are others; else as it stands there. Raises
+    BundleInvalid, RecursionError."""
+    if len(content) <= body_bytes_max and crc32(content) == checksum:
+        return content
+    text = _utf8(name, content)
+    try:
+        compact = msgspec.json.format(text, indent=-1)
+    except (msgspec.DecodeError, ValueError):
+        document_in(name, text, Items())
+        raise BundleInvalid(f"{name}: this is no JSON") from None
+    if len(compact) > body_bytes_max:
+        raise BundleInvalid(f"{name} has more than the {body_bytes_max} bytes that a workflow may have")
+    for payload in _compacted(compact):
+        if crc32(payload) == checksum:
+            return payload
+    document_in(name, compact, Items())
+    return _pinned(compact) if has_packages else compact
+
+
+def _compacted(text: bytes) -> Iterator[bytes]:
+    """As a node may have kept it."""
+    compact = msgspec.json.format(text, indent=-1)
+    yield from (compact, _pinned(compact))
+    with contextlib.suppress(ValueError):
+        compact = json.dumps(json.loads(compact), ensure_ascii=False, separators=(",", ":")).encode()
+        yield from (compact, _pinned(compact))
+
+
+def _pinned(compact: bytes) -> bytes:
+    return _PINNED + compact[len(_PINNED_COMPACT) :] if compact.startswith(_PINNED_COMPACT) else compact

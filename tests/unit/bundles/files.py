@@ -1,0 +1,72 @@
+"""Bundles of executions that a witness has seen, and their ZIPs taken apart and put together as people do."""
+
+from __future__ import annotations
+
+import io
+import json
+import zipfile
+
+from node.bundles.bundle import Bundle
+from node.coordinator.replay.process.messages import Language
+from node.coordinator.replay.source import Source
+from node.coordinator.state.recordings import parts_of
+from node.coordinator.state.state import encode_execution
+from node.coordinator.state.tables import encode
+from node.worker.settings import language_settings_to_plain
+from tests.marked import flow, step
+from tests.unit.moments.scene import Answers, Scene
+from workflow.steps.base import Settings
+
+
+def bundle_of(witness, id="x", **more):
+    """With all other executions that it has seen."""
+    sources = {
+        x.id: Source(
+            encode_execution(x), encode(definition.plan), definition.payload, parts_of(witness.moved[number])
+        )
+        for number, (x, definition) in witness.latest.items()
+    }
+    language = Language(language_settings_to_plain(Settings()) | {"allowed_domains": []}, {}, [])
+    return Bundle(id=id, sources=sources, language=language, version="0.19.0", made_at=1.8e9, **more)
+
+
+async def order(**inputs):
+    """Six steps: a loop, a request that is tried again, a wait."""
+    http = Answers(charge=[503, {"receipt": "r-7"}])
+    retry = {"policy": {"retry": {"max_attempts": 2}}}
+    workflow = flow(
+        step("basket", "expression", expression="inputs.items"),
+        step("each", "for_each"),
+        step("price", "expression", expression="item.price * item.count"),
+        step("total", "expression", expression="sum(node.each.results) - inputs.voucher"),
+        step("pause", "delay", duration="1h"),
+        step(
+            "charge", "http", retry, method="POST", url=http.url("charge"), body={"sum": "{{ node.total }}"}
+        ),
+        edges="basket>each each.item>price each.done>total total>pause pause>charge",
+        inputs={"items": {"type": "array"}, "voucher": {"type": "number"}, "note": {"default": "grüß"}},
+    )
+    items = [{"price": 4, "count": 2}, {"price": 2.5, "count": 2}]
+    return await Scene(workflow, http=http).played(**{"items": items, "voucher": 15} | inputs)
+
+
+def unzipped(data):
+    with zipfile.ZipFile(io.BytesIO(data)) as archive:
+        return {name: archive.read(name) for name in archive.namelist()}
+
+
+def zip_of(files, method=zipfile.ZIP_DEFLATED):
+    """`files`: contents by name, or pairs."""
+    data = io.BytesIO()
+    with zipfile.ZipFile(data, "w", method) as archive:
+        for name, content in files.items() if isinstance(files, dict) else files:
+            archive.writestr(name, content)
+    return data.getvalue()
+
+
+def changed(data, name, change):
+    """`change` gets the document of one file, and does what it likes to that."""
+    files = unzipped(data)
+    document = json.loads(files[name])
+    change(document)
+    return zip_of(files | {name: json.dumps(document)})
