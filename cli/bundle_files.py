@@ -1,0 +1,128 @@
+"""Bundles on a disk: which arguments name one, and how it is read and written."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO, Final
+
+import click
+
+from cli import exits
+from cli.bundle_seals import StaysSealed, is_sealed, unsealed
+from node.bundles.file_limits import file_bytes_max
+from node.bundles.invalid import BundleInvalid, printable
+
+if TYPE_CHECKING:
+    from node.bundles.bundle import Bundle
+
+_ENDINGS: Final = (".tnx", ".age", ".zip")
+_ID: Final = re.compile(r"[0-9a-fA-F]+")
+_PIECE_BYTES: Final = 1024 * 1024
+
+identity_option: Final = click.option(
+    "--identity",
+    "identities",
+    metavar="FILE",
+    multiple=True,
+    help="The secret key, of age or SSH, that opens a sealed bundle.",
+)
+
+
+class NoBundle(exits.Stop):
+    """A file cannot be opened as a bundle; `reason` says why without its name."""
+
+    def __init__(self, path: str, reason: str, status: int = exits.NOT_OK) -> None:
+        super().__init__(f"{printable(path)}: {reason}", status)
+        self.reason = reason
+
+
+def names_a_file(text: str) -> bool:
+    """Else it is taken for the id of an execution. `./0001a2` is a file."""
+    if "/" in text or text.lower().endswith(_ENDINGS):
+        return True
+    return not _ID.fullmatch(text) and os.path.isfile(text)
+
+
+def open_bundle(path: str, identities: Sequence[str] = ()) -> Bundle:
+    """Nothing of it is run. `identities`: files of secret keys. Raises NoBundle, and Stop for those."""
+    from node.bundles.file import unpacked
+
+    try:
+        return unpacked(bundle_bytes(path, identities))
+    except BundleInvalid as error:
+        raise NoBundle(path, error.message) from None
+
+
+def bundle_bytes(path: str, identities: Sequence[str] = ()) -> bytes:
+    """Its ZIP, unsealed, and not looked into. Raises NoBundle, and Stop for the files of `identities`."""
+    too_big = NoBundle(path, f"a bundle has at most {file_bytes_max} bytes (file_bytes_max)")
+    pieces, size = [], 0
+    try:
+        with open(path, "rb") as file:
+            if os.fstat(file.fileno()).st_size > file_bytes_max:
+                raise too_big
+            while piece := file.read(_PIECE_BYTES):  # a pipe tells no size
+                size += len(piece)
+                if size > file_bytes_max:
+                    raise too_big
+                pieces.append(piece)
+    except IsADirectoryError:
+        raise NoBundle(
+            path, "this is a folder: give a .tnx file, or zip an unzipped one again", exits.USAGE
+        ) from None
+    except (OSError, ValueError) as error:
+        raise NoBundle(path, getattr(error, "strerror", None) or str(error), exits.USAGE) from None
+    content = b"".join(pieces)
+    try:
+        return unsealed(content, identities) if is_sealed(content) else content
+    except StaysSealed as error:
+        raise NoBundle(path, str(error)) from None
+
+
+@contextlib.contextmanager
+def new_file(path: str, *, replaces: bool) -> Iterator[BinaryIO]:
+    """For its owner only; it is there whole when the block has ended well, and else not at all. Ends the command before
+    the block where it cannot be written, or is there already."""
+    target = Path(path)
+    is_there = exits.Stop(
+        f"{path} is there already: name another file, or replace it by --force", exits.USAGE
+    )
+    if path.endswith("/") or target.is_dir():
+        raise exits.Stop(f"{path} is a folder: name a file, such as {target / 'incident.tnx'}", exits.USAGE)
+    if os.path.exists(path) and not target.is_file():
+        raise exits.Stop(f"{path} is no ordinary file: `--export -` writes to standard output", exits.USAGE)
+    if os.path.lexists(path) and not replaces:
+        raise is_there
+    try:
+        descriptor, part = tempfile.mkstemp(".part", ".bundle-", target.parent)
+    except OSError as error:
+        raise exits.Stop(f"{path} cannot be written: {error.strerror}", exits.USAGE) from None
+    try:
+        with open(descriptor, "wb") as file:
+            yield file
+            file.flush()
+            os.fsync(descriptor)
+        if not replaces and not _linked(part, path):
+            raise is_there
+        if replaces:
+            os.replace(part, path)
+    except OSError as error:
+        raise exits.Stop(f"{path} cannot be written: {error.strerror}", exits.NOT_OK) from None
+    finally:
+        Path(part).unlink(missing_ok=True)
+
+
+def _linked(part: str, path: str) -> bool:
+    """False: another has made that file meanwhile."""
+    try:
+        os.link(part, path)
+    except OSError:  # that, or the file system has no links
+        if os.path.lexists(path):
+            return False
+        os.replace(part, path)
+    return True
