@@ -317,14 +317,16 @@ class Client:
         workflow: str | None = None,
         tag: tuple[str, str] | None = None,
         text: str | None = None,
+        since: str | None = None,
+        until: str | None = None,
         limit: int = 50,
         cursor: str | None = None,
     ) -> Page:
-        """A page of executions, newest first. `text` is a part of the id, workflow, tags or error; such a page may be
-        empty and still have a cursor."""
+        """A page of executions, newest first. `text` is a part of the id, workflow, tags or error; `since` and `until`
+        are RFC 3339 times of their acceptance. With these a page may be empty and still have a cursor."""
         query = {"limit": str(limit)}
         named = (("status", status), ("workflow", workflow), ("text", text), ("cursor", cursor))
-        for name, value in named:
+        for name, value in (*named, ("since", since), ("until", until)):
             if value is not None:
                 query[name] = value
         if tag is not None:
