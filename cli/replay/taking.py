@@ -1,0 +1,133 @@
+"""The bundles that are replayed, one at a time: from files, and from a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from datetime import UTC, datetime
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+from cli.bundle_files import NoBundle, bundle_bytes, names_a_file
+from cli.options import named
+from cli.replay.wishes import LAST, Wish
+from node.coordinator.engine import is_trial
+from node.replaying.runners.messages import Done
+from node.replaying.verdicts import Outcome, Verdict
+from thaiyyal.client import TERMINAL, ApiError, Client, NotRecorded
+
+T = TypeVar("T")
+
+busy_s_max: Final = 600.0
+"""A cluster that answers nothing but 429 is waited for so long; then the command ends with its refusal."""
+
+_PAGE: Final = 500
+
+
+class Taken(NamedTuple):
+    """What people know an execution by: its id, or its file."""
+
+    name: str
+    is_file: bool = False
+
+
+Bundles = AsyncIterator[tuple[Taken, bytes | Done]]
+"""Packed, or why there is none."""
+
+
+async def of_targets(client: Client | None, targets: Sequence[str], identities: Sequence[str]) -> Bundles:
+    """Among several, one that cannot be had is told with the others."""
+    for target in targets:
+        if not names_a_file(target):
+            assert client is not None
+            yield Taken(target), await _fetched(client, target, "not_replayed" if len(targets) > 1 else None)
+            continue
+        try:
+            bundle: bytes | Done = bundle_bytes(target, identities)
+        except NoBundle as error:
+            if len(targets) == 1:
+                raise
+            bundle = _missing("", "not_replayed", error.reason)
+        yield Taken(target, is_file=True), bundle
+
+
+async def of_listing(client: Client, wish: Wish, workflow: str | None) -> Bundles:
+    """Newest first. `workflow` may have a version or a label: `order@4`."""
+    workflow, pin = (None, None) if workflow is None else named(workflow)
+    version = pin
+    if workflow is not None and isinstance(pin, str):
+        version = (await client.get_workflow(workflow, version=pin)).version
+    name, _, value = (wish.tag or "").partition("=")
+    listed = partial(
+        client.list,
+        status=wish.status,
+        workflow=workflow,
+        tag=(name, value) if name else None,
+        since=_time_text(wish.since),
+        until=_time_text(wish.until),
+    )
+    left, cursor = wish.last or LAST, None
+    while True:
+        page = await _patiently(partial(listed, limit=min(_PAGE, max(left, LAST)), cursor=cursor))
+        for each in page.executions:
+            if each.status not in TERMINAL and not wish.unfinished and wish.status is None:
+                continue
+            if is_trial(each.workflow_id, each.tags) and not wish.trials:
+                continue
+            if version is not None and await _version_of(client, each.id) != version:
+                continue
+            yield Taken(each.id), await _fetched(client, each.id, "not_recorded", each.workflow_id)
+            left -= 1
+            if not left:
+                return
+        cursor = page.cursor
+        if cursor is None:
+            return
+
+
+async def _fetched(client: Client, id: str, if_gone: Outcome | None, workflow_id: str = "") -> bytes | Done:
+    """Raises what would keep all others from being fetched, too."""
+    try:
+        return await _patiently(partial(client.bundle, id, values=["*"]))
+    except NotRecorded as error:
+        return _missing(id, "not_recorded", error.detail, workflow_id)
+    except ApiError as error:
+        if error.status in (409, 413):
+            return _missing(id, "not_replayed", error.detail, workflow_id)
+        if error.status == 404 and error.code != "no_such_route" and if_gone is not None:
+            return _missing(id, if_gone, error.detail, workflow_id)
+        raise
+
+
+async def _version_of(client: Client, id: str) -> int | None:
+    """A list does not tell it."""
+    try:
+        return (await _patiently(partial(client.get, id))).workflow_version
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return None
+
+
+async def _patiently(call: Callable[[], Awaitable[T]]) -> T:
+    """The client gives up after some seconds, which would lose a long run to a quota that is used up for a minute."""
+    deadline = time.monotonic() + busy_s_max
+    while True:
+        try:
+            return await call()
+        except ApiError as error:
+            delay_s = error.retry_after_s or 1.0
+            if error.status != 429 or time.monotonic() + delay_s > deadline:
+                raise
+        await asyncio.sleep(delay_s)
+
+
+def _missing(id: str, outcome: Outcome, why: str, workflow_id: str = "") -> Done:
+    return Done(
+        verdict=Verdict(execution=id, workflow_id=workflow_id, version=None, outcome=outcome, why=why)
+    )
+
+
+def _time_text(moment: float | None) -> str | None:
+    return None if moment is None else datetime.fromtimestamp(moment, UTC).isoformat()

@@ -1,0 +1,72 @@
+"""What `replay` prints as it goes: the document of `--json`, and the progress on a terminal."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import click
+from msgspec import to_builtins
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+
+from cli.output import json_text, live_console
+from cli.replay.taking import Taken
+from cli.replay.tally import OUTCOMES, Tally
+from node.replaying.runners.messages import Done, Isolation
+
+
+class Document:
+    """`{"executions": […], "summary": {…}}`, written as it comes: a line for each execution."""
+
+    def __init__(self) -> None:
+        self._before = '{"executions": [\n'
+        self._has_begun = False
+
+    def add(self, taken: Taken, done: Done) -> None:
+        """With every difference."""
+        entry = to_builtins(done.verdict) | {"file": taken.name if taken.is_file else None}
+        entry |= {"masked": done.masked, "has_stand_ins": done.has_stand_ins}
+        click.echo(self._before + json_text(entry), nl=False)
+        self._before, self._has_begun = ",\n", True
+
+    def end(self, tally: Tally, isolation: Isolation | None, *, is_complete: bool, is_ok: bool) -> None:
+        """`is_complete`: all that were asked for are in it."""
+        summary: dict[str, Any] = {
+            "ok": is_ok,
+            "complete": is_complete,
+            "executions": tally.total,
+            "outcomes": {outcome: tally.counts[outcome] for outcome in OUTCOMES},
+            "isolation": isolation,
+        }
+        before = "\n" if self._has_begun else self._before
+        click.echo(f'{before}], "summary": {json_text(summary)}}}')
+
+
+@contextmanager
+def progress(total: int, *, is_wanted: bool) -> Iterator[Callable[[Tally], None]]:
+    """Gives what moves it on. Only a terminal has it, and nothing of it stays there."""
+    if not is_wanted or not sys.stderr.isatty():
+        yield lambda _: None
+        return
+    columns = (
+        BarColumn(bar_width=30),
+        MofNCompleteColumn(),
+        TimeElapsedColumn(),
+        TextColumn("{task.description}"),
+    )
+    with Progress(
+        *columns,
+        console=live_console(stderr=True),
+        transient=True,
+        refresh_per_second=4,
+        redirect_stdout=False,
+    ) as bar:
+        task = bar.add_task("", total=total)
+
+        def move(tally: Tally) -> None:
+            differing = tally.replayed - tally.counts["same"]
+            bar.update(task, completed=tally.total, description=f"{differing:,} differ" if differing else "")
+
+        yield move
