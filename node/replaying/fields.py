@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from datetime import datetime
 from difflib import SequenceMatcher
 from itertools import islice, zip_longest
@@ -50,6 +50,8 @@ _SIMPLE: Final = frozenset({str, float, bool, type(None), dict, list, int, Bytes
 
 _Place = tuple["_Place", str | int] | None
 _Pair = tuple[_Place, Value, Value]
+_Block = tuple[int, int, int, int]
+"""Stretches of two arrays that stand for each other: from and to in the old one, from and to in the new one."""
 
 
 class Differing(NamedTuple):
@@ -128,20 +130,20 @@ def _members(place: _Place, old: dict[str, Value], new: dict[str, Value]) -> Ite
 
 
 def _elements(place: _Place, old: list[Value], new: list[Value]) -> Iterator[_Pair]:
-    if old == new:  # but for `true` and `1`, perhaps: nothing has moved
-        pairs: Iterable[tuple[int | None, int | None]] = zip(range(len(old)), range(len(new)), strict=True)
-    else:
-        pairs = _aligned(old, new)
-    for was_at, at in pairs:
-        if at is None:
-            assert was_at is not None
-            yield (place, was_at), old[was_at], _ABSENT
-        else:
-            yield (place, at), _ABSENT if was_at is None else old[was_at], new[at]
+    try:
+        blocks = [(0, len(old), 0, len(new))] if old == new else _aligned(old, new)
+    except RecursionError:  # a body that is written as a text may nest deeper than values do
+        blocks = [(0, len(old), 0, len(new))]
+    for old_from, old_to, new_from, new_to in blocks:
+        for was_at, at in zip_longest(range(old_from, old_to), range(new_from, new_to)):
+            if at is None:
+                yield (place, was_at), old[was_at], _ABSENT
+            else:
+                yield (place, at), _ABSENT if was_at is None else old[was_at], new[at]
 
 
-def _aligned(old: list[Value], new: list[Value]) -> Iterator[tuple[int | None, int | None]]:
-    """All indices, in pairs. Python's own equality only chooses them: each pair is compared afterwards."""
+def _aligned(old: list[Value], new: list[Value]) -> list[_Block]:
+    """Python's own equality, to which `true` is 1, only chooses these: each pair is compared afterwards."""
     start, old_end, new_end = 0, len(old), len(new)
     while start < min(old_end, new_end) and old[start] == new[start]:
         start += 1
@@ -150,13 +152,11 @@ def _aligned(old: list[Value], new: list[Value]) -> Iterator[tuple[int | None, i
     blocks = [(0, start, 0, start)]
     for old_from, old_to, new_from, new_to in _blocks(old[start:old_end], new[start:new_end]):
         blocks.append((start + old_from, start + old_to, start + new_from, start + new_to))
-    blocks.append((old_end, len(old), new_end, len(new)))
-    for old_from, old_to, new_from, new_to in blocks:
-        yield from zip_longest(range(old_from, old_to), range(new_from, new_to))
+    return [*blocks, (old_end, len(old), new_end, len(new))]
 
 
-def _blocks(old: list[Value], new: list[Value]) -> list[tuple[int, int, int, int]]:
-    """Stretches that stand for each other: by index, unless fewer elements differ where some have moved."""
+def _blocks(old: list[Value], new: list[Value]) -> list[_Block]:
+    """By index, unless fewer elements differ where some have moved."""
     by_index = [(0, len(old), 0, len(new))]
     if not old or not new or not 1 < max(len(old), len(new)) <= _ALIGNED_MAX:
         return by_index

@@ -23,8 +23,6 @@ def arguments(
         args = {name: from_json(each["default"]) for name, each in known.items() if "default" in each}
         args |= for_function(takes.schema, data) if takes.others else {}
         args |= {name: data[name] for name in (*takes.fields, takes.input_field) if name in data}
-        if takes.connection and "connection" in data:
-            args["connection"] = data["connection"]
         inputs = _taken(takes, inputs, args)
     asked: dict[str, Value] = {"input": inputs[0]} if inputs else {}
     if len(inputs) > 1:

@@ -46,7 +46,11 @@ _SECRETS: Final = NamedSecrets()
 
 def lent(now: Callable[[], datetime], link: MakesLinks | None = None) -> Services:
     """For all steps of a replay, and for the questions of both definitions. It has no HTTP client."""
-    return Services(OPEN, now, secrets=_SECRETS, link=link)
+    return Services(OPEN, now, sleep=_no_sleep, secrets=_SECRETS, link=link)
+
+
+async def _no_sleep(seconds: float) -> None:
+    """The `retry` of level 1 waits by itself, and its result does not depend on that."""
 
 
 class Links:

@@ -1,0 +1,111 @@
+"""What a replay computes as the questions of `http` steps is what the original engine's server was asked."""
+
+from dataclasses import replace
+from datetime import UTC, datetime
+from urllib.parse import parse_qs
+
+import pytest
+
+from node.replaying.questions import question_of
+from tests.conformance.cases import FAMILIES, fill_in, load_family, missing_reason
+from workflow.definition import LoadError
+from workflow.execute import run_local_async
+from workflow.payload import load
+from workflow.plan import compile_plan
+from workflow.steps import uris
+from workflow.steps.base import HttpFailed, HttpResponse, Services, Settings
+from workflow.steps.registry import LEVEL1
+
+SERVER = "http://127.0.0.1:8123"  # nothing connects to it: the routes are looked up
+REDIRECTS = (301, 302, 303, 307, 308)
+
+
+def cases_with_requests(family):
+    return [case for case in load_family(family) if case.expect.get("http_requests") is not None]
+
+
+def redirect_of(case, request):
+    route = case.http_server.get(request, {})
+    headers = {name.lower(): value for name, value in route.get("headers", {}).items()}
+    return headers.get("location") if route.get("status") in REDIRECTS else None
+
+
+def asked_by_steps(case):
+    """What the server saw, but for what its own redirects have led to."""
+    seen = case.expected(SERVER)["http_requests"]
+    return [each for at, each in enumerate(seen) if not at or not redirect_of(case, seen[at - 1])]
+
+
+def answer(case, request):
+    url = request.url
+    for _ in range(request.redirects_max + 1):
+        if not url.lower().startswith(SERVER):
+            break
+        line = f"GET {uris.request_target(url, strict=False)}"
+        route = case.http_server.get(line, {"status": 404})
+        if route.get("delay_ms", 0) / 1000 > request.timeout_s:
+            break
+        if (location := redirect_of(case, line)) is None:
+            headers = {name.lower(): value for name, value in route.get("headers", {}).items()}
+            return HttpResponse(
+                route.get("status", 200), headers, fill_in(route.get("body", ""), SERVER).encode()
+            )
+        url = uris.resolve(url, fill_in(location, SERVER))
+    raise HttpFailed("no answer")
+
+
+async def questions_of(case):
+    questions = []
+
+    async def http(request):
+        return answer(case, request)
+
+    async def no_sleep(seconds):
+        pass
+
+    async def ask_and_run(step, inputs, state, services):
+        [planned] = [each for each in plan.steps if each.step is step]
+        questions.append(question_of(plan, planned, inputs, state, replace(services, http=None)))
+        return await LEVEL1["http"].run(step, inputs, state, services)
+
+    try:
+        registry = {**LEVEL1, "http": replace(LEVEL1["http"], run=ask_and_run)}
+        plan = compile_plan(load(case.payload(SERVER), registry=registry))
+    except LoadError:
+        return []
+    services = Services(Settings.from_config(case.config), lambda: datetime.now(UTC), http, sleep=no_sleep)
+    await run_local_async(plan, None, services)
+    return [question.asked for question in questions if question.failure is None]
+
+
+def as_computed(asked):
+    parts = uris.split(asked["url"])
+    query = {
+        name: [each or "" for each in (value if isinstance(value, list) else [value])]
+        for name, value in asked["query"].items()
+    }
+    return asked["method"], parts.path, query
+
+
+def as_seen(line):
+    method, _, target = line.encode("latin-1").decode().partition(" ")  # it is noted byte by byte
+    path, _, query = target.partition("?")
+    return method, path, parse_qs(query, keep_blank_values=True, errors="backslashreplace")
+
+
+@pytest.mark.parametrize("family", FAMILIES)
+async def test_the_questions_of_a_recorded_case_are_the_requests_that_its_server_saw(family):
+    if reason := missing_reason(family):
+        pytest.skip(reason)
+    wrong = {}
+    for case in cases_with_requests(family):
+        to_server = [asked for asked in await questions_of(case) if ":8123/" in asked["url"]]
+        computed, seen = [*map(as_computed, to_server)], [*map(as_seen, asked_by_steps(case))]
+        if computed != seen:
+            wrong[case.id] = computed, seen
+    assert not wrong
+
+
+def test_there_are_recorded_requests_to_compare_with():
+    cases = cases_with_requests("http") + cases_with_requests("fresh-http")
+    assert sum(len(asked_by_steps(case)) for case in cases) >= 56

@@ -1,0 +1,254 @@
+"""The question of an `http` step of level 2."""
+
+import json
+from dataclasses import replace
+from email import policy
+from email.parser import BytesParser
+from urllib.parse import parse_qs
+
+import pytest
+from aiohttp import web
+
+from node.replaying.questions import Links, lent, question_of
+from node.values.signal_links import Bound, links_of
+from node.worker.http_client import AiohttpClient
+from tests.unit.replaying.asking import NOW, plan_of, question, told
+from workflow import codec
+from workflow.steps.base import NamedClient, RunState, Services, Settings
+from workflow.values import Bytes, from_json
+
+URL = "https://shop.example/orders"
+SAME = (True, [])
+
+
+def http(*inputs, key="key-1", **data):
+    return question("http", {"url": URL, **data}, *inputs, key=key)
+
+
+@pytest.mark.parametrize(
+    ("kind", "was", "would_be"), [("body", 12, 9.6), ("form", "12", "9.6"), ("multipart", "12", "9.6")]
+)
+def test_a_body_is_compared_as_a_value(kind, was, would_be):
+    data = {"method": "POST", kind: {"amount": "{{ input }}", "currency": "EUR"}}
+    assert told(http(12, **data), http(9.6, **data)) == (False, [("body.amount", was, would_be)])
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ({"body": {"a": 1, "b": [2]}}, {"body": {"b": [2.0], "a": 1}}),
+        ({"body": {"a": 1}}, {"body": '{ "a" : 1 }', "headers": {"Content-Type": "application/json"}}),
+        ({"multipart": {"a": 1, "b": 2}}, {"multipart": {"b": 2, "a": 1}}),
+        ({"url": f"{URL}?b=x%20y&a=1#top"}, {"query": {"a": 1, "b": "x y"}}),
+        ({}, {"url": "HTTPS://Shop.Example:443/x/../orders", "method": "GET"}),
+        ({"headers": {"X-Team": 1}}, {"headers": {"x-team": "1"}}),
+        ({}, {"headers": {"Idempotency-Key": "{{ execution.id }}", "traceparent": "00-1"}}),
+        ({}, {"timeout": "5s", "label": "Fetch", "response": "body", "expected_statuses": [201, "2XX"]}),
+    ],
+)
+def test_the_same_request_in_other_words_is_the_same_question(old, new):
+    assert http(**old).failure is None
+    assert told(http(**old), http(**new)) == SAME
+
+
+@pytest.mark.parametrize(
+    ("new", "place"),
+    [
+        ({"method": "DELETE"}, "method"),
+        ({"url": f"{URL}/"}, "url"),
+        ({"url": "http://shop.example/orders"}, "url"),
+        ({"query": {"page": 2}}, "query.page"),
+        ({"headers": {"X-Team": "a"}}, 'headers["x-team"]'),
+        ({"expected_statuses": ["2xx", 404]}, "expected_statuses[1]"),
+        ({"response": "full"}, "response"),
+    ],
+)
+def test_what_is_sent_and_what_makes_a_result_of_the_response_belong_to_the_question(new, place):
+    holds, fields = told(http(), http(**new))
+    assert (holds, [field[0] for field in fields]) == (False, [place])
+
+
+def test_the_key_of_an_attempt_is_no_part_of_a_question():
+    assert told(http(method="POST", key="one"), http(method="POST", key="other")) == SAME
+
+
+def test_a_named_client_is_known_by_its_name_and_the_path_below_it():
+    old = http(client="shop", url="/orders/7")
+    assert told(old, http(client="shop", url="orders/7")) == SAME
+    assert told(old, http("bank", client="{{ input }}", url="/orders/8")) == (
+        False,
+        [("client", "shop", "bank"), ("url", "/orders/7", "/orders/8")],
+    )
+    assert http(f"{URL}?page=2", client="shop", url="{{ input }}").asked["url"] == URL
+    assert "leaves the base URL" in http(client="shop", url="../x").failure.text
+
+
+def test_a_secret_is_known_by_its_name_and_its_field():
+    def with_secret(name):
+        return http(headers={"authorization": f"Bearer {{{{ secrets.{name} }}}}"})
+
+    assert told(with_secret("shop"), with_secret("shop")) == SAME
+    assert told(with_secret("shop.test"), with_secret("shop.live")) == (
+        False,
+        [("headers.authorization", "Bearer [secret shop.test]", "Bearer [secret shop.live]")],
+    )
+
+
+@pytest.mark.parametrize(
+    ("data", "url"),
+    [
+        ({"url": "{{ secrets.hook }}"}, "[secret hook]"),
+        ({"url": "{{ secrets.base }}/a/{{ input }}"}, "[secret base]/a/7"),
+        ({"url": "https://{{ secrets.host }}/a?b=1"}, "https://[secret host]/a"),
+        ({"url": "https://me:{{ secrets.word }}@shop.example/a"}, "https://me:[secret word]@shop.example/a"),
+        (
+            {"url": "https://shop.example/bot{{ secrets.token }}/a"},
+            "https://shop.example/bot[secret token]/a",
+        ),
+        ({"url": "{{ secrets.path }}", "client": "shop"}, "/[secret path]"),
+    ],
+)
+def test_a_secret_may_be_any_part_of_the_address(data, url):
+    assert http(7, **data).asked["url"] == url
+
+
+def test_what_is_computed_of_a_secret_differs_only_with_what_else_it_is_computed_of():
+    def signed(n, amount=1, secret="key"):
+        body = {"sum": f"{{{{ number(secrets.{secret}) + input }}}}", "amount": amount}
+        return http(n, method="POST", body=body, headers="{{ secrets.headers }}")
+
+    assert signed(1).failure is None
+    assert told(signed(1), signed(1)) == SAME
+    assert told(signed(1), signed(1, amount=2)) == (False, [("body.amount", 1, 2)])
+    for other in (signed(2), signed(1, secret="other")):
+        assert [field[0] for field in told(signed(1), other)[1]] == ["body.sum"]
+
+
+@pytest.mark.parametrize("headers", [{}, {"x-key": "{{ secrets.key }}"}])
+@pytest.mark.parametrize(
+    ("data", "code"),
+    [
+        ({"body": "{{ input.missing }}"}, "expression"),
+        ({"query": "{{ 1 }}"}, "invalid_data"),
+        ({"url": "{{ 'ftp://shop.example' }}"}, "url_refused"),
+    ],
+)
+def test_a_step_that_fails_before_it_asks_has_that_failure(data, code, headers):
+    failed = http({}, headers=headers, **data)
+    assert (failed.failure.code, failed.asked) == (code, {})
+    assert told(failed, http({}, headers=headers, **data)) == SAME
+    assert told(http(), failed) == (False, [("error", None, failed.failure.text)])
+
+
+def test_the_clock_and_links_give_both_definitions_the_same():
+    def mail():
+        data = {"url": URL, "method": "POST", "body": ["{{ now() }}", "{{ link('paid', 'ann') }}"]}
+        return question("http", data, beside=[{"id": "w", "type": "wait_signal", "data": {"name": "paid"}}])
+
+    assert mail().failure is None
+    assert told(mail(), mail()) == SAME
+
+
+@pytest.mark.parametrize("within", ["{}", "see http://a.example/ or {}.", "https://t.example/?to={quoted}"])
+def test_a_link_that_stands_in_the_recording_is_made_again_also_for_a_renamed_approval(within):
+    real = links_of(b"k" * 32, "https://flows.example/node", "e1").address("ok", Bound("ann", ()))
+    text = within.format(real, quoted=real.replace(":", "%3A").replace("/", "%2F"))
+    plan, step = plan_of("approval", {"link": True}, id="check")
+    link = Links("e1", lambda: [codec.encode({"text": text})]).of(plan, step.index, (), {"check": "ok"})
+    assert link("check", "ann") == real
+    assert link("check", "bob").startswith("https://node.invalid/v1/links/e1/ok/")
+
+
+def test_a_level_1_step_is_not_counted_by_being_asked():
+    plan, step = plan_of("http", {"url": URL}, level=1)
+    state = RunState()
+    assert question_of(plan, step, [], state, lent(lambda: NOW)).asked["url"] == URL
+    assert state.http_calls == 0
+
+
+# --- against what the real client sends ---------------------------------------------------------------------------
+
+FILE = Bytes(b"\x00\xff\r\n--x\r\n\r\n", "image/png", "a b.png")
+SENT = [
+    {"url": "/a b/{{ input.name }}?x=1&x=2&flag=", "query": {"q": "a&b=ü+", "n": [1, 2], "none": None}},
+    {"url": "/", "method": "PUT", "body": {"n": 2**63, "t": "ü\n", "l": [1.5, None, True]}},
+    {"url": "/", "method": "POST", "body": "plain ü", "headers": {"X-Team": "shop", "X-N": 3}},
+    {"url": "/", "method": "POST", "body": "ü", "headers": {"content-type": "text/plain; charset=latin-1"}},
+    {"url": "/", "method": "PATCH", "body": "{{ input.file }}"},
+    {"url": "/", "form": {"a": "x y&", "b": [1, 2], "o": {"k": 1}}},
+    {"url": "/", "multipart": {"a": ["ü", ""], "f": "{{ input.file }}", "o": {"k": 1}}},
+    {"url": "/x", "method": "DELETE", "client": "shop"},
+]
+OF_THE_CLIENT = {"host", "user-agent", "accept", "accept-encoding", "content-length", "idempotency-key"}
+
+
+def one_or_many(lists):
+    return {name: values[0] if len(values) == 1 else values for name, values in lists.items()}
+
+
+def part_as_read(part):
+    content = part.get_payload(decode=True)
+    if part.get_filename():
+        return {"content": Bytes(content), "name": part.get_filename(), "type": part.get_content_type()}
+    if "content-type" in part:
+        return {"content": json.loads(content), "type": part.get_content_type()}
+    return content.decode()
+
+
+async def body_as_read(request):
+    content, kind = await request.read(), request.content_type
+    if kind == "multipart/form-data":
+        head = f"Content-Type: {request.headers['content-type']}\r\n\r\n".encode()
+        parts = {}
+        for part in BytesParser(policy=policy.HTTP).parsebytes(head + content).iter_parts():
+            parts.setdefault(part.get_param("name", header="content-disposition"), []).append(
+                part_as_read(part)
+            )
+        return one_or_many(parts)
+    if kind == "application/x-www-form-urlencoded":
+        return one_or_many(parse_qs(content.decode()))
+    if kind == "application/json":
+        return json.loads(content)
+    return await request.text() if kind == "text/plain" else Bytes(content)
+
+
+async def test_a_question_is_what_a_server_gets_from_the_real_client():
+    seen = []
+
+    async def note(request):
+        headers = {name.lower(): value for name, value in request.headers.items()}
+        got = {
+            "method": request.method,
+            "url": request.raw_path.partition("?")[0],
+            "query": one_or_many(parse_qs(request.raw_path.partition("?")[2], keep_blank_values=True)),
+            "headers": {name: value for name, value in headers.items() if name not in OF_THE_CLIENT},
+        }
+        if request.body_exists:
+            got["body"] = await body_as_read(request)
+        if request.content_type == "multipart/form-data":
+            got["headers"]["content-type"] = request.content_type
+        seen.append(got)
+        return web.Response(text="ok")
+
+    runner, client = web.ServerRunner(web.Server(note)), AiohttpClient()
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, "127.0.0.1", 0).start()
+        base = f"http://127.0.0.1:{runner.addresses[0][1]}"
+        real = Services(Settings(allow_http=True, allow_localhost=True), http=client)
+        real = replace(real, http_clients={"shop": NamedClient(base)})
+        inputs = [from_json({"name": "ü/?"}) | {"file": FILE}]
+        for data in SENT:
+            plan, step = plan_of("http", data if "client" in data else data | {"url": base + data["url"]})
+            asked = question_of(plan, step, inputs, RunState("e1", "key"), lent(lambda: NOW)).asked
+            assert not seen
+            await step.step_type.run(step.step, inputs, RunState("e1", "key"), real)
+            got = seen.pop()
+            assert got | {"url": ("" if "client" in data else base) + got["url"]} == {
+                name: value
+                for name, value in asked.items()
+                if name not in ("client", "expected_statuses", "response")
+            }
+    finally:
+        await client.close()
+        await runner.cleanup()
