@@ -17,7 +17,7 @@ from node.errors import TooLarge
 VERSIONS: Final = "versions.json"
 _NUMBER: Final = "[1-9][0-9]{0,5}"
 _KNOWN: Final = re.compile(
-    rf"(?:versions|definition|definitions/{_NUMBER}|(?:children/{_NUMBER}/)?(?:recording|events))\.json"
+    rf"(?:versions|logs|definition|definitions/{_NUMBER}|(?:children/{_NUMBER}/)?(?:recording|events))\.json"
 )
 _OF_A_DESKTOP: Final = re.compile(
     r"(?:\A|/)(?:__MACOSX/|(?:\._[^/]*|\.DS_Store|Thumbs\.db|desktop\.ini)\Z)", re.IGNORECASE
@@ -38,16 +38,16 @@ _DAMAGE: Final = (
 _AGAIN: Final = "have it sent or exported again"
 
 
-def zipped(files: Mapping[str, bytes]) -> bytes:
-    """The same files give the same bytes. Unzipped, they are for their owner only. Raises TooLarge."""
-    if len(files) > limits.files_max:
-        raise TooLarge(f"a bundle would have more than {limits.files_max} files (files_max)")
-    if sum(map(len, files.values())) > limits.unpacked_bytes_max:
-        raise TooLarge(
-            f"a bundle would have more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)"
-        )
-    data = io.BytesIO()
-    with zipfile.ZipFile(data, "w") as archive:
+def zipped(files: Mapping[str, bytes], *, to: bytes = b"") -> bytes:
+    """`to`: a ZIP that they are added to. Unzipped, they are for their owner only. Raises TooLarge."""
+    data = io.BytesIO(to)
+    with zipfile.ZipFile(data, "a" if to else "w") as archive:
+        sizes = [*(member.file_size for member in archive.infolist()), *map(len, files.values())]
+        if len(sizes) > limits.files_max:
+            raise TooLarge(f"a bundle would have more than {limits.files_max} files (files_max)")
+        if sum(sizes) > limits.unpacked_bytes_max:
+            bound = f"{limits.unpacked_bytes_max} bytes (unpacked_bytes_max)"
+            raise TooLarge(f"a bundle would have more than {bound}")
         for name, content in files.items():
             member = zipfile.ZipInfo(name)
             member.external_attr = 0o100600 << 16

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -26,6 +26,10 @@ class Bundle(Struct, frozen=True, kw_only=True):
     """Which are real, as they were asked for: `node.price`, `inputs.total`. All others are stand-ins."""
     masked: tuple[str, ...] = ()
     """The masks that stand for what its maker may not see, such as `[payment]`."""
+    left_out: dict[str, str] = {}
+    """By the id of a child that is not among `sources`: why not."""
+    logs: dict[str, list[dict[str, Any]]] = {}
+    """By id of the execution: what its steps have logged, as the API has it."""
     edited: tuple[str, ...] = ()
     """Those of the files that it was read from in which somebody has changed more than white space."""
 

@@ -6,6 +6,7 @@
     events.json             its journal
     children/1/…            `recording.json` and `events.json` of each execution below it
     definitions/1.json      their workflows, and those from before a migration
+    logs.json               what steps have logged, if that was asked for
 
 `layout.py` and `notation.py` say how structs and values stand in them. A release that writes a field which earlier
 ones lack needs no other `FORMAT`: those refuse just the bundles that have it.
@@ -42,8 +43,9 @@ from workflow.steps.base import Settings
 
 FORMAT: Final = 1
 _DEFINITION: Final = "definition.json"
+_LOGS: Final = "logs.json"
 _STEPS: Final = "about"  # in an entry, for people: the ids of its steps
-_UPGRADE: Final = "upgrade thaiyyal-node to open it"
+_UPGRADE: Final = "upgrade to open it"
 
 _RECORD: Final = form_of(Execution)
 _PLAN: Final = form_of(ControlPlan)
@@ -51,6 +53,7 @@ _MOVES: Final = form_of(list[AnyMove])
 _JOURNAL: Final = form_of(list[Entry])
 _decode_moves: Final = msgspec.msgpack.Decoder(list[AnyMove]).decode
 
+Logs = dict[str, list[dict[str, Any]]]
 Word = Annotated[str, Meta(max_length=1000)]
 
 
@@ -65,6 +68,7 @@ class Versions(Struct, frozen=True, kw_only=True):
     made_at: Annotated[float, Meta(ge=0, le=2**37)]
     values: tuple[Word, ...]
     masked: tuple[Word, ...]
+    left_out: dict[str, str] = {}
     children: Annotated[int, Meta(ge=0)]
     language: Language
     checksums: dict[str, int] = {}
@@ -83,9 +87,14 @@ class _Recording(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 def packed(bundle: Bundle) -> bytes:
     """The file. Raises TooLarge for what could not be opened; Conflict for a value that is sealed or lies elsewhere."""
     try:
-        return _Packing(bundle).file()
+        return with_logs(_Packing(bundle).file(), bundle.logs)
     except CodecError as error:
         raise Conflict(f"a value of this execution cannot be put into a bundle: {error}") from None
+
+
+def with_logs(data: bytes, logs: Logs) -> bytes:
+    """A file that `packed` has made without any. Raises TooLarge."""
+    return zipped({_LOGS: texts.text_of(logs)}, to=data) if logs else data
 
 
 def unpacked(data: bytes) -> Bundle:
@@ -124,6 +133,7 @@ class _Packing:
             made_at=bundle.made_at,
             values=bundle.values,
             masked=bundle.masked,
+            left_out=bundle.left_out,
             children=len(ids) - 1,
             language=bundle.language,
             checksums=self._checksums,
@@ -204,6 +214,7 @@ class _Unpacking:
                 )
             sources[id] = source
         self._check_level(self._counts.level, versions.release)
+        logs = self._read_logs() if _LOGS in self._unread else {}
         if self._unread:
             raise BundleInvalid(f"nothing in it refers to its file {min(self._unread)}: take that out")
         return Bundle(
@@ -214,6 +225,8 @@ class _Unpacking:
             made_at=versions.made_at,
             values=versions.values,
             masked=versions.masked,
+            left_out=versions.left_out,
+            logs=logs,
             edited=tuple(self._edited),
         )
 
@@ -239,6 +252,12 @@ class _Unpacking:
                 f"{VERSIONS}: a setting {quoted(min(unknown))} is not known; {_maybe_newer(versions.release)}"
             )
         return versions
+
+    def _read_logs(self) -> Logs:
+        try:
+            return msgspec.convert(texts.document_in(_LOGS, self._content(_LOGS), self._items), Logs)
+        except msgspec.ValidationError as error:
+            raise BundleInvalid(f"{_LOGS}: {error}") from None
 
     def _check_level(self, level: int, release: Any) -> None:
         if level > LEVEL:

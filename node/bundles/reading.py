@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import OrderedDict
 from collections.abc import Mapping
 from hashlib import sha256
@@ -9,11 +10,13 @@ from typing import Final
 
 import msgspec
 
+from node.bundles import file_limits as limits
 from node.bundles.bundle import Bundle
+from node.bundles.invalid import BundleInvalid, printable, quoted
 from node.coordinator.replay.plans import compiled
 from node.coordinator.replay.source import Source
 from node.coordinator.replay.timeline import Timeline
-from node.errors import NotFound
+from node.errors import NotFound, TooLarge
 from workflow import codec
 from workflow.plan import Plan
 from workflow.values import Value
@@ -31,20 +34,39 @@ class ReadingOfBundle:
         """`sources`: in the place of the bundle's own, those that a replay of it has made."""
         self.bundle = bundle
         self.sources = bundle.sources if sources is None else sources
-        self.masked = set(bundle.masked)
+        self.masked: set[str] = set()
+        self._masks = {mask: mask.encode() for mask in bundle.masked}
+        self._spent_s = 0.0
         self._timelines: dict[str, Timeline] = {}
         self._compiled: dict[bytes, Plan] = {}
 
     def timeline(self, id: str) -> Timeline:
-        """See Reading. Raises NotFound."""
+        """See Reading. Raises NotFound, BundleInvalid, TooLarge."""
         if id not in self._timelines:
             if id not in self.sources:
-                raise NotFound(f"execution {id} is not in this bundle")
-            timeline = Timeline(self.sources[id])
-            while not timeline.advance(10_000):
-                pass
-            self._timelines[id] = timeline
+                why = f": {self.bundle.left_out[id]}" if id in self.bundle.left_out else ""
+                raise NotFound(printable(f"execution {id} is not in this bundle{why}"))
+            self._timelines[id] = self._computed(id)
         return self._timelines[id]
+
+    def has_computed(self, id: str) -> bool:
+        """That timeline."""
+        return id in self._timelines
+
+    def _computed(self, id: str) -> Timeline:
+        began = time.thread_time() - self._spent_s
+        try:
+            timeline = Timeline(self.sources[id])
+            while not timeline.advance(100) and time.thread_time() - began < limits.timelines_s_max:
+                pass
+        except MemoryError:
+            raise
+        except Exception:  # whoever has made the file may have written anything
+            raise BundleInvalid(contradiction_in(id)) from None
+        self._spent_s = time.thread_time() - began
+        if self._spent_s >= limits.timelines_s_max:
+            raise too_slow()
+        return timeline
 
     def plan(self, payload: bytes) -> Plan:
         """See Reading. Python steps and those of packages are stand-ins. Raises Conflict."""
@@ -59,10 +81,12 @@ class ReadingOfBundle:
 
     def opened(self, encoded: bytes) -> Value:
         """See Reading. Masks and stand-ins were put in when the bundle was made."""
+        self.masked.update([mask for mask, text in self._masks.items() if text in encoded])
         return codec.decode(encoded)
 
     def opened_text(self, text: str) -> str:
         """See Reading."""
+        self.masked.update([mask for mask in self._masks if mask in text])
         return text
 
     def withhold_marked(self) -> None:
@@ -72,6 +96,13 @@ class ReadingOfBundle:
         """See Reading. Nothing of a bundle is sealed."""
         return codec.encode(value)
 
-    def forget(self) -> None:
-        """A job was broken off, maybe in the midst of a timeline: these are computed anew."""
-        self._timelines.clear()
+
+def contradiction_in(id: str) -> str:
+    """Why nothing can be computed of a file that is well formed."""
+    return f"the record, plan and events of execution {quoted(id)} in this bundle do not fit together"
+
+
+def too_slow() -> TooLarge:
+    """Its timelines have used up their time."""
+    bound = f"{limits.timelines_s_max:g} s (timelines_s_max)"
+    return TooLarge(f"the moments of this bundle could not be computed within {bound}")
