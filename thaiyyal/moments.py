@@ -153,9 +153,7 @@ class MomentCalls:
     async def evaluate(self, execution_id: str, expression: str, where: Where, *, first: bool) -> Evaluation:
         """See Client.evaluate."""
         body = _body(expression, **where) | ({"first": True} if first else {})
-        answer = await self._connection.call("POST", _route(execution_id, "evaluate"), body=body)
-        event = event_of(answer["event"]) if answer.get("event") else None
-        return Evaluation(answer["at"], tuple(answer.get("path") or ()), answer.get("value"), event, answer)
+        return evaluation_of(await self._connection.call("POST", _route(execution_id, "evaluate"), body=body))
 
     async def origin(self, execution_id: str, expression: str, where: Where) -> Origin:
         """See Client.origin."""
@@ -184,6 +182,12 @@ def moment_of(item: Mapping[str, Any]) -> Moment:
         step_values=None if values is None else _step_values(values),
         raw=item,
     )
+
+
+def evaluation_of(item: Mapping[str, Any]) -> Evaluation:
+    """From the object that the API sent."""
+    event = event_of(item["event"]) if item.get("event") else None
+    return Evaluation(item["at"], tuple(item.get("path") or ()), item.get("value"), event, item)
 
 
 def origin_of(item: Mapping[str, Any]) -> Origin:
