@@ -25,6 +25,7 @@ from rich.spinner import Spinner
 from rich.table import Table
 from rich.text import Text
 
+from cli.held_steps import clock_text, held_steps, is_held
 from cli.hints import with_node
 from cli.stand_ins import is_unicode
 from thaiyyal.client import TERMINAL, Event, Execution, Step, Usage
@@ -382,6 +383,8 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
                 [(name, value_text(value)) for name, value in execution.node_results.items()],
             )
         )
+    if held_steps(execution):
+        note(f"look at what is held: thaiyyal-node debug {execution.id}")
     if execution.status == "completed":
         console.print(Text.assemble(("result    ", "green"), _result_text(execution.final_output)))
 
@@ -447,6 +450,8 @@ def _step_row(execution: Execution, step: Step) -> tuple[Any, ...]:
     result = "" if step.path else value_text(execution.node_results.get(step.id, ""), width=60)
     if step.id not in execution.node_results or step.path:
         result = step.error.message if step.error else step.waits_for or ""
+    if is_held(step.waits_for):
+        result = f"held at {step.waits_for}"
     return (
         Text(SYMBOLS.get(step.status, "·"), style=COLOURS.get(step.status, "")),
         step.id + path,
@@ -592,6 +597,7 @@ _STATE_AFTER = {
     "step_failed": "failed",
     "step_skipped": "skipped",
     "step_waiting": "waiting",
+    "step_continued": "queued",
     "timer_fired": "running",
     "signal_received": "running",
     "attempt_failed": "queued",
@@ -605,6 +611,8 @@ def note_of(event: Event) -> str:
     if event.type == "execution_migrated":
         moved = f"version {detail['from_version']} to {detail['to_version']}"
         message = f"{moved}: {message}" if message else moved
+    if event.type == "step_continued":
+        message = _continued_note(detail) + (f": {message}" if message else "")
     if message:
         return one_line(str(message))
     if event.type == "step_waiting":
@@ -630,8 +638,19 @@ def note_of(event: Event) -> str:
     return ""
 
 
+def _continued_note(detail: Mapping[str, Any]) -> str:
+    by = f" by {detail['by']}" if detail.get("by") else ""
+    if detail.get("ended"):
+        return f"breakpoint {detail['breakpoint']} {detail['ended']}{by}"
+    if detail.get("skipped"):
+        return f"skipped{by}"
+    return f"let go{by}" + (", with an edited input" if detail.get("edited") else "")
+
+
 def _waiting_note(event: Event) -> str:
     until = event.detail.get("until")
+    if is_held(waits_for := event.detail.get("waits_for")):
+        return f"held at {waits_for}" + (f", until {clock_text(until)}" if until else "")
     if isinstance(until, int | float):
         seconds = until - datetime.fromisoformat(event.time).timestamp()
         return (

@@ -10,6 +10,7 @@ import click
 from rich.live import Live
 
 from cli import exits
+from cli.held_steps import BREAKPOINT, held_text, is_held
 from cli.output import (
     StepBoard,
     StepCount,
@@ -38,7 +39,7 @@ async def follow(
     """The execution at its end. Meanwhile: a live board on a terminal, else lines if `lines`, else nothing."""
     telling = asyncio.create_task(_tell_if_held_up(client, execution.id))
     try:
-        events = client.events(execution.id)
+        events = _telling_holds(client, execution.id)
         if as_json or not err_console().is_terminal:
             async for event in events:
                 count.update(event)
@@ -54,6 +55,23 @@ async def follow(
         raise
     finally:
         telling.cancel()
+
+
+async def _telling_holds(client: Client, execution_id: str) -> AsyncIterator[Event]:
+    """Its events. Of each step it is told once that it is held, if it still is: that may take a day."""
+    told: set[str | None] = set()
+    async for event in client.events(execution_id):
+        yield event
+        if event.type != "step_waiting" or not is_held(event.detail.get("waits_for")) or event.step in told:
+            continue
+        told.add(event.step)
+        with suppress(ClientError):
+            reasons = (await client.why(execution_id))["reasons"]
+            for each in [
+                each for each in reasons if (each["code"], each["step"]) == (BREAKPOINT, event.step)
+            ][:1]:
+                note(one_line(held_text(each)))
+                note(f"to look, and to continue, skip or fork: thaiyyal-node debug {execution_id}")
 
 
 async def _tell_if_held_up(client: Client, execution_id: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from cli.held_steps import BREAKPOINT, held_text
 from cli.hints import with_node
 from cli.options import json_option, node_option
 from cli.output import one_line, out_console, print_json, shown, status_text
@@ -29,12 +30,20 @@ def command(execution_id: str, addresses: list[str], as_json: bool) -> None:
     if why["to_change"]:
         click.echo(f"  to change it: {with_node(why['to_change'])}")
     for reason in why["reasons"]:
+        if reason["code"] == BREAKPOINT:
+            click.echo(one_line(held_text(reason)))
+            continue
         step = reason["step"] + "".join(f"[{index}]" for index in reason["path"])
         click.echo(f"{step}: {shown(reason['text'])} ({reason['code']})")
         if reason["to_change"]:
             click.echo(f"  to change it: {with_node(reason['to_change'])}")
     if why["more"]:
         click.echo(f"and {why['more']} more")
+    if any(reason["code"] == BREAKPOINT for reason in why["reasons"]):
+        click.echo(
+            with_node(f"to look, and to continue, skip or fork: thaiyyal-node debug {why['execution_id']}")
+        )
+        click.echo(with_node(f"to let it go on: thaiyyal-node breakpoints continue {why['execution_id']}"))
     for refusal in why.get("refused", ()):
         click.echo(f"refused: {one_line(refusal['text'])}")
         to_change = one_line(refusal["to_change"])  # a rule is somebody's text, and has no command in it
