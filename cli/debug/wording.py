@@ -138,6 +138,12 @@ def step_lines(values: StepValues, width: int | None) -> list[str]:
     return _labelled(rows, width)
 
 
+def ahead_lines(values: StepValues, width: int | None) -> list[str]:
+    """What a step that has not run would get."""
+    got = _pairs("would get", values.got, width) or [("would get", "nothing of other steps")]
+    return _labelled([("step", named(values.step, values.path)), *got], width)
+
+
 def origin_lines(origin: Origin, width: int | None) -> list[str]:
     """A line for each value, below it those that it was made of."""
     rows = list(_origin_rows(origin, origin.execution, 0, width or _origin_columns))
@@ -168,7 +174,7 @@ def refusal_lines(error: ApiError, expression: str | None, width: int | None) ->
     detail = error.detail or error.title
     if expression is not None and detail.startswith("expression: "):
         said = escaped(detail.removeprefix("expression: "))
-        return [said] if error.position is None else [said, *_caret(expression, error.position, width)]
+        return [said] if error.position is None else [said, *caret_lines(expression, error.position, width)]
     lines = [f"{detail} ({error.code})"]
     lines += [
         f"  {problem.get('path') or 'workflow'}: {problem.get('message')}"
@@ -196,7 +202,8 @@ def _escape(character: str) -> str:
     return "".join(f"\\u{units[at : at + 4]}" for at in range(0, len(units), 4))
 
 
-def _caret(expression: str, position: int, width: int | None) -> list[str]:
+def caret_lines(expression: str, position: int, width: int | None) -> list[str]:
+    """An expression, and below it a mark at this place."""
     before, after = escaped(expression[:position]), expression[position:]
     if width is not None and cell_len(before) > width - 20:
         before = "…" + before[-(width // 4) :]
