@@ -20,7 +20,11 @@ def arguments(
         args = for_function({}, data)
     else:
         known = takes.schema.get("properties", {})
-        args = {name: from_json(each["default"]) for name, each in known.items() if "default" in each}
+        args = {
+            name: from_json(each["default"])
+            for name, each in known.items()
+            if isinstance(each, dict) and "default" in each
+        }
         args |= for_function(takes.schema, data) if takes.others else {}
         args |= {name: data[name] for name in (*takes.fields, takes.input_field) if name in data}
         inputs = _taken(takes, inputs, args)
