@@ -24,6 +24,8 @@ class Setup(Struct, frozen=True, kw_only=True):
 
     modules: tuple[str, ...] = ()
     """With step types; the starter's folder is looked into first."""
+    own: tuple[str, ...] = ()
+    """Modules of ours for a `Call`, imported while the user's folder cannot hide them."""
 
 
 class Ready(Struct, frozen=True):

@@ -163,6 +163,8 @@ def main() -> NoReturn:
         answers.flush()
 
     setup, calls = msgspec.msgpack.decode(_next(questions), type=Setup), Calls(note)
+    for module in setup.own:
+        import_module(module)
     isolation.filter_system_calls(calls.note)
     isolation.deny_effects(calls.deny)
     ready = Ready("namespace" if has_namespace else "audit_hook")
