@@ -25,6 +25,7 @@ nav:
           - Repeat and schedule: how-to/schedule.md
           - Hand out a person's data: how-to/hand-out-data.md
           - Test a workflow: how-to/test-a-workflow.md
+          - Try a change before you release it: how-to/try-a-change.md
           - Release changed Python code: how-to/release-code.md
           - Find out why something waits: how-to/why-it-waits.md
           - Find where a wrong value came from: how-to/find-a-wrong-value.md

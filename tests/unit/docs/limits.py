@@ -20,6 +20,7 @@ from typing import Any, Final
 import msgspec
 
 from cli import pool_options
+from cli.replay import taking
 from gossip.settings import Settings as GossipSettings
 from node import clocks
 from node.api import holding, issuer
@@ -89,6 +90,7 @@ from node.links import calls, door
 from node.links.settings import ClassLimits, LinkSettings
 from node.process import peer
 from node.process.settings import ClusterSettings, NodeSettings
+from node.replaying.runners import limits as replaying
 from node.rights import rules, step_faults
 from node.sampling import local as local_trials
 from node.telemetry.tracing import TraceSettings
@@ -359,6 +361,15 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("timeline_bytes_max", replays.timeline_bytes_max, "of their recordings; likewise"),
     ("fetched_bytes_max", replays.fetched_bytes_max, "of big values, for one request about a moment"),
     ("answer_bytes_max", replays.answer_bytes_max, "of its answer"),
+    (
+        "replay_s_max",
+        replaying.replay_s_max,
+        "`replay`: for one execution, unless `--timeout` says otherwise",
+    ),
+    ("start_s_max", replaying.start_s_max, "for the start of one of its processes, with the user's modules"),
+    ("memory_bytes_max", replaying.memory_bytes_max, "that such a process can write to; then the step fails"),
+    ("ahead_max", replaying.ahead_max, "executions that it begins while an earlier one has not ended"),
+    ("busy_s_max", taking.busy_s_max, "that it waits for a cluster that answers 429; then it ends"),
     ("expression_chars_max", moments.expression_chars_max, "of an expression at a moment"),
     ("path_depth_max", moments.path_depth_max, "loops in each other, in the `path` of a moment"),
     ("SHOWN_PARTS_MAX", sight.SHOWN_PARTS_MAX, "fields and elements of a value that is computed at a moment"),
