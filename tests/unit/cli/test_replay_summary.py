@@ -1,0 +1,166 @@
+"""What `replay` makes of verdicts, and of its options."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from cli.commands import load
+from cli.replay.tally import Tally, groups_max
+from cli.replay.wishes import answers_of
+from cli.replay.wording import summary_lines
+from node.replaying.change import Change
+from node.replaying.runners import crew, limits
+from node.replaying.runners.messages import Done, Setup
+from node.replaying.verdicts import Difference, Field, Verdict
+from workflow import codec
+
+
+def differs(kind: Any, step: str, place: str = "total", **more: Any) -> Difference:
+    fields = (Field(place=place, was=12, would_be=9.6),)
+    return Difference(kind=kind, execution="e", workflow_id="order", step=step, fields=fields, **more)
+
+
+def done(outcome: Any, *differences: Difference, **more: Any) -> Done:
+    known: dict[str, Any] = {"execution": "e", "workflow_id": "order", "version": 4} | more
+    return Done(verdict=Verdict(outcome=outcome, differences=differences, **known))
+
+
+def tally_of(*all_done: Done) -> Tally:
+    tally = Tally()
+    for number, each in enumerate(all_done):
+        tally.add(f"id{number}", each)
+    return tally
+
+
+def test_the_summary_has_a_line_for_each_outcome_and_step() -> None:
+    discount, charge = (
+        differs("other_result", "discount"),
+        differs("asks_otherwise", "charge", "body.amount", effect="write"),
+    )
+    tally = tally_of(
+        done("not_recorded", why="over recordings_execution_bytes_max"),
+        *[done("asks_otherwise", discount, charge)] * 3,
+        *[done("other_result", discount)] * 9,
+        *[done("same")] * 987,
+    )
+    assert list(summary_lines(tally, ["order.json"], "namespace")) == [
+        "1,000 executions of order v4 against order.json; nothing was sent",
+        "  987  the same",
+        "    9  another result       first at discount: total 12 → 9.6     e.g. id4",
+        "    3  would ask otherwise  charge (write): body.amount 12 → 9.6  e.g. id1",
+        "    1  not recorded         over recordings_execution_bytes_max   e.g. id0",
+        "steps ran without a network, in a namespace of their own",
+    ]
+
+
+def test_lines_do_not_grow_with_steps_nor_with_the_ids_in_reasons() -> None:
+    many = [done("other_result", differs("other_result", f"s{number}")) for number in range(500)]
+    gone = [
+        done("not_recorded", why=f"execution {number:026x} ends with event {number}") for number in range(500)
+    ]
+    groups = tally_of(*many, *gone).groups()
+    assert [each.count for each in groups] == [*[1] * groups_max, 500 - groups_max, 500]
+
+
+def test_what_a_recording_has_cannot_steer_the_terminal() -> None:
+    evil = "\x1b[2J\n"
+    first = differs("other_result", evil, evil, text=evil)
+    tally = tally_of(
+        done("other_result", first, first, workflow_id=evil, renamed={evil: evil}, not_run=(evil,))
+    )
+    lines = list(summary_lines(tally, [evil], None))
+    assert (len(lines), all(map(str.isprintable, lines))) == (8, True)
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "passes"),
+    [
+        (["same"], True),
+        (["same", "not_recorded"], True),
+        (["not_recorded"], False),
+        ([], False),
+        (["same", "not_replayed"], False),
+        (["same", "stand_ins_decide"], False),
+        (["same", "not_repeatable"], False),
+    ],
+)
+def test_a_pipeline_goes_on_only_if_something_was_compared_and_nothing_differs(
+    outcomes: list[str], passes: bool
+) -> None:
+    assert tally_of(*map(done, outcomes)).is_all_same == passes
+
+
+def test_an_answer_is_for_every_round_unless_it_names_one() -> None:
+    answers = answers_of({"risk": {"score": 1}, "risk[2][0]": None})
+    assert [(each.step, each.path, codec.decode(each.value)) for each in answers] == [
+        ("risk", (2, 0), None),
+        ("risk", None, {"score": 1.0}),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [
+        ([], "name executions"),
+        (["0001", "--last", "5"], "--last chooses executions"),
+        (["0001", "--workflow", "order"], "--workflow chooses executions"),
+        (["order.json"], "a workflow is given by --with order.json"),
+        (["--tag", "blue"], "is not NAME=VALUE"),
+        (["--last", "1", "--answer", "risk"], "is not NAME=VALUE"),
+        (["tests/*.tnx"], "tests/*.tnx: there is no such file"),
+    ],
+)
+def test_options_that_make_no_sense_are_refused(arguments: list[str], said: str) -> None:
+    command = load("replay")
+    assert command is not None
+    with socket.socket() as nobody:
+        nobody.bind(("127.0.0.1", 0))
+        result = CliRunner().invoke(command, [*arguments, "--node", f"127.0.0.1:{nobody.getsockname()[1]}"])
+    assert (result.exit_code, said in result.output) == (2, True), result.output
+
+
+class _Runner:
+    """In the place of a process: the first bundle takes as long as the others let it."""
+
+    isolation, is_alive = "namespace", True
+
+    async def replay(self, bundle: bytes, *_: Any, **__: Any) -> Done:
+        for _turn in range(20 * limits.ahead_max if bundle == b"0" else 2):
+            await asyncio.sleep(0)
+        return done("same")
+
+    async def close(self) -> None: ...
+
+    def kill(self) -> None: ...
+
+
+@pytest.mark.parametrize(("count", "processes"), [(1, 1), (2, 2), (1000, 4)])
+def test_a_crew_is_no_bigger_than_its_work_tells_in_order_and_fetches_little_ahead(
+    count: int, processes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    started: list[_Runner] = []
+    told: list[int] = []
+
+    async def start(*_: Any, **__: Any) -> _Runner:
+        started.append(_Runner())
+        return started[-1]
+
+    async def bundles() -> AsyncIterator[tuple[int, bytes]]:
+        for number in range(count):
+            assert number - len(told) <= limits.ahead_max
+            yield number, b"%d" % number
+        raise ConnectionError("the node is gone")
+
+    monkeypatch.setattr(crew.Runner, "start", start)
+    work = crew.Crew[int](Setup(), size_max=4).work(
+        bundles(), crew.Terms(Change()), lambda key, _: told.append(key)
+    )
+    with pytest.raises(ConnectionError):
+        asyncio.run(work)
+    assert (told, len(started)) == (list(range(count)), processes)
