@@ -1,4 +1,4 @@
-"""What a node would answer about the executions of a bundle, as its JSON: by the same jobs, rendered by the same code."""
+"""What a node would answer about the executions of a bundle, as its JSON: by its jobs, and its rendering."""
 
 from __future__ import annotations
 

@@ -30,12 +30,12 @@ from cli.debug.orders import (
     order_of,
     step_as_value,
 )
+from cli.debug.recorded import Recorded, ask_about
 from cli.debug.stepper import Reply, Stepper
 from cli.files import take_standard_input
 from cli.forks import Wish, fork, fork_options
 from cli.hints import with_node
 from cli.output import note, print_json_line
-from cli.questions import ask
 from thaiyyal.client import ApiError, ClientError, Unreachable, WaitsForAgreement
 from workflow.source import encoding_of
 
@@ -100,8 +100,12 @@ def tell_failure(error: Exception, order: Order | None = None, steps: Collection
 class Dialogue:
     """With `as_json` each answer is one line of JSON, and nothing else is printed."""
 
-    def __init__(self, addresses: list[str], stepper: Stepper, *, as_json: bool) -> None:
+    def __init__(
+        self, addresses: list[str], stepper: Stepper, *, as_json: bool, bundle: Recorded | None = None
+    ) -> None:
+        """`bundle`: it is asked, and no node."""
         self._addresses = addresses
+        self._bundle = bundle
         self._stepper = stepper
         self._as_json = as_json
         self._repeated: Order | None = None
@@ -162,11 +166,11 @@ class Dialogue:
             self._fork(order)
             return
         if order == "out":
-            reply = ask(self._addresses, stepper.out)
+            reply = ask_about(self._addresses, self._bundle, stepper.out)
         elif isinstance(order, str):
             reply = Reply(wording.help_lines(), {"help": wording.help_lines()})
         else:
-            reply = ask(self._addresses, lambda client: stepper.follow(client, order))
+            reply = ask_about(self._addresses, self._bundle, lambda recorded: stepper.follow(recorded, order))
         if self._as_json:
             print_json_line(reply.document)
         else:
@@ -175,7 +179,16 @@ class Dialogue:
             for line in wording.masked_lines(reply.document):
                 note(line)
 
+    def _need_cluster(self, order: str) -> None:
+        if self._bundle is not None:
+            there = f"`thaiyyal-node debug {self._stepper.place.execution}`"
+            raise CannotDo(
+                f"{order} needs a cluster, and this is a file: use {there} at the one that ran it"
+            )
+
     def _fork(self, order: Fork) -> None:
+        self._need_cluster("fork")
+
         @click.command(help="Start a new execution from this event, or from before STEP.")
         @fork_options
         def command(**options: Any) -> None:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol, Unpack
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, Protocol, TypeVar, Unpack
 
+from cli.questions import ask
 from thaiyyal.client import Event, Execution
 from thaiyyal.moments import Evaluation, Moment, Origin, Seq, Where
+
+T = TypeVar("T")
 
 
 class Recorded(Protocol):
@@ -35,3 +39,10 @@ class Recorded(Protocol):
 
     async def origin(self, execution_id: str, expression: str, **where: Unpack[Where]) -> Origin:
         """Where that came from."""
+
+
+def ask_about(
+    addresses: list[str], bundle: Recorded | None, question: Callable[[Recorded], Coroutine[Any, Any, T]]
+) -> T:
+    """Run one question against the bundle; without one, against the first node that answers."""
+    return ask(addresses, question) if bundle is None else asyncio.run(question(bundle))
