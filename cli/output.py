@@ -60,6 +60,8 @@ _shown_steps_max: Final = 24
 _items_max: Final = 20
 # Of tables that go to a file or a pipe; there is no screen to fit.
 _plain_width: Final = 160
+# Control characters that JSON lets stand, and that some terminals obey.
+_STEERING: Final = re.compile("[\x80-\x9f]")
 
 
 class _Console(Console):
@@ -96,7 +98,8 @@ def print_json(document: Any) -> None:
 
 def print_json_line(document: Any, *, indent: int | None = None) -> None:
     """One JSON document on one line, also on a terminal."""
-    click.echo(json_text(document, indent=indent))
+    text = json_text(document, indent=indent)
+    click.echo(text if text.isascii() else _STEERING.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
 
 
 def json_text(value: Any, *, indent: int | None = None, file: Callable[[Any], Any] = in_json) -> str:
