@@ -17,7 +17,7 @@ import click
 from cli.bundle_files import identity_option, names_a_file, open_bundle
 from cli.debug.dialogue import Dialogue, say, screen_width, tell_failure
 from cli.debug.places import Place
-from cli.debug.recorded import Recorded, ask_about
+from cli.debug.recorded import Recorded, ask_about, distrusting
 from cli.debug.stepper import Stepper
 from cli.debug.wording import moment_lines, step_lines
 from cli.forks import round_option
@@ -137,9 +137,10 @@ def _debug(
         if as_json:
             print_json(moment.raw)
             return
-        say(moment_lines(moment, screen_width()))
-        if moment.step_values is not None:
-            say(step_lines(moment.step_values, screen_width()))
+        with distrusting(bundle):
+            say(moment_lines(moment, screen_width()))
+            if moment.step_values is not None:
+                say(step_lines(moment.step_values, screen_width()))
     elif is_person:
         note("`help` lists the commands; any other line is an expression")
         Dialogue(addresses, stepper, as_json=False, bundle=bundle).talk()

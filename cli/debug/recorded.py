@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+import contextlib
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import Any, Protocol, TypeVar, Unpack
 
+from cli import exits
+from cli.debug.orders import CannotDo
 from cli.questions import ask
-from thaiyyal.client import Event, Execution
+from thaiyyal.client import ClientError, Event, Execution
 from thaiyyal.moments import Evaluation, Moment, Origin, Seq, Where
 
 T = TypeVar("T")
@@ -45,4 +48,21 @@ def ask_about(
     addresses: list[str], bundle: Recorded | None, question: Callable[[Recorded], Coroutine[Any, Any, T]]
 ) -> T:
     """Run one question against the bundle; without one, against the first node that answers."""
-    return ask(addresses, question) if bundle is None else asyncio.run(question(bundle))
+    with distrusting(bundle):
+        return ask(addresses, question) if bundle is None else asyncio.run(question(bundle))
+
+
+@contextlib.contextmanager
+def distrusting(bundle: Recorded | None) -> Iterator[None]:
+    """Around what reads its answers: the events of a file may lack what those of a node always have."""
+    try:
+        yield
+    except (CannotDo, ClientError, OSError):
+        raise
+    except Exception as error:
+        if bundle is None:
+            raise
+        problem = (
+            f"this cannot be shown: the bundle has an event that no execution has ({type(error).__name__})"
+        )
+        raise exits.Stop(problem, exits.NOT_OK) from None

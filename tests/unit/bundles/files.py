@@ -9,13 +9,15 @@ import zipfile
 from node.bundles.bundle import Bundle
 from node.coordinator.replay.process.messages import Language
 from node.coordinator.replay.source import Source
+from node.coordinator.run import commands as c
 from node.coordinator.state.recordings import parts_of
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.tables import encode
 from node.worker.settings import language_settings_to_plain
+from tests import bundles_rig
 from tests.marked import flow, step
 from tests.unit.moments.scene import Answers, Scene
-from workflow.steps.base import Settings
+from workflow.steps.base import HttpResponse, Settings
 
 
 def bundle_of(witness, id="x", **more):
@@ -48,6 +50,35 @@ async def order(**inputs):
     )
     items = [{"price": 4, "count": 2}, {"price": 2.5, "count": 2}]
     return await Scene(workflow, http=http).played(**{"items": items, "voucher": 15} | inputs)
+
+
+def eventful():
+    """A child, a loop, a retry, a dead letter that is edited, a pause, a signal, a function, bytes."""
+    answers = [503, 503, 200]
+    letter = {"policy": {"retry": {"max_attempts": 2}, "on_exhausted": "dead_letter"}}
+    workflow = flow(
+        step("basket", "expression", expression="inputs.items"),
+        step("each", "for_each"),
+        step("price", "expression", expression="item * 2"),
+        step("stamp", "stamp"),
+        step("ship", "sub_workflow", workflow_id="ship", inputs={"sum": "{{ sum(node.each.results) }}"}),
+        step("paid", "wait_signal", name="paid"),
+        step("charge", "http", letter, method="POST", url="http://127.0.0.1/charge", body="{{ input }}"),
+        edges="basket>each each.item>price each.done>stamp stamp>ship ship>paid paid>charge",
+    )
+    return bundles_rig.bundle_of(
+        workflow,
+        {"items": [4, 2.5], "$note": "grüß"},
+        http=lambda request: HttpResponse(answers.pop(0), {"content-type": "image/png"}, b"\x89PNG\xff"),
+        step_types=bundles_rig.step_types_of(stamp=("pure", lambda value: {"big": 10**30, "file": b"text"})),
+        children={"ship": flow(step("net", "expression", expression="{euros: inputs.sum / 100}"))},
+        script=[
+            (10, lambda run: run.operate(c.Pause)),
+            (20, lambda run: run.operate(c.Resume)),
+            (60, lambda run: run.signal("paid", {"$time": "by a user"})),
+            (600, lambda run: run.do(c.RedriveLetters(run.letters(), bundles_rig.encoded("edited")))),
+        ],
+    )
 
 
 def unzipped(data):

@@ -1,0 +1,140 @@
+"""Files that are damaged at random, and well-formed ones with nonsense inside: a reason, and never a traceback."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import json
+import os
+import random
+
+import click
+import pytest
+
+from cli.debug import of_bundle
+from cli.debug.answers import answered
+from cli.debug.orders import CannotDo, order_of
+from cli.debug.places import Place
+from cli.debug.recorded import ask_about
+from cli.debug.stepper import Stepper
+from node.bundles.file import BundleInvalid, packed, unpacked
+from node.bundles.reading import ReadingOfBundle
+from tests.unit.bundles.files import eventful, unzipped, zip_of
+from thaiyyal.client import ApiError
+
+IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+ODD = [
+    *(0, 1, -1, 2, 7, 10**6, 10**9, 2**62, -(2**62), 2**64, 10**30, 0.5, 1e300, -1e300, True, None),
+    *(
+        "",
+        "\x1b[2J\x9b\u202e",
+        "x" * 3000,
+        "done",
+        "operation",
+        "Begun",
+        "AsTold",
+        "Image",
+        "definition.json",
+    ),
+    *(
+        [],
+        [0] * 200,
+        [[]],
+        [10**9],
+        {},
+        {"$number": "nan"},
+        {"$left_out": None},
+        {"$time": 1},
+        {"$encoded": 1},
+    ),
+    *('{"event": "loop_progress"}', '{"event": "\\u001b[2J", "step": 1}', '{"event": 5}'),
+]
+ORDERS = "back 3|show|show charge|origin node.charge|goto price[1]|into ship|first node.paid != null|inputs"
+
+
+class InThisProcess:
+    """In the place of the process of a bundle."""
+
+    def __init__(self, bundle, sources):
+        self._reading = ReadingOfBundle(bundle, sources)
+
+    async def ask(self, request):
+        return answered(self._reading, request)
+
+
+def places_in(document):
+    for key in document if isinstance(document, dict) else range(len(document)):
+        yield document, key
+        if isinstance(document[key], dict | list):
+            yield from places_in(document[key])
+
+
+def spoiled(files, rng):
+    name = rng.choice([*files, "recording.json", "recording.json", "events.json"])
+    document = json.loads(files[name])
+    for _ in range(rng.choice([1, 1, 2, 4])):
+        places = list(places_in(document))
+        (around, key), (other, its) = rng.choice(places), rng.choice(places)
+        alike = [each for each in ODD if type(each) is type(around[key])]
+        match rng.randrange(8):
+            case 0:
+                del around[key]
+            case 1:
+                around[key] = copy.deepcopy(other[its])
+            case 2 if isinstance(around, list):
+                around.insert(rng.randrange(len(around)), copy.deepcopy(around[key]))
+            case 3:
+                around[key] = copy.deepcopy(rng.choice(ODD))
+            case _:
+                around[key] = copy.deepcopy(rng.choice(alike or ODD))
+        if not document:
+            break
+    return files | {name: json.dumps(document)}
+
+
+def shown(bundle):
+    """What `debug` would print of it."""
+    recorded, lines = of_bundle.OfBundle(bundle), []
+
+    async def step_through(recorded):
+        stepper = Stepper(Place(bundle.id), await recorded.at(bundle.id))
+        lines.extend(await stepper.heading(recorded))
+        for order in ORDERS.split("|"):
+            with contextlib.suppress(ApiError, CannotDo):
+                lines.extend((await stepper.follow(recorded, order_of(order))).lines)
+
+    with contextlib.suppress(ApiError, click.ClickException):
+        ask_about([], recorded, step_through)
+    return lines
+
+
+@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 1))
+def test_nonsense_in_a_well_formed_file_is_refused_or_shown_and_steers_no_terminal(seed, monkeypatch):
+    monkeypatch.setattr(of_bundle, "Computing", InThisProcess)
+    rng, files, outcomes = random.Random(seed), unzipped(packed(eventful())), set()
+    for _ in range(100):
+        try:
+            lines = shown(unpacked(zip_of(spoiled(files, rng))))
+            outcomes.add("shown" if lines else "opened")
+        except BundleInvalid as error:
+            lines = [error.message]
+            outcomes.add("refused")
+        assert all(line.isprintable() for line in lines), lines
+    assert outcomes >= {"shown", "refused"}
+
+
+@pytest.mark.parametrize("seed", range(40 if IS_SOAK else 1))
+def test_a_damaged_zip_is_refused_with_a_reason_or_is_the_same(seed):
+    rng, data = random.Random(seed), packed(eventful())
+    whole, refused = unpacked(data), 0
+    for _ in range(500):
+        damaged = bytearray(data)
+        at = rng.choice([rng.randrange(len(data)), rng.randrange(len(data) - 520, len(data))])
+        damaged[at : at + rng.choice([0, 1, 1, 4, len(data)])] = rng.choice(
+            [b"", b"\xff" * 4, rng.randbytes(1)]
+        )
+        try:
+            assert unpacked(bytes(damaged)) == whole
+        except BundleInvalid as error:
+            refused += error.message.isprintable()
+    assert refused > 300
