@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import click
 
 from cli.bundle_files import identity_option, names_a_file, open_bundle
+from cli.debug import held
 from cli.debug.dialogue import Dialogue, say, screen_width, tell_failure
 from cli.debug.places import Place
 from cli.debug.recorded import Recorded, ask_about, distrusting
@@ -24,6 +25,7 @@ from cli.forks import round_option
 from cli.held import held_options
 from cli.options import json_option, node_option
 from cli.output import note, print_json
+from cli.questions import ask
 from cli.reasons import why_option
 from thaiyyal.client import ApiError, NotRecorded
 
@@ -131,6 +133,11 @@ def _debug(
         if bundle is None and not isinstance(error, NotRecorded):
             raise
         context.exit(tell_failure(error))
+    is_held = bundle is None and not shows_once and held.is_held_at(stepper.moment)
+    if is_held:
+        last = stepper.moment
+        stepper, lines = ask(addresses, lambda client: held.at_held(client, last, screen_width()))
+        heading += [] if as_json else lines
     say(heading)
     moment, is_person = stepper.moment, sys.stdin.isatty()
     if shows_once or (as_json and is_person):
@@ -143,6 +150,8 @@ def _debug(
                 say(step_lines(moment.step_values, screen_width()))
     elif is_person:
         note("`help` lists the commands; any other line is an expression")
+        if is_held:
+            note(held.CHOICES)
         Dialogue(addresses, stepper, as_json=False, bundle=bundle).talk()
     else:
         context.exit(Dialogue(addresses, stepper, as_json=as_json, bundle=bundle).run_script())

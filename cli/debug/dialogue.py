@@ -11,6 +11,7 @@ import os
 import shutil
 import sys
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, cast
 
@@ -18,11 +19,12 @@ import click
 
 from cli import exits
 from cli.agreements import tell_waits, what_next
-from cli.debug import wording
+from cli.debug import held, wording
 from cli.debug.orders import (
     Ask,
     CannotDo,
     Fork,
+    LetGo,
     Move,
     Order,
     completions,
@@ -36,6 +38,7 @@ from cli.files import take_standard_input
 from cli.forks import Wish, fork, fork_options
 from cli.hints import with_node
 from cli.output import note, print_json_line
+from cli.questions import IMPATIENT, ask
 from thaiyyal.client import ApiError, ClientError, Unreachable, WaitsForAgreement
 from workflow.source import encoding_of
 
@@ -165,7 +168,11 @@ class Dialogue:
         if isinstance(order, Fork):
             self._fork(order)
             return
-        if order == "out":
+        if isinstance(order, LetGo):
+            self._need_cluster(order.what)
+            id, value = stepper.place.execution, held.value_of(order)
+            reply = ask(self._addresses, lambda client: held.let_go(client, id, order, value))
+        elif order == "out":
             reply = ask_about(self._addresses, self._bundle, stepper.out)
         elif isinstance(order, str):
             reply = Reply(wording.help_lines(), {"help": wording.help_lines()})
@@ -182,9 +189,7 @@ class Dialogue:
     def _need_cluster(self, order: str) -> None:
         if self._bundle is not None:
             there = f"`thaiyyal-node debug {self._stepper.place.execution}`"
-            raise CannotDo(
-                f"{order} needs a cluster, and this is a file: use {there} at the one that ran it"
-            )
+            raise CannotDo(f"{order} needs a cluster, and this is a file: use {there} at the one that ran it")
 
     def _fork(self, order: Fork) -> None:
         self._need_cluster("fork")
@@ -208,6 +213,8 @@ class Dialogue:
                 if not wish.dry_run:
                     click.echo(with_node("\nit may have started: `thaiyyal-node list` shows it"), err=True)
                 raise
+            if not wish.dry_run:
+                self._tell_if_held()
 
         outer = click.get_current_context()
         try:
@@ -216,6 +223,12 @@ class Dialogue:
             return
         with context:
             command.invoke(context)
+
+    def _tell_if_held(self) -> None:
+        origin = self._stepper.place.execution
+        with suppress(ClientError):  # the fork has started all the same
+            if text := ask(self._addresses, lambda client: held.after_fork(client, origin), retry=IMPATIENT):
+                note(text)
 
     def _in_round(self, wish: Wish) -> Wish:
         """A STEP without its round is that of the present one."""

@@ -24,6 +24,8 @@ HELP: Final = {
     "show": ("show [STEP[2]]", "everything at this event, or what one step got and gave"),
     "print": ("print EXPR", "the whole value; also for names like `next`"),
     "fork": ("fork [OPTIONS]", "a new execution from this event; see `fork --help`"),
+    "continue": ("continue [STEP[2]]", "let what is held run; --input VALUE is what it gets"),
+    "skip": ("skip [STEP[2]]", "leave a held step out; --value VALUE is its result"),
     "help": ("help", "this list"),
     "quit": ("quit", "or Ctrl-D; Ctrl-C only ends a request"),
 }
@@ -87,7 +89,21 @@ class Fork:
     arguments: tuple[str, ...]
 
 
-Order = Move | Goto | Into | Show | Ask | Fork | Literal["out", "help", "quit"]
+@dataclass(frozen=True, slots=True)
+class LetGo:
+    """For steps that are held at breakpoints; `target` None: whatever is. `value`: JSON or `@FILE`, as it was typed."""
+
+    what: Literal["continue", "skip"]
+    target: Named | None
+    value: str | None = None
+
+    @property
+    def option(self) -> str:
+        """That gives `value`."""
+        return "--input" if self.what == "continue" else "--value"
+
+
+Order = Move | Goto | Into | Show | Ask | Fork | LetGo | Literal["out", "help", "quit"]
 
 
 def order_of(line: str) -> Order:
@@ -113,6 +129,8 @@ def order_of(line: str) -> Order:
                 return Fork(tuple(shlex.split(rest)))
             except ValueError as error:
                 raise CannotDo(f"the options of fork are read as by a shell: {str(error).lower()}") from None
+        case "continue" | "skip" as verb:
+            return _let_go(LetGo(verb, None), rest)
         case "help":
             return Fork(("--help",)) if rest == "fork" else "help"
         case "out" | "quit" as bare if not rest:
@@ -156,7 +174,7 @@ def path_of(text: str) -> tuple[int, ...]:
 def completions(before: str, begun: str, *, steps: Iterable[str], inputs: Iterable[str]) -> list[str]:
     """What the word `begun` may become; `before` is the line up to it."""
     words = before.split()
-    if len(words) == 1 and words[0] in ("goto", "into", "show"):
+    if len(words) == 1 and words[0] in ("goto", "into", "show", "continue", "skip"):
         known = [f'"{step}"' if step.isdigit() or step == "last" else step for step in steps]
     else:
         known = [field_of("node", step) for step in steps] + [field_of("inputs", name) for name in inputs]
@@ -172,6 +190,18 @@ def field_of(of: str, name: str) -> str:
         if name.isascii() and name.isidentifier()
         else f"{of}[{json.dumps(name, ensure_ascii=False)}]"
     )
+
+
+def _let_go(bare: LetGo, rest: str) -> LetGo:
+    """The value is the rest of the line: JSON needs no quotes around it, and may have those of a shell."""
+    found = re.fullmatch(r"(.*?)(?:(?:^|\s)(--[a-z]+)(?:[=\s](.*))?)?", rest, re.DOTALL)
+    assert found is not None, "any text is a name"
+    name, option, value = found[1].strip(), found[2], (found[3] or "").strip()
+    if option is not None and (option != bare.option or not value):
+        raise CannotDo(f"say `{HELP[bare.what][0]} [{bare.option} VALUE]`, with JSON or @FILE as VALUE")
+    if len(value) > 1 and value[0] == value[-1] == "'":
+        value = value[1:-1]
+    return LetGo(bare.what, step_of(name) if name else None, None if option is None else value)
 
 
 def _number(text: str) -> int | None:
