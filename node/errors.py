@@ -70,8 +70,8 @@ class RequestInvalid(ThaiyyalError):
 class ExpressionInvalid(RequestInvalid):
     """The `expression` of a request is wrong, or has no value. `position`: in its text, from 0; None: the whole."""
 
-    def __init__(self, message: str, *, position: int | None = None) -> None:
-        super().__init__(f"expression: {message}", problems=[Problem("expression", message)])
+    def __init__(self, message: str, *, position: int | None = None, field: str = "expression") -> None:
+        super().__init__(f"{field}: {message}", problems=[Problem(field, message)])
         self.position = position
 
 

@@ -13,11 +13,13 @@ import asyncio
 import hashlib
 import logging
 from collections.abc import Callable, Generator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass, field
 from time import perf_counter_ns
 from typing import Any, Final
 
 from workflow import codec
+from workflow.breakpoints import Watch
 from workflow.codec import CodecError
 from workflow.definition import Definition, LoadError
 from workflow.durations import format_duration
@@ -26,7 +28,7 @@ from workflow.graph import inputs_of, is_satisfied
 from workflow.inputs import bind_inputs, numbers_of_level
 from workflow.level2.beginnings import beginning_of
 from workflow.level2.plan import ITEM, context_names
-from workflow.messages import SegmentResult, Spawn, StepError, Task, Wait, steps_to_run, try_of
+from workflow.messages import BREAKPOINT, SegmentResult, Spawn, StepError, Task, Wait, steps_to_run, try_of
 from workflow.plan import Plan, StepPlan, compile_plan
 from workflow.steps.base import RunState, Services, Suspend
 from workflow.trials.given import GIVEN, begin, take_given
@@ -332,7 +334,14 @@ async def _sleep_locally(suspend: Suspend, services: Services) -> None:
 class _SegmentRun:
     """The state of one task."""
 
+    problems: tuple[tuple[str, str], ...] = ()
+    """Of the conditions of breakpoints."""
+
     def __init__(self, plan: Plan, task: Task, services: Services) -> None:
+        watch = None
+        if task.stops is not None:
+            watch = Watch(plan, task, task.stops, services)
+            task = watch.task
         self.plan = plan
         self.task = task
         self.segment = plan.segments[task.segment]
@@ -370,7 +379,35 @@ class _SegmentRun:
             resumed = self.segment.steps[0]
             state.resumed = codec.decode(task.resume)
         left = steps_to_run(task, self.segment.steps)
-        self.walk = _walk([steps[i] for i in left], state, services, self._keep, resumed)
+        if watch is None:
+            self.walk = _walk([steps[i] for i in left], state, services, self._keep, resumed)
+        else:
+            self.walk = self._watched([steps[i] for i in left], watch, services, resumed)
+
+    def _watched(
+        self, steps: Sequence[StepPlan], watch: Watch, services: Services, resumed: int | None
+    ) -> _Walk:
+        """The walk of a task with breakpoints."""
+        state = seen = self.state
+        if watch.lent_state is not None:
+            seen = copy(state)  # with the same results
+            seen.decode(watch.lent_state)
+            if self.task.has_new_inputs:
+                _renew_context(self.plan, seen)
+        for step in steps:
+            inputs = step.inputs_of(step.sources, state.results)
+            if inputs is None:
+                continue
+            if step.index in watch.results:
+                state.results[step.id] = watch.results[step.index]
+                self.outputs[step.index] = codec.encode(watch.results[step.index])
+                continue
+            holding = watch.holding(step, seen, self.outputs)
+            self.problems = watch.problems
+            if holding:
+                yield _Handover(step, inputs, Suspend(BREAKPOINT, name=" ".join(holding)))
+            with watch.as_edited(step, state) as edited:
+                yield from _walk([edited], state, services, self._keep, resumed)
 
     def _bound(self, given: Mapping[str, Value] | None) -> Mapping[str, Value]:
         """The inputs with the defaults of the declaration. A coordinator that starts a child does not know those."""
@@ -396,7 +433,13 @@ class _SegmentRun:
         if goes_on and segment.shared_state:
             state = self.state.encode()
         return SegmentResult(
-            self.outputs, self._live_edges(), state, self.timings, error, retry_after_s=retry_after_s
+            self.outputs,
+            self._live_edges(),
+            state,
+            self.timings,
+            error,
+            retry_after_s=retry_after_s,
+            problems=self.problems,
         )
 
     def _live_edges(self) -> tuple[int, ...]:
@@ -414,9 +457,8 @@ class _SegmentRun:
         suspend = handover.suspend
         assert suspend is not None
         if suspend.kind == "spawn":
-            return SegmentResult(
-                {}, (), self.task.state, {}, None, None, self._spawn(handover.step, suspend.data)
-            )
+            spawn = self._spawn(handover.step, suspend.data)
+            return SegmentResult({}, (), self.task.state, {}, None, None, spawn, problems=self.problems)
         wait = Wait(
             handover.step.index,
             suspend.kind,
@@ -426,7 +468,9 @@ class _SegmentRun:
             None if suspend.data is None else codec.encode(suspend.data),
             suspend.ask,
         )
-        return SegmentResult({}, (), self.task.state, {}, None, wait)
+        if suspend.kind == BREAKPOINT:  # results to be looked at: their steps run again, from the same state
+            return SegmentResult(self.outputs, (), None, {}, None, wait, problems=self.problems)
+        return SegmentResult({}, (), self.task.state, {}, None, wait, problems=self.problems)
 
     def _spawn(self, step: StepPlan, request: Mapping[str, Value]) -> Spawn:
         is_bare = self.task.level >= 3

@@ -32,6 +32,37 @@ class Size(Struct, frozen=True, array_like=True, gc=False):
     counts: tuple[tuple[str, Used], ...] = ()  # (name, how many), sorted
 
 
+BREAKPOINT: Final = "breakpoint"
+"""The kind of a wait before a step. Its `name` has the ids of the breakpoints, with spaces between them."""
+
+
+class Stop(Struct, frozen=True, array_like=True):
+    """A breakpoint, as a task has it."""
+
+    id: str
+    step: int
+    when: str  # "": always
+    classes: tuple[str, ...] = ()  # of marked values that the condition may see
+
+
+class Stops(Struct, frozen=True, array_like=True):
+    """What breakpoints do to a task (workflow/breakpoints.py). All values are among those of the task, so that they
+    are fetched and opened as these are."""
+
+    before: tuple[Stop, ...] = ()
+    edited: dict[
+        int, int
+    ] = {}  # step -> whose result, -1: the item, it sees replaced by that under `given_key`
+    skipped: tuple[int, ...] = ()  # steps that do not run: their results are under that key
+    lent: tuple[int, ...] = ()  # results among `inputs` that are for conditions alone
+    is_state_lent: bool = False  # the same of `state`
+
+
+def given_key(step: int) -> int:
+    """Under which a task's `inputs` have what a person has given to a step: no step has this number."""
+    return ~step
+
+
 class Task(Struct, frozen=True, array_like=True):
     """A segment handed out: everything a runner needs beside the plan."""
 
@@ -53,6 +84,7 @@ class Task(Struct, frozen=True, array_like=True):
     trace: str = ""  # of the execution, a text of the cluster's own; "": it is not traced
     level: int = 1  # feature level of the cluster: below 2, results are for release 0.1.0 too
     has_new_inputs: bool = False  # of a fork: `state` was begun with others; from feature level 15 on
+    stops: Stops | None = None  # from feature level 17 on
 
 
 def steps_to_run(task: Task, steps: tuple[int, ...]) -> tuple[int, ...]:
@@ -132,7 +164,7 @@ class Wait(Struct, frozen=True, array_like=True):
     """A step that cannot go on before something outside happens."""
 
     step: int
-    kind: str  # timer | signal | until | child | cache_get | cache_set | cache_delete | rate
+    kind: str  # timer | signal | until | child | cache_get | cache_set | cache_delete | rate | breakpoint
     duration_s: float | None = None
     until: float | None = None  # unix seconds
     name: str | None = None
@@ -182,7 +214,7 @@ class Usage(Struct, frozen=True, array_like=True, gc=False):
 
 
 class SegmentResult(Struct, frozen=True, array_like=True):
-    """What came of a task. With `error`, outputs has the steps that finished before it."""
+    """What came of a task. With `error`, and at a breakpoint, outputs has the steps that finished before it."""
 
     outputs: dict[int, bytes]  # step index -> encoded result of every step that ran
     live: tuple[int, ...]  # indices of live edges that leave the segment
@@ -196,6 +228,9 @@ class SegmentResult(Struct, frozen=True, array_like=True):
         0  # with `error`: no sooner, says whoever refused; in the log from feature level 2 on
     )
     marked: Marked | None = None  # from feature level 8 on
+    problems: tuple[
+        tuple[str, str], ...
+    ] = ()  # (breakpoint, why its condition has no answer); never in the log
 
 
 class Edge(Struct, frozen=True, array_like=True):

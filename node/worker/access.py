@@ -8,7 +8,7 @@ which edges are live, how many items a loop has, how long and for what a step wa
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
@@ -24,6 +24,7 @@ from node.worker.sealed_results import sealed_error, sealed_result
 from workflow import codec
 from workflow.messages import SegmentResult, Spawn, StepError, StepPolicy, Task, Wait
 from workflow.steps import uris
+from workflow.veils import NOTHING_HIDDEN, Hidden
 
 _KEYS_NEEDED: Final = codec.encode({KEYS_NEEDED: []})[:-1]
 _hiding: Final = threading.Lock()
@@ -174,6 +175,26 @@ class Access:
             for name, value in fields.items()
         }
         return sealer.seal_text(text), sealed
+
+    # ---- as a `Veil`, for the conditions of breakpoints
+
+    @property
+    def is_sealed(self) -> bool:
+        """See Veil."""
+        return self._sealer is not None or self.marking is not None
+
+    @property
+    def has_secrets(self) -> bool:
+        """See Veil."""
+        return self._redactor is not None
+
+    def redacted_value(self, value: bytes) -> bytes:
+        """See Veil."""
+        return value if self._redactor is None else self._redactor.value(value)
+
+    def hidden(self, classes: Collection[str]) -> Hidden:
+        """See Veil."""
+        return NOTHING_HIDDEN if self.marking is None else self.marking.hidden(classes)
 
 
 NO_ACCESS: Final = Access(None, None)

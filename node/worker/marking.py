@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -35,9 +35,11 @@ from workflow.messages import (
     StepPolicy,
     Task,
     Wait,
+    given_key,
     steps_to_run,
 )
 from workflow.plan import Plan
+from workflow.veils import Hidden
 
 _ITEM, _RESULTS, _MARKS = map(codec.encode, ("item", "results", "marks"))
 _NEEDED: Final = (b"\x82" + codec.encode(MARKS_NEEDED), b"\x81" + codec.encode(KEYS_NEEDED))
@@ -154,6 +156,8 @@ class Marking:
     def _follow(self, step: int, resumed: _Label) -> None:
         flow, id = self._flows[step], self._plan.steps[step].id
         read = self._read(flow.reads)
+        if (given := self._results.get(given_key(step))) is not None:  # by a person, at a breakpoint
+            read = _all([read, given])
         if read.classes:
             self._senders.add(id)
         kept = _Label(self._given.steps.get(id, ()), _INNERMOST)
@@ -183,6 +187,19 @@ class Marking:
     def sealer(self) -> Seals | None:
         """For what any of its steps logs, or keeps for the next attempt; None: they see nothing marked."""
         return self._sealer(self._whole) if self._whole.classes else None
+
+    def hidden(self, classes: Collection[str]) -> Hidden:
+        """The values that have another class than these."""
+
+        def is_closed(label: _Label) -> bool:
+            return any(name not in classes for name in label.classes)
+
+        return Hidden(
+            frozenset([step for step, label in self._results.items() if step >= 0 and is_closed(label)]),
+            frozenset([name for name, label in self._inputs.items() if is_closed(label)]),
+            is_closed(self._outer),
+            is_closed(self._state),
+        )
 
     def opened_value(self, value: bytes) -> bytes:
         """What the attempt before has kept."""
@@ -237,7 +254,9 @@ class Marking:
 
     def _part(self, step: int, part: str) -> _Label:
         reads = self._flows[step].parts.get(part)
-        return self._seen[step] if reads is None else self._read(reads)
+        if reads is None:
+            return self._seen[step]
+        return _all([self._read(reads), self._results.get(given_key(step), _NONE)])
 
     def _output(self, step: int, value: bytes) -> bytes:
         label = self._results[step]

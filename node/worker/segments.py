@@ -147,11 +147,12 @@ class Segments:
         return self._left(result, loaded, task, access)
 
     def _services_for(self, access: Access, loaded: LoadedPlan, task: Task) -> Services:
+        services = self._services if task.stops is None else replace(self._services, veil=access)
         if not access.secrets and access.links is None:
-            return self._services
+            return services
         link = None if access.links is None else _link_of(access.links, loaded, task)
         secrets = {name: from_result(value, name) for name, value in access.secrets.items()}
-        return replace(self._services, secrets=secrets, link=link)
+        return replace(services, secrets=secrets, link=link)
 
     def _given(self, task: Task, access: Access) -> Task:
         """The task with the values that its steps see."""

@@ -24,6 +24,7 @@ from workflow.errors import EngineCrash, EvalError, LimitExceeded, StepFailed
 from workflow.linking import MakesLinks
 from workflow.messages import Ask, StepPolicy
 from workflow.values import Value
+from workflow.veils import Veil
 
 __all__ = [
     "EngineCrash",
@@ -304,6 +305,8 @@ class Services:
     """(step with its evaluated data, inputs) -> the result of a package's step. Raises StepFailed."""
     ask_tables: Callable[[str, Mapping[str, Any]], Awaitable[Mapping[str, Any]]] | None = None
     """(step id, {sql, query, params}) -> as `POST /v1/analytics/sql` answers. Raises StepFailed."""
+    veil: Veil | None = field(default=None, repr=False)
+    """Of a task with breakpoints; None: their conditions may see all of it."""
 
     def rng(self, execution_id: str, step_id: str) -> random.Random:
         """Randomness of one step of one execution: the same on every attempt."""

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from node.coordinator.engine import DRAFT_VERSION
+from node.coordinator.leader.breakpoints import with_breakpoints
 from node.coordinator.leader.figures import TaskFigures
 from node.coordinator.leader.heartbeats import WAIT_TOLD_S, Heartbeats
 from node.coordinator.leader.lanes import PACKAGE, STEADY, Claim, Labels, with_walls
@@ -375,4 +376,7 @@ class Dispatching:
         state = self._replica.state
         keys = None if x.key_rows is None else keys_for(state, x, ready.attempt)
         size = None if program.resources[segment] is None else size_of(program, ready.attempt)
-        return TaskFrame(task_for(ready, deadline, state.level), effect, x.tenant, workflow, keys, size)
+        task = task_for(ready, deadline, state.level)
+        if state.breakpoints:
+            task = with_breakpoints(task, ready, state, now)
+        return TaskFrame(task, effect, x.tenant, workflow, keys, size)

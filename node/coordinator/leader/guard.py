@@ -131,6 +131,9 @@ class Guard:
         what = told(name.step_type, result.error, program.last_steps[key[1]], of_package=of_package)
         if x.tags and is_trial(x.workflow_id, x.tags):
             what = NOTHING  # what is being drawn may be wrong, and says nothing about the service
+        stop = ready.attempt.stop
+        if result.wait is not None or (stop is not None and program.last_steps[key[1]] in stop.results):
+            what = NOTHING  # it is held at a breakpoint, or was skipped there: nothing was sent
         slow = what == ANSWERED and (took_s(result, program.segments[key[1]].steps[-1]) >= self._rules.slow_s)
         if slow and program.resources[key[1]] is not None and name.step_type != "http":
             slow = False  # it takes long by its own work, and so would every probe

@@ -373,6 +373,7 @@ class Leader:
         self.alarms.clear()
         self._takeover = None
         self.reporting.requeues.clear()
+        self.reporting.problems.clear()
         self._aside.clear()
         self.guard.clear()
         self.dispatching.clear()

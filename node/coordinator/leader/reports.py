@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from node.coordinator.leader.believing import believed
+from node.coordinator.leader.breakpoints import Problems
 from node.coordinator.leader.lanes import Waiting
 from node.coordinator.leader.proposals import Receipt
 from node.coordinator.leader.workers import Worker
@@ -43,6 +44,7 @@ class Reporting:
         self._loop = asyncio.get_running_loop()
         self.requeues: dict[AttemptKey, int] = {}
         """How often an attempt has come back that nobody could start."""
+        self.problems: Final = Problems()
 
     def outcomes(
         self, worker_id: str, outcomes: Iterable[TaskOutcome], receipt: Receipt | None = None
@@ -158,6 +160,10 @@ class Reporting:
             except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
                 text = f"the worker sent what is no result: {error}"
                 result = self.failure(key, "result_invalid", text, retryable=False)
+        if result.problems:
+            for problem in self.problems.of(self._replica.state, key[0], result):
+                self._submit(problem, size=len(problem.problem))
+            result = msgspec.structs.replace(result, problems=())
         result, held_us = self._counted(result, ready, worker, away_s, time, entry, is_io=is_io)
         if result.error is not None and was_cancelled(result.error) and (silent or self._wants(key)):
             # Not the state asked for it: a leader did, this one or the last, for want of a heartbeat or of an owner.

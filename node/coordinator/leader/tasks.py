@@ -7,13 +7,15 @@ from typing import Final
 
 from node.coordinator.engine import DRAFT
 from node.coordinator.run.doubts import key_end
+from node.coordinator.state.breakpoints import Stopped
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.program import Program
 from node.coordinator.state.state import Execution, Scope, parent_scope, steps_given
 from node.telemetry.trace_ids import below, execution_span
 from node.values.references import fields_of, object_of
 from workflow import codec
-from workflow.messages import Task
+from workflow.messages import Stops, Task, given_key
 
 _ITEM: Final = codec.encode("item")
 
@@ -38,6 +40,10 @@ def task_for(ready: Ready, deadline_s: float | None, level: int = LEVEL) -> Task
         given = program.step_sets[segment].intersection(steps_given(x, scope, segment))
         inputs |= {step: scope.outputs[step] for step in sorted(given) if step in scope.outputs}
         has_state = has_state or program.level == 1
+    stops = None
+    if attempt.stop is not None and (attempt.stop.inputs or attempt.stop.results):
+        stops, values = _given(program, attempt.stop)
+        inputs |= values
     return Task(
         x.id,
         segment,
@@ -55,7 +61,18 @@ def task_for(ready: Ready, deadline_s: float | None, level: int = LEVEL) -> Task
         below(x.trace, execution_span(x.id, x.generation)) if x.trace else "",
         level,
         x.has_new_inputs,
+        stops,
     )
+
+
+def _given(program: Program, stop: Stopped) -> tuple[Stops, dict[int, bytes]]:
+    """What people have given to steps at breakpoints."""
+    number = program.plan.step_ids.index
+    places = {number(id): program.input_place(number(id)) for id in stop.inputs}
+    edited = {step: place for step, place in places.items() if isinstance(place, int)}
+    values = {given_key(number(id)): value for id, value in (stop.inputs | stop.results).items()}
+    assert len(edited) == len(places), "checked when they were edited"
+    return Stops(edited=edited, skipped=tuple(map(number, stop.results))), values
 
 
 def workflow_for_steps(x: Execution) -> str:
@@ -67,7 +84,7 @@ def inputs_of(ready: Ready) -> tuple[dict[int, bytes], bytes | None]:
     """Results that an attempt gets, by step, and what it knows of its loop's round; as edited, if they are."""
     scope, attempt, program = ready.scope, ready.attempt, ready.program
     needs = program.needs[attempt.segment]
-    inputs = _inputs(ready, needs) if needs else {}
+    inputs = results_for(ready, needs) if needs else {}
     item = scope.item
     if attempt.edited is not None:
         place = program.edit_place(attempt.segment)
@@ -87,7 +104,7 @@ def _with_item(item: bytes | None, edited: bytes) -> bytes | None:
     return object_of([(key, edited if key == _ITEM else value) for key, value in fields])
 
 
-def _inputs(ready: Ready, needs: Iterable[int]) -> dict[int, bytes]:
+def results_for(ready: Ready, needs: Iterable[int]) -> dict[int, bytes]:
     """Results that a segment needs: of its own scope, or of one around it."""
     x, scope = ready.execution, ready.scope
     if scope.body == 0:

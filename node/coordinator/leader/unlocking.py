@@ -19,11 +19,12 @@ from node.rights.judge import TENANT, Thing
 from node.rights.permissions import Permission, permits
 from node.values.fields import Plain
 from node.values.marked import ROW_BYTES, Classes, Lock, joined
+from workflow.messages import BUILT_IN_CLASSES
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
-__all__ = ["NO_KEY", "Read", "Unlocked", "closed_class", "reads_of", "unlock"]
+__all__ = ["NO_KEY", "Read", "Unlocked", "closed_class", "open_classes", "reads_of", "unlock"]
 
 NO_KEY: Final = "no key"
 _decode_read: Final = msgspec.msgpack.Decoder(Read).decode
@@ -105,6 +106,27 @@ def closed_class(coordinator: Coordinator, rows: Collection[bytes]) -> str:
         if caller is not None and not _may(coordinator, caller, Permission.DATA_READ, Thing("Class", name)):
             return name
     return ""
+
+
+def open_classes(coordinator: Coordinator, tenant: str) -> Classes:
+    """Those of a tenant that the caller may see now."""
+    caller, classes = current_caller(), coordinator.state.classes
+    names = sorted({*BUILT_IN_CLASSES, *[name for owner, name in classes if owner == tenant]})
+    if caller is None:
+        return tuple(names)
+    unexplained = {
+        name
+        for name in names
+        if not caller.reason and (each := classes.get((tenant, name))) and each.needs_reason
+    }
+    return tuple(
+        [
+            name
+            for name in names
+            if name not in unexplained
+            and _may(coordinator, caller, Permission.DATA_READ, Thing("Class", name))
+        ]
+    )
 
 
 def _may(coordinator: Coordinator, caller: Caller, permission: Permission, thing: Thing) -> bool:

@@ -265,6 +265,9 @@ def _read_attempts(
             if given := steps_given(x, scope, attempt.segment):
                 steps = tuple([step for step in steps if step not in given])
             step = steps[-1] if attempt.stage == Stage.DEAD else steps[0]
+            holder = ""
+            if attempt.stop is not None and attempt.stop.by:
+                step, holder = plan.step_ids.index(attempt.stop.step), attempt.stop.by[0]
             state = found.setdefault((step, scope.path), _Step())
             state.attempt = attempt.failures + 1
             state.waits_for = None
@@ -285,5 +288,6 @@ def _read_attempts(
                 Stage.SLOT: "slot",
                 Stage.RATE: "rate",
                 Stage.BREAKER: "breaker",
+                Stage.BREAKPOINT: f"breakpoint {holder}",
                 Stage.DEAD: f"dead letter {letter_id(attempt.dead)}",
             }[Stage(attempt.stage)]

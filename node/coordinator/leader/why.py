@@ -20,6 +20,7 @@ from node.coordinator.run.counting import deciders_of, missing_of
 from node.coordinator.run.decisions import APPROVAL, Awaited, listed
 from node.coordinator.run.starters import starters_of
 from node.coordinator.state.breakers import CLOSED, HALF_OPEN
+from node.coordinator.state.breakpoints import Stopped
 from node.coordinator.state.budgets import budget_id, how_to_raise
 from node.coordinator.state.deadletters import letter_id
 from node.coordinator.state.members import Member
@@ -230,6 +231,8 @@ def _of_attempt(
         return reason("rate", text, since=since, until=until)
     if stage == Stage.BREAKER:
         return _of_breaker(state, attempt, view, reason)
+    if attempt.stop is not None and attempt.stop.by:
+        return _of_breakpoint(state, x, scope, attempt.stop, since)
     if stage == Stage.TIMER:
         clock = "wall clock" if attempt.wall else "cluster time"
         text = f"a timer until {moment(attempt.due)} ({clock}), in {_span(attempt.due - view.now)}"
@@ -320,6 +323,21 @@ def _command(words: str, name: str, options: str = "") -> str:
     quoted = shlex.quote(name)
     rest = (options, "--", quoted) if name.startswith("-") else (quoted, options)
     return " ".join(part for part in ("thaiyyal-node", words, *rest) if part)
+
+
+def _of_breakpoint(state: State, x: Execution, scope: Scope, stop: Stopped, since: float) -> Reason:
+    """It goes on by itself when the last of those that hold it ends."""
+    until = max(state.breakpoints[x.tenant, id].expires_at for id in stop.by)
+    return Reason(
+        step=stop.step,
+        path=scope.path,
+        code="breakpoint",
+        text=f"is held at a breakpoint, since {moment(since)}, until {moment(until)}",
+        since=since,
+        until=until,
+        to_change=f"thaiyyal-node debug {x.id}",
+        detail={"breakpoint": stop.by[0], "breakpoints": list(stop.by)},
+    )
 
 
 def _of_breaker(state: State, attempt: Attempt, view: LeaderView, reason: Callable[..., Reason]) -> Reason:

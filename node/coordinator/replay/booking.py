@@ -6,14 +6,14 @@ What the history tells stands at its event. What it does not tell, as of a loop 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 from weakref import WeakKeyDictionary
 
 from node.coordinator.engine import ExecutionEvent
 from node.coordinator.replay.answers import RoundStatus
 from node.coordinator.replay.ledger import Edit, Ledger, Path, Round, Run, Write
-from node.coordinator.replay.player import LoopBegun, Passed, Ran, RoundBegun, RoundEnded
+from node.coordinator.replay.player import Edited, LoopBegun, Passed, Ran, RoundBegun, RoundEnded
 from node.coordinator.replay.timeline import Result, Timeline
 from node.coordinator.run.moves import About, Image, Spawned
 from node.coordinator.run.values import NIL
@@ -22,6 +22,7 @@ from node.coordinator.state.state import Body, Execution, Scope, Stage, scopes_o
 from node.values.references import fields_of, object_of
 from workflow import codec
 from workflow.level2.plan import ITEM
+from workflow.messages import BREAKPOINT
 
 _SHARING_TYPES: Final = frozenset(
     {"variable", "counter", "accumulator", "context_variable", "context_constant"}
@@ -132,17 +133,25 @@ class _Booking:
         round = self._round_of(self._ids[steps[0]], task.path)
         by_step = {result.step: result for result in results if result.how in ("ran", "failed")}
         blamed = report.error.node if report.error is not None else None
+        is_stopped = report.wait is not None and report.wait.kind == BREAKPOINT
+        self._undo([self._ids[steps[0]]], self._turn.first)  # a task runs again after a breakpoint
         before = self._write
         for number in steps:
             step = self._ids[number]
-            if step in by_step or step == blamed or (number == steps[0] and not by_step):
+            if step in by_step or step == blamed or (number == steps[0] and not by_step and not is_stopped):
                 seq = self._told(step, task.path)
                 edit = self.ledger.edit(round, step, seq)
                 self.ledger.runs[round, step].append(Run(seq, self._number, task, report, edit, self._write))
             if step in by_step:
                 self._note_write(by_step[step])
-        if report.error is not None and self._write is not before:
+        if (report.error is not None or is_stopped) and self._write is not before:
             self._undone = self._ids[steps[0]], before
+
+    def _undo(self, steps: Collection[str], seq: int) -> None:
+        """These begin anew."""
+        if self._undone is not None and self._undone[0] in steps:
+            self._write, self._undone = self._undone[1], None
+            self.ledger.writes.append((seq, self._write))
 
     def _book_passed(self, passed: Passed) -> None:
         turn = self._turn
@@ -157,6 +166,8 @@ class _Booking:
             seq = self._spans.get((round.loop, round.path), (0, turn.first))[1]
             self._end(round, seq, "completed" if passed.is_well else self._ill_end(round))
             self._failed.discard((round.loop, round.path))
+        elif isinstance(passed, Edited):
+            self._note_input(passed.step, passed.path, passed.value)
         else:
             self._note_edit(passed.segment, passed.path, passed.edited)
 
@@ -210,14 +221,15 @@ class _Booking:
     def _book_attempts(self, scope: Scope) -> None:
         for segment, attempt in scope.attempts.items():
             self._note_edit(segment, scope.path, attempt.edited)
+            given = attempt.stop.inputs if attempt.stop is not None else {}
+            for step in self._edited_in_task(segment):
+                self._note_input(step, scope.path, given.get(step))
             if attempt.stage == Stage.CHILD and attempt.name:
                 self._note_child(self._first_step(segment), scope.path, self._turn.last, attempt.name)
 
     def _book_event(self, event: ExecutionEvent) -> None:
         if event.type == "step_scheduled":
-            if self._undone is not None and self._undone[0] in event.detail["steps"]:
-                self._write, self._undone = self._undone[1], None
-                self.ledger.writes.append((event.seq, self._write))
+            self._undo(event.detail["steps"], event.seq)
         elif event.type == "step_waiting":
             if event.step in self._loops and str(event.detail["waits_for"]).startswith(_CHILD):
                 self._note_child(event.step, event.path, event.seq, event.detail["waits_for"][len(_CHILD) :])
@@ -264,6 +276,8 @@ class _Booking:
             self._align(round, begun.outputs, seq)
             for segment in self._program.bodies[begun.body].segments:
                 self._note_edit(segment, path, None)
+                for step in self._edited_in_task(segment):
+                    self._note_input(step, path, None)
 
     def _go_on(self, round: Round, seq: int) -> None:
         if round.statuses[-1][1] != "running":
@@ -301,12 +315,24 @@ class _Booking:
             self.ledger.writes.append((result.seq, self._write))
 
     def _note_edit(self, segment: int, path: Path, edited: bytes | None) -> None:
-        step = self._first_step(segment)
+        if isinstance(self._program.edit_place(segment), int):
+            self._note_input(self._first_step(segment), path, edited)
+
+    def _edited_in_task(self, segment: int) -> list[str]:
+        """The steps whose edits an attempt has in its `stop`."""
+        steps = (
+            ()
+            if isinstance(self._program.edit_place(segment), int)
+            else self._program.segments[segment].steps
+        )
+        return [self._ids[step] for step in steps]
+
+    def _note_input(self, step: str, path: Path, edited: bytes | None) -> None:
         round, seq = self._round_of(step, path), self._told(step, path)
         known = self.ledger.edit(round, step, seq)
         if (known and known.value) == edited:
             return
-        place = self._program.edit_place(segment)
+        place = self._program.input_place(self._ids.index(step))
         if isinstance(place, int):
             source = ITEM if place < 0 else self._ids[place]
             self.ledger.edits[round, step].append(Edit(seq, source, edited or b""))

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from node.coordinator.leader.tasks import task_for
 from node.coordinator.replay.source import AnyMove
-from node.coordinator.run import children, limits, operators
+from node.coordinator.run import breakpoints, children, limits, operators
 from node.coordinator.run import commands as c
 from node.coordinator.run import moves as m
 from node.coordinator.run.transition import Transition
@@ -107,7 +107,15 @@ class Redriven(NamedTuple):
     edited: bytes | None
 
 
-Passed = LoopBegun | RoundBegun | RoundEnded | Redriven
+class Edited(NamedTuple):
+    """A step that was held at a breakpoint goes on with this in the place of its input."""
+
+    step: str
+    path: tuple[int, ...]
+    value: bytes
+
+
+Passed = LoopBegun | RoundBegun | RoundEnded | Redriven | Edited
 
 
 class Seen(NamedTuple):
@@ -250,6 +258,21 @@ class _Again(Transition):
         super().redrive_letter(x, program, scope, attempt, edited, keeps_key=keeps_key)
         self.passed.append(Redriven(attempt.segment, scope.path, attempt.edited))
 
+    def go_on(
+        self,
+        x: Execution,
+        program: Program,
+        scope: Scope,
+        attempt: Attempt,
+        about: dict[str, Any],
+        *,
+        input: bytes | None = None,
+        result: bytes | None = None,
+    ) -> None:
+        super().go_on(x, program, scope, attempt, about, input=input, result=result)
+        if input is not None and attempt.stop is not None:
+            self.passed.append(Edited(attempt.stop.step, scope.path, input))
+
 
 class Player:
     """`x` is there from the first move on, and changes with each."""
@@ -364,7 +387,7 @@ class Player:
                 [(x.id, at, path, scope.attempts[at].number) for at, path, scope in found if scope]
             ).apply(t)
             return None
-        assert isinstance(move, m.LetIn | m.TurnedAway | m.Released | m.ChildEnded)
+        assert isinstance(move, m.LetIn | m.TurnedAway | m.Released | m.LetGo | m.ChildEnded)
         scope = scope_at(x, program, move.segment, move.path)
         if scope is None or move.segment not in scope.attempts:
             raise Unfit
@@ -375,6 +398,8 @@ class Player:
             limits.turn_away(t, *step, move.why)
         elif isinstance(move, m.Released):
             operators.release(t, *step)
+        elif isinstance(move, m.LetGo):
+            breakpoints.let_go(t, *step, move)
         else:
             t.touch(x)
             children.go_on_with(t, *step, move.outcome)

@@ -286,6 +286,8 @@ class Sight:
     def sources(self, place: Place) -> list[str]:
         """The steps whose results the edges bring to the step of the place, in their order; ITEM for the item."""
         step, results = self.step(place), _Results(self, place)
+        if (edit := self.edit(place)) is not None:  # whatever port the value had come by
+            return [edit.source]
         if step is None or step.inputs_of(step.sources, results) is None:
             return []
         if self.base(place.seq).definition.plan.level == 1:
@@ -295,6 +297,8 @@ class Sight:
     def inputs(self, place: Place) -> list[Value]:
         """Their values."""
         step = self.step(place)
+        if (edit := self.edit(place)) is not None:
+            return [self.opened(edit.value)]
         return [] if step is None else step.inputs_of(step.sources, _Results(self, place)) or []
 
     def write(self, place: Place) -> Write | None:

@@ -25,6 +25,7 @@ Recorded = (
     | c.Resume
     | c.Terminate
     | c.SkipStep
+    | c.Continue
     | c.RedriveLetters
     | c.PurgeLetters
     | c.ResolveLetter
@@ -41,6 +42,7 @@ AnyMove = (
     | m.LetIn
     | m.TurnedAway
     | m.Released
+    | m.LetGo
     | m.ChildEnded
     | m.RulesChanged
     | m.Image

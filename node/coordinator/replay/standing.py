@@ -15,9 +15,11 @@ from node.coordinator.engine import ExecutionEvent, ExecutionView, StepView
 from node.coordinator.replay.ledger import Path
 from node.coordinator.replay.long_views import view_with_steps
 from node.coordinator.replay.timeline import Timeline
+from node.coordinator.state.breakpoints import Stopped
 from node.coordinator.state.journal import Entry, Kind, operation_of, steps_of, timings_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Attempt, Body, Execution, Stage, scopes_of
+from workflow.messages import BREAKPOINT
 
 S = TypeVar("S", Execution, Body)
 _Attempts = dict[tuple[int, Path], Attempt]
@@ -139,6 +141,8 @@ def _passing(entry: Entry) -> Attempt | None:
         return Attempt(entry.segment, stage=Stage.LOOP)
     if entry.kind == Kind.WAITING:
         kind, _, name = (entry.text or "").partition(" ")
+        if kind == BREAKPOINT and entry.steps:
+            return Attempt(entry.segment, stage=Stage.BREAKPOINT, stop=Stopped(entry.steps[0][1], (name,)))
         stage = {"signal": Stage.SIGNAL, "child": Stage.CHILD}.get(kind, Stage.TIMER)
         return Attempt(entry.segment, stage=stage, name=name)
     return None

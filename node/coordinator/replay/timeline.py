@@ -167,7 +167,7 @@ class Timeline:
             self.exact_until = first
             return False
         journal = self._player.x.journal
-        self.exact_until = self._first_wrong(journal, before, base.definition.plan)
+        self.exact_until = self.first_wrong(journal, before, base.definition.plan)
         if self.exact_until is not None:
             return False
         last = self.entry_ends[len(journal) - 1]
@@ -183,7 +183,8 @@ class Timeline:
         self._checkpoints.append((number, self._player.checkpoint()))
         return True
 
-    def _first_wrong(self, journal: list[Entry], since: int, plan: ControlPlan) -> int | None:
+    def first_wrong(self, journal: list[Entry], since: int, plan: ControlPlan) -> int | None:
+        """The first event that the history has otherwise than this journal, from its entry `since` on."""
         stored = self.record.journal
         for at in range(since, len(journal)):
             if at >= len(stored):
@@ -209,14 +210,15 @@ class Timeline:
         ran = seen.ran
         if ran is not None:
             how: How = "ran" if ran.result.error is None else "failed"
+            skipped = ran.task.stops.skipped if ran.task.stops is not None else ()
             for step in program.segments[ran.task.segment].steps:
                 if ran.result.outputs.get(step):
-                    found[step, ran.task.path] = ran.result.outputs[step], how
+                    found[step, ran.task.path] = ran.result.outputs[step], "given" if step in skipped else how
         for closed in seen.closed:
             for step, value in closed.outputs.items() if closed.phase == Phase.DONE else ():
                 place = step, closed.path
                 if place in found and found[place][0] == value:
-                    found[place] = value, "ran"
+                    found[place] = value, "given" if found[place][1] == "given" else "ran"
                 elif step == program.segments[closed.segment].steps[-1]:
                     found[place] = value, "given" if closed.by_default else "caught"
         ids = program.plan.step_ids

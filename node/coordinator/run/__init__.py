@@ -7,7 +7,7 @@ Level 1 is a chain of segments and needs no rule of its own. Loop bodies are sco
 `transition.py` is the rule put together: one batch being applied. Follow a step through the others: `gate.py` (its
 execution may begin), `opening.py` (the step may run), `limits.py` (whose turn it is), `results.py` (its report),
 `resolving.py` (what follows), `waits.py`, `children.py` and `loops.py` (it goes on later),
-`asking.py` (meanwhile people are asked), `failures.py` and
+`asking.py` (meanwhile people are asked), `breakpoints.py` (it is held for them), `failures.py` and
 `letters.py` (it does not), `ending.py`; `operators.py` is what people do to it. `recording.py` notes all
 of it as `moves.py`, from which `replay/` computes any moment again.
 

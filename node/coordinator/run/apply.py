@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from node.coordinator.run.audit import record_calls
+from node.coordinator.run.breakpoints import timer_of
 from node.coordinator.run.commands.requests import take_back
 from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
 from node.coordinator.run.transition import Transition
@@ -78,7 +79,7 @@ def _forget_old_keys(state: State) -> None:
 def outstanding(state: State) -> tuple[list[Ready], list[TimerSet]]:
     """What a new leader takes up: every attempt that is QUEUED or ACTIVE, oldest first, and every timer."""
     ready: list[Ready] = []
-    timers: list[TimerSet] = []
+    timers = [timer_of(key, row.expires_at) for key, row in state.breakpoints.items()]
     for x in state.executions.values():
         if x.deadline:
             timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))

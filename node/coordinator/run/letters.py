@@ -102,10 +102,7 @@ def set_aside(
     attempt.wall = False
     attempt.due = expires
     t.park(x, scope, attempt, Stage.DEAD)
-    if x.deadline:
-        t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
-        x.deadline_left = max(x.deadline - t.now, 1e-3)
-        x.deadline = 0.0
+    t.stop_time(x)
     if kind == dl.PAUSE and x.paused is None:
         why = f"step {step}: {error.message}"[: dl.MESSAGE_CHARS_MAX]
         x.journal.append(operation_entry(t.now, "execution_paused", by=dl.BY_POLICY, reason=why))
@@ -137,10 +134,7 @@ def take_letter(
     t.unpark(x, scope, attempt, fired=fired)
     letter = t.state.deadletters.remove(attempt.dead)
     attempt.dead = 0
-    if x.deadline_left and not x.ending and not t.state.deadletters.has_any(x.id):
-        x.deadline = t.now + x.deadline_left
-        x.deadline_left = 0.0
-        t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+    t.let_time_run(x)
     return letter
 
 

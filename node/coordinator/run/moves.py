@@ -40,6 +40,7 @@ class About(IntEnum):
     CHILD_END = 10  # the outcome of one that has ended as it began
     PROBLEM = 11  # why a result does not count: of its payloads, of its keys
     NODE_KIND = 12  # the label `class` of the node that had the attempt
+    BREAKPOINT = 13  # (ids, until when) of those that hold the step
 
 
 class Taken(Struct, frozen=True, array_like=True, gc=False):
@@ -117,6 +118,14 @@ class TurnedAway(_OfStep, tag=5):
 
 class Released(_OfStep, tag=6):
     """Its breaker lets it go."""
+
+
+class LetGo(_OfStep, tag=13):
+    """A breakpoint that holds it has `ended`: expired, or removed `by` somebody."""
+
+    breakpoint: str
+    ended: str
+    by: str
 
 
 class ChildEnded(_OfStep, tag=7):

@@ -118,6 +118,25 @@ def limit_time(t: Transition, x: Execution) -> None:
         t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
 
 
+def stop_time(t: Transition, x: Execution) -> None:
+    """That time stands still while a step waits for a person: as a dead letter, at a breakpoint."""
+    if x.deadline:
+        t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+        x.deadline_left = max(x.deadline - t.now, 1e-3)
+        x.deadline = 0.0
+
+
+def let_time_run(t: Transition, x: Execution) -> None:
+    """Such a wait is over: the time goes on, unless there is another."""
+    state = t.state
+    if x.deadline_left and not (
+        x.ending or state.deadletters.has_any(x.id) or x.id in state.breakpoints.stopped
+    ):
+        x.deadline = t.now + x.deadline_left
+        x.deadline_left = 0.0
+        t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+
+
 def bring(t: Transition, x: Execution, definition: Definition) -> None:
     """An execution from a record becomes live, as the newest one. It does nothing before `reopen`, or `begin`."""
     state = t.state

@@ -61,6 +61,13 @@ def cannot_skip(x: Execution, program: Program, step: int, path: tuple[int, ...]
         return f"items of the loop {name}{at} run; skip steps inside it, with their path"
     if attempt.stage == Stage.DEAD:
         return f"step {name}{at} waits as a dead letter: resolve that"
+    if attempt.stop is not None and attempt.stop.by:
+        held = attempt.stop.step
+        return (
+            None
+            if held == name
+            else f"step {held}{at} is held at a breakpoint, in one task with {name}: skip or continue {held}"
+        )
     return cannot_stand_in(program, segment, step, scope.outputs)
 
 

@@ -161,6 +161,8 @@ def terminate(t: Transition, x: Execution, program: Program, error: StepError) -
                 t.close_question(x, program, scope, attempt, ENDED)
             if stage == Stage.BREAKER and attempt.name is not None:
                 t.state.breakers.unpark(attempt.name, (x.number, segment, scope.path, x.id))
+            if stage == Stage.BREAKPOINT:
+                t.leave_breakpoints(x, scope, attempt)
             if stage == Stage.CHILD and attempt.name is not None:
                 children.append(attempt.name)
             t.look_at_slot(x, scope, segment)

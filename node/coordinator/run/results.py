@@ -5,17 +5,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from node.coordinator.run.accounting import account
+from node.coordinator.run.breakpoints import steps_ahead
 from node.coordinator.run.marking import take_marked
 from node.coordinator.run.moves import About
 from node.coordinator.run.resolving import note_chosen
 from node.coordinator.run.values import WAIT_MAX_S, noted
 from node.coordinator.state.journal import Entry, Kind, encode_timings
+from node.coordinator.state.levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import LIVE, Attempt, Execution, Phase, Scope, steps_left
 from node.coordinator.state.usual import KIND_DONE, PHASE_DONE
 from node.values.references import MARK, MARK_BYTE
 from workflow.level2.questions import REMIND_S_MIN
-from workflow.messages import SegmentResult, StepError
+from workflow.messages import BREAKPOINT, SegmentResult, StepError
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
@@ -31,7 +33,7 @@ def report(
     held_us: int = 0,
 ) -> None:
     """The active attempt has a result."""
-    problem = _problem(program, attempt, result)
+    problem = _problem(program, attempt, result, t.state.level)
     if problem is None:
         problem = _unknown(t, x, scope, result)
         if problem or t.answers:
@@ -52,6 +54,8 @@ def report(
     elif result.error is not None:
         if not t.give_more_memory(x, program, scope, attempt, result.error):
             t.fail_attempt(x, program, scope, attempt, result.error, result)
+    elif result.wait is not None and result.wait.kind == BREAKPOINT and t.state.level >= BREAKPOINTS_LEVEL:
+        t.stop_at(x, program, scope, attempt, result.wait)
     elif result.wait is not None:
         t.wait(x, program, scope, attempt, result.wait)
     elif result.spawn is not None:
@@ -156,7 +160,7 @@ def _done(
     t.record_end(x, program, scope, attempt, result, KIND_DONE)
     if attempt.resume is not None:
         t.hold(x, -len(attempt.resume))
-    if attempt.edited is not None:
+    if attempt.edited is not None or attempt.stop is not None:
         t.drop_edit(x, attempt)
     segment = attempt.segment
     t.close(x, program, scope, segment, PHASE_DONE)
@@ -187,7 +191,7 @@ def duration_s(result: SegmentResult) -> float:
     return 0.0 if last is None else last / 1e6
 
 
-def _problem(program: Program, attempt: Attempt, result: SegmentResult) -> str | None:
+def _problem(program: Program, attempt: Attempt, result: SegmentResult, level: int) -> str | None:
     """Runners run foreign code: what they report is checked before it counts."""
     steps = program.step_sets[attempt.segment]
     if not steps.issuperset(result.outputs):
@@ -197,6 +201,9 @@ def _problem(program: Program, attempt: Attempt, result: SegmentResult) -> str |
     if result.wait is not None:
         if result.wait.step not in steps:
             return "the runner reported a wait of a step that is not in its segment"
+        is_stop = result.wait.kind == BREAKPOINT and level >= BREAKPOINTS_LEVEL
+        if is_stop and result.wait.step not in steps_ahead(program, attempt):
+            return "the runner stopped at a breakpoint before a step that is past it"
         ask = result.wait.ask
         if ask is not None and (len(ask.values) != len(ask.names) + 1 or 0 < ask.remind_s < REMIND_S_MIN):
             return "the runner reported a question that no approval asks"

@@ -12,6 +12,7 @@ from node.caller import Known
 from node.coordinator.run import (
     askers,
     asking,
+    breakpoints,
     children,
     counting,
     doubts,
@@ -30,6 +31,7 @@ from node.coordinator.run import (
     waits,
 )
 from node.coordinator.run.moves import Move
+from node.coordinator.state.breakpoints import Stopped
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, TimerKey, TimerSet
 from node.coordinator.state.levels import ANALYTICS_LEVEL
@@ -137,6 +139,8 @@ class Transition(Moment):
             self.look_at_slot(x, scope, attempt.segment)
         if attempt.stage == Stage.BREAKER and attempt.name is not None:
             self.state.breakers.unpark(attempt.name, (x.number, attempt.segment, scope.path, x.id))
+        if attempt.stop is not None and attempt.stop.by:
+            self.leave_breakpoints(x, scope, attempt)
         if attempt.due:
             if not fired:
                 key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
@@ -151,7 +155,11 @@ class Transition(Moment):
         attempt.name = None
 
     def drop_edit(self, x: Execution, attempt: Attempt) -> None:
-        """An edited input is used up."""
+        """An edited input is used up, and so is what was given at breakpoints."""
+        stop = attempt.stop
+        if stop is not None and (stop.inputs or stop.results):
+            self.hold(x, -sum(map(len, stop.values())))
+            attempt.stop = Stopped(stop.step, stop.by)
         if attempt.edited is not None:
             self.hold(x, -len(attempt.edited))
             attempt.edited = None
@@ -216,6 +224,8 @@ class Transition(Moment):
     # opening.py
     accept = opening.accept
     limit_time = opening.limit_time
+    stop_time = opening.stop_time
+    let_time_run = opening.let_time_run
     bring = opening.bring
     open_roots = opening.open_roots
     open_segment = opening.open_segment
@@ -277,6 +287,11 @@ class Transition(Moment):
     close_question = asking.close_question
     remind = asking.remind
     reminder_ended = asking.reminder_ended
+
+    # breakpoints.py
+    stop_at = breakpoints.stop_at
+    leave_breakpoints = breakpoints.leave_breakpoints
+    go_on = breakpoints.go_on
 
     # counting.py
     count_decision = counting.count_decision

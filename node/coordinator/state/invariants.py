@@ -6,6 +6,7 @@ from itertools import chain
 
 from node.coordinator.state.asked import WAITING
 from node.coordinator.state.breakers import Parked
+from node.coordinator.state.breakpoints import Breakpoints
 from node.coordinator.state.budgets import Line
 from node.coordinator.state.program import Program
 from node.coordinator.state.slots import Slots
@@ -85,6 +86,7 @@ def check_invariants(state: State) -> None:
     state.rights.check_invariants()
     state.requests.check_invariants()
     _check_dead_letters(state)
+    _check_breakpoints(state)
     _check_budgets(state)
     for member in state.membership.members.values():
         assert member.level >= state.level, f"{member.id} speaks level {member.level}, not {state.level}"
@@ -120,6 +122,22 @@ def _check_budgets(state: State) -> None:
             assert not x.attempts, "it has not begun"
             assert not x.deadline, "its time has not begun"
     assert held == state.budgets.held, "what budgets hold is not what the gates say"
+
+
+def _check_breakpoints(state: State) -> None:
+    state.breakpoints.check_invariants()
+    anew = Breakpoints()
+    for x in state.executions.values():
+        for scope in scopes_of(x):
+            for segment, attempt in scope.attempts.items():
+                by = attempt.stop.by if attempt.stop is not None else ()
+                assert bool(by) == (attempt.stage == Stage.BREAKPOINT)
+                if by:
+                    anew.hold(x.tenant, by, x.id, (segment, scope.path))
+    kept = state.breakpoints
+    assert (anew.holding, anew.stopped) == (kept.holding, kept.stopped), (
+        "what breakpoints hold is not what the stages say"
+    )
 
 
 def _check_dead_letters(state: State) -> None:
@@ -215,9 +233,13 @@ def _check_execution(
                 assert loop.size <= sum(map(len, loop.results))
                 assert loop.begun_bytes == sum(map(bytes_begun, (loop.begun or {}).values()))
     assert (active, parked) == (execution.active, execution.parked)
-    dead = sum(bool(a.dead) for scope in scopes_of(execution) for a in scope.attempts.values())
-    assert not (execution.deadline and dead) or execution.ending, "its time stands still"
-    assert not execution.deadline_left or dead or execution.ending, "its time goes on"
+    stands = any(
+        a.stage in (Stage.DEAD, Stage.BREAKPOINT)
+        for scope in scopes_of(execution)
+        for a in scope.attempts.values()
+    )
+    assert not (execution.deadline and stands) or execution.ending, "its time stands still"
+    assert not execution.deadline_left or stands or execution.ending, "its time goes on"
     if execution.ending:
         assert parked == 0
         assert active > 0

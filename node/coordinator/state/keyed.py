@@ -10,7 +10,7 @@ rate limiter. Nothing is dropped before its time.
 from __future__ import annotations
 
 import heapq
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from typing import Final
 
 from msgspec import Struct
@@ -175,6 +175,15 @@ class Keyed:
         del slots[: max(in_no_window, beyond_any_count)]
         self._set_due(rate.ends, 1, key)
         return slot
+
+    def give_back(self, key: Key, since: float, window_s: float, now: float) -> None:
+        """A slot that was taken at `since` or later has not been used. The earliest that it can be is free again."""
+        rate = self.rates.get(key)
+        if rate is not None and since > now - window_s:  # else it may be forgotten, and another one would go
+            at = bisect_left(rate.slots, since)
+            if at < len(rate.slots) and rate.slots[at] <= now:
+                del rate.slots[at]
+                self.rates.changed[key] = None
 
     def is_crowded(self, key: Key, now: float, limits: KeyedLimits) -> bool:
         """Would `reserve` raise now, and not once some time has gone by?"""

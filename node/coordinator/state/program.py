@@ -319,6 +319,26 @@ class Program:
             return plan.needs[0] if plan.needs else "it gets no value of another step"
         return -1 if plan.scope else "it gets no value of another step"
 
+    def input_place(self, step: int) -> int | str:
+        """As `edit_place`, for any step that is held at a breakpoint: its runner puts the value in that place."""
+        if self.level == 1:
+            return "at language level 1 a step sees more than its input"
+        plan = self.segments[self.segment_of(step)]
+        if step != plan.steps[0]:
+            return plan.steps[plan.steps.index(step) - 1]
+        sources = {
+            self.segments[edge.source_segment].steps[-1]
+            for edge in self.plan.edges
+            if edge.target_segment == plan.index
+            and edge.kind == "flow"
+            and self.scope_of[edge.source_segment] == plan.scope
+        }
+        if len(sources) > 1:
+            return "several steps lead to it"
+        if sources:
+            return sources.pop()
+        return -1 if plan.scope else "it gets no value of another step"
+
     def cannot_resolve(self, segment: int, outputs: dict[int, bytes]) -> str | None:
         """Why no value may stand in for the outcome of a segment's last step; None if one may."""
         plan = self.segments[segment]

@@ -11,6 +11,7 @@ from node.coordinator.state.access import API_TOKENS, QUOTAS
 from node.coordinator.state.audit_chain import AUDIT_HEAD
 from node.coordinator.state.audit_segments import SEGMENTS
 from node.coordinator.state.breakers import BREAKERS
+from node.coordinator.state.breakpoints import BREAKPOINTS
 from node.coordinator.state.budgets import BUDGETS
 from node.coordinator.state.commands import Batch, Command, Part
 from node.coordinator.state.data_classes import CLASSES, KEPT_MARKS
@@ -72,6 +73,7 @@ CORE: Final[Tables] = (
     COUNTS,
     PACKAGES,
     BUDGETS,
+    BREAKPOINTS,
 )
 
 

@@ -22,6 +22,7 @@ from node.coordinator.state.asked import Asked
 from node.coordinator.state.audit_chain import AuditChain
 from node.coordinator.state.audit_segments import Segments
 from node.coordinator.state.breakers import Breakers
+from node.coordinator.state.breakpoints import Breakpoints, Stopped
 from node.coordinator.state.budgets import Budgets, Line
 from node.coordinator.state.data_classes import DataClasses
 from node.coordinator.state.deadletters import DeadLetters, Failure
@@ -80,10 +81,13 @@ class Stage(IntEnum):
     SLOT = 20  # ready, and waits for a slot of its `concurrency` (slots.py)
     RATE = 21  # ready, and waits for its moment by its `rate`: `due`
     BREAKER = 22  # ready, and held by the open breaker of its destination: `Attempt.name` is that one's id
+    BREAKPOINT = 23  # before a step of its task: see `Attempt.stop`. From feature level 17 on
     DEAD = 10  # failed for good, and waits as a dead letter; `Attempt.dead` is its number
 
 
-_NOTED: Final = frozenset({Stage.SIGNAL, Stage.CHILD, Stage.HELD, Stage.SLOT, Stage.RATE, Stage.BREAKER})
+_NOTED: Final = frozenset(
+    {Stage.SIGNAL, Stage.CHILD, Stage.HELD, Stage.SLOT, Stage.RATE, Stage.BREAKER, Stage.BREAKPOINT}
+)
 WAITS_MAX: Final = 16
 """Of one attempt. It decides inside `apply`: another number is another rule."""
 
@@ -200,6 +204,7 @@ class Attempt(Struct, array_like=True):
     memory: int = (
         0  # that it gets after `out_of_memory`; 0: what its policy asks for. From feature level 14 on
     )
+    stop: Stopped | None = None  # from feature level 17 on
 
     def take_used(self) -> bytes | None:
         """For an entry of the journal that tells of its end."""
@@ -311,7 +316,7 @@ class Execution(_Run, array_like=True, kw_only=True):
     payloads: dict[bytes, None] | None = None  # those that a value of it has named, by hash
     paused: Paused | None = None
     operations: list[str] | None = None  # keys of the last operations on it: a repetition changes nothing
-    deadline_left: float = 0.0  # of its time limit, which stands still while a step waits as a dead letter
+    deadline_left: float = 0.0  # of its time limit, which stands still while a step waits for a person
     chosen: list[int] | None = None  # at the root: see run/resolving.py
     origin: str | None = None  # the execution that it was forked from
     keys: list[str] | None = None  # what the key expressions of its policies gave at the start
@@ -390,6 +395,7 @@ class State:
         "audit",
         "audit_segments",
         "breakers",
+        "breakpoints",
         "budgets",
         "changed",
         "classes",
@@ -462,6 +468,7 @@ class State:
         self.packages = KeptPackages()
         self.deadletters = DeadLetters()
         self.breakers = Breakers()
+        self.breakpoints = Breakpoints()
         self.vault = Vault()
         self.key_rows = KeyRows()
         self.holds = Holds(self.key_rows)
@@ -531,6 +538,10 @@ class State:
             for segment, attempt in scope.attempts.items():
                 if attempt.stage == Stage.BREAKER and attempt.name is not None:
                     self.breakers.park(attempt.name, (execution.number, segment, scope.path, execution.id))
+                if attempt.stop is not None and attempt.stop.by:
+                    self.breakpoints.hold(
+                        execution.tenant, attempt.stop.by, execution.id, (segment, scope.path)
+                    )
                 if program.writes[segment] and attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
                     counts = self.granted if attempt.stage == Stage.ACTIVE else self.queued
                     queue = program.queues[segment]
@@ -631,7 +642,7 @@ LEVEL: Final = Single("level", "level INTEGER", int, home="cluster", at="level")
 HOLDS_SLOT: Final = frozenset(
     {Stage.QUEUED, Stage.ACTIVE, Stage.TIMER, Stage.SIGNAL, Stage.LOOP, Stage.CHILD, Stage.RATE}
 )
-"""Stages in which a step is under way: BACKOFF, a dead letter and a pause give its slot to others."""
+"""Stages in which a step is under way: BACKOFF, a dead letter, a breakpoint and a pause give its slot to others."""
 
 
 def index_slots(slots: Slots, execution: Execution, program: Program, spots: Iterable[Spot]) -> set[SlotKey]:
@@ -775,6 +786,7 @@ def held_bytes(execution: Execution) -> int:
         for attempt in scope.attempts.values():
             held += len(attempt.resume or b"") + len(attempt.edited or b"") + len(attempt.approvers or b"")
             held += sum([len(each.value) for each in attempt.decided or ()])
+            held += sum(map(len, attempt.stop.values())) if attempt.stop is not None else 0
             held += attempt.asked.size if attempt.asked is not None else 0
             if attempt.loop is not None:
                 held += sum(map(len, attempt.loop.items)) + sum(map(len, attempt.loop.results))

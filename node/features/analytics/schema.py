@@ -145,7 +145,7 @@ class WaitRow(Struct, gc=False):
     waited_for: Annotated[
         Text,
         "Limits: `slot`, `rate`, `breaker`, and `gate`, before the first step. Outside: `timer`, `signal`, `child`, "
-        "`pause`. Trying again: `backoff`, `dead_letter`, and `retry`, of an execution that had failed.",
+        "`pause`, `breakpoint`. Trying again: `backoff`, `dead_letter`, and `retry`, of an execution that had failed.",
     ]
     name: Annotated[TextOrNull, "Of the signal; the id of the child."]
     began_at: Annotated[Time, "When it began."]

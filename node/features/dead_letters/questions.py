@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from node.caller import not_looking
 from node.cluster.questions import Ask, Change, Question
 from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.given_values import check_given_value
 from node.coordinator.run import commands as c
 from node.coordinator.state.deadletters import DeadLetter, letter_id, number_of
 from node.coordinator.state.journal import Kind
@@ -38,10 +39,6 @@ from node.features.dead_letters.views import (
 )
 from node.tenants import may_see
 from node.values.fields import BigValue
-from node.values.references import ReferenceInvalid
-from node.values.sealed import blanked
-from workflow import codec
-from workflow.level2.control import caught_error
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
@@ -320,13 +317,4 @@ async def _matching(
 def _check_value(action: Action, value: bytes, bytes_max: int) -> None:
     if action == "purge":
         raise RequestInvalid("a purge takes no value", status=400)
-    if len(value) > bytes_max:
-        raise RequestInvalid(f"the value has {len(value)} bytes (limit value_bytes_max)", status=400)
-    try:
-        decoded = codec.decode(blanked(value))
-    except (codec.CodecError, ReferenceInvalid) as error:
-        raise RequestInvalid(f"the value cannot be read: {error}", status=400) from None
-    if caught_error(decoded) is not None:
-        raise RequestInvalid(
-            "an object of `error` and `failed_step` alone stands for a failure, not for a value"
-        )
+    check_given_value(value, bytes_max)

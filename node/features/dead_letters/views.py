@@ -163,6 +163,7 @@ def view_of(state: State, letter: DeadLetter, *, in_list: bool = False) -> Lette
     program = state.definitions[x.plan].program
     scope = scope_at(x, program, letter.segment, letter.path)
     assert scope is not None, "letters and waiting steps are one to one"
+    attempt = scope.attempts[letter.segment]
     values, item = seen(state, letter)
     place = program.edit_place(letter.segment)
     error = letter.error
@@ -190,7 +191,7 @@ def view_of(state: State, letter: DeadLetter, *, in_list: bool = False) -> Lette
             [program.plan.step_ids[step] for step in sorted(values)],
             item is not None,
             sum(map(len, values.values())) + len(item or b""),
-            scope.attempts[letter.segment].edited is not None,
+            attempt.edited is not None or bool(attempt.stop and attempt.stop.inputs),
         ),
         no_edit=place if isinstance(place, str) else "",
         no_value=program.cannot_resolve(letter.segment, scope.outputs) or "",

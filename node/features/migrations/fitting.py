@@ -49,6 +49,8 @@ class Fit:
         """Old segment of the root -> new one, of those whose attempts go along. Others had not begun."""
         self.anew: list[Attempt] = []
         """Of the root: they wait no longer for what the old step asked for."""
+        self.stops_anew: list[Attempt] = []
+        """Of the root: their task is another, so what was done to it at breakpoints counts no more."""
         self.redriven: list[tuple[Scope, Attempt]] = []
         self.changed: set[int] = set()
         """Those of `places` whose step is another."""
@@ -115,6 +117,8 @@ class Fit:
             return True
         if attempt.stage in _WAITS or attempt.stage in (Stage.LOOP, Stage.DEAD) or attempt.resume is not None:
             return True
+        if attempt.stop is not None and attempt.stop.results:
+            return True
         was_tried = bool(attempt.failures or attempt.generation or attempt.is_unsure or attempt.items_before)
         return was_tried or (runs is not None and runs((x.id, segment, (), attempt.number)))
 
@@ -135,10 +139,25 @@ class Fit:
                     raise DoesNotFit("loop_changed", id)
             elif not (is_same or is_changed) and any(body == plan.body for body, _ in self._x.scopes or ()):
                 raise DoesNotFit("loop_changed", id)
+        if (
+            attempt is not None
+            and attempt.stop is not None
+            and (is_changed or not self._is_same_task(segment))
+        ):
+            if attempt.stop.results:
+                raise DoesNotFit("wait_ended", next(iter(attempt.stop.results)))
+            self.stops_anew.append(attempt)
         if is_changed:
             self.changed.add(segment)
             if attempt is not None and attempt.stage not in (Stage.ACTIVE, Stage.DEAD):
                 self._begin_anew(attempt, id)
+
+    def _is_same_task(self, segment: int) -> bool:
+        old, new = self._old, self._new
+        ids = [old.ids[step] for step in old.program.segments[segment].steps]
+        if ids != [new.ids[step] for step in new.program.segments[self.places[segment]].steps]:
+            return False
+        return all(id not in self._versions.changed and id not in self._versions.bridge.rewired for id in ids)
 
     def _begin_anew(self, attempt: Attempt, id: str) -> None:
         if attempt.resume is not None:

@@ -36,6 +36,7 @@ from node.coordinator.state.state import (
     scopes_of,
     times_migrated,
 )
+from node.features.migrations.breakpoints import hold_again, lift_breakpoints
 from node.features.migrations.bridge import Versions
 from node.features.migrations.fitting import Fit
 from node.features.migrations.inputs import Given, with_defaults
@@ -71,6 +72,7 @@ def move(
     pending = sorted(skipped.difference([versions.new.ids[step] for step in fit.layout.skipped]))
     about = {"from_version": x.workflow_version, "to_version": version, "_pending": pending or None}
     x.journal.append(operation_entry(t.now, MIGRATED, **(told | about)))
+    held = lift_breakpoints(t, x, versions, fit)
     _end_waits(t, x, versions, fit)
     freed = t.state.slots.forget(x.id)
     t.slots_of.pop(x.id, None)
@@ -84,8 +86,12 @@ def move(
     t.fx.timers += _timers(x)
     _tell_others(t, x, versions)
     index_all_slots(t.state.slots, x, versions.new.program)
-    release(t, x)
+    if not held:
+        release(t, x)
     _go_on(t, x, versions, fit, skipped)
+    if held:  # before anything is handed out, and before another execution takes their room
+        hold_again(t, x, versions, held)
+        release(t, x)
     t.settle_slots()
     for key in sorted(freed):
         let_in(t, key)

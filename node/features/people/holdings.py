@@ -146,7 +146,8 @@ def _of_scope(scope: Scope, plan: ControlPlan) -> Iterator[Piece]:
 
 def _of_attempt(attempt: Attempt, plan: ControlPlan, path: tuple[int, ...]) -> Iterator[Piece]:
     step, loop = _step_of(plan, attempt.segment), attempt.loop
-    for value in (attempt.resume, attempt.heartbeat, attempt.edited, loop.carry if loop else None):
+    given = attempt.stop.values() if attempt.stop is not None else ()
+    for value in (attempt.resume, attempt.heartbeat, attempt.edited, *given, loop.carry if loop else None):
         if value:
             yield Piece("state", step, value, path)
     if attempt.asked is not None:

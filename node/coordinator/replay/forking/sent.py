@@ -6,12 +6,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from node.coordinator.engine import ExecutionEvent
 from node.coordinator.replay.forking.flows import Place
 from node.coordinator.replay.timeline import Timeline
 from node.coordinator.run.moves import Image, Spawned
 from node.coordinator.run.rounds import PROGRESS
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Execution, Stage, scopes_of
+from workflow.messages import BREAKPOINT
 
 _BEGUN: Final = frozenset(
     {"step_completed", "step_failed", "attempt_failed", "step_dead_lettered", "step_waiting"}
@@ -35,8 +37,13 @@ def begun_in(timeline: Timeline) -> dict[Place, int | None]:
     if timeline.record.status == "terminated":
         found |= dict.fromkeys(_cut_off(timeline))
     return found | {
-        (each.step, each.path): each.seq for each in timeline.events if each.step and each.type in _BEGUN
+        (each.step, each.path): each.seq for each in timeline.events if each.step and _has_begun(each)
     }
+
+
+def _has_begun(event: ExecutionEvent) -> bool:
+    """A step that waits at a breakpoint has not."""
+    return event.type in _BEGUN and not str(event.detail.get("waits_for")).startswith(BREAKPOINT)
 
 
 def untold_in(timeline: Timeline) -> set[str]:

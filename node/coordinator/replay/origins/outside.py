@@ -20,6 +20,7 @@ from workflow.level2.http import method_of
 from workflow.level2.noting import NotingScope
 from workflow.level2.scope import ExpressionError
 from workflow.level2.traces import Trace
+from workflow.messages import BREAKPOINT
 from workflow.steps import uris
 
 _SENDERS_MAX: Final = 10
@@ -84,8 +85,9 @@ def _wait_of(timeline: Timeline, turn: int) -> tuple[int, str | None]:
     ended = _place_of(timeline.turns[turn])
     for at in range(turn - 1, -1, -1):
         ran = timeline.turns[at].ran
-        if ran is not None and ran.result.wait is not None and _place_of(timeline.turns[at]) == ended:
-            return at, ran.result.wait.name
+        wait = None if ran is None else ran.result.wait
+        if wait is not None and wait.kind != BREAKPOINT and _place_of(timeline.turns[at]) == ended:
+            return at, wait.name
     return 0, None
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from node.coordinator.run.commands.breakers import ForceBreaker, MoveBreaker, ParkAttempts, ReleaseAttempts
+from node.coordinator.run.commands.breakpoints import Continue, NoteProblem
 from node.coordinator.run.commands.executions import (
     Cancel,
     Completed,
@@ -98,6 +99,7 @@ __all__ = [
     "Command",
     "Completed",
     "Configure",
+    "Continue",
     "CountDropped",
     "CountNodeTime",
     "CountRefused",
@@ -125,6 +127,7 @@ __all__ = [
     "MemberDown",
     "MemberUp",
     "MoveBreaker",
+    "NoteProblem",
     "NoteUploads",
     "ParkAttempts",
     "Part",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from node.coordinator.run.accounting import account
+from node.coordinator.run.breakpoints import BREAKPOINT_TIMER, expire_breakpoint
 from node.coordinator.run.counting import decided_bytes, does_not_count, is_spare, needs_more
 from node.coordinator.run.decisions import may_come, place_of, waiting_for
 from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
@@ -230,6 +231,9 @@ class TimerFired(_OfAttempt, frozen=True, tag=5):
     """The `due` of an attempt, or of its question, has come; segment -1: the execution's own deadline."""
 
     def apply(self, t: Transition) -> Answer:
+        if self.segment == BREAKPOINT_TIMER:
+            expire_breakpoint(t, self.id)
+            return None
         if self.segment == LATE_TIMER:
             x = t.state.executions.get(self.id)
             if x is not None and x.starter is not None and x.late_at:

@@ -23,6 +23,7 @@ from node.coordinator.state.state import (
     PHASE_MASK,
     Execution,
     Phase,
+    Stage,
     decode_execution,
     scope_at,
     times_migrated,
@@ -188,8 +189,15 @@ class SkipStep(Command, frozen=True, tag=35):
         assert scope is not None, "it can be skipped"
         t.touch(x, self)
         remember(x, self.key)
+        attempt = scope.attempts[segment]
+        is_alone = len(program.segments[segment].steps) == 1
+        if attempt.stage == Stage.BREAKPOINT and (
+            not is_alone or program.cannot_resolve(segment, scope.outputs)
+        ):
+            t.go_on(x, program, scope, attempt, asked(self), result=self.value)  # a runner does the rest
+            return x
         _record_skip(t, x, program, segment, self.path, self)
-        t.give(x, program, scope, scope.attempts[segment], self.value)
+        t.give(x, program, scope, attempt, self.value)
         return x
 
     def told(self) -> Told:

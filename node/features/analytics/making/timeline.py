@@ -208,7 +208,7 @@ class Timeline:
         elif kind == Kind.WAITING:
             _end_wait(span, entry.at)
             what, _, name = (entry.text or "").partition(" ")
-            is_named = what in ("signal", "child")
+            is_named = what in ("signal", "child", "breakpoint")
             span.wait(
                 Wait(
                     what if is_named or what == "rate" else "timer", entry.at, 0.0, name if is_named else None

@@ -1,0 +1,71 @@
+"""Breakpoints at the leader: they go along with the tasks that have their steps, and runners tell of their problems."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.coordinator.leader.tasks import results_for
+from node.coordinator.run import commands as c
+from node.coordinator.run.breakpoints import steps_ahead
+from node.coordinator.run.marking import why_closed
+from node.coordinator.state.effects import Ready
+from node.coordinator.state.state import Execution, State
+from workflow.messages import SegmentResult, Stop, Stops, Task
+
+_PROBLEM_CHARS_MAX: Final = 500
+
+
+def with_breakpoints(task: Task, ready: Ready, state: State, now: float) -> Task:
+    """With those that could hold it, and with what their conditions read and its steps do not."""
+    x, program, rows = ready.execution, ready.program, state.breakpoints
+    found = rows.of_workflow(x.tenant, x.workflow_id)
+    if not found:
+        return task
+    ids = program.plan.step_ids
+    ahead = {ids[step]: step for step in steps_ahead(program, ready.attempt)}
+    found = [(id, row) for id, row in found if row.step in ahead and rows.has_room((x.tenant, id), x.id, now)]
+    if not found:
+        return task
+    is_barred = _may_be_barred(state, x)
+    before = [Stop(id, ahead[row.step], row.when, () if is_barred else row.classes) for id, row in found]
+    named = {ids.index(id) for _, row in found for id in row.results if id in ids}
+    lent = results_for(ready, sorted(named - program.step_sets[task.segment] - task.inputs.keys()))
+    lends_state = task.state is None and x.shared is not None and any(row.reads_state for _, row in found)
+    stops = replace(task.stops or Stops(), before=tuple(before), lent=tuple(lent), is_state_lent=lends_state)
+    return replace(
+        task, inputs=task.inputs | lent, state=x.shared if lends_state else task.state, stops=stops
+    )
+
+
+def _may_be_barred(state: State, x: Execution) -> bool:
+    """What is kept only for a hold opens for no condition."""
+    if not x.key_rows:
+        return False
+    is_held = bool(state.holds) and (state.holds.of_execution(x) or any(map(state.holds.reach, x.key_rows)))
+    return bool(is_held or why_closed(state, x.key_rows))
+
+
+class Problems:
+    """Each breakpoint gets one entry in the log, however many tasks tell of its condition."""
+
+    def __init__(self) -> None:
+        self._told: set[tuple[str, str, float]] = set()  # on their way: tenant, id, and when it was made
+
+    def clear(self) -> None:
+        """Another office: what was on its way may be lost."""
+        self._told.clear()
+
+    def of(self, state: State, execution_id: str, result: SegmentResult) -> Iterator[c.NoteProblem]:
+        """What is to be proposed."""
+        x = state.executions.get(execution_id)
+        if x is None:
+            return
+        texts = dict(result.problems)
+        for id, row in state.breakpoints.of_workflow(x.tenant, x.workflow_id):
+            mark = x.tenant, id, row.created_at
+            if id in texts and row.when and not row.problem and mark not in self._told:
+                self._told = {each for each in self._told if each[:2] in state.breakpoints} | {mark}
+                yield c.NoteProblem(x.tenant, id, f"in execution {x.id}: {texts[id]}"[:_PROBLEM_CHARS_MAX])

@@ -1,0 +1,188 @@
+"""Steps that are held at breakpoints, and how they go on. From feature level 17 on.
+
+A runner reports that conditions hold before a step; whether one of these breakpoints has room is decided here. The task
+then runs again from its beginning, and is not held at that step or before it a second time, whatever try it is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec.structs import replace
+
+from node.coordinator.run.limits import give_back_rate
+from node.coordinator.run.moves import About, LetGo
+from node.coordinator.state.breakpoints import Key, Stopped
+from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.state.journal import Entry, Kind, operation_entry
+from node.coordinator.state.program import Program
+from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of
+from workflow.messages import BREAKPOINT, Wait
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+BREAKPOINT_TIMER: Final = -5
+"""Segment of the timer at which a breakpoint ends; its `id` is that of the breakpoint, "/" and the tenant."""
+CONTINUED: Final = "step_continued"
+
+
+def timer_of(key: Key, expires_at: float) -> TimerSet:
+    """At which a breakpoint ends."""
+    return TimerSet(TimerKey(f"{key[1]}/{key[0]}", BREAKPOINT_TIMER, (), 0), expires_at)
+
+
+def held_in(x: Execution) -> Iterator[tuple[Scope, Attempt, Stopped]]:
+    """The attempts of an execution that are held."""
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            if attempt.stop is not None and attempt.stop.by:
+                yield scope, attempt, attempt.stop
+
+
+def steps_ahead(program: Program, attempt: Attempt) -> tuple[int, ...]:
+    """Those of its task before which it may yet be held. One whose own wait is over has begun."""
+    steps = program.segments[attempt.segment].steps
+    first = int(attempt.resume is not None)
+    if attempt.stop is not None:
+        ids = [program.plan.step_ids[step] for step in steps]
+        if attempt.stop.step in ids:
+            first = max(first, ids.index(attempt.stop.step) + 1)
+    return steps[first:]
+
+
+def stop_at(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait
+) -> None:
+    """Its runner has stopped before a step. The attempt is held there, or goes past it."""
+    attempt.number += 1
+    step = program.plan.step_ids[wait.step]
+    found = t.outside(About.BREAKPOINT, _with_room, x, scope, attempt, step, wait.name or "")
+    attempt.stop = replace(attempt.stop or Stopped(step), step=step)
+    if found is not None:
+        park_at(t, x, program, scope, attempt, step, tuple(found[0]), found[1])
+    elif x.paused is not None or x.is_migrating:
+        t.make_ready(x, program, scope, attempt)
+    else:  # with the slot and the moment of its rate that it has
+        attempt.since = t.now
+        t.may_run(x, program, scope, attempt)
+
+
+def _with_room(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, step: str, named: str
+) -> tuple[list[str], float] | None:
+    rows, ids = t.state.breakpoints, named.split(" ")
+    found = {
+        id: row.expires_at
+        for id, row in rows.of_workflow(x.tenant, x.workflow_id)
+        if id in ids and row.step == step and rows.has_room((x.tenant, id), x.id, t.now)
+    }
+    if not found:
+        return None
+    give_back_rate(t, x, attempt)
+    return list(found), max(found.values())
+
+
+def park_at(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    step: str,
+    by: tuple[str, ...],
+    until: float,
+) -> None:
+    """It waits before this step for as long as one of these breakpoints is there: `until`, as things are."""
+    attempt.stop = replace(attempt.stop or Stopped(step), step=step, by=by)
+    t.state.breakpoints.hold(x.tenant, by, x.id, (attempt.segment, scope.path))
+    t.park(x, scope, attempt, Stage.BREAKPOINT)
+    t.stop_time(x)
+    text, steps = f"{BREAKPOINT} {by[0]}", ((program.plan.step_ids.index(step), step),)
+    waits = Entry(Kind.WAITING, t.now, attempt.segment, scope.path, text=text, number=until, steps=steps)
+    t.note(x, program, scope, waits)
+
+
+def leave_breakpoints(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
+    """A held attempt is so no longer, whatever becomes of it."""
+    assert attempt.stop is not None, "it is held"
+    t.state.breakpoints.let_go(x.tenant, attempt.stop.by, x.id, (attempt.segment, scope.path))
+    attempt.stop = replace(attempt.stop, by=())
+    t.let_time_run(x)
+
+
+def go_on(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    about: dict[str, Any],
+    *,
+    input: bytes | None = None,
+    result: bytes | None = None,
+) -> None:
+    """The held step runs: with another `input` and under a new generation of its key, as an edited dead letter does; or
+    `result` stands for it. That these are sound was checked. `about`: for the history."""
+    assert attempt.stop is not None, "it is held"
+    id = attempt.stop.by[0]
+    t.unpark(x, scope, attempt, fired=False)
+    step = attempt.stop.step
+    if input is not None:
+        attempt.generation += 1
+        attempt.is_unsure = False
+        attempt.heartbeat = None
+        if isinstance(program.edit_place(attempt.segment), int):
+            t.drop_edit(x, attempt)
+            attempt.edited = input
+        else:
+            attempt.stop = replace(attempt.stop, inputs=attempt.stop.inputs | {step: input})
+    if result is not None:
+        attempt.stop = replace(attempt.stop, results=attempt.stop.results | {step: result})
+    for value in filter(None, (input, result)):
+        t.hold(x, len(value))
+        t.refer(x, value)
+    given = {"edited": input is not None or None, "skipped": result is not None or None}
+    entry = operation_entry(t.now, CONTINUED, path=scope.path, step=step, breakpoint=id, **given, **about)
+    t.note(x, program, scope, entry)
+    t.make_ready(x, program, scope, attempt)
+
+
+def end_breakpoint(t: Transition, key: Key, ended: str, by: str = "") -> None:
+    """It goes, and what it alone holds goes on. `ended`: expired or removed."""
+    rows = t.state.breakpoints
+    t.fx.timers_cleared.append(timer_of(key, rows[key].expires_at))
+    del rows[key]
+    held = rows.holding.get(key, {})
+    for x in sorted([t.state.executions[id] for id in held], key=lambda x: x.number):
+        program = t.state.definitions[x.plan].program
+        for segment, path in sorted(held[x.id]):
+            scope = scope_at(x, program, segment, path)
+            assert scope is not None, "the index has what is held"
+            move = LetGo(t.now, None, segment, path, key[1], ended, by)
+            let_go(t, x, program, scope, scope.attempts[segment], move)
+
+
+def let_go(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, move: LetGo
+) -> None:
+    """One of the breakpoints that hold it has ended."""
+    assert attempt.stop is not None, "it is held"
+    t.touch(x, move)
+    others = tuple([id for id in attempt.stop.by if id != move.breakpoint])
+    if not others:
+        go_on(t, x, program, scope, attempt, {"ended": move.ended, "by": move.by})
+        return
+    spot = attempt.segment, scope.path
+    t.state.breakpoints.let_go(x.tenant, attempt.stop.by, x.id, spot)
+    t.state.breakpoints.hold(x.tenant, others, x.id, spot)
+    attempt.stop = replace(attempt.stop, by=others)
+
+
+def expire_breakpoint(t: Transition, timer: str) -> None:
+    """Its timer has rung; it may have been extended or removed since."""
+    id, _, tenant = timer.partition("/")
+    row = t.state.breakpoints.get((tenant, id))
+    if row is not None and row.expires_at <= t.now:
+        end_breakpoint(t, (tenant, id), "expired")
