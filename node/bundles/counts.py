@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from node.bundles import file_limits as limits
 from node.coordinator.replay.source import AnyMove
@@ -13,6 +14,8 @@ from node.coordinator.state.state import Execution
 from workflow.messages import ControlPlan, Spawn
 from workflow.payload import edges_max, steps_max
 
+_INDEX_BYTES: Final = 8  # of a round, in the path of an event
+
 
 class Counts:
     """Of the executions of one bundle. `level`: the highest feature level that one of them ran under."""
@@ -20,6 +23,7 @@ class Counts:
     def __init__(self) -> None:
         self.level = 0
         self._events = 0
+        self._event_bytes = 0
         self._rounds = 0
 
     def problem_with(self, record: Execution, plan: ControlPlan, moves: Sequence[AnyMove]) -> str | None:
@@ -30,15 +34,8 @@ class Counts:
             or len(plan.edges) > edges_max * 2
         ):
             return f"its plan has more than {steps_max} steps, or too many edges"
-        sizes = [len(segment.steps) for segment in plan.segments]
-        if sum(sizes) > len(plan.step_ids):
-            return "its plan has more steps in its tasks than the workflow has"
-        for entry in record.journal:
-            if entry.steps is None and entry.segment >= len(sizes):
-                return f"its events name the task {entry.segment}, which its plan lacks"
-            self._events += len(entry.steps or ()) or (sizes[entry.segment] if entry.segment >= 0 else 1)
-        if self._events > limits.events_max:
-            return f"its history names steps more than {limits.events_max} times (events_max)"
+        if problem := self._problem_with_events(record, plan):
+            return problem
         told = [record.told, *(move.count for move in moves if isinstance(move, m.AsTold))]
         if min(told) < 0 or sum(told) > len(record.journal):
             return "its recording counts reports that its events lack"
@@ -48,6 +45,26 @@ class Counts:
             if isinstance(move, m.Begun | m.Image | m.RulesChanged):
                 self.level = max(self.level, move.rules.level)
         return self._problem_with_loops(plan, moves)
+
+    def _problem_with_events(self, record: Execution, plan: ControlPlan) -> str | None:
+        """An entry names a task, and makes an event for each of its steps."""
+        ids, steps = plan.step_ids, [at for segment in plan.segments for at in segment.steps]
+        if len(steps) > len(ids) or not all(0 <= at < len(ids) for at in steps):
+            return "the tasks of its plan have steps that the workflow lacks"
+        sizes = [(len(each.steps), sum([len(ids[at]) for at in each.steps])) for each in plan.segments]
+        for entry in record.journal:
+            count, size = len(entry.steps or ()) or 1, 0
+            if entry.steps is None and entry.segment >= 0:
+                if entry.segment >= len(sizes):
+                    return f"its events name the task {entry.segment}, which its plan lacks"
+                count, size = sizes[entry.segment]
+            self._events += count
+            self._event_bytes += size + count * len(entry.path) * _INDEX_BYTES
+        if self._events > limits.events_max:
+            return f"its history names steps more than {limits.events_max} times (events_max)"
+        if self._event_bytes > limits.unpacked_bytes_max:
+            return f"its history would have more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)"
+        return None
 
     def _problem_with_loops(self, plan: ControlPlan, moves: Sequence[AnyMove]) -> str | None:
         spawns = list(_spawns(moves))

@@ -13,7 +13,7 @@ files_max: Final = 40_000
 items_max: Final = 10_000_000
 """Brackets, names and elements in its JSON: each takes up to 70 bytes of memory."""
 events_max: Final = 1_000_000
-"""Of all its histories, which its entries expand to."""
+"""Steps that the entries of its journals are about: each makes one event or two."""
 rounds_max: Final = 2_000_000
 """That its loops ask for, together."""
 open_tasks_max: Final = 2_000_000

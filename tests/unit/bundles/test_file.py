@@ -1,0 +1,227 @@
+"""A bundle as a file: it loses nothing, people can read it, and it opens after they have had it in their hands."""
+
+from __future__ import annotations
+
+import io
+import json
+import math
+import os
+import random
+import zipfile
+from datetime import datetime, timedelta, timezone
+
+import msgpack
+import pytest
+from msgspec.structs import replace
+
+from node.bundles import notation, reading, texts
+from node.bundles.file import packed, unpacked, with_logs
+from node.bundles.reading import ReadingOfBundle
+from node.coordinator.replay.evaluating import Evaluate
+from node.coordinator.replay.moment import ShowMoment
+from node.coordinator.state.state import decode_execution, encode_execution
+from node.errors import Conflict, NotFound
+from tests import bundles_rig
+from tests.features.migrations.test_every_moment import agreeing, drawn, valid
+from tests.marked import flow, step
+from tests.unit.bundles.files import bundle_of, changed, eventful, order, unzipped, zip_of
+from tests.unit.coordinator.test_recording import wander
+from tests.unit.moments.scene import Answers, Scene, plain
+from workflow import codec
+from workflow.packages.pins import pins_in
+from workflow.values import Bytes, Int64, JsonNumber, MapSlice, NilSlice, SliceMap, StringPtr, StringSlice
+
+IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+WRITTEN = [
+    (None, None),
+    ({"b": 1.0, "a": [2, "ü", True]}, {"b": 1.0, "a": [2, "ü", True]}),
+    ([-0.0, 1e308, 2**64 - 1, "$5"], [-0.0, 1e308, 2**64 - 1, "$5"]),
+    ([math.nan, -math.inf], [{"$number": "nan"}, {"$number": "-inf"}]),
+    (-(10**30), {"$whole": "-1" + "0" * 30}),
+    (
+        Bytes(b"a,b\n", "text/csv", "a.csv"),
+        {"$bytes": {"type": "text/csv", "name": "a.csv", "text": "a,b\n"}},
+    ),
+    (Bytes(b"\xff"), {"$bytes": {"base64": "/w=="}}),
+    (datetime(2026, 1, 2, tzinfo=timezone(timedelta(hours=1))), {"$time": "2026-01-02T00:00:00+01:00"}),
+    ([Int64(3), JsonNumber("1.10")], [{"$int64": 3}, {"$json_number": "1.10"}]),
+    ([NilSlice(), StringPtr(None)], [{"$nil_slice": []}, {"$string_ptr": None}]),
+    (MapSlice([{"a": StringSlice(["b"])}]), {"$map_slice": [{"a": {"$string_slice": ["b"]}}]}),
+    (SliceMap({"$key": [1.0]}), {"$slice_map": {"$object": {"$key": [1.0]}}}),
+    ({"$left_out": None}, {"$object": {"$left_out": None}}),
+    ({"$object": {"$time": 1}}, {"$object": {"$object": {"$object": {"$time": 1}}}}),
+    ({"$a": 1, "$b": 2}, {"$a": 1, "$b": 2}),
+    ([codec.encode("inside")], [{"$encoded": "inside"}]),
+]
+
+
+@pytest.fixture(scope="module")
+def bundle():
+    made = eventful()
+    return replace(made, language=unpacked(packed(made)).language)  # a tuple of it is a list afterwards
+
+
+@pytest.mark.parametrize(("value", "written"), WRITTEN, ids=str)
+def test_each_kind_of_value_stands_as_json_and_comes_back_byte_for_byte(value, written):
+    encoded = codec.encode(value)
+    text = json.dumps(notation.written(encoded), allow_nan=False)
+    assert text == json.dumps(written)
+    assert notation.read(json.loads(text)) == encoded
+
+
+@pytest.mark.parametrize("around", [lambda inner: [inner], lambda inner: {"$a": inner}])
+def test_the_deepest_value_that_a_step_may_give_is_packed_and_opened(bundle, around):
+    value = math.nan
+    for _ in range(codec.depth_max):
+        value = around(value)
+    deep = with_inputs(bundle, codec.encode(value))
+    assert unpacked(packed(deep)) == deep
+
+
+def with_inputs(bundle, encoded):
+    source = bundle.sources[bundle.id]
+    record = encode_execution(replace(decode_execution(source.record), context=encoded))
+    return replace(bundle, sources=bundle.sources | {bundle.id: replace(source, record=record)})
+
+
+def test_what_cannot_be_read_by_a_person_is_not_packed(bundle):
+    with pytest.raises(Conflict, match="cannot be put into a bundle"):
+        packed(with_inputs(bundle, msgpack.packb({"iban": msgpack.ExtType(99, b"hidden")})))
+
+
+def test_all_that_a_bundle_has_comes_back(bundle):
+    logs = {bundle.id: [{"step": "stamp", "message": "hello"}]}
+    whole = replace(bundle, values=("node.price",), masked=("[payment]",), left_out={"c": "gone"}, logs=logs)
+    assert len(whole.sources) == 2
+    assert unpacked(packed(whole)) == whole
+    assert unpacked(with_logs(packed(bundle), logs)) == replace(bundle, logs=logs)
+
+
+def test_whoever_unzips_it_reads_its_values_by_the_ids_of_their_steps(bundle):
+    data = packed(bundle)
+    files = {name: json.loads(content) for name, content in unzipped(data).items()}
+    assert list(files) == [
+        *("versions.json", "definition.json", "recording.json", "events.json"),
+        *("definitions/1.json", "children/1/recording.json", "children/1/events.json"),
+    ]
+    record, moves = files["recording.json"]["record"], files["recording.json"]["moves"]
+    assert record["context"] == {"items": [4, 2.5], "$note": "grüß"}
+    assert record["outputs"]["3 stamp"]["file"] == {"$bytes": {"text": "text"}}
+    commands = [move["command"] for move in moves if move["is"] == "Commanded"]
+    assert {"2 price": 8} in [each["result"]["outputs"] for each in commands if "result" in each]
+    assert [each["edited"] for each in commands if each["is"] == "RedriveLetters"] == ["edited"]
+    assert ("dead", "charge") in [(each["kind"], each.get("about")) for each in files["events.json"]]
+    assert files["definition.json"]["nodes"][0]["id"] == "basket"
+    assert {each.external_attr >> 16 for each in zipfile.ZipFile(io.BytesIO(data)).infolist()} == {0o100600}
+
+
+@pytest.mark.parametrize("seed", range(300 if IS_SOAK else 3))
+def test_whatever_happens_to_executions_their_sources_come_back_byte_for_byte(seed):
+    witness = wander(seed).witness
+    bundle = bundle_of(witness, next(iter(witness.latest.values()))[0].id)
+    assert unpacked(packed(bundle)) == bundle
+
+
+@pytest.mark.parametrize("seed", range(150 if IS_SOAK else 3))
+async def test_so_do_those_that_have_migrated_and_their_forks(seed):
+    rng, http = random.Random(seed), Answers(refuses=[400])
+    old = valid(drawn, rng, http)
+    scene = Scene(old, valid(agreeing, rng, http, old), http=http, seed=seed)
+    scene.start()
+    for _ in range(rng.randrange(12)):
+        await scene.step()
+    if not scene.x().status:
+        await scene.migrate()
+    await scene.run()
+    if seed % 2:
+        scene.fork(rng.randint(3, len(scene.events())))
+    bundle = bundle_of(scene.witness)
+    assert unpacked(packed(bundle)) == bundle
+
+
+def test_a_long_recording_has_a_line_for_each_move():
+    loop = flow(
+        step("all", "expression", expression="range(0, 300)"),
+        step("each", "for_each"),
+        step("twice", "expression", expression="item * 2"),
+        edges="all>each each.item>twice",
+    )
+    long = bundles_rig.bundle_of(loop)
+    assert 300 < unzipped(packed(long))["recording.json"].count(b"\n") < 320
+    assert unpacked(packed(long)).sources == long.sources
+
+
+def in_finder(files):
+    ours = {f"incident 2/{name}": content for name, content in files.items()}
+    beside = {f"__MACOSX/incident 2/._{name}": b"\0\5\26\7" for name in files}
+    return {"incident 2/": b"", "incident 2/.DS_Store": b"\0", **ours, **beside}
+
+
+def each_text(change):
+    return lambda files: {name: change(content.decode()) for name, content in files.items()}
+
+
+HANDLED = {
+    "by Finder": in_finder,
+    "by PowerShell": lambda files: {"in\\" + name.replace("/", "\\"): each for name, each in files.items()},
+    "by Explorer": lambda files: {"desktop.ini": b"", "children/Thumbs.db": b"", **files},
+    "by tar": lambda files: {"./": b""} | {f"./{name}": files[name] for name in sorted(files)},
+    "by Notepad": each_text(lambda text: text.replace("\n", "\r\n").encode("utf-8-sig")),
+    "as UTF-16": each_text(lambda text: text.encode("utf-16")),
+    "by a formatter": each_text(lambda text: json.dumps(json.loads(text), indent="\t", ensure_ascii=True)),
+}
+
+
+@pytest.mark.parametrize("how", HANDLED)
+def test_one_that_was_unzipped_saved_and_zipped_again_is_the_same(bundle, how):
+    greeting = bundles_rig.bundle_of(flow(step("a", "expression", expression="'grüß'")))
+    for each in (bundle, greeting):
+        again = unpacked(zip_of(HANDLED[how](unzipped(packed(each))), zipfile.ZIP_STORED))
+        assert (again.sources, again.edited) == (each.sources, ())
+
+
+@pytest.mark.parametrize("checksum_fits", [True, False])
+def test_a_definition_keeps_its_packages_through_an_editor(checksum_fits):
+    payload = b'{ "packages":{"thaiyyal-mail":"1.0.0"},"nodes":[]}'
+    text = json.dumps(json.loads(texts.definition_text(payload)), indent=4).encode()
+    checksum = texts.crc32(payload) if checksum_fits else 0
+    found = texts.definition_in("definition.json", text, checksum, has_packages=True)
+    assert (found, pins_in(found)) == (payload, ("thaiyyal-mail==1.0.0",))
+
+
+async def test_a_value_that_somebody_has_blacked_out_shows_so_and_the_file_says_that_it_was_changed():
+    data = packed(bundle_of((await order()).witness))
+    data = changed(
+        data, "recording.json", lambda it: it["record"]["outputs"]["5 charge"].update(receipt="XXX")
+    )
+    data = changed(data, "definition.json", lambda it: it["nodes"][5]["data"].update(url="http://hidden"))
+    edited = unpacked(data)
+    assert set(edited.edited) == {"definition.json", "recording.json"}
+    assert plain(Evaluate("x", "node.charge.receipt").answer(ReadingOfBundle(edited)).value) == "XXX"
+
+
+async def test_each_moment_of_a_file_is_that_of_its_execution():
+    scene = await order()
+    of_file = ReadingOfBundle(unpacked(packed(bundle_of(scene.witness))))
+    for event in scene.events():
+        assert ShowMoment("x", event.seq, None, event.step).answer(of_file) == scene.at(
+            event.seq, step=event.step
+        )
+
+
+def test_a_child_that_is_left_out_is_not_found_with_the_reason(bundle):
+    lacking = ReadingOfBundle(replace(bundle, left_out={"c": "it is kept no longer"}))
+    with pytest.raises(NotFound, match="execution c is not in this bundle: it is kept no longer"):
+        lacking.timeline("c")
+
+
+def test_a_definition_is_compiled_once_for_many_bundles_but_anew_for_another_language(bundle, monkeypatch):
+    monkeypatch.setattr(reading, "plans_max", 2)
+    monkeypatch.setattr(reading, "_plans", type(reading._plans)())
+    payload = bundle.sources[bundle.id].payload
+    first = ReadingOfBundle(bundle).plan(payload)
+    assert ReadingOfBundle(unpacked(packed(bundle))).plan(payload) is first
+    for most in (1, 2):
+        language = replace(bundle.language, settings={"max_variables": most})
+        assert ReadingOfBundle(replace(bundle, language=language)).plan(payload) is not first
+    assert ReadingOfBundle(bundle).plan(payload) is not first
