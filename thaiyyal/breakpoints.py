@@ -35,7 +35,7 @@ class HeldStep:
 
 @dataclass(frozen=True, slots=True)
 class Breakpoint:
-    """It holds at most `most` executions at once. `problem`: why `when` could not be evaluated, the last time that it
+    """It holds at most `most` executions at once. `problem`: why `when` could not be evaluated, the first time that it
     could not. `raw` has everything that the node said."""
 
     id: str
@@ -83,7 +83,7 @@ class BreakpointCalls:
         return _breakpoint(await self._connection.call("GET", _path(breakpoint_id)))
 
     async def extend(self, breakpoint_id: str, *, for_s: float) -> Breakpoint:
-        """Let it end `for_s` from now, but no later than a day after it was added."""
+        """Let it end no sooner than `for_s` from now, and no later than a day after it was added."""
         path = f"{_path(breakpoint_id)}/extend"
         return _breakpoint(await self._connection.call("POST", path, body={"for_s": for_s}))
 

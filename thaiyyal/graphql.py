@@ -37,6 +37,8 @@ KEYED: Final = frozenset(
         "retryExecution",
         "forkExecution",
         "skipStep",
+        "continueExecution",
+        "addBreakpoint",
     }
 )
 """Mutations that do nothing more when they come again under the same key."""

@@ -183,6 +183,7 @@ class Story:
             self.executions,
             self.steering,
             self.letters,
+            self.breakpoints,
             self.schedules,
             self.templates,
             self.data,
@@ -337,6 +338,20 @@ class Story:
         self.settled(do("startExecution", workflow=paused)["id"], "paused")
         self.start("stuck", "waiting", inputs={"n": 0})
         self.until("/v1/dead-letters", lambda found: len(found["dead_letters"]) == 3)
+
+    def breakpoints(self) -> None:
+        do = self.do
+        points = [
+            do("addBreakpoint", workflow_id="stuck", step="share", when="input > 6", **more)["id"]
+            for more in ({}, {"for_s": 600.5, "most": 1})
+        ]
+        do("removeBreakpoint", id=points[1])
+        self.ids["breakpoint"] = points[0]
+        executions = [self.start("stuck", "waiting", inputs={"n": 7}) for _ in range(2)]
+        self.until(f"/v1/breakpoints/{points[0]}", lambda found: len(found["held"]) == 2)
+        do("continueExecution", id=executions[0], step="share", path=[0], input=4)
+        self.settled(executions[0], "completed")
+        do("extendBreakpoint", id=points[0], for_s=7200)
 
     def schedules(self) -> None:
         do = self.do

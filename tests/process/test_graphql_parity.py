@@ -105,7 +105,7 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         drafts encryption erasures executions grants health holds joinTokens loginWays machines members metrics openApi
         openIdConfiguration packages queues quotas reach readiness sbom schedules scrub secrets signingKeys
         spiffeBundle status stepsCa tokenKeys usage values whoAmI workflowSchema workflows
-        autoscaleWork budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates"""
+        autoscaleWork breakpoints budgets costNodeSizes costSizes prices catalogues workflowsFromTemplates"""
     report = {"standard": "soc2", "from": day(-2), "to": day(-1)}
     days = {"since": day(-1), "until": day(2)}
     trial = {"workflow": double(), "step": "times", "inputs": {"n": 3}}
@@ -128,6 +128,7 @@ def queries(story: Story) -> list[tuple[str, Json]]:
         ("auditRecords", {"action": "putHold"}),
         ("auditStream", {"name": "siem", "of": story.tenant}),
         ("autoscale", {"slots_per_worker": 4}),
+        ("breakpoint", {"id": ids["breakpoint"]}),
         ("budget", {"id": f"{story.tenant}:month:buys"}),
         *(
             ("cost", {"by": by, "tenant": story.tenant, "limit": 5, **days})
@@ -317,7 +318,7 @@ def test_every_mutation_is_refused_where_its_route_is(world: World, role: str, t
     assert bool(codes["forbidden"]) == ((role, tenant) != ("admin", "*"))
 
 
-_NAMED_BY_THE_NODE = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b[0-9a-f]{12,}\b|\b(dl|er|g)-\w+|tnj1-\S+")
+_NAMED_BY_THE_NODE = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b[0-9a-f]{12,}\b|\b(bp|dl|er|g)-\w+|tnj1-\S+")
 
 
 def in_any_tenant(value: Any) -> str:

@@ -79,6 +79,7 @@ class Things(NamedTuple):
     ended: str
     letter: str
     backfill: str
+    breakpoint: str
 
     def path(self, route: Route, *, ended: bool = False) -> str:
         """Of a route, about these."""
@@ -87,6 +88,7 @@ class Things(NamedTuple):
             "executions": self.ended if ended else self.waiting,
             "trials": self.ended,
             "dead-letters": self.letter,
+            "breakpoints": self.breakpoint,
         }.get(area, self.name)
         if "/budgets/" in route.path:
             id = f"{TENANT}:month:{self.name}"
@@ -164,7 +166,8 @@ def make(admin: Caller, name: str) -> Things:
         timeout_s=60,
         what="tables that have them",
     )
-    return Things(name, waiting, ended, found[0]["id"], backfill["id"])
+    point = done("POST", "/v1/breakpoints", {"workflow_id": name, "step": f"{name}-fails"})
+    return Things(name, waiting, ended, found[0]["id"], backfill["id"], point["id"])
 
 
 @pytest.fixture(scope="module")
@@ -220,6 +223,7 @@ def body_of(route: Route, about: Things) -> Any:
         "beginTriggerElsewhere": {"at": "earliest"},
         "tryMigration": {"from": 1, "to": 2},
         "startMigration": {"from": 1, "to": 2},
+        "addBreakpoint": {"workflow_id": about.name, "step": f"{about.name}-fails"},
         "resolveDeadLetter": {"value": 1},
         "redriveDeadLetters": {"workflow": about.name},
         "purgeDeadLetters": {"workflow": about.name},
@@ -249,7 +253,7 @@ def rules(admin: Caller, text: str) -> None:
     assert answer.status == 200, answer.text
 
 
-ABSENT = Things("absent", "0" * 26, "0" * 26, "dl-999", "absent")
+ABSENT = Things("absent", "0" * 26, "0" * 26, "dl-999", "absent", "bp-000000000000")
 
 
 @pytest.mark.parametrize("everywhere", [False, True])
@@ -369,6 +373,8 @@ LISTS = [
     "/v1/cost/sizes",
     "/v1/cost/sizes?workflow=hidden",
     "/v1/breakers",
+    "/v1/breakpoints",
+    "/v1/breakpoints?workflow_id=hidden",
     "/v1/kv",
     "/v1/drafts",
     "/v1/drafts?workflow=hidden",

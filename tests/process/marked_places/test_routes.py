@@ -33,6 +33,13 @@ WORKFLOWS = {
         edges="hello>dead",
         **MARKS,
     ),
+    "held": flow(
+        HELLO,
+        step("then", "expression", expression="input"),
+        step("go", "wait_signal", name="go"),
+        edges="hello>then then>go",
+        **MARKS,
+    ),
     "asks": flow(HELLO, step("ask", "approval", {"class": "personal"}, **SHOWN), edges="hello>ask", **MARKS),
     "names": flow(step("ask", "approval", approvers=[EMAIL]), **MARKS),
     "brings": flow(
@@ -63,6 +70,12 @@ class Scene:
     def dies(self):
         id = self.person.start("dies", {"email": ANN})["id"]
         return {"id": self.person.soon(f"/v1/dead-letters?execution={id}", "dead_letters")[0]["id"]}
+
+    def held(self):
+        point = self.person.post("/v1/breakpoints", workflow_id="held", step="then")["id"]
+        id = self.person.start("held", {"email": ANN})["id"]
+        self.person.soon(f"/v1/breakpoints/{point}", "held")
+        return {"id": id}
 
     failed, asking, dead = cached_property(fails), cached_property(asks), cached_property(dies)
 
@@ -118,6 +131,7 @@ GIVE_VALUES = STARTS | {
     "terminateExecution": lambda s: s.asks(),
     "retryExecution": lambda s: s.fails(),
     "skipStep": lambda s: s.fails() | {"step": "no", "body": {"value": ANN}},
+    "continueExecution": lambda s: s.held() | {"body": {"input": ANN}},
     "forkExecution": lambda s: s.asking | {"body": {"from_step": "ask"}},
     "signalExecution": lambda s: s.asks() | {"body": {"payload": {"approved": True, "comment": ANN}}},
     "getQuestion": lambda s: s.asking,
@@ -186,6 +200,7 @@ deleteGoal listSavedQueries getSavedQuery putSavedQuery deleteSavedQuery listDas
 deleteDashboard getAutoscaleWork getCost exportCost getPrices setPrices listBudgets getBudget putBudget deleteBudget
 getCostSizes getCostNodeSizes listCatalogues getCatalogue getCatalogueFile addCatalogue refreshCatalogue removeCatalogue
 putCataloguePart listTemplates getTemplate useTemplate listMadeWorkflows getWorkflowTemplate updateFromTemplate
+addBreakpoint listBreakpoints getBreakpoint extendBreakpoint removeBreakpoint
 importWorkflow getDrawnSample findSecrets
 """
 ROUTES = {route.name: route for route in routes()}

@@ -188,6 +188,7 @@ access reach, workflows diff, workflows labels, workflows plan, workflows export
 audit status, audit prove, compliance checks, compliance report, audit stream list, audit stream show,
 access rules show, access rules plan, access why, access grants, access list, access whoami, access header, audit list,
 audit export, autoscale, backup, breakers, calendars list, calendars show, cert list, console, dead-letters list,
+breakpoints list, breakpoints show,
 dead-letters groups, dead-letters show, dead-letters export, decisions, decisions show, decisions withdraw,
 decisions urgent, decisions wait, doctor, drafts list, drafts show, drafts discard,
 encryption status, get, history, kv get, kv list, list, logs, members,

@@ -1,0 +1,229 @@
+"""Hold live executions before a step: `add`, `list`, `show`, `extend`, `remove`, `continue`.
+
+A breakpoint ends after its time, and holds only so many executions at once. What it holds is looked at with
+`thaiyyal-node debug ID`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from cli import exits
+from cli.changes import by_option, reason_option, show_changed
+from cli.debug.wording import caret_lines, escaped, named
+from cli.files import json_value
+from cli.forks import round_option
+from cli.held import held_options
+from cli.held_steps import clock_text
+from cli.options import Duration, Group, json_option, node_option
+from cli.output import note, out_console, print_json, print_table
+from cli.questions import ask
+from cli.reasons import why_option
+from thaiyyal.breakpoints import Breakpoint
+from thaiyyal.client import ApiError
+
+SECTION = "Look at executions"
+ORDER = 67
+
+command = Group()
+
+_id_argument = click.argument("breakpoint_id", metavar="ID")
+
+
+@command.command("add")
+@click.argument("workflow_id", metavar="WORKFLOW")
+@click.argument("step")
+@click.option("--when", metavar="EXPR", help="Only where this holds, as the step would see it.")
+@click.option("--for", "for_s", type=Duration(days_max=1), help="It ends after so long.  [default: 1h]")
+@click.option(
+    "--most",
+    metavar="N",
+    type=click.IntRange(1),
+    help="It holds so many at once; others pass.  [default: 10]",
+)
+@held_options
+@node_option
+@json_option
+def add_command(
+    workflow_id: str,
+    step: str,
+    when: str | None,
+    for_s: float | None,
+    most: int | None,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Hold executions of a workflow before one of its steps."""
+    try:
+        point = ask(
+            addresses,
+            lambda client: client.breakpoints.add(workflow_id, step, when=when, for_s=for_s, most=most),
+        )
+    except ApiError as error:
+        if when is None or error.position is None:
+            raise
+        said = escaped(error.detail.removeprefix("when: "))
+        lines = [f"--when: {said}", *caret_lines(when, error.position, None)]
+        raise exits.Stop("\n".join(lines), exits.REFUSED) from None
+    _tell(point, as_json=as_json)
+    if not as_json:
+        note(f"what it holds: thaiyyal-node breakpoints show {point.id}")
+
+
+@command.command("list")
+@click.option("--workflow", "workflow_id", metavar="ID", help="Only those of this workflow.")
+@why_option
+@node_option
+@json_option
+def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -> None:
+    """List the breakpoints that have not ended."""
+    points = ask(addresses, lambda client: client.breakpoints.list(workflow_id=workflow_id))
+    if as_json:
+        print_json({"breakpoints": [dict(point.raw) for point in points]})
+    elif not points:
+        note("no breakpoints; set one: thaiyyal-node breakpoints add WORKFLOW STEP")
+    else:
+        print_table(
+            ("ID", "WORKFLOW", "STEP", "HOLDS", "UNTIL", "BY", "DETAIL"),
+            [
+                (
+                    point.id,
+                    point.workflow_id,
+                    point.step,
+                    _how_full(point),
+                    clock_text(point.expires_at),
+                    point.created_by,
+                    _condition(point),
+                )
+                for point in points
+            ],
+            drops=("BY",),
+        )
+
+
+@command.command("show")
+@_id_argument
+@why_option
+@node_option
+@json_option
+def show_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> None:
+    """Show one, and what it holds."""
+    point = ask(addresses, lambda client: client.breakpoints.get(breakpoint_id))
+    if as_json:
+        print_json(dict(point.raw))
+        return
+    rows = [
+        ("workflow", point.workflow_id),
+        ("before", point.step),
+        ("when", point.when or "always"),
+        *([("problem", f"{point.problem}; where it fails it holds nothing")] if point.problem else []),
+        ("set", clock_text(point.created_at) + (f" by {point.created_by}" if point.created_by else "")),
+        ("until", clock_text(point.expires_at)),
+        ("holds", _how_full(point)),
+    ]
+    rows += [
+        ("", f"{each.execution_id}  {named(each.step, each.path)}  since {clock_text(each.since)}")
+        for each in point.held
+    ]
+    out_console().print(point.id, style="bold")
+    for name, text in rows:
+        click.echo(f"{name:<10}{escaped(text)}")
+    if point.held:
+        note(f"look at one: thaiyyal-node debug {point.held[0].execution_id}")
+        note(f"let it go on: thaiyyal-node breakpoints continue {point.held[0].execution_id}")
+
+
+@command.command("extend")
+@_id_argument
+@click.option("--for", "for_s", type=Duration(days_max=1), required=True, help="It ends so long from now.")
+@held_options
+@node_option
+@json_option
+def extend_command(breakpoint_id: str, for_s: float, addresses: list[str], as_json: bool) -> None:
+    """Give one more time, up to a day after it was set."""
+    _tell(
+        ask(addresses, lambda client: client.breakpoints.extend(breakpoint_id, for_s=for_s)), as_json=as_json
+    )
+
+
+@command.command("remove")
+@_id_argument
+@held_options
+@node_option
+@json_option
+def remove_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> None:
+    """Remove one; what it holds goes on."""
+    point = ask(addresses, lambda client: client.breakpoints.remove(breakpoint_id))
+    if as_json:
+        print_json(dict(point.raw))
+        return
+    count = _executions(point)
+    let_go = (
+        "it held nothing"
+        if not count
+        else "1 execution goes on"
+        if count == 1
+        else f"{count} executions go on"
+    )
+    note(f"the breakpoint {point.id} is removed; {let_go}")
+
+
+@command.command("continue")
+@click.argument("execution_id", metavar="EXECUTION")
+@click.argument("step", required=False)
+@round_option("Of a STEP inside loops: only this round.")
+@click.option("--input", "edited", metavar="JSON", help="What the step gets; @FILE, - for standard input.")
+@reason_option
+@by_option
+@held_options
+@node_option
+@json_option
+def continue_command(
+    execution_id: str,
+    step: str | None,
+    path: tuple[int, ...] | None,
+    edited: str | None,
+    reason: str,
+    by: str,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Let the held steps of an execution run, or one of them."""
+    if path is not None and step is None:
+        raise click.UsageError("--path is that of a step: say which")
+    options: dict[str, Any] = {} if edited is None else {"input": json_value(edited, "--input")}
+    execution = ask(
+        addresses,
+        lambda client: client.breakpoints.go_on(
+            execution_id, step=step, path=path, reason=reason, by=by, **options
+        ),
+    )
+    show_changed([(execution.id, execution)], as_json=as_json)
+
+
+def _tell(point: Breakpoint, *, as_json: bool) -> None:
+    if as_json:
+        print_json(dict(point.raw))
+        return
+    when = f" when {point.when}" if point.when else ""
+    click.echo(
+        escaped(
+            f"{point.id} holds {point.workflow_id} before {point.step}{when}: "
+            f"at most {point.most} at once, until {clock_text(point.expires_at)}"
+        )
+    )
+
+
+def _executions(point: Breakpoint) -> int:
+    return len({each.execution_id for each in point.held})
+
+
+def _how_full(point: Breakpoint) -> str:
+    return f"{_executions(point)} of {point.most}"
+
+
+def _condition(point: Breakpoint) -> str:
+    when = f"when {point.when}" if point.when else ""
+    return escaped(f"{when}; it has failed: {point.problem}" if point.problem else when)

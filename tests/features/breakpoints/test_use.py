@@ -1,0 +1,245 @@
+"""Breakpoints as people use them, on one real node: routes, client, commands and the dialogue of `debug`."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+import pytest
+
+from tests.cluster_process import eventually
+from tests.ledger import Ledger, ledger
+from tests.marked import Person, Refused, flow, node_options, step
+from tests.node_process import NodeProcess, node, run_cli
+from tests.process.test_debug import script
+from thaiyyal import ApiError
+from thaiyyal.breakpoints import Breakpoint
+from thaiyyal.client import SyncClient, WaitsForAgreement
+
+pytestmark = pytest.mark.timeout(120)
+
+TIMES = r"since (?:[\d-]+ )?\d\d:\d\d, until (?:[\d-]+ )?\d\d:\d\d"
+PRICE = step("price", "expression", expression="{total: inputs.total}")
+
+
+@dataclass
+class Shop:
+    node: NodeProcess
+    client: SyncClient
+    sink: Ledger
+
+    def charge(self, name: str) -> Any:
+        return step("charge", "http", method="POST", url=self.sink.url(name), body="{{ input }}")
+
+    def order(self, name: str) -> None:
+        self.client.register_workflow(flow(PRICE, self.charge(name), edges="price>charge"), workflow_id=name)
+
+    def held(self, point: Breakpoint, steps: int = 1, **inputs: Any) -> str:
+        """A new execution, once so many of its steps are held."""
+        id = self.client.start(workflow_id=point.workflow_id, inputs=inputs).id
+        self.wait_held(point, id, steps)
+        return id
+
+    def wait_held(self, point: Breakpoint, id: str, steps: int = 1) -> None:
+        def count() -> int:
+            return sum(each.execution_id == id for each in self.client.breakpoints.get(point.id).held)
+
+        eventually(lambda: count() == steps, timeout_s=30, what="that it is held", every_s=0.01)
+
+    def sent(self, name: str, id: str) -> list[Any]:
+        """Once this execution has completed."""
+        assert self.client.wait(id, timeout_s=30).status == "completed"
+        return [each.body for each in self.sink.of(name)]
+
+    def cli(self, *words: str, status: int = 0) -> Any:
+        done = run_cli(*words, node=self.node)
+        assert done.returncode == status, done.stderr
+        return done
+
+    def as_role(self, role: str, tenant: str = "default") -> SyncClient:
+        token = self.client.access.create_token(role, role=role, tenant=tenant)
+        return SyncClient(self.node.address, token=token.text)
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    folder = tmp_path_factory.mktemp("breakpoints")
+    with ledger() as sink, node(folder / "n", *node_options(folder)) as running, running.client() as client:
+        yield Shop(running, client, sink)
+
+
+def refusal(call: Any, *arguments: Any, **options: Any) -> ApiError:
+    with pytest.raises(ApiError) as raised:
+        call(*arguments, **options)
+    return raised.value
+
+
+def test_the_commands_set_a_breakpoint_tell_what_it_holds_and_let_that_go_on(shop: Shop) -> None:
+    shop.order("order")
+    terms = ("--when", "input.total > 1000", "--for", "2h", "--most", "3")
+    added = shop.cli("breakpoints", "add", "order", "charge", *terms).stdout
+    [point] = shop.client.breakpoints.list(workflow_id="order")
+    assert added.startswith(
+        f"{point.id} holds order before charge when input.total > 1000: at most 3 at once"
+    )
+    lasts = datetime.fromisoformat(point.expires_at) - datetime.fromisoformat(point.created_at)
+    assert round(lasts.total_seconds()) == 7200
+
+    id = shop.held(point, total=1200)
+    assert shop.sent("order", shop.client.start(workflow_id="order", inputs={"total": 5}).id) == [
+        {"total": 5}
+    ]
+    why = shop.cli("why", id).stdout
+    assert re.search(rf"^charge is held at a breakpoint, {TIMES}$", why, re.M), why
+    assert f"thaiyyal-node debug {id}" in why
+    assert re.search(rf"charge .* held at breakpoint {point.id}", shop.cli("get", id).stdout)
+    assert re.search(
+        rf"holds +1 of 3\n +{id}  charge  since", shop.cli("breakpoints", "show", point.id).stdout
+    )
+
+    shop.cli("breakpoints", "continue", id[-10:], "--input", '{"total": 999}', "--reason", "a typo")
+    assert shop.sent("order", id) == [{"total": 5}, {"total": 999}]
+    history = shop.cli("history", id).stdout
+    assert re.search(rf"step_waiting  charge  held at breakpoint {point.id}, until", history), history
+    assert re.search(r"step_continued  charge  let go by .+, with an edited input: a typo", history), history
+
+    last = shop.held(point, total=2000)
+    assert "1 execution goes on" in shop.cli("breakpoints", "remove", point.id).stderr
+    assert shop.sent("order", last)[-1] == {"total": 2000}
+    assert refusal(shop.client.breakpoints.get, point.id).code == "not_found"
+
+
+def test_an_unknown_step_and_a_wrong_condition_are_refused_with_their_place(shop: Shop) -> None:
+    shop.order("refused")
+    assert "did you mean charge?" in shop.cli("breakpoints", "add", "refused", "chrage", status=4).stderr
+    said = shop.cli("breakpoints", "add", "refused", "charge", "--when", "1 < node.prise", status=4).stderr
+    *_, condition, caret = said.splitlines()
+    assert "did you mean price?" in said
+    assert condition[caret.index("^") :].endswith("prise")
+    assert shop.client.breakpoints.list(workflow_id="refused") == ()
+
+
+def test_a_condition_that_fails_holds_nothing_and_is_shown_beside_its_breakpoint_as_text(shop: Shop) -> None:
+    shop.order("problem")
+    point = shop.client.breakpoints.add("problem", "charge", when='1 / input.total > 0 && "\x1b[2J" != ""')
+    assert shop.sent("problem", shop.client.start(workflow_id="problem", inputs={"total": 0}).id)
+    problem = eventually(
+        lambda: shop.client.breakpoints.get(point.id).problem, timeout_s=30, what="a problem"
+    )
+    listed = shop.cli("breakpoints", "list", "--workflow", "problem").stdout
+    assert (problem[:40] in listed, "\x1b" in listed) == (True, False), listed
+
+
+def test_a_request_that_is_repeated_under_its_key_is_done_once(shop: Shop) -> None:
+    shop.order("again")
+    ann = Person(shop.node, Idempotency_Key="one")
+    first, second = (ann.post("/v1/breakpoints", workflow_id="again", step="charge") for _ in range(2))
+    [point] = shop.client.breakpoints.list(workflow_id="again")
+    assert first["id"] == second["id"] == point.id
+    assert shop.client.breakpoints.extend(point.id, for_s=7200).expires_at > point.expires_at
+    id = shop.held(point, total=1)
+    ann.post(f"/v1/executions/{id}/continue")
+    assert shop.sent("again", id) == [{"total": 1}]
+    assert ann.post(f"/v1/executions/{id}/continue")["status"] == "completed"
+    with pytest.raises(Refused, match="409"):
+        ann.but(**{"Idempotency-Key": "two"}).post(f"/v1/executions/{id}/continue")
+
+
+def test_the_dialogue_opens_at_what_is_held_and_lets_each_round_go_as_it_is_told(shop: Shop) -> None:
+    each = step("each", "for_each", items=[1, 2, 3], max_concurrency=3)
+    price = step("price", "expression", expression="{total: item * 10}")
+    rounds = flow(each, price, shop.charge("rounds"), edges="each.item>price price>charge")
+    shop.client.register_workflow(rounds, workflow_id="rounds")
+    id = shop.held(shop.client.breakpoints.add("rounds", "charge"), steps=3)
+
+    status, out, err = script(shop.node, id, "input.total + 1", "skip")
+    assert len(re.findall(rf"^charge\[\d\] is held at a breakpoint, {TIMES}$", out, re.M)) == 3, out
+    assert re.search(r'would get input = \{"total": 10\}.*> input.total \+ 1\n11\n', out, re.S), out
+    assert (status, "name one, as in `skip charge[0]`" in err) == (1, True), err
+
+    orders = ("skip charge[0] --value 7", 'continue charge[1] --input {"total": 5}', "continue")
+    status, out, err = script(shop.node, id, *orders)
+    assert (status, "still held: charge[1], charge[2]" in out) == (0, True), out + err
+    assert sorted(shop.sent("rounds", id), key=json.dumps) == [{"total": 30}, {"total": 5}]
+    assert shop.client.get(id).node_results["each"]["results"][0] == 7
+
+
+def test_a_fork_of_what_is_held_says_that_the_origin_will_run_too(shop: Shop) -> None:
+    shop.order("forked")
+    id = shop.held(shop.client.breakpoints.add("forked", "charge", most=1), total=3)
+    status, _, err = script(shop.node, id, "fork")
+    assert (status, f"thaiyyal-node cancel {id}" in err) == (0, True), err
+    assert eventually(lambda: shop.sink.of("forked"), timeout_s=30, what="its write")[0].body == {"total": 3}
+
+
+def test_a_viewer_only_looks_and_another_tenant_finds_nothing(shop: Shop) -> None:
+    shop.order("rights")
+    point = shop.client.breakpoints.add("rights", "charge")
+    id = shop.held(point, total=1)
+    with shop.as_role("viewer") as viewer, shop.as_role("admin", "other") as stranger:
+        assert viewer.breakpoints.get(point.id).held[0].execution_id == id
+        assert stranger.breakpoints.list() == ()
+        assert refusal(stranger.breakpoints.get, point.id).status == 404
+        for calls, status in ((viewer.breakpoints, 403), (stranger.breakpoints, 404)):
+            assert refusal(calls.add, "rights", "charge").status == status
+            assert refusal(calls.extend, point.id, for_s=9).status == status
+            assert refusal(calls.remove, point.id).status == status
+            assert refusal(calls.go_on, id).status == status
+    assert shop.sink.of("rights") == []
+
+
+def test_a_breakpoint_is_no_way_around_an_approval(shop: Shop) -> None:
+    token = shop.client.access.create_token("boss", role="operator")
+    boss = step("boss", "approval", approvers=[f"token:{token.id}"], title="{{ input.total }}")
+    agreed = step("agreed", "expression", expression="node.price")
+    steps = PRICE, boss, agreed, shop.charge("approved")
+    shop.client.register_workflow(
+        flow(*steps, edges="price>boss boss.approved>agreed agreed>charge"), workflow_id="approved"
+    )
+    with shop.as_role("operator") as operator:
+        points = [operator.breakpoints.add("approved", each) for each in ("boss", "charge")]
+        id = shop.held(points[0], total=100)
+        assert refusal(operator.skip, id, "boss", {"approved": True}).code == "not_an_approver"
+        assert "something else" in refusal(operator.breakpoints.go_on, id, input={"total": 1}).detail
+        operator.breakpoints.go_on(id)
+        approver = Person(shop.node, Authorization=f"Bearer {token.text}")
+        approver.post(f"/v1/executions/{id}/signals/approval:boss", payload={"approved": True})
+        shop.wait_held(points[1], id)
+        assert (
+            "step boss was decided" in refusal(operator.breakpoints.go_on, id, input={"total": 9000}).detail
+        )
+        operator.breakpoints.go_on(id)
+    assert shop.sent("approved", id) == [{"total": 100}]
+
+
+def test_where_a_rule_wants_four_eyes_nothing_is_held_or_let_go_before_they_have_agreed(shop: Shop) -> None:
+    shop.order("guarded")
+    shop.client.access.put_rules(
+        '@id("four eyes") @agree("1 of role:admin") '
+        'forbid (principal, action == Action::"executions:operate", resource == Workflow::"guarded") '
+        'unless { principal in Role::"admin" };'
+    )
+
+    def request_of(call: Any, *arguments: Any, **options: Any) -> str:
+        with pytest.raises(WaitsForAgreement) as raised:
+            call(*arguments, **options)
+        return raised.value.request
+
+    with shop.as_role("operator") as operator:
+        request = request_of(operator.breakpoints.add, "guarded", "charge")
+        assert operator.breakpoints.list(workflow_id="guarded") == ()
+        shop.client.decisions.agree(request)
+        [point] = eventually(
+            lambda: operator.breakpoints.list(workflow_id="guarded"), timeout_s=30, what="it"
+        )
+        id = shop.held(point, total=1)
+        request_of(operator.breakpoints.extend, point.id, for_s=9000)
+        request_of(operator.breakpoints.remove, point.id)
+        request = request_of(operator.breakpoints.go_on, id, input={"total": 2})
+        assert len(operator.breakpoints.get(point.id).held) == 1
+        shop.client.decisions.agree(request)
+    assert shop.sent("guarded", id) == [{"total": 2}]
