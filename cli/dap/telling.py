@@ -1,0 +1,85 @@
+"""What the console of an editor is told of a replay."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from cli.dap.editor import Editor
+from cli.dap.framing import Message
+from cli.dap.replays import Replay, Replays
+from cli.dap.variables import preview
+from cli.debug.wording import named
+from node.replaying.verdicts import Difference, Field
+from workflow.values import from_json
+
+_KINDS: Final = {
+    "effect_in_pure_step": "is declared pure, and is not",
+    "not_repeatable": "gives something else for the same inputs",
+    "asks_otherwise": "would ask otherwise",
+    "asks_anew": "asks what the recording has no answer for",
+    "asks_no_more": "would not ask any more",
+    "signal_unread": "would leave a signal unread",
+    "other_result": "has another result",
+    "stand_ins_decide": "is decided by stand-ins",
+}
+_ENDS: Final = ("asks_otherwise", "asks_anew")
+
+
+def tell_beginning(editor: Editor, replays: Replays, replay: Replay) -> None:
+    """What is stepped through."""
+    bundle, workflow = replays.bundle, replay.workflow_of(replays.bundle.id)
+    what = f"execution {bundle.id}{f' of {workflow}' if workflow else ''}"
+    if bundle.edited:
+        editor.say(f"edited since it was exported: {', '.join(bundle.edited)}", "important")
+    if replay.verdict is None:
+        editor.say(
+            f"{what}: its values are stand-ins, so it is stepped along its recording; nothing is replayed"
+        )
+        if replays.file is not None or replays.config.answers:
+            editor.say("`workflow` and `answers` change nothing in it", "important")
+        return
+    against = "" if replays.file is None else f" against {replays.file[0].name}"
+    how = "a network namespace" if replays.isolation == "namespace" else "an audit hook"
+    editor.say(f"{what} is replayed{against}; nothing is sent (functions are kept from the network by {how})")
+    if replay.verdict.is_partial:
+        editor.say("it had not ended: it is replayed as far as it had come")
+    if replay.verdict.not_run:
+        editor.say(
+            f"answered from the recording, as `load` has no code for them: {', '.join(replay.verdict.not_run)}"
+        )
+    if bundle.masked:
+        editor.say(f"masks stand for what you may not see: {', '.join(bundle.masked)}")
+
+
+def tell_verdict(editor: Editor, replay: Replay, where: Callable[[Difference], Message]) -> None:
+    """Where it leaves the record, each with its line."""
+    verdict = replay.verdict
+    if verdict is None:
+        return
+    if not verdict.differences:
+        editor.say("the replay keeps to the record")
+    for number, each in enumerate(verdict.differences):
+        beginning = "the replay leaves the record at " if number == 0 else "then "
+        editor.say(f"{beginning}{difference_text(each, verdict.execution)}", **where(each))
+    if verdict.differences_more:
+        editor.say(f"and {verdict.differences_more} more differences")
+
+
+def difference_text(difference: Difference, root: str) -> str:
+    """`charge, which would ask otherwise: body.amount 12 → 9.6`."""
+    step = named(difference.step, difference.path)
+    of = "" if difference.execution == root else f" of {difference.workflow_id or 'a child'}"
+    details = [*filter(None, [difference.text]), *map(_field_text, difference.fields)]
+    details += [f"{difference.fields_more} more"] if difference.fields_more else []
+    text = f"{step}{of}, which {_KINDS.get(difference.kind, difference.kind)}"
+    text += f": {', '.join(details)}" if details else ""
+    return text + (
+        "; its branch ends there (`answers` gives it a result)" if difference.kind in _ENDS else ""
+    )
+
+
+def _field_text(field: Field) -> str:
+    was = "nothing" if field.only == "would_be" else preview(from_json(field.was))
+    would_be = "nothing" if field.only == "was" else preview(from_json(field.would_be))
+    return f"{field.place} {was} → {would_be}".lstrip()

@@ -1,0 +1,85 @@
+"""How a session keeps its breakpoints alive, on a clock that the test moves."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from cli.dap.leases import Leases, lease_s_max
+from thaiyyal.errors import ApiError, Unreachable
+
+CHARGE = ("charge", "")
+
+
+class Cluster:
+    """The calls of `client.breakpoints`, with breakpoints that end."""
+
+    def __init__(self) -> None:
+        self.now, self.is_up, self.added = 0.0, True, 0
+        self.ends: dict[str, float] = {}
+        self.leases = Leases(self, "order", None, lambda: self.now)
+
+    def reached(self) -> None:
+        if not self.is_up:
+            raise Unreachable("no node answers")
+        self.ends = {id: end for id, end in self.ends.items() if end > self.now}
+
+    async def add(self, workflow_id: str, step: str, *, for_s: float, **_: Any) -> Any:
+        self.reached()
+        self.added += 1
+        self.ends[f"bp-{self.added}"] = self.now + for_s
+        return SimpleNamespace(id=f"bp-{self.added}")
+
+    async def list(self, **_: Any) -> Any:
+        self.reached()
+        return [SimpleNamespace(id=id, problem=None, held=()) for id in self.ends]
+
+    async def extend(self, id: str, *, for_s: float) -> None:
+        self.reached()
+        self.ends[id] = self.now + for_s
+
+    async def remove(self, id: str) -> None:
+        self.reached()
+        if self.ends.pop(id, None) is None:
+            raise ApiError(404, {})
+
+
+async def test_a_breakpoint_is_extended_and_is_added_again_when_it_has_ended_in_an_outage() -> None:
+    cluster = Cluster()
+    await cluster.leases.want([CHARGE])
+    for cluster.now in range(0, 600, 5):
+        await cluster.leases.keep()
+        assert cluster.now + lease_s_max / 2 < cluster.ends["bp-1"] <= cluster.now + lease_s_max
+    cluster.now += lease_s_max
+    await cluster.leases.keep()
+    assert list(cluster.ends) == ["bp-2"]
+    assert (await cluster.leases.close(), cluster.ends) == (0, {})
+
+
+async def test_one_that_somebody_has_removed_stays_so() -> None:
+    cluster = Cluster()
+    await cluster.leases.want([CHARGE])
+    cluster.ends.clear()
+    for cluster.now in (1, 1000):
+        await cluster.leases.keep()
+    assert (cluster.ends, cluster.leases.leases[CHARGE].refusal) == (
+        {},
+        "somebody has removed it in the cluster",
+    )
+
+
+async def test_what_was_clicked_while_no_node_answered_is_done_when_one_does() -> None:
+    cluster = Cluster()
+    await cluster.leases.want([("ship", "")])
+    cluster.is_up = False
+    await cluster.leases.want([CHARGE])
+    assert cluster.leases.leases[CHARGE].refusal.startswith("not yet: no node answers")
+    with pytest.raises(Unreachable):
+        await cluster.leases.keep()
+    cluster.is_up = True
+    await cluster.leases.keep()
+    assert (list(cluster.ends), cluster.leases.leases[CHARGE].refusal) == (["bp-2"], "")
+    cluster.is_up = False
+    assert await cluster.leases.close() == 1

@@ -1,0 +1,190 @@
+"""Moving through an execution in an editor. Bundles with stand-ins are not replayed, so these start no process."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from node.bundles.file import packed
+from tests.bundles_rig import bundle_of, step_types_of
+from tests.dap_rig import ORDER, Editor, Failed, computing, editor, flow, line_of, order_bundle, saved, step
+
+
+@contextmanager
+def stepping(folder: Path, bundle: Any, *filters: str, **said: Any) -> Iterator[Editor]:
+    """Before the first step."""
+    (folder / "a.tnx").write_bytes(packed(replace(bundle, values=())))
+    with editor() as e:
+        e.begin("launch", {"bundle": str(folder / "a.tnx"), "stopOnEntry": True}, **said)
+        e.ask("setExceptionBreakpoints", filters=filters)
+        e.ask("configurationDone")
+        e.stop()
+        yield e
+
+
+def walked(e: Editor, command: str, count: int) -> str:
+    return ", ".join(e.go(command) for _ in range(count))
+
+
+def test_next_goes_over_loops_and_children_to_the_end_and_back_goes_the_same_way(tmp_path: Path) -> None:
+    with stepping(tmp_path, order_bundle()) as e:
+        assert (e.frames[0]["name"], e.stopped["reason"]) == ("each", "entry")
+        assert walked(e, "next", 5) == "total, book, deliver, receipt, the end"
+        assert (e.variables("Step"), e.value("node.receipt")) == ({"status": '"completed"'}, '{"paid": 90}')
+        assert walked(e, "stepBack", 6) == "receipt, deliver, book, total, each, each"
+        assert e.go("continue") == "terminated"
+        assert "stepped along its recording" in e.said
+
+
+def test_rounds_and_children_are_frames_that_are_stepped_into_and_out_of(tmp_path: Path) -> None:
+    with stepping(tmp_path, order_bundle()) as e:
+        assert e.go("stepIn") == "price[0]"
+        assert walked(e, "next", 3) == "discount[0], price[1], discount[1]"
+        assert [each["name"] for each in e.frames] == ["discount[1]", "each: round 1"]
+        assert e.variables("Step") == {"input": "30", "item": '{"price": 30, "count": 1}', "index": "1"}
+        assert e.variables("node") == {"price": "30"}
+        assert e.variables("inputs", "lines", frame=1, start=2, count=5) == {
+            "[2]": '{"price": 5, "count": 10}'
+        }
+        assert [e.go("stepOut"), e.go("next"), e.go("next"), e.go("stepIn")] == [
+            "total",
+            "book",
+            "deliver",
+            "pack",
+        ]
+        assert e.frames[1]["name"].startswith("deliver: ship ")
+        assert (e.value("inputs.total"), e.value("node.book.booked", frame=1)) == ("90", "90")
+        served = e.ask("source", sourceReference=e.frames[0]["source"]["sourceReference"])["content"]
+        assert served.splitlines()[e.frames[0]["line"] - 1].strip() == '"id": "pack",'
+        assert [e.go("stepBack"), e.go("stepIn"), e.go("stepOut")] == ["deliver", "pack", "receipt"]
+        for wrong, said in [("node.receipt", "has no result"), ("1 +", "."), ("secrets.KEY", "secrets")]:
+            with pytest.raises(Failed, match=said):
+                e.value(wrong)
+        with pytest.raises(Failed, match="stand-ins is not replayed"):
+            e.set("node", "total", value="1")
+
+
+def test_breakpoints_of_a_file_hold_forwards_and_backwards_where_their_conditions_do(tmp_path: Path) -> None:
+    file = saved(tmp_path / "order.json", ORDER)
+    with stepping(tmp_path, order_bundle()) as e:
+        [mark] = e.mark(file, "discount", condition="input != 30")
+        assert (mark["verified"], mark["line"]) == (True, line_of(file, "discount"))
+        assert walked(e, "continue", 2) == "discount[0], discount[2]"
+        assert (e.frames[0]["source"]["path"], e.stopped["hitBreakpointIds"]) == (str(file), [mark["id"]])
+        assert walked(e, "reverseContinue", 2) == "discount[0], each"
+        assert e.go("next") == "discount[0]", "a step over a loop stops in it"
+        e.mark(file, "discount", condition="input.nothing.there")
+        assert e.go("continue") == "terminated"
+        assert e.said.count("the condition at discount") == 1
+
+
+def test_a_breakpoint_that_cannot_hold_says_why(tmp_path: Path) -> None:
+    file = saved(tmp_path / "order.json", ORDER | {"nodes": [*ORDER["nodes"], computing("new", "1")]})
+    other = saved(tmp_path / "other.json", flow("other", [computing("total", "1")]))
+    with stepping(tmp_path, order_bundle()) as e:
+
+        def why(path: Path, line: int) -> str:
+            [mark] = e.ask("setBreakpoints", source={"path": str(path)}, lines=[line])["breakpoints"]
+            assert not mark["verified"]
+            return mark["message"]
+
+        assert "no step in this line" in why(file, 1)
+        assert "has no step 'new'" in why(file, line_of(file, "new"))
+        assert "not in the replay" in why(other, line_of(other, "total"))
+        assert "step into the function" in why(tmp_path / "steps.py", 1)
+        assert "its condition: " in e.mark(file, "total", condition="1 +")[0]["message"]
+        e.mark(file, "book")
+        assert e.go("continue") == "book"
+        assert "path" not in e.frames[0]["source"], "the file is not what has run"
+        file.write_text("{")
+        assert "order.json:1:2: not JSON" in why(file, 1)
+
+
+def test_an_editor_that_counts_from_0_and_names_files_by_uris_is_answered_so(tmp_path: Path) -> None:
+    file = saved(tmp_path / "an order.json", ORDER)
+    said = {"linesStartAt1": False, "columnsStartAt1": False, "pathFormat": "uri"}
+    with stepping(tmp_path, order_bundle(), **said) as e:
+        line = line_of(file, "book") - 1
+        marks = e.ask("setBreakpoints", source={"path": file.as_uri()}, breakpoints=[{"line": line - 1}])
+        assert marks["breakpoints"][0]["line"] == line
+        assert e.go("continue") == "book"
+        assert [e.frames[0][name] for name in ("line", "column")] == [line, 6]
+        assert e.frames[0]["source"]["path"] == file.as_uri()
+
+
+def test_branches_are_threads_while_they_run_side_by_side(tmp_path: Path) -> None:
+    steps = [computing("a", "1"), computing("join", "node.left + node.right")]
+    for side, duration in (("left", "1s"), ("right", "2s")):
+        steps += [step(f"{side}_nap", "delay", duration=duration), computing(side, "2")]
+    edges = "a left_nap", "a right_nap", "left_nap left", "right_nap right", "left join", "right join"
+    with stepping(tmp_path, bundle_of(flow("sides", steps, *edges))) as e:
+        assert list(e.threads()) == ["sides"]
+        assert e.go("next") == "left_nap"
+        threads = e.threads()
+        assert list(threads) == ["sides", "branch right_nap"]
+        assert e.go("next", threads["branch right_nap"]) == "right"
+        e.frames = e.ask("stackTrace", threadId=threads["sides"])["stackFrames"]
+        assert (e.frames[0]["name"], "right" in e.variables("node")) == ("join", False)
+        assert e.go("next") == "join"
+        assert (e.thread, list(e.threads())) == (threads["sides"], ["sides"])
+        assert e.value("node.right") == "2"
+
+
+@pytest.mark.parametrize(
+    ("filters", "stops"),
+    [((), ""), (("failed",), "flaky (try 2)"), (("tries", "end"), "flaky, flaky (try 2), the end")],
+)
+def test_filters_stop_at_failures_and_at_the_end(
+    tmp_path: Path, filters: tuple[str, ...], stops: str
+) -> None:
+    def flaky() -> None:
+        raise ValueError("no \x1b[2Jluck")
+
+    retried = step("flaky", "flaky") | {"policy": {"retry": {"max_attempts": 2}}}
+    workflow = flow("fails", [computing("a", "1"), retried], "a flaky")
+    bundle = bundle_of(workflow, step_types=step_types_of(flaky=("read", flaky)))
+    with stepping(tmp_path, bundle, *filters) as e:
+        for name in filter(None, stops.split(", ")):
+            assert e.go("continue") == name
+            if name != "the end":
+                assert e.ask("exceptionInfo", threadId=1)["description"] == "ValueError: no \\u001b[2Jluck"
+        assert e.go("continue") == "terminated"
+
+
+def test_a_loop_that_the_history_sums_up_is_stepped_through_like_any(tmp_path: Path) -> None:
+    steps = [
+        step("each", "for_each", items="{{ range(3000) }}"),
+        computing("a", "item * 2"),
+        computing("b", "-input"),
+    ]
+    workflow = flow("long", [*steps, computing("c", "input")], "each:item a", "a b", "b c")
+    file = saved(tmp_path / "long.json", workflow)
+    with stepping(tmp_path, bundle_of(workflow)) as e:
+        e.mark(file, "b", condition="index == 2990")
+        assert e.go("continue") == "b[2990]"
+        assert e.variables("node") == {"a": "5980"}
+        assert (e.go("next"), e.value("input")) == ("c[2990]", "-5980")
+        e.mark(file, "b", condition="false")
+        e.send(type="request", command="reverseContinue", arguments={"threadId": 1})
+        e.ask("pause", threadId=1)
+        assert (e.stop() != "each", e.stopped["reason"]) == (True, "pause")
+
+
+def test_a_workflow_of_level_1_and_one_that_has_not_ended_have_their_stops(tmp_path: Path) -> None:
+    nodes = [
+        {"id": "a", "data": {"value": 2}},
+        {"id": "b", "data": {"value": 3}},
+        {"id": "c", "data": {"op": "add"}},
+    ]
+    edges = [{"source": "a", "target": "c"}, {"source": "b", "target": "c"}]
+    with stepping(tmp_path, bundle_of(json.dumps({"nodes": nodes, "edges": edges}).encode())) as e:
+        assert (walked(e, "next", 2), e.variables("node")) == ("b, c", {"a": "2", "b": "3"})
+    waits = flow("waits", [computing("a", "1"), step("paid", "wait_signal", name="paid")], "a paid")
+    with stepping(tmp_path, bundle_of(waits, until_s=5)) as e:
+        assert (walked(e, "next", 2), e.variables("Step")) == ("paid, the end", {"status": '"not ended"'})
