@@ -15,8 +15,8 @@ USED_MAX: Final = 2**53
 Used = Annotated[int, Meta(ge=0, le=USED_MAX)]
 
 TRY_BITS: Final = 20
-"""Of an attempt's number: which try it is. What is above them grows when a loop or an execution begins again, so that
-late reports of what ran before stay fenced."""
+"""Of an attempt's number: which try it is. What is above them grows when a loop, an execution or a held task begins
+again, so that late reports of what ran before stay fenced."""
 
 
 def try_of(attempt: int) -> int:

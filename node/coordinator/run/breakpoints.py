@@ -17,8 +17,8 @@ from node.coordinator.state.breakpoints import Key, Stopped
 from node.coordinator.state.effects import TimerKey, TimerSet
 from node.coordinator.state.journal import Entry, Kind, operation_entry
 from node.coordinator.state.program import Program
-from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of
-from workflow.messages import BREAKPOINT, Wait
+from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of, times_migrated
+from workflow.messages import BREAKPOINT, TRY_BITS, Wait, try_of
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
@@ -56,7 +56,9 @@ def stop_at(
     t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait
 ) -> None:
     """Its runner has stopped before a step. The attempt is held there, or goes past it."""
-    attempt.number += 1
+    x.times_stopped += 1  # a second report is stale, and the step is told the same try
+    fence = x.generation + x.loops_again + x.times_stopped + times_migrated(x)
+    attempt.number = (fence << TRY_BITS) + try_of(attempt.number)
     step = program.plan.step_ids[wait.step]
     found = t.outside(About.BREAKPOINT, _with_room, x, scope, attempt, step, wait.name or "")
     attempt.stop = replace(attempt.stop or Stopped(step), step=step)
@@ -149,18 +151,26 @@ def go_on(
     t.make_ready(x, program, scope, attempt)
 
 
-def end_breakpoint(t: Transition, key: Key, ended: str, by: str = "") -> None:
-    """It goes, and what it alone holds goes on. `ended`: expired or removed."""
-    rows = t.state.breakpoints
-    t.fx.timers_cleared.append(timer_of(key, rows[key].expires_at))
-    del rows[key]
-    held = rows.holding.get(key, {})
-    for x in sorted([t.state.executions[id] for id in held], key=lambda x: x.number):
+def end_breakpoint(t: Transition, timer: str) -> None:
+    """Its timer has rung. If its time is over, what it alone holds goes on, and at the next ring its row goes: no
+    command writes to both a tenant and its executions."""
+    id, _, tenant = timer.partition("/")
+    rows, key = t.state.breakpoints, (tenant, id)
+    row = rows.get(key)
+    if row is None or row.expires_at > t.now:
+        return
+    held = rows.holding.get(key)
+    if held is None:
+        del rows[key]
+        return
+    t.fx.timers.append(timer_of(key, row.expires_at))
+    ended = "expired" if row.removed_by is None else "removed"
+    for x in sorted([t.state.executions[each] for each in held], key=lambda x: x.number):
         program = t.state.definitions[x.plan].program
         for segment, path in sorted(held[x.id]):
             scope = scope_at(x, program, segment, path)
             assert scope is not None, "the index has what is held"
-            move = LetGo(t.now, None, segment, path, key[1], ended, by)
+            move = LetGo(t.now, None, segment, path, id, ended, row.removed_by or "")
             let_go(t, x, program, scope, scope.attempts[segment], move)
 
 
@@ -178,11 +188,3 @@ def let_go(
     t.state.breakpoints.let_go(x.tenant, attempt.stop.by, x.id, spot)
     t.state.breakpoints.hold(x.tenant, others, x.id, spot)
     attempt.stop = replace(attempt.stop, by=others)
-
-
-def expire_breakpoint(t: Transition, timer: str) -> None:
-    """Its timer has rung; it may have been extended or removed since."""
-    id, _, tenant = timer.partition("/")
-    row = t.state.breakpoints.get((tenant, id))
-    if row is not None and row.expires_at <= t.now:
-        end_breakpoint(t, (tenant, id), "expired")

@@ -176,7 +176,7 @@ def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, se
     """It is reached: its first attempt."""
     local = program.local[segment]
     scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | PHASE_OPEN
-    attempt = Attempt(segment, 1 + ((x.generation + x.loops_again) << TRY_BITS))
+    attempt = Attempt(segment, 1 + ((x.generation + x.loops_again + x.times_stopped) << TRY_BITS))
     if scope.doubts and t.state.level >= 10:
         attempt.is_unsure = segment in scope.doubts
     scope.attempts[segment] = attempt

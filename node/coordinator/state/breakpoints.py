@@ -29,7 +29,7 @@ Spot = tuple[int, tuple[int, ...]]
 
 
 class Breakpoint(Struct, array_like=True, frozen=True):
-    """It belongs to its tenant. Times are cluster time."""
+    """It belongs to its tenant. Times are cluster time. It stays beyond `expires_at` until it holds nothing."""
 
     workflow_id: str
     step: str
@@ -42,6 +42,7 @@ class Breakpoint(Struct, array_like=True, frozen=True):
     reads_state: bool = False  # it names variables, or the context
     classes: tuple[str, ...] = ()  # of marked values that it may see: those that its author may
     problem: str = ""  # why it could not be evaluated, the first time that this was so
+    removed_by: str | None = None  # who has made `expires_at` the moment of its removal
 
 
 class Stopped(Struct, array_like=True, frozen=True):
@@ -93,10 +94,15 @@ class Breakpoints(Rows[Key, Breakpoint]):
         """(id, row), by id."""
         return [(id, self[tenant, id]) for id in sorted(self._by_workflow.get((tenant, workflow_id), ()))]
 
+    def at(self, key: Key, now: float) -> Breakpoint | None:
+        """None: there is none, or it is over."""
+        row = self.get(key)
+        return row if row is not None and row.expires_at > now else None
+
     def has_room(self, key: Key, execution_id: str, now: float) -> bool:
         """Would it hold a step of this execution?"""
-        row, held = self.get(key), self.holding.get(key, {})
-        if row is None or row.expires_at <= now:
+        row, held = self.at(key, now), self.holding.get(key, {})
+        if row is None:
             return False
         if execution_id in held:
             return len(held[execution_id]) < held_rounds_max

@@ -354,6 +354,7 @@ class Execution(_Run, array_like=True, kw_only=True):
         None  # by segment; None: it is no fork that passes gates as a start does
     )
     has_new_inputs: bool = False  # `shared` was begun with others, by the execution that it was forked from
+    times_stopped: int = 0  # its tasks, at breakpoints: each goes on under a higher number. From level 17 on
 
 
 Scope = Execution | Body

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import secrets
 from collections.abc import Collection
+from contextlib import suppress
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final
 
@@ -17,12 +18,21 @@ from node.coordinator.leader.given_values import check_given_value
 from node.coordinator.leader.rights import workflow_of
 from node.coordinator.leader.unlocking import open_classes
 from node.coordinator.run import commands as c
+from node.coordinator.run.breakpoints import timer_of
 from node.coordinator.run.operations import is_repetition
 from node.coordinator.state.breakpoints import Breakpoint, breakpoint_s_max, held_executions_max
 from node.coordinator.state.levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import Execution, times_migrated
-from node.errors import Conflict, ExpressionInvalid, Forbidden, NotFound, Problem, RequestInvalid
+from node.errors import (
+    Conflict,
+    ExpressionInvalid,
+    Forbidden,
+    NotFound,
+    Problem,
+    RequestInvalid,
+    ThaiyyalError,
+)
 from node.features.breakpoints import state
 from node.features.breakpoints.decided import check_undecided
 from node.features.breakpoints.state import BreakpointView, unknown, view_of
@@ -63,6 +73,7 @@ class ListBreakpoints(Question[list[BreakpointView]], frozen=True, tag=1):
             view_of(leader.state, key)
             for key, row in leader.state.breakpoints.items()
             if key[0] == self.tenant
+            and row.expires_at > leader.state.now
             and self.workflow_id in ("", row.workflow_id)
             and (sees is None or sees(row.workflow_id))
         ]
@@ -161,6 +172,10 @@ class RemoveBreakpoint(Change[BreakpointView | None], frozen=True, tag=414):
             if in_doubt:
                 return None
             raise
+        if view.held:  # so that it has gone on when this is answered; else its timer sees to that
+            timer = timer_of((self.tenant, self.id), 0.0).key
+            with suppress(ThaiyyalError):
+                await leader.propose(c.TimerFired(timer.id, timer.segment, timer.path, timer.attempt))
         return view
 
 
@@ -225,7 +240,7 @@ class Continue(Change[ExecutionView], frozen=True, tag=410):
 
 
 def _find(leader: Coordinator, tenant: str, id: str) -> None:
-    row = leader.state.breakpoints.get((tenant, id))
+    row = leader.state.breakpoints.at((tenant, id), leader.state.now)
     if row is None:
         raise NotFound(unknown(id))
     try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.run.breakpoints import end_breakpoint, timer_of
+from node.coordinator.run.breakpoints import timer_of
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.breakpoints import Breakpoint, Key, breakpoint_s_max, breakpoints_max
 from node.coordinator.state.commands import Command, Told
@@ -110,7 +110,7 @@ class ExtendBreakpoint(Command, frozen=True, tag=413):
 
 
 class RemoveBreakpoint(Command, frozen=True, tag=414):
-    """What it alone holds goes on. The answer has what it held."""
+    """Its time is over, so that what it alone holds goes on by its timer. The answer has what it holds."""
 
     feature_level = BREAKPOINTS_LEVEL
     tenant: str
@@ -119,9 +119,14 @@ class RemoveBreakpoint(Command, frozen=True, tag=414):
 
     def apply(self, t: Transition) -> BreakpointView:
         key = self.tenant, self.id
-        _row(t, key)
+        row, rows = _row(t, key), t.state.breakpoints
         view = view_of(t.state, key)
-        end_breakpoint(t, key, "removed", self.by)
+        t.fx.timers_cleared.append(timer_of(key, row.expires_at))
+        if key in rows.holding:
+            rows[key] = replace(row, expires_at=t.now, removed_by=self.by)
+            t.fx.timers.append(timer_of(key, t.now))
+        else:
+            del rows[key]
         return view
 
     def told(self) -> Told:
@@ -129,7 +134,7 @@ class RemoveBreakpoint(Command, frozen=True, tag=414):
 
 
 def _row(t: Transition, key: Key) -> Breakpoint:
-    row = t.state.breakpoints.get(key)
+    row = t.state.breakpoints.at(key, t.now)
     if row is None:
         raise Refusal("not_found", unknown(key[1]))
     return row

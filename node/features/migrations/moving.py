@@ -153,7 +153,8 @@ def _timers(x: Execution) -> Iterator[TimerSet]:
 def _renumber(x: Execution, versions: Versions, fit: Fit) -> None:
     layout, program = fit.layout, versions.new.program
     x.migrated = Migrated(times_migrated(x) + 1, tuple(layout.given), fit.unkept)
-    numbers = _Numbers(versions, (x.generation + x.loops_again + x.migrated.times) << TRY_BITS)
+    fence = x.generation + x.loops_again + x.times_stopped + x.migrated.times
+    numbers = _Numbers(versions, fence << TRY_BITS)
     x.journal = [numbers.entry(entry) for entry in x.journal]
     x.outputs = {versions.steps[step]: value for step, value in fit.past.results.items()}
     x.kept = x.kept and {at: kept for at, kept in x.kept.items() if at in fit.places}

@@ -142,9 +142,12 @@ class Play:
             self.do(c.Held(*key))
         else:
             plan = self._compiled(x.plan)[1]
-            result = await run_segment(plan, task_for(ready, None), self._services)
+            result = await run_segment(plan, self.task_of(ready), self._services)
             self.ran.update((x.id, plan.steps[at].id, ready.scope.path) for at in result.outputs)
             self.reports.append(c.Completed(*key, result))
+
+    def task_of(self, ready):
+        return task_for(ready, None)
 
     async def run(self, *, timers=True) -> int:
         """Until nothing happens any more. How many events there were."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from node.coordinator.run.accounting import account
-from node.coordinator.run.breakpoints import BREAKPOINT_TIMER, expire_breakpoint
+from node.coordinator.run.breakpoints import BREAKPOINT_TIMER, end_breakpoint
 from node.coordinator.run.counting import decided_bytes, does_not_count, is_spare, needs_more
 from node.coordinator.run.decisions import may_come, place_of, waiting_for
 from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
@@ -232,7 +232,7 @@ class TimerFired(_OfAttempt, frozen=True, tag=5):
 
     def apply(self, t: Transition) -> Answer:
         if self.segment == BREAKPOINT_TIMER:
-            expire_breakpoint(t, self.id)
+            end_breakpoint(t, self.id)
             return None
         if self.segment == LATE_TIMER:
             x = t.state.executions.get(self.id)
