@@ -35,7 +35,7 @@ from workflow.trials.given import GIVEN, begin, take_given
 from workflow.trials.sampled import PLACE, SAMPLE, without_effects
 from workflow.values import Value
 
-__all__ = ["Result", "run_local", "run_local_async", "run_segment", "run_segment_now"]
+__all__ = ["Result", "run_local", "run_local_async", "run_segment", "run_segment_now", "state_of"]
 
 log = logging.getLogger(__name__)
 
@@ -492,6 +492,14 @@ class _SegmentRun:
             digest,
             is_bare,
         )
+
+
+def state_of(plan: Plan, task: Task) -> RunState:
+    """What the first step of a task finds. Raises StepFailed, CodecError."""
+    try:
+        return _SegmentRun(plan, task, _NO_SERVICES).state
+    except _Stopped as stopped:
+        raise StepFailed(stopped.error.message, code=stopped.error.code, retryable=False) from None
 
 
 def _renew_context(plan: Plan, state: RunState) -> None:

@@ -130,7 +130,7 @@ def _begin_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) ->
     definition = t.state.definitions[child.plan]
     t.begin(child, definition.program)
     t.beginning = None
-    return _outcome(child, definition) if child.status else None
+    return outcome_of(child, definition) if child.status else None
 
 
 def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]) -> int:
@@ -152,7 +152,7 @@ def tell_parent(t: Transition, child: Execution, parent: Parent, definition: Def
     attempt = scope.attempts.get(parent.segment) if scope is not None else None
     if scope is None or attempt is None or attempt.stage != Stage.CHILD or attempt.name != child.id:
         return
-    outcome = _outcome(child, definition)
+    outcome = outcome_of(child, definition)
     t.touch(x, ChildEnded(t.now, None, attempt.segment, scope.path, outcome))
     go_on_with(t, x, program, scope, attempt, outcome)
 
@@ -218,7 +218,7 @@ def _child_id(parent: str, segment: int, path: tuple[int, ...], attempt: int, no
     )
 
 
-def _outcome(child: Execution, definition: Definition) -> bytes:
+def outcome_of(child: Execution, definition: Definition) -> bytes:
     """How a child ended, as the step that started it gets it; encoded, its final output untouched."""
     final = definition.program.final_output(child.outputs) if child.status == "completed" else None
     error: dict[str, Any] | None = None
