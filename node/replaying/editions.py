@@ -1,0 +1,221 @@
+"""The definition that a replay runs, compiled with today's code, and how it stands to one that was recorded."""
+
+from __future__ import annotations
+
+import json
+from collections import OrderedDict
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Final
+
+from msgspec.structs import replace as with_fields
+
+from node.coordinator.definitions import Compiled
+from node.coordinator.replay.process.messages import Language
+from node.coordinator.state.program import Program
+from node.coordinator.state.tables import encode
+from node.replaying.questions import asks
+from node.replaying.questions.lent import OPEN
+from node.replaying.renames import pairs_of
+from workflow.definition import LoadError
+from workflow.level2.types import SHAPES
+from workflow.messages import ControlPlan, SegmentPlan
+from workflow.node_labels import python_name, stand_in
+from workflow.packages.pins import Packages, pins_in
+from workflow.packages.removed import stand_ins_for
+from workflow.payload import load
+from workflow.plan import Plan, StepPlan, compile_plan
+from workflow.steps.base import Settings, StepType
+from workflow.steps.registry import LEVEL1
+
+editions_max: Final = 16
+"""Definitions that a process keeps compiled from one replay to the next; the one that was used longest ago goes."""
+GONE: Final = "\0"
+"""Before the id of a recorded step that the new definition has not: no step is called so."""
+
+
+class NotReplayed(Exception):
+    """Its text is the `why` of the verdict."""
+
+
+def anchor_of(segment: SegmentPlan) -> int:
+    """The step that a segment stands for: the one that waits, else its last."""
+    return segment.steps[0 if segment.effect == "wait" else -1]
+
+
+class Pairing:
+    """A recorded definition beside the new one. A step's *name* is its new id, or GONE and its old one."""
+
+    def __init__(self, old: Plan, program: Program, new: Plan) -> None:
+        control = program.plan
+        if tuple([step.id for step in old.steps]) != control.step_ids:
+            raise NotReplayed("this version orders the steps of its definition otherwise than it was run")
+        self.is_cut_as_then = [each.steps for each in old.segments] == [
+            each.steps for each in control.segments
+        ]
+        self.old = old if self.is_cut_as_then else replace(old, segments=control.segments)
+        self.program = program
+        self.pairs = pairs_of(old, new)
+        self.renamed = self.pairs.renamed
+        self.names = [self.pairs.new_ids.get(step.id, GONE + step.id) for step in old.steps]
+        numbers = {step.id: step.index for step in new.steps}
+        self.new_numbers = [numbers.get(name) for name in self.names]
+        self.anchors = [self.names[anchor_of(segment)] for segment in control.segments]
+        pairs = [
+            (was, new.steps[at])
+            for was, at in zip(old.steps, self.new_numbers, strict=True)
+            if at is not None
+        ]
+        same = [(was, step) for was, step in pairs if old.level == new.level and self._says_same(was, step)]
+        self.unchanged = frozenset([step.index for _, step in same])
+        """New steps that say what they said."""
+        self.alike = frozenset([step.index for was, step in same if _takes(old, was) == _takes(new, step)])
+        """Those of them that ask the same if they see the same."""
+        self.has_same_inputs = old.level == new.level and repr(old.definition.inputs) == repr(
+            new.definition.inputs
+        )
+        by_steps = {tuple([self.new_numbers[at] for at in each.steps]): each for each in control.segments}
+        self.segments = {
+            each.index: by_steps[each.steps].index for each in new.segments if each.steps in by_steps
+        }
+        """New -> old, of those with the same steps."""
+        policies = {name: each.policy for name, each in zip(self.anchors, control.segments, strict=True)}
+        self.same_policies = frozenset(
+            [
+                each.index
+                for each in new.segments
+                if policies.get(new.steps[anchor_of(each)].id, 0) == each.policy
+            ]
+        )
+        self.is_laid_out_alike = self.new_numbers == list(range(len(new.steps))) and _layout(
+            control
+        ) == _layout(new)
+
+    def _says_same(self, was: StepPlan, step: StepPlan) -> bool:
+        sources = tuple([(self.pairs.new_ids.get(source), handle) for source, handle in was.sources])
+        text = _said(step)
+        names_another = any(id in text for pair in self.renamed.items() for id in pair)
+        return (was.type, sources, _said(was)) == (step.type, step.sources, text) and not names_another
+
+
+def _said(step: StepPlan) -> str:
+    raw = step.step.raw
+    if raw is not None and step.type in SHAPES:
+        raw = {name: value for name, value in raw.items() if name != "label"}
+    return json.dumps(raw, default=repr)
+
+
+def _takes(plan: Plan, step: StepPlan) -> object:
+    found = plan.definition.type_of(step.step)
+    if found is None or found.parameters is None:
+        return None
+    return found.package, found.parameters, found.parameters.schema
+
+
+def _layout(plan: Plan | ControlPlan) -> object:
+    return [with_fields(segment, policy=None, needs=()) for segment in plan.segments], plan.edges, plan.bodies
+
+
+@dataclass(eq=False)
+class Edition:
+    """`functions`: the names of those whose code is here."""
+
+    plan: Plan
+    settings: Settings
+    functions: frozenset[str]
+    made_of: object  # keeps alive what it is found by
+    pairings: dict[bytes, Pairing] = field(default_factory=dict)
+    acted: Plan | None = None  # see acting.py
+
+    @cached_property
+    def compiled(self) -> Compiled:
+        """For `InProcess`."""
+        plan, control = self.plan, self.program.plan
+        return Compiled(plan.hash, plan.definition.canonical, control, encode(control), plan.workflow_id)
+
+    @cached_property
+    def program(self) -> Program:
+        """For the run rule."""
+        return Program(self.plan.control())
+
+    @cached_property
+    def numbers(self) -> dict[str, int]:
+        """Of steps, by id."""
+        return {step.id: step.index for step in self.plan.steps}
+
+    @cached_property
+    def python(self) -> list[str]:
+        """By step: its function; "" for a built-in one."""
+        return [python_name(step.step, self.plan.level) for step in self.plan.steps]
+
+    @cached_property
+    def asking(self) -> frozenset[int]:
+        """Steps that read, write or wait."""
+        return frozenset([step.index for step in self.plan.steps if asks(self.plan, step)])
+
+    @cached_property
+    def absent(self) -> frozenset[int]:
+        """Steps that only compute, and whose code is not here."""
+        steps = [at for at, name in enumerate(self.python) if name and name not in self.functions]
+        return frozenset(steps) - self.asking
+
+    def pairing(self, old: Plan, program: Program) -> Pairing:
+        """With a definition that its execution has had."""
+        found = self.pairings.get(old.hash)
+        if found is None or found.program.plan != program.plan:
+            if len(self.pairings) >= editions_max:
+                self.pairings.clear()
+            found = self.pairings[old.hash] = Pairing(old, program, self.plan)
+        return found
+
+
+_editions: OrderedDict[object, Edition] = OrderedDict()
+
+
+def edition_of(
+    payload: bytes,
+    old: Plan,
+    control: ControlPlan,
+    language: Language | None,
+    step_types: Mapping[str, StepType],
+) -> Edition:
+    """`old`, `control`: what the execution has run by. Raises NotReplayed."""
+    key = payload, id(old), *map(id, step_types.values())
+    edition = _editions.pop(key, None)
+    if edition is None:
+        settings = Settings(**language.settings) if language else Settings()
+        rules = {
+            name: getattr(OPEN, name) for name in Settings.__dataclass_fields__ if name.startswith("allow")
+        }
+        plan = _compiled(payload, old, control, language, step_types, settings)
+        settings = replace(settings, **rules, max_http_calls_per_exec=0)
+        edition = Edition(plan, settings, frozenset(step_types), (old, *step_types.values()))
+    _editions[key] = edition
+    if len(_editions) > editions_max:
+        _editions.popitem(last=False)
+    return edition
+
+
+def _compiled(
+    payload: bytes,
+    old: Plan,
+    control: ControlPlan,
+    language: Language | None,
+    step_types: Mapping[str, StepType],
+    settings: Settings,
+) -> Plan:
+    of_node = {
+        name: replace(stand_in(name, effect), parameters=parameters)
+        for name, (effect, parameters) in (language.own if language else {}).items()
+    }
+    used = [(python_name(step.step, old.level), old.definition.type_of(step.step)) for step in old.steps]
+    of_then = {name: found for name, found in used if name and found is not None and not found.package}
+    packages: Packages = {package.pin: package for package in (language.packages if language else ())}
+    try:
+        if not packages.keys() >= set(pins_in(old.definition.canonical)):
+            packages = {**stand_ins_for(old.definition.canonical, control), **packages}
+        registry = {**LEVEL1, **of_node, **of_then, **step_types}
+        return compile_plan(load(payload, registry=registry, for_others=True, packages=packages), settings)
+    except LoadError as error:
+        raise NotReplayed(f"the definition does not load: {error.text}") from None

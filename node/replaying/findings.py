@@ -1,0 +1,74 @@
+"""The differences of a replay, and of those of its children, in the order in which they come about. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.replaying.verdicts import Difference, Kind, Outcome
+
+differences_max: Final = 100
+"""In a verdict; the others are counted."""
+LATER: Final = 1 << 30
+Position = tuple[int, ...]
+"""(turn, number of the step) in the recording; in a child behind the position of its start."""
+
+_OUTCOMES: Final[dict[Kind, Outcome]] = {
+    "effect_in_pure_step": "effect_in_pure_step",
+    "not_repeatable": "not_repeatable",
+    "asks_otherwise": "asks_otherwise",
+    "asks_anew": "asks_otherwise",
+    "asks_no_more": "asks_otherwise",
+    "signal_unread": "asks_otherwise",
+    "other_result": "other_result",
+    "stand_ins_decide": "stand_ins_decide",
+}
+"""The gravest first."""
+
+
+class Findings:
+    """A step is told once for each round and kind, however often it is tried."""
+
+    def __init__(self) -> None:
+        self.renamed: dict[str, str] = {}
+        self.not_run: dict[str, None] = {}
+        self.answered: dict[str, None] = {}
+        self.remarks: dict[str, None] = {}
+        self._kept: list[tuple[Position, int, Difference]] = []
+        self._told: set[tuple[Kind, str, str, tuple[int, ...]]] = set()
+        self._firsts: dict[Kind, Position] = {}
+
+    def __len__(self) -> int:
+        return len(self._told)
+
+    def tell(self, position: Position, difference: Difference) -> None:
+        """At any time."""
+        key = difference.kind, difference.execution, difference.step, difference.path
+        if key in self._told:
+            return
+        self._told.add(key)
+        self._firsts[difference.kind] = min(position, self._firsts.get(difference.kind, position))
+        self._kept.append((position, len(self._told), difference))
+        if len(self._kept) > 2 * differences_max:
+            self._kept = sorted(self._kept)[:differences_max]
+
+    def differences(self) -> tuple[Difference, ...]:
+        """What follows where stand-ins have decided is no surer than that."""
+        return tuple(
+            [
+                each if self._is_sure(each.kind, position) else replace(each, kind="stand_ins_decide")
+                for position, _, each in sorted(self._kept)[:differences_max]
+            ]
+        )
+
+    def outcome(self) -> Outcome:
+        """By the gravest difference."""
+        kinds = [
+            kind for kind in _OUTCOMES if kind in self._firsts and self._is_sure(kind, self._firsts[kind])
+        ]
+        return _OUTCOMES[kinds[0]] if kinds else "same"
+
+    def _is_sure(self, kind: Kind, position: Position) -> bool:
+        unsure = self._firsts.get("stand_ins_decide")
+        return unsure is None or position < unsure or kind in ("effect_in_pure_step", "stand_ins_decide")

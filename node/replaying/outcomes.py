@@ -1,0 +1,202 @@
+"""What comes of running one step, now or as it was defined then, and where two such outcomes differ."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Coroutine, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
+from typing import Any, Final, NamedTuple, TypeVar
+
+from node.coordinator.replay.ledger import Write
+from node.coordinator.replay.shared import set_by
+from node.replaying.fields import Differing, differences, shown
+from node.replaying.past import Visit
+from node.replaying.verdicts import Field
+from workflow import codec
+from workflow.errors import StepFailed
+from workflow.execute import state_of
+from workflow.messages import StepError
+from workflow.node_labels import python_name
+from workflow.plan import StepPlan
+from workflow.steps.base import RunState, Services, Suspend
+from workflow.values import Value
+
+T = TypeVar("T")
+Outcome = Value | StepFailed | Suspend | None
+"""A result; a failure; a loop's wish for rounds."""
+
+_OF_IDS: Final = frozenset({"failed_step", "step", "node", "signal", "place", "message", "error_message"})
+"""Fields in which the engine names steps."""
+_WORDS: Final = re.compile(r"[\w-]+")
+_LAYOUT: Final = re.compile(r"(?:position|column|character|line) \d+|\s")
+
+
+class Seen(NamedTuple):
+    """A step of then, about to run."""
+
+    step: StepPlan
+    inputs: Sequence[Value]
+    state: RunState
+
+
+def finished(running: Coroutine[Any, Any, T]) -> T:
+    """The result of one that waits for nothing."""
+    try:
+        running.send(None)
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
+    running.close()
+    raise AssertionError("a replay waits for nothing")
+
+
+def run_step(
+    step: StepPlan, inputs: Sequence[Value], state: RunState, services: Services, *, is_python: bool = False
+) -> Outcome:
+    """Of one that only computes, of a loop, or of one whose wait is over."""
+    step_type = step.step_type
+    assert step_type is not None, "one without a type is answered"
+    try:
+        made: Any = step_type.run(step.step, inputs, state, services)
+        if step_type.is_async:
+            return _awaited(made) if is_python else finished(made)
+    except StepFailed as failure:
+        return failure
+    return made
+
+
+def begin_loop(step: StepPlan, inputs: Sequence[Value], state: RunState, services: Services) -> Outcome:
+    """Its first rounds, or its result if it has none."""
+    assert step.step_type is not None
+    assert step.step_type.wait is not None
+    try:
+        return step.step_type.wait(step.step, inputs, state, services) or run_step(
+            step, inputs, state, services
+        )
+    except StepFailed as failure:
+        return failure
+
+
+def _awaited(running: Coroutine[Any, Any, Value]) -> Value:
+    """A user's function gets an event loop of its own, in real time."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        pass
+    else:
+        with ThreadPoolExecutor(1) as beside:
+            return beside.submit(copy_context().run, asyncio.run, running).result()
+    return asyncio.run(running)
+
+
+def failure_of(error: StepError, retry_after_s: int = 0) -> StepFailed:
+    """As its step has raised it."""
+    text = error.message.removeprefix(f"error executing node {error.node}: ")
+    return StepFailed(
+        text, code=error.code, retryable=error.retryable, type=error.type, retry_after_s=retry_after_s
+    )
+
+
+def recorded(visit: Visit) -> Outcome:
+    """Of one that has given, failed, or asked for rounds."""
+    result = visit.report.result
+    if visit.kind == "failed":
+        assert result.error is not None
+        return failure_of(result.error, result.retry_after_s)
+    if visit.kind == "spawns":
+        spawn = result.spawn
+        assert spawn is not None
+        request = {
+            "items": [
+                each["item"] if type(each) is dict else each for each in map(codec.decode, spawn.items)
+            ],
+            "max_concurrency": spawn.max_concurrency,
+            "tolerated_failures": spawn.tolerated_failures,
+            "carry": spawn.carry and codec.decode(spawn.carry),
+        }
+        return Suspend("spawn", data=request)
+    return codec.decode(result.outputs[visit.step])
+
+
+def seen_then(visit: Visit, services: Services, known: Mapping[str, Value]) -> Seen:
+    """`known`: results of the replay, for functions before it whose own were lost with their task.
+
+    Raises StepFailed where the task has not come so far."""
+    report = visit.report
+    plan, names = report.pairing.old, report.pairing.names
+    state = state_of(plan, report.task)
+    for earlier in report.visits:
+        step = plan.steps[earlier.step]
+        inputs = step.inputs_of(step.sources, state.results)
+        if earlier is visit:
+            return Seen(
+                step, [state.results.get(id) for id, _ in step.sources] if inputs is None else inputs, state
+            )
+        if earlier.kind == "gave":
+            if step.type == "cache" and plan.level == 1:
+                run_step(step, inputs or (), state, services)
+            state.results[step.id] = recorded(earlier)
+            take_shared(step, state.results[step.id], state)
+        elif earlier.kind == "unknown" and inputs is not None:
+            is_elsewhere = python_name(step.step, plan.level) or step.type == "http"
+            made = known.get(names[step.index]) if is_elsewhere else run_step(step, inputs, state, services)
+            if isinstance(made, StepFailed):
+                raise made
+            state.results[step.id] = made
+    raise AssertionError("a visit is one of its report")
+
+
+def take_shared(step: StepPlan, result: Value, state: RunState) -> None:
+    """What steps share is as this result of the step says."""
+    for name, value in (set_by(Write(None, None, step.type), result) or {}).items():
+        if step.type == "variable":
+            state.variables[name] = value
+        elif step.type in ("counter", "accumulator"):
+            setattr(state, step.type, value)
+        else:
+            state.set_context(name, value, constant=step.type == "context_constant")
+
+
+def port_of(outcome: Outcome) -> object:
+    """What of it decides how the execution goes on."""
+    if isinstance(outcome, StepFailed):
+        return StepFailed
+    if isinstance(outcome, Suspend):
+        return len(outcome.data["items"])
+    return (outcome.get("path"), outcome.get("condition_met")) if type(outcome) is dict else (None, None)
+
+
+def unlike(was: Outcome, would_be: Outcome, renamed: Mapping[str, str], *, is_reworded: bool) -> Differing:
+    """`is_reworded`: the step is written otherwise, and what its errors quote of that may be laid out otherwise."""
+    if isinstance(was, StepFailed) and isinstance(would_be, StepFailed):
+        texts = [_with_ids(was.text, renamed), would_be.text]
+        if is_reworded and was.code == "expression":
+            texts = [_LAYOUT.sub("", text) for text in texts]
+        if (was.code, was.retryable, texts[0]) == (would_be.code, would_be.retryable, texts[1]):
+            return Differing()
+    old, new = _told(was), _told(would_be)
+    if old[0] != new[0]:
+        gone = Field(place=old[0], was=shown(old[1]), only="was")
+        return Differing((Field(place=new[0], would_be=shown(new[1]), only="would_be"), gone))
+    if old[0]:
+        return differences({old[0]: old[1]}, {new[0]: new[1]})
+    found = differences(old[1], new[1])
+    return differences(_with_ids(old[1], renamed, is_named=False), new[1]) if found and renamed else found
+
+
+def _told(outcome: Outcome) -> tuple[str, Value]:
+    if isinstance(outcome, StepFailed):
+        return "error", {"message": outcome.text, "code": outcome.code, "retryable": outcome.retryable}
+    return ("items", outcome.data["items"]) if isinstance(outcome, Suspend) else ("", outcome)
+
+
+def _with_ids(value: Value, renamed: Mapping[str, str], *, is_named: bool = True) -> Value:
+    if type(value) is dict:
+        return {name: _with_ids(each, renamed, is_named=name in _OF_IDS) for name, each in value.items()}
+    if type(value) is list:
+        return [_with_ids(each, renamed, is_named=False) for each in value]
+    if type(value) is str and is_named and renamed:
+        return renamed.get(value) or _WORDS.sub(lambda word: renamed.get(word[0], word[0]), value)
+    return value

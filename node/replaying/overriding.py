@@ -1,0 +1,71 @@
+"""Values that somebody has changed in a debugger: each holds from its step on. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from node.coordinator.state.program import Program
+from node.replaying.change import Override
+from workflow import codec
+from workflow.level2.plan import ITEM
+from workflow.plan import StepPlan
+from workflow.steps.base import RunState
+from workflow.values import Value
+
+
+class Overrides:
+    """Of one execution."""
+
+    def __init__(self, overrides: Iterable[Override], program: Program) -> None:
+        self._ahead = list(overrides)
+        self._holding: list[Override] = []
+        self._program = program
+
+    def __bool__(self) -> bool:
+        return bool(self._ahead or self._holding)
+
+    def lay_over(self, step: StepPlan, path: tuple[int, ...], state: RunState) -> bool:
+        """Before a step runs. Whether it may see any."""
+        self._holding += [each for each in self._ahead if (each.step, each.path) == (step.id, path)]
+        self._ahead = [each for each in self._ahead if (each.step, each.path) != (step.id, path)]
+        for each in self._holding:
+            value = codec.decode(each.value)
+            if each.what == "variables":
+                state.variables[each.name] = value
+            elif each.what == "inputs":
+                state.inputs = {**state.inputs, each.name: value}
+                state.set_context(each.name, value, constant=True)
+            elif each.what == "item":
+                self._lay_item(each, path, value, state)
+            elif (
+                each.name in state.results and path[: (depth := self._depth(each.name))] == each.path[:depth]
+            ):
+                state.results[each.name] = value
+        return bool(self._holding)
+
+    def note(self, step: StepPlan, result: Value) -> None:
+        """A variable that a step has set is that step's again."""
+        if step.type == "variable" and type(result) is dict and result.get("operation") == "set":
+            name = result.get("var_name")
+            self._holding = [each for each in self._holding if (each.what, each.name) != ("variables", name)]
+
+    def _lay_item(self, override: Override, path: tuple[int, ...], value: Value, state: RunState) -> None:
+        if path[: len(override.path)] != override.path:
+            return
+        loop = state.loop
+        for _ in path[len(override.path) :]:
+            loop = loop and loop["outer"]
+        if loop:
+            loop["item"] = value
+            if loop is state.loop:
+                state.results[ITEM] = value
+
+    def _depth(self, id: str) -> int:
+        """In how many loops a step lies."""
+        program = self._program
+        if id not in program.plan.step_ids:
+            return 0
+        depth, scope = 0, program.scope_of[program.segment_of(program.plan.step_ids.index(id))]
+        while scope:
+            depth, scope = depth + 1, program.scope_of[program.loop_of[scope]]
+        return depth

@@ -1,0 +1,53 @@
+"""The run rule for one execution alone: what it asks of the tables that executions share, a replay answers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Protocol
+
+from node.coordinator.run.moves import About
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import Own
+from node.coordinator.state.effects import Answer, Effects
+from node.coordinator.state.state import Attempt, Execution, Scope, State
+
+_ASKS: Final[dict[tuple[int, int, tuple[int, ...]], list[Any]]] = {(0, 0, ()): []}
+"""While `Transition.answers` has anything, the rule asks also where all is as usual."""
+
+
+class Tables(Protocol):
+    """In the place of the shared ones."""
+
+    def answer(self, about: About, segment: int, path: tuple[int, ...]) -> Any:
+        """See `About`."""
+
+
+class Alone(Transition):
+    """One batch of a replay."""
+
+    __slots__ = ("_tables",)
+
+    def __init__(self, tables: Tables, state: State, fx: Effects, now: float, chance: float) -> None:
+        super().__init__(state, fx, now, chance)
+        self._tables = tables
+        self.answers = _ASKS
+
+    def outside(  # type: ignore[override]
+        self, about: About, ask: Callable[..., Any], x: Execution, scope: Scope, attempt: Attempt, *more: Any
+    ) -> Any:
+        return self.took(about, None, x, scope, attempt)
+
+    def took(self, about: About, answer: Any, x: Execution, scope: Scope, attempt: Attempt) -> Any:
+        return super().took(about, self._tables.answer(about, attempt.segment, scope.path), x, scope, attempt)
+
+    def settle_slots(self) -> None:
+        """Who gets a slot, and who is turned away, the recording says."""
+
+
+class Done(Own, frozen=True, tag=0):
+    """What a cluster does to an execution without a command of its own. It is in no log and in no recording."""
+
+    what: Callable[[Transition], object]
+
+    def apply(self, t: Transition) -> Answer:
+        return self.what(t)
