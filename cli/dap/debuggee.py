@@ -127,7 +127,7 @@ def _called(call: Call, step_types: Mapping[str, StepType]) -> Any:
     begin_attempt(stop.place.run.task)
     _wait_for_editor(call.listener)
     try:
-        value = step.step_type.run(*arguments)
+        value: Any = step.step_type.run(*arguments)
         return asyncio.run(value) if step.step_type.is_async else value
     finally:
         sys.settrace(None)

@@ -33,7 +33,8 @@ from workflow import codec
 
 overrides_max: Final = 1000
 """Variables that are changed in one replay."""
-_STOPS_AT_ONCE: Final = 200  # then a `pause` or the editor's end is looked for
+_STOPS_AT_ONCE: Final = 200
+_GLANCE_S: Final = 0.001  # after these, for the thread that reads a `pause` or the editor's end
 
 
 class Launching:
@@ -248,7 +249,7 @@ class Launching:
             if stops[index] is not but and self._stops_at(stops[index]):
                 return False
             if count % _STOPS_AT_ONCE == 0:
-                await asyncio.sleep(0)
+                await asyncio.sleep(_GLANCE_S)
                 if self._is_paused:
                     self._stop(stops[index], "pause")
                     return False

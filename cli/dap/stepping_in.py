@@ -14,6 +14,7 @@ import msgspec
 
 from cli.dap.debuggee import Call, Entry, Outcome, connect_s_max
 from cli.dap.editor import Editor, Refused
+from cli.dap.framing import Message
 from cli.dap.replays import Replay, printed_by
 from cli.dap.stops import Stop
 from cli.debug.wording import named
@@ -72,7 +73,7 @@ async def step_into(
             runner.kill()
 
 
-async def _run(editor: Editor, runner: Runner, call: Call, configuration: dict[str, object]) -> Outcome:
+async def _run(editor: Editor, runner: Runner, call: Call, configuration: Message) -> Outcome:
     """Some editors answer only when the other session has begun: so the function waits for it meanwhile."""
     asking = asyncio.create_task(
         editor.ask("startDebugging", {"request": "attach", "configuration": configuration}), name="dap-ask"

@@ -106,7 +106,7 @@ class Shelf:
         """Without its name."""
         inner = _unfolded(value)
         has_parts = isinstance(inner, Mapping | list) and len(inner) > 0
-        found = {
+        found: Message = {
             "value": preview(value),
             "type": _kind(inner),
             "variablesReference": self.ways.of(way) if has_parts else 0,
@@ -214,7 +214,7 @@ def _unfolded(value: Value) -> Any:
     return from_json(to_json(value))
 
 
-def _parts(inner: Any) -> Iterator[Any]:
+def _parts(inner: Any) -> Iterator[Part]:
     return iter(range(len(inner)) if isinstance(inner, list) else inner if isinstance(inner, Mapping) else ())
 
 

@@ -195,7 +195,7 @@ encryption status, get, history, kv get, kv list, list, logs, members,
 queues list, schedules backfills list, schedules list, schedules show, schedules next, schedules log, secret list,
 access identity export, access identity show, access documents list, access documents show, graphql,
 access keys list, sbom, status, token list, top, usage, validate, watch, why, workflows list, workflows show,
-catalogues list, catalogues show, templates search, templates show, templates check, templates publish
+catalogues list, catalogues show, templates search, templates show, templates check, templates publish, dap
 """
 """Commands that read, that are about a draft or a request itself, or that run until they are ended; and
 `graphql`, whose answer cannot be made of what a call answers that the cluster has carried out later."""

@@ -11,7 +11,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cli.dap import launching
+from cli.dap.framing import framed
 from node.bundles.file import packed
+from node.coordinator import inprocess
+from node.coordinator.replay.timeline import Timeline
+from node.coordinator.state.state import State
 from tests.bundles_rig import bundle_of, step_types_of
 from tests.dap_rig import ORDER, Editor, Failed, computing, editor, flow, line_of, order_bundle, saved, step
 
@@ -157,22 +162,34 @@ def test_filters_stop_at_failures_and_at_the_end(
         assert e.go("continue") == "terminated"
 
 
-def test_a_loop_that_the_history_sums_up_is_stepped_through_like_any(tmp_path: Path) -> None:
+def test_a_loop_that_the_history_sums_up_is_stepped_through_like_any_and_a_run_through_it_can_be_paused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def with_short_history() -> State:
+        state = State()
+        state.limits = replace(state.limits, journal_max=200)
+        return state
+
+    monkeypatch.setattr(inprocess, "State", with_short_history)
     steps = [
-        step("each", "for_each", items="{{ range(3000) }}"),
+        step("each", "for_each", items="{{ range(300) }}"),
         computing("a", "item * 2"),
         computing("b", "-input"),
     ]
     workflow = flow("long", [*steps, computing("c", "input")], "each:item a", "a b", "b c")
-    file = saved(tmp_path / "long.json", workflow)
-    with stepping(tmp_path, bundle_of(workflow)) as e:
-        e.mark(file, "b", condition="index == 2990")
-        assert e.go("continue") == "b[2990]"
-        assert e.variables("node") == {"a": "5980"}
-        assert (e.go("next"), e.value("input")) == ("c[2990]", "-5980")
-        e.mark(file, "b", condition="false")
-        e.send(type="request", command="reverseContinue", arguments={"threadId": 1})
-        e.ask("pause", threadId=1)
+    file, bundle = saved(tmp_path / "long.json", workflow), bundle_of(workflow)
+    assert len(Timeline(bundle.sources[bundle.id]).events) < 100
+    with stepping(tmp_path, bundle) as e:
+        e.mark(file, "b", condition="index == 290")
+        assert e.go("continue") == "b[290]"
+        assert e.variables("node") == {"a": "580"}
+        assert (e.go("next"), e.value("input")) == ("c[290]", "-580")
+        e.mark(file)
+        orders = [
+            {"seq": 0, "command": name, "arguments": {"threadId": 1}} for name in ("reverseContinue", "pause")
+        ]
+        monkeypatch.setattr(launching, "_STOPS_AT_ONCE", 1)
+        e.line.sendall(b"".join(map(framed, orders)))
         assert (e.stop() != "each", e.stopped["reason"]) == (True, "pause")
 
 

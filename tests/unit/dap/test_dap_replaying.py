@@ -162,8 +162,8 @@ def test_only_pure_functions_are_stepped_into_and_they_reach_no_network(e: Edito
         entered(e, inner)
         inner.ask("configurationDone")
         inner.stop()
+        code = f"socket.create_connection({listener.getsockname()})"
         with pytest.raises(Failed, match=r"connects to 127\.0\.0\.1"):
-            code = f"socket.create_connection({listener.getsockname()})"
             inner.ask("evaluate", expression=code, frameId=inner.frames[0]["id"], context="repl")
         listener.setblocking(False)
         with pytest.raises(BlockingIOError):

@@ -19,13 +19,17 @@ from typing import Any, Final
 
 import msgspec
 
-from cli import pool_options
+from cli import bundle_seals, pool_options
+from cli.dap import framing as dap
+from cli.dap import leases, stops
 from cli.replay import taking
 from gossip.settings import Settings as GossipSettings
 from node import clocks
 from node.api import holding, issuer
 from node.api.access_settings import AccessSettings
 from node.api.server import ApiSettings
+from node.bundles import file_limits as bundle_files
+from node.bundles import reading as bundle_reading
 from node.cluster import asking, facts, lens, rotating, steering, trust_wire, voters_clocks
 from node.cluster.autopilot import AutopilotSettings
 from node.cluster.control_settings import ControlSettings
@@ -370,6 +374,27 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("memory_bytes_max", replaying.memory_bytes_max, "that such a process can write to; then the step fails"),
     ("ahead_max", replaying.ahead_max, "executions that it begins while an earlier one has not ended"),
     ("busy_s_max", taking.busy_s_max, "that it waits for a cluster that answers 429; then it ends"),
+    ("message_bytes_max", dap.message_bytes_max, "`dap`: of a message of the editor; a bigger one ends it"),
+    ("stops_max", stops.stops_max, "steps that it goes through in one replay; more are refused"),
+    ("lease_s_max", leases.lease_s_max, "that a breakpoint of its `attach` outlives the editor"),
+    ("file_bytes_max", bundle_files.file_bytes_max, "of the file of a bundle; a bigger one is not opened"),
+    (
+        "unpacked_bytes_max",
+        bundle_files.unpacked_bytes_max,
+        "of its JSON; then it is neither made nor opened",
+    ),
+    ("files_max", bundle_files.files_max, "in its ZIP, two for each execution; likewise"),
+    ("items_max", bundle_files.items_max, "brackets, names and elements of its JSON; likewise"),
+    ("events_max", bundle_files.events_max, "times that its histories name a step; likewise"),
+    ("rounds_max", bundle_files.rounds_max, "of all its loops; likewise"),
+    (
+        "open_tasks_max",
+        bundle_files.open_tasks_max,
+        "tasks of the rounds that one loop begins at once; likewise",
+    ),
+    ("timelines_s_max", bundle_files.timelines_s_max, "processor time for computing a bundle's executions"),
+    ("plans_max", bundle_reading.plans_max, "definitions of bundles that a process keeps compiled"),
+    ("recipients_max", bundle_seals.recipients_max, "keys that a bundle is sealed for"),
     ("expression_chars_max", moments.expression_chars_max, "of an expression at a moment"),
     ("path_depth_max", moments.path_depth_max, "loops in each other, in the `path` of a moment"),
     ("SHOWN_PARTS_MAX", sight.SHOWN_PARTS_MAX, "fields and elements of a value that is computed at a moment"),
