@@ -314,7 +314,11 @@ class Course:
             report = performed.report if performed else visit and visit.report
             if not self._is_active(key):
                 del self._stopped[key]
-            elif report is None or (not performed and (report.turn < self._next or not report.fate)):
+            elif (
+                report is None
+                or (report.turn < self._next and (report.fate == "open" or not performed))
+                or not (performed or report.fate)
+            ):
                 del self._stopped[key]
                 self.do(c.Withdrawn(*key))
                 return True

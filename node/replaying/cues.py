@@ -10,6 +10,7 @@ from node.coordinator.replay.timeline import Turn
 from node.coordinator.run import commands as c
 from node.coordinator.run import limits, operators
 from node.coordinator.run import moves as m
+from node.coordinator.run.commands.breakpoints import Continue
 from node.coordinator.run.commands.questions import Say
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command
@@ -59,6 +60,8 @@ def take_up(course: Course, number: int) -> bool:
         return found is not None and bool(
             course.do(Done(lambda t: limits.turn_away(t, *found, what.why))) or True
         )
+    elif isinstance(what, Continue | m.LetGo):
+        _give_time(course, course.scene.past.timeline.after(number))
     elif isinstance(what, m.ChildEnded):
         return course.end_child((anchors[what.segment], what.path), what.outcome)
     return True
@@ -86,6 +89,12 @@ def _timer(course: Course, fired: c.TimerFired, anchors: list[str]) -> None:
         attempt = found[3]
         if not (attempt.wall and course.has_own_timer(attempt.segment, fired.path)):
             course.do(replace(fired, segment=attempt.segment, attempt=attempt.number))
+
+
+def _give_time(course: Course, then: Execution) -> None:
+    """The time limit has stood still while a step was held at a breakpoint."""
+    if 0 < course.x.deadline < then.deadline:
+        course.do(Done(lambda t: starting.limit_as_then(t, course.x, then)))
 
 
 def _signal(course: Course, number: int, signal: c.Signal) -> bool:
@@ -164,7 +173,7 @@ def _image(course: Course, number: int, turn: Turn) -> bool:
         return True
     if not course.has_begun and starting.has_opened(then):
         course.has_begun = True
-        course.do(Done(lambda t: (t.touch(x), starting.open_roots(t, scene, x, then))))
+        course.do(Done(lambda t: starting.let_in(t, scene, x, then)))
     elif (status := then.ending or then.status) and not x.ending and status != "completed":
         course.do(
             Done(lambda t: _end(t, course, then, status, [e for e in entries if e.kind == Kind.CANCELLING]))

@@ -17,9 +17,10 @@ from node.replaying.verdicts import Field
 from workflow import codec
 from workflow.errors import StepFailed
 from workflow.execute import state_of
-from workflow.messages import StepError
+from workflow.level2.plan import ITEM
+from workflow.messages import StepError, given_key
 from workflow.node_labels import python_name
-from workflow.plan import StepPlan
+from workflow.plan import Plan, StepPlan
 from workflow.steps.base import RunState, Services, Suspend
 from workflow.values import Value
 
@@ -129,12 +130,16 @@ def seen_then(visit: Visit, services: Services, known: Mapping[str, Value]) -> S
     state = state_of(plan, report.task)
     for earlier in report.visits:
         step = plan.steps[earlier.step]
+        if earlier is visit and report.task.stops is not None and step.index in report.task.stops.edited:
+            _edit(plan, report.task.stops.edited[step.index], visit.edited or b"", state)
         inputs = step.inputs_of(step.sources, state.results)
         if earlier is visit:
             return Seen(
                 step, [state.results.get(id) for id, _ in step.sources] if inputs is None else inputs, state
             )
-        if earlier.kind == "gave":
+        if earlier.is_given:
+            state.results[step.id] = codec.decode(report.task.inputs[given_key(step.index)])
+        elif earlier.kind == "gave":
             if step.type == "cache" and plan.level == 1:
                 run_step(step, inputs or (), state, services)
             state.results[step.id] = recorded(earlier)
@@ -146,6 +151,13 @@ def seen_then(visit: Visit, services: Services, known: Mapping[str, Value]) -> S
                 raise made
             state.results[step.id] = made
     raise AssertionError("a visit is one of its report")
+
+
+def _edit(plan: Plan, source: int, edited: bytes, state: RunState) -> None:
+    """`source` -1: the item."""
+    value = state.results[plan.steps[source].id if source >= 0 else ITEM] = codec.decode(edited)
+    if source < 0 and state.loop is not None:
+        state.loop["item"] = value
 
 
 def take_shared(step: StepPlan, result: Value, state: RunState) -> None:

@@ -10,15 +10,17 @@ from typing import Any, Final, Literal
 from msgspec.structs import replace
 
 from node.coordinator.leader.tasks import task_for
+from node.coordinator.replay.player import Edited, Redriven
 from node.coordinator.replay.timeline import Timeline, Turn
 from node.coordinator.run import commands as c
 from node.coordinator.run import moves as m
+from node.coordinator.run.commands.breakpoints import Continue
 from node.coordinator.run.results import duration_s
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import Execution, Stage, scope_at, scopes_of
 from node.replaying.editions import Pairing, anchor_of
 from node.replaying.opening import Opener
-from workflow.messages import SegmentResult, StepError, Task, steps_to_run
+from workflow.messages import BREAKPOINT, SegmentResult, StepError, Task, given_key, steps_to_run
 
 Path = tuple[int, ...]
 Place = tuple[str, Path]
@@ -67,6 +69,8 @@ class Visit:
     kind: Literal["gave", "failed", "waits", "spawns", "skipped", "unknown"]
     is_fated: bool = False  # it is the step that the fate is about
     is_met: bool = False
+    edited: bytes | None = None  # its input, as somebody has given it at a breakpoint
+    is_given: bool = False  # somebody has skipped it there: the task brings its result
 
     @property
     def moment(self) -> float:
@@ -92,6 +96,10 @@ class Past:
         self.letters: dict[int, Place] = {}
         self.lasts: dict[tuple[type, Place], int] = {}
         """The last turn in which a timer has fired, a slot was decided, a child has ended."""
+        self.has_holds = False
+        """A step was held at a breakpoint."""
+        self._held: list[Report] = []
+        self._edits: dict[Place, bytes] = {}
         for number in range(start, len(timeline.turns)):
             turn = timeline.turns[number]
             if type(turn.move) is m.Image:
@@ -134,8 +142,15 @@ class Past:
         for each in move.taken or ():
             if each.about == m.About.LETTER and type(each.answer) is int:
                 self.letters[each.answer] = pairing.anchors[each.segment], each.path
+        if self.has_holds:
+            self._go_on(number, turn, pairing, kind)
         if turn.ran is not None:
             task, result = turn.ran.task, turn.ran.result
+            if result.wait is not None and result.wait.kind == BREAKPOINT:
+                self.has_holds = True
+                if m.About.BREAKPOINT in answers:  # else there was no room, and the task runs again at once
+                    self._held.append(self._add(number, pairing, task, _NOTHING, "open", None))
+                return
             if result.wait is not None and result.wait.kind == "child":
                 if type(answers.get(m.About.CHILD)) is bytes:
                     return  # its runner was asked for keys, and reports again
@@ -158,6 +173,28 @@ class Past:
             kind = m.LetIn if kind is m.TurnedAway else kind
             self.lasts[kind, (pairing.anchors[command.segment], command.path)] = number
 
+    def _go_on(self, number: int, turn: Turn, pairing: Pairing, kind: type) -> None:
+        """A hold is no attempt, unless it is the last that is known of its task."""
+        for each in turn.passed:
+            if isinstance(each, Edited):
+                name = pairing.names[pairing.program.plan.step_ids.index(each.step)]
+                self._edits[name, each.path] = self.opener.value(each.value)
+            elif isinstance(each, Redriven) and each.edited is not None:
+                place = pairing.anchors[each.segment], each.path
+                if self._edits.get(place) != self.opener.value(each.edited):
+                    self._edits.pop(place, None)
+        if kind not in (Continue, m.LetGo, c.SkipStep):
+            return
+        x, held, self._held = self.timeline.after(number), self._held, []
+        for report in held:
+            scope = scope_at(x, pairing.program, report.task.segment, report.task.path)
+            attempt = scope.attempts.get(report.task.segment) if scope and report.pairing is pairing else None
+            if attempt is not None and attempt.stage == Stage.BREAKPOINT:
+                self._held.append(report)
+            for visit in report.visits if attempt is not None and attempt.stage != Stage.BREAKPOINT else ():
+                visit.is_met = True
+                self.visits[pairing.names[visit.step], report.task.path].remove(visit)
+
     def _note_open(self, before: int, number: int) -> None:
         x, pairing = self.timeline.after(before), self.pairing_of(self.timeline.turns[before])
         for scope in () if x.status else scopes_of(x):
@@ -167,7 +204,7 @@ class Past:
 
     def _add(
         self, number: int, pairing: Pairing, task: Task, result: SegmentResult, fate: Fate, move: Any
-    ) -> None:
+    ) -> Report:
         timeline, opener = self.timeline, self.opener
         turn = timeline.turns[min(number, len(timeline.turns) - 1)]
         task, result = opener.task(task), opener.result(result)
@@ -192,11 +229,23 @@ class Past:
                 visit.kind = "spawns"
             else:
                 is_last = False
+            if self.has_holds or task.stops is not None:
+                self._note_given(visit)
             report.visits.append(visit)
             self.visits[pairing.names[step], task.path].append(visit)
             self.left[pairing.names[step], task.path].append(visit)
             if is_last:
                 break
+        return report
+
+    def _note_given(self, visit: Visit) -> None:
+        task, self.has_holds = visit.report.task, True
+        edited = self._edits.get((visit.report.pairing.names[visit.step], task.path))
+        if task.stops is not None and visit.step in task.stops.edited:
+            visit.edited = task.inputs[given_key(visit.step)]
+        elif edited is not None and (edited in task.inputs.values() or edited in (task.item or b"")):
+            visit.edited = edited
+        visit.is_given = task.stops is not None and visit.step in task.stops.skipped
 
 
 def _key_of(command: c.Lost | c.Withdrawn | c.Held) -> tuple[str, int, Path, int]:

@@ -86,7 +86,7 @@ def begin(t: Transition, scene: Scene, start: int | None) -> bool:
     has_begun = isinstance(move, m.Begun) or has_opened(timeline.after(0))
     t.begin_recording(x, is_plain=has_begun and record.parent is None and not program.keys)
     if has_begun:
-        open_roots(t, scene, x)
+        _open_roots(t, scene, x)
     return has_begun
 
 
@@ -95,11 +95,21 @@ def has_opened(x: Execution) -> bool:
     return any(x.phases) or x.status == "completed"
 
 
-def open_roots(t: Transition, scene: Scene, x: Execution, then: Execution | None = None) -> None:
+def let_in(t: Transition, scene: Scene, x: Execution, then: Execution) -> None:
     """`then`: the execution as it was let in, which is when its time may begin."""
-    if then is not None and then.deadline and x.timeout_s:
+    limit_as_then(t, x, then)
+    _open_roots(t, scene, x)
+
+
+def limit_as_then(t: Transition, x: Execution, then: Execution) -> None:
+    """Its time is over when that of `then` is."""
+    t.touch(x)
+    if then.deadline and x.timeout_s:
         x.deadline = then.deadline - then.timeout_s + x.timeout_s
         t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+
+
+def _open_roots(t: Transition, scene: Scene, x: Execution) -> None:
     if x.unresolved:
         t.open_roots(x, scene.edition.program)
     else:

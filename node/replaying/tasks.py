@@ -13,11 +13,11 @@ from node.replaying.acting import Acting
 from node.replaying.editions import Edition, Pairing, anchor_of
 from node.replaying.findings import Position
 from node.replaying.outcomes import failure_of, recorded, unlike
-from node.replaying.past import Report
+from node.replaying.past import Report, Visit
 from node.replaying.scene import Scene
 from node.worker.user_steps import current_attempt
 from workflow.execute import run_segment_now
-from workflow.messages import SegmentResult, StepError, Task, steps_to_run
+from workflow.messages import SegmentResult, StepError, Stops, Task, given_key, steps_to_run
 from workflow.plan import Plan, StepPlan
 from workflow.steps.base import RunState, Services, Step, StepType
 
@@ -52,7 +52,13 @@ def perform(scene: Scene, task: Task) -> Performed:
         and exact.pairing.alike.issuperset(steps)
         and task.deadline_s == exact.pairing.program.timeouts[exact.task.segment]
     )
+    given = _given(scene, task, steps) if scene.past.has_holds else {}
+    if given:
+        task, exact = _with_given(scene, task, given), None
     acting = Acting(scene, task, exact, is_blurred=_is_blurred(scene, task, report))
+    for visit in given.values():
+        if visit.is_given:
+            acting.note(visit)
     if exact is not None and is_as_then and exact.fate:
         for each in exact.visits:
             acting.note(each)
@@ -94,11 +100,29 @@ def _acted(edition: Edition) -> Plan:
     return edition.acted
 
 
+def _given(scene: Scene, task: Task, steps: Sequence[int]) -> dict[int, Visit]:
+    """The steps to which somebody has given an input or a result at a breakpoint."""
+    visits = {step: scene.past.peek((scene.names[step], task.path)) for step in steps}
+    return {step: visit for step, visit in visits.items() if visit and (visit.edited or visit.is_given)}
+
+
+def _with_given(scene: Scene, task: Task, given: dict[int, Visit]) -> Task:
+    inputs, edited = dict(task.inputs), {}
+    for step, visit in given.items():
+        if visit.is_given:
+            inputs[given_key(step)] = visit.report.task.inputs[given_key(visit.step)]
+        elif visit.edited and isinstance(place := scene.edition.program.input_place(step), int):
+            inputs[given_key(step)], edited[step] = visit.edited, place
+    skipped = tuple([step for step, visit in given.items() if visit.is_given])
+    return with_fields(task, inputs=inputs, stops=Stops(edited=edited, skipped=skipped))
+
+
 def _sees_the_same(report: Report, task: Task) -> bool:
     was, pairing = report.task, report.pairing
     return (
         pairing.segments.get(task.segment) == was.segment
         and pairing.has_same_inputs
+        and was.stops is None
         and (task.state, task.context, task.item, task.resume)
         == (was.state, was.context, was.item, was.resume)
         and task.inputs == {pairing.new_numbers[step]: value for step, value in was.inputs.items()}
