@@ -510,6 +510,11 @@ class Client:
         """Where the value of an expression came from, back to inputs, signals and answers from outside."""
         return await self._moments.origin(execution_id, expression, where)
 
+    async def bundle(self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False) -> bytes:
+        """An execution and its children as one file, for `debug` and `replay`. All values are stand-ins but those named:
+        `["node.price", "inputs.total"]`, or `["*"]`. `logs`: with `*`, also what its steps printed and logged."""
+        return await self._moments.bundle(execution_id, values, logs=logs)
+
     async def fetch(self, value: Any) -> Any:
         """A result with what is too big for an answer, and only named there: `{"$payload": …, "bytes": …}`."""
         return await fetched(self._connection, value)
@@ -1019,6 +1024,10 @@ class SyncClient:
     def origin(self, execution_id: str, expression: str, **where: Unpack[Where]) -> Origin:
         """See Client.origin."""
         return self._wait(self._client.origin(execution_id, expression, **where))
+
+    def bundle(self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False) -> bytes:
+        """See Client.bundle."""
+        return self._wait(self._client.bundle(execution_id, values=values, logs=logs))
 
     def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """See Client.terminate."""

@@ -11,7 +11,7 @@ the event counts. All three only read, so they are repeated like any call.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypedDict
 from urllib.parse import quote
@@ -160,6 +160,13 @@ class MomentCalls:
         body = _body(expression, **where)
         answer = await self._connection.call("POST", _route(execution_id, "origin"), body=body)
         return replace(origin_of(answer["origin"]), raw=answer)
+
+    async def bundle(self, execution_id: str, values: str | Iterable[str], *, logs: bool) -> bytes:
+        """See Client.bundle."""
+        names = values if isinstance(values, str) else ",".join(values)
+        query = ({"values": names} if names else {}) | ({"logs": "1"} if logs else {})
+        parts = self._connection.parts(_route(execution_id, "bundle"), query=query)
+        return b"".join([part async for part in parts])
 
 
 def moment_of(item: Mapping[str, Any]) -> Moment:

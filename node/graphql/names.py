@@ -23,6 +23,7 @@ _CONSOLE: Final = "a file of the web console"
 LEFT_OUT: Final[dict[str, str]] = {
     **dict.fromkeys(("getBackup", "getPayload", "getQuestionPayload", "exportPerson"), _FILE),
     **dict.fromkeys(("exportAnalytics", "getAnalyticsFile", "exportCost", "getCatalogueFile"), _FILE),
+    "getBundle": _FILE,
     "listAnalyticsFiles": "it names files, which GraphQL does not give",
     **dict.fromkeys(("exportAudit", "exportHistory"), "its answer is a file whose very bytes are signed"),
     "exportDeadLetters": f"{_FILE}; `deadLetters` has the same in pages",

@@ -7,7 +7,7 @@ class CountTurns(Job[int], frozen=True):
 
 from __future__ import annotations
 
-from typing import Any, Generic, Protocol, TypeVar, get_args
+from typing import Any, ClassVar, Generic, Protocol, TypeVar, get_args
 
 from msgspec import Struct
 
@@ -49,6 +49,10 @@ class Job(Struct, Generic[A], frozen=True, tag=True, tag_field="job"):
     """About one execution. Values in answers are encoded, and sealed as they are stored: their fields say so
     (node/values/fields.py)."""
 
+    is_bulk: ClassVar[bool] = False
+    """Programs ask for thousands: they take turns at one process, and leave the others to people."""
+    advice: ClassVar[str] = ""
+    """What to do if it is too much, where that is not to ask for less of a value."""
     id: str
 
     def answer(self, reading: Reading) -> A:

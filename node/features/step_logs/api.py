@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
-from typing import Any, Final
+from typing import Final
 
 from msgspec import json as msgspec_json
 
 from node.api.event_streams import event_stream
 from node.api.openapi.schema import COUNT, TEXT, TIME, Json, object_of, query, ref
-from node.api.render import plain, time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
@@ -20,6 +19,7 @@ from node.coordinator.engine import TERMINAL
 from node.errors import Forbidden, NotFound, ThaiyyalError
 from node.features.step_logs.background import StepLogs
 from node.features.step_logs.lines import StepLine
+from node.features.step_logs.render import line_object
 from node.rights.permissions import Permission
 
 TAG: Final = "executions"
@@ -122,24 +122,6 @@ async def _wait_ended(call: Call, execution_id: str) -> None:
 
 def _of_step(lines: Sequence[StepLine], step: str | None) -> Sequence[StepLine]:
     return lines if step is None else [line for line in lines if line.step == step]
-
-
-def line_object(line: StepLine) -> dict[str, Any]:
-    """A line as the API tells it."""
-    data: dict[str, Any] = {
-        "id": f"{line.node}-{line.number}",
-        "time": time_text(line.time),
-        "step": line.step,
-        "attempt": line.attempt,
-        "stream": line.stream,
-        "text": line.text,
-        "node": line.node,
-    }
-    if line.path:
-        data["path"] = list(line.path)
-    if line.fields:
-        data["fields"] = plain(line.fields)
-    return data
 
 
 SCHEMAS: Final[dict[str, Json]] = {

@@ -25,6 +25,7 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.state.store.history import HistoryReader
 from node.errors import StorageFull, ThaiyyalError, Unavailable
 from node.features.step_logs.lines import COPY, GATHER, PUT, READ, REFUSALS, Found, Look, StepLine
+from node.features.step_logs.render import line_object
 from node.features.step_logs.store import LINE_BYTES, LogStore, StepLogSettings
 from node.links.calls import Calls
 from node.worker.messages import LogLine
@@ -290,6 +291,10 @@ class StepLogs(Part):
         timeout_s = REFUSALS_TIMEOUT_S if execution_id.endswith(REFUSALS) else OTHERS_TIMEOUT_S
         found += map(_found, await self._ask_others(READ, _encode(look), timeout_s))
         return merged([each.lines for each in found])
+
+    async def told_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
+        """See KeepsLines."""
+        return [line_object(line) for line in (await self.read(execution_id))[-count_max:]]
 
     async def refusals(self, execution_id: str) -> list[StepRefusal]:
         """See KeepsRefusals. Those of this node's own steps are waited for."""

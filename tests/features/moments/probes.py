@@ -69,6 +69,6 @@ class Fail(Job[int], frozen=True):
         if self.how == "fault":
             raise KeyError("a value of the user's")
         if self.how == "rule":
-            with patch.object(Timeline, "_first_wrong", return_value=1):
+            with patch.object(Timeline, "first_wrong", return_value=1):
                 reading.timeline(self.id)
         raise NotRecorded("not so far", last_event=4, exact_until=5)

@@ -85,7 +85,5 @@ class Conversation:
         if self.computes:
             bound = f"{limits.timelines_s_max:g} s (timelines_s_max)"
             return f"the moments of execution {self.computes} could not be computed within {bound}"
-        return (
-            f"this could not be computed within {limits.job_s_max:g} s (job_s_max); ask with a simpler expression, or "
-            "search from a later event"
-        )
+        advice = self.job.advice or "ask with a simpler expression, or search from a later event"
+        return f"this could not be computed within {limits.job_s_max:g} s (job_s_max); {advice}"

@@ -68,6 +68,8 @@ class Replays:
         self._seats = [_Seat() for _ in range(limits.computations_max)]
         self._freed = asyncio.Event()
         self._waiting = 0
+        self._bulk = asyncio.Lock()
+        self._bulk_waiting = 0
         self._works: set[asyncio.Task[Ended]] = set()
         self._inexact: dict[str, None] = {}
         self._totals = {"jobs_total": 0, "refused_total": 0, "seconds_total": 0.0, "inexact_total": 0}
@@ -82,6 +84,28 @@ class Replays:
     ) -> tuple[A, list[str], list[tuple[bytes, str]]]:
         """(the same, the masks that it was computed with, the rows and classes that are recorded as read). `until`: it
         looks at no later event, so the timeline of a long execution that goes on need not be the newest."""
+        if not job.is_bulk:
+            return await self._compute(job, until)
+        await self._take_bulk_turn()
+        try:
+            return await self._compute(job, until)
+        finally:
+            self._bulk.release()
+
+    async def _take_bulk_turn(self) -> None:
+        self._bulk_waiting += 1
+        try:
+            if self._bulk_waiting <= limits.waiting_max:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(limits.turn_s_max):
+                        await self._bulk.acquire()
+                        return
+        finally:
+            self._bulk_waiting -= 1
+        self._totals["refused_total"] += 1
+        raise Overloaded("other executions are being exported; ask again in a moment", limit="turn_s_max")
+
+    async def _compute(self, job: Job[A], until: int | None) -> tuple[A, list[str], list[tuple[bytes, str]]]:
         found = await self._c.live_or_ended(job.id)
         if self._c.cluster_level() < RECORDING_LEVEL:
             raise too_early_to_record()
@@ -113,6 +137,8 @@ class Replays:
         try:
             while True:
                 free = [seat for seat in self._seats if seat.busy is None]
+                if talk.job.is_bulk and any(seat.busy and seat.busy.job.is_bulk for seat in self._seats):
+                    free = []  # whoever asked for that one has gone
                 its = [seat for seat in self._seats if seat.has(id)]
                 is_coming = any(seat.is_making(id) for seat in its)
                 is_loyal = is_coming or (its and now() < began + _LOYAL_S)

@@ -86,7 +86,7 @@ class ReadingOfNode:
     def plan(self, payload: bytes) -> Plan:
         """See Reading. Python steps and those of packages are stand-ins. Raises Conflict."""
         if payload not in self._compiled:
-            language, _ = _given(m.WantLanguage(tuple(pins_in(payload))), m.Language)
+            language = self.language(pins_in(payload))
             key = payload, tuple(package.pin for package in language.packages)
             timelines = (kept.timeline for kept in self._used.values())
             plan = self._plans.pop(key, None) or compiled(payload, language, timelines)
@@ -95,8 +95,23 @@ class ReadingOfNode:
                 del self._plans[next(iter(self._plans))]
         return self._compiled[payload]
 
+    def source(self, id: str) -> Source:
+        """What `timeline` would be computed from. Raises as that."""
+        head, parts = _given(m.WantSource(id, None, False), m.Head, Part)
+        write_to_node(m.Computed(None))
+        return Source(head.record, head.control, head.payload, parts)
+
+    def language(self, pins: Iterable[str]) -> m.Language:
+        """With those of these packages that are there."""
+        language: m.Language = _given(m.WantLanguage(tuple(pins)), m.Language)[0]
+        return language
+
     def opened(self, encoded: bytes) -> Value:
         """See Reading."""
+        return codec.decode(self.unsealed(encoded))
+
+    def unsealed(self, encoded: bytes) -> bytes:
+        """The same, encoded."""
         if MARK in encoded:
             encoded = replaced(encoded, self._payload)
         if SEAL_MARK in encoded or TEXT_MARK_BYTES in encoded:
@@ -107,7 +122,7 @@ class ReadingOfNode:
                     encoded = self._unlocked(locks_in(encoded)).open(encoded, self._mask)
             except SealBroken as error:
                 raise Unavailable(f"a value cannot be opened: {error}") from None
-        return codec.decode(encoded)
+        return encoded
 
     def opened_text(self, text: str) -> str:
         """See Reading."""
@@ -129,6 +144,11 @@ class ReadingOfNode:
         if sealer is None and self._parts:
             sealer = self._unlocked(()).sealer(Lock(next(iter(self._parts)), ()))
         return codec.encode(value) if sealer is None else sealer.seal(codec.encode(value))
+
+    @property
+    def has_opened(self) -> bool:
+        """May anything that was sealed have been opened for this job?"""
+        return "_keys" in vars(self)
 
     def _payload(self, reference: Reference) -> bytes:
         try:

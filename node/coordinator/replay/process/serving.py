@@ -43,7 +43,7 @@ def _carry_out(asked: Asked, timelines: Timelines, plans: Plans) -> Ended:
         answer = msgspec.msgpack.encode(job.answer(reading))
         if len(answer) > limits.answer_bytes_max:
             text = f"the answer would have {len(answer)} bytes (limit: {limits.answer_bytes_max})"
-            raise TooLarge(f"{text}; {_ASK_FOR_LESS}")
+            raise TooLarge(f"{text}; {job.advice or _ASK_FOR_LESS}")
         reading.give_back()
         return Ended(answer, None, sorted(reading.masked), timelines.ids())
     except ThaiyyalError as error:
@@ -55,7 +55,7 @@ def _carry_out(asked: Asked, timelines: Timelines, plans: Plans) -> Ended:
         failure = failure_of(0, error)
     except (MemoryError, RecursionError):
         text = f"this is too much to be computed with {limits.memory_bytes_max} bytes (memory_bytes_max)"
-        failure = failure_of(0, TooLarge(f"{text}; {_ASK_FOR_LESS}"))
+        failure = failure_of(0, TooLarge(f"{text}; {job.advice or _ASK_FOR_LESS}"))
     except Exception as error:  # its text may have values, and goes nowhere
         fault = "".join(traceback.format_tb(error.__traceback__)) + type(error).__name__
         failure = failure_of(0, ThaiyyalError("this could not be computed; the leader's log says where"))
