@@ -63,7 +63,8 @@ RULES: Final[dict[Permission, Rule]] = {
     ),
     Permission.START: Rule("operator", "start registered workflows, upload payloads"),
     Permission.OPERATE: Rule(
-        "operator", "signal, cancel, pause, retry, skip, fork, terminate; dead letters; force breakers"
+        "operator",
+        "signal, cancel, pause, retry, skip, fork, terminate; dead letters; breakpoints; force breakers",
     ),
     Permission.WRITE: Rule(
         "author",
