@@ -55,6 +55,8 @@ _decode_moves: Final = msgspec.msgpack.Decoder(list[AnyMove]).decode
 
 Logs = dict[str, list[dict[str, Any]]]
 Word = Annotated[str, Meta(max_length=1000)]
+Id = Annotated[str, Meta(pattern=r"\A[0-9A-Za-z][0-9A-Za-z_.:/-]{0,199}\Z")]
+"""Of an execution: it stands in commands that people paste."""
 
 
 class Versions(Struct, frozen=True, kw_only=True):
@@ -64,7 +66,7 @@ class Versions(Struct, frozen=True, kw_only=True):
     format: int
     release: Annotated[str, Meta(pattern=r"\A[!-~]{0,100}\Z")]
     feature_level: int
-    execution: Word
+    execution: Id
     made_at: Annotated[float, Meta(ge=0, le=2**37)]
     values: tuple[Word, ...]
     masked: tuple[Word, ...]
@@ -77,7 +79,7 @@ class Versions(Struct, frozen=True, kw_only=True):
 class _Recording(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """`recording.json`. `definition`: the name of its file; None: it was not kept any more."""
 
-    id: Word
+    id: Id
     definition: Word | None
     record: dict[str, Any]
     moves: list[Any]

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from pyrage import x25519
 
 from tests import forks
 from tests.marked import node_options
@@ -320,3 +321,34 @@ def test_the_commands_of_the_guide_print_what_it_says(five: Planted, tmp_path: P
     assert [(tmp_path / f"shown-{number}").read_text() for number in range(len(shown))] == shown
     results = re.findall(r"^result +(\d+)$", ran.stdout, re.MULTILINE)
     assert results == re.findall(r"Its result is (\d+)", guide) == ["47", "50"]
+
+
+@pytest.mark.parametrize("name", ["child", "edited"])
+def test_an_exported_file_answers_as_its_node_does(five: Planted, name: str, tmp_path: Path) -> None:
+    file, fault = str(tmp_path / "incident.tnx"), FAULTS[name]
+    done = run_cli("debug", five.ids[name][-8:], "--export", file, "--values", "*", node=five.node)
+    assert (done.returncode, done.stdout) == (0, ""), done.stderr
+    assert re.fullmatch(
+        rf"\S+ \(.*, not sealed\): {fault.workflow} v1.*; the whole definition; all values .*\n", done.stderr
+    )
+    lines = "show", f"first {fault.shows}", f"origin {fault.expression}", "back 2", f"show {fault.step}"
+    assert answers(five.node, file, *lines) == answers(five.node, five.ids[name], *lines)
+
+
+def test_an_export_is_sealed_has_stand_ins_and_replaces_a_file_only_by_force(
+    five: Planted, tmp_path: Path
+) -> None:
+    file, key = tmp_path / "incident.tnx", x25519.Identity.generate()
+    export = "debug", five.ids["loop"], "--export", str(file), "--for", str(key.to_public())
+    file.write_text("mine")
+    assert run_cli(*export, node=five.node).returncode == 2
+    assert run_cli(*export, "--force", "--values", "node.nothing", node=five.node).returncode == 4
+    assert [each.read_text() for each in tmp_path.iterdir()] == ["mine"]
+    said = run_cli(*export, "--force", "--values", "node.convert", node=five.node).stderr
+    assert "sealed for 1 key" in said
+    assert "the whole definition; stand-ins for all values but node.convert" in said
+    assert file.stat().st_mode & 0o777 == 0o600
+    (tmp_path / "key").write_text(str(key))
+    shown = run_cli("debug", str(file), "--identity", str(tmp_path / "key"), "--at", "last", node=five.node)
+    assert "its values are stand-ins but node.convert" in shown.stderr
+    assert "execution_completed" in shown.stdout

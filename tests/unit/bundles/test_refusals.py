@@ -137,6 +137,7 @@ REFUSED = {
     "at moves[1]: count is missing": with_move(**{"is": "AsTold"}),
     "beyond 64 bits": in_record(context=10**30),
     "its record is of another execution": in_record(id="other"),
+    "at `$.execution`": in_versions(execution="1; touch a"),
     "is of the wrong execution": in_versions(execution="other"),
     "value too deeply nested (limit: 250 levels)": nested(251),
     "nested more deeply than any value may be": nested(100_000),

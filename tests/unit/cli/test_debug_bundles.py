@@ -1,0 +1,295 @@
+"""`debug FILE`, with no node anywhere; seals; and how the file of an export is written."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import json
+import os
+import resource
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import click
+import pytest
+from msgspec.structs import replace
+from pyrage import x25519
+
+from cli import bundle_files
+from cli.bundle_files import names_a_file, new_file, open_bundle
+from cli.bundle_seals import recipients_of, sealed
+from cli.debug.of_bundle import OfBundle
+from node.bundles.file import packed, unpacked
+from node.coordinator.replay.process import limits
+from tests import bundles_rig
+from tests.marked import flow, step
+from tests.unit.bundles.files import changed, eventful
+from thaiyyal.client import ApiError
+
+ID = bundles_rig.ID
+ENDLESS = "range(0, 9999).map(a => sum(range(0, 9999).map(b => sum(range(0, 9999)))))"
+needs_age = pytest.mark.skipif(not shutil.which("age"), reason="age is not installed")
+
+
+@pytest.fixture(scope="module")
+def bundle():
+    return eventful()
+
+
+@pytest.fixture
+def incident(bundle, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("incident.tnx").write_bytes(packed(bundle))
+    return Path("incident.tnx")
+
+
+@pytest.fixture
+def debug(command, monkeypatch):
+    """With these lines on its standard input. Whatever would ask a node fails."""
+    monkeypatch.setattr("cli.questions.connected", None)
+
+    def run(*arguments, lines=()):
+        typed = io.BufferedReader(io.BytesIO("\n".join(lines).encode()))
+        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(typed))
+        return command("debug", *map(str, arguments))
+
+    return run
+
+
+async def test_every_order_works_on_a_file_and_nothing_is_written(debug, incident):
+    lines = (
+        *("first node.price == 8", "item", "back", "next", "goto each", "into each[1]", "out", "goto charge"),
+        *("show charge", "print node.stamp.big", "into ship", "origin node.net.euros", "out", "show"),
+    )
+    status, out, err = await debug(incident, lines=lines)
+    assert status == 0, err
+    assert out.startswith("order v1 · completed · ")
+    assert "> item\n4\n" in out
+    assert f"> print node.stamp.big\n{10**30}\n" in out
+    assert "\nship v1 · completed · " in out
+    assert "2.5  inputs.items[1]" in out.partition("> origin")[2], "from the child into its parent"
+    assert err == f"incident.tnx: execution {ID}, exported at 2027-01-15T08:10:00.010Z by 0.19.0\n"
+    assert os.listdir() == ["incident.tnx"]
+
+
+async def test_one_event_is_shown_for_people_and_for_programs(debug, incident):
+    assert "edited" in (await debug(incident, "--step", "charge")).out
+    moment = json.loads((await debug(incident, "--at", "2", "--json")).out)
+    assert (moment["id"], moment["event"]["type"], "stand_ins" in moment) == (ID, "execution_started", False)
+    status, _, err = await debug(incident, "--at", "999")
+    assert (status, "999" in err) == (4, True)
+
+
+@pytest.mark.parametrize(
+    ("line", "status", "said"),
+    [
+        ("fork", 1, "fork needs a cluster"),
+        ("continue", 1, "continue needs a cluster"),
+        ("1 + * 2", 4, "  1 + * 2\n      ^"),
+    ],
+)
+async def test_what_cannot_be_done_with_a_file_is_told(debug, incident, line, status, said):
+    ended = await debug(incident, lines=[line])
+    assert (ended.status, said in ended.err) == (status, True), ended.err
+
+
+async def test_stand_ins_masks_missing_children_and_edits_are_told(debug, incident, bundle):
+    [child] = bundle.sources.keys() - {ID}
+    lacking = replace(
+        bundle,
+        sources={ID: bundle.sources[ID]},
+        values=("node.price",),
+        masked=("[payment]",),
+        left_out={child: "it is kept no longer"},
+    )
+    masked = changed(
+        packed(lacking), "recording.json", lambda it: it["record"]["context"].update(a="[payment]")
+    )
+    incident.write_bytes(masked)
+    status, out, err = await debug(incident, "--json", lines=["inputs.a", "into ship"])
+    answer = json.loads(out)
+    assert (status, answer["stand_ins"], answer["masked"]) == (4, True, ["[payment]"])
+    assert "its values are stand-ins but node.price" in err
+    assert "somebody has changed recording.json in it" in err
+    assert f"Error: execution {child} is not in this bundle: it is kept no longer" in err
+
+
+async def test_no_text_of_a_file_steers_the_terminal(debug, incident):
+    evil = "\x1b]0;x\x07\x9b2J"
+    workflow = flow(step("a", "expression", expression="inputs"))
+    made = await asyncio.to_thread(bundles_rig.bundle_of, workflow, {evil: evil})
+    incident.write_bytes(packed(replace(made, values=(evil,), masked=(evil,), left_out={evil: evil})))
+    for more in ((), ("--json",)):
+        _, out, err = await debug(incident, *more, lines=["show", "back", "inputs", "origin inputs", "fork"])
+        assert "\\u009b2J" in out, err
+        assert "needs a cluster" in err
+        assert (out + err).replace("\n", "").isprintable()
+
+
+async def test_an_event_that_no_execution_has_gives_a_reason(debug, incident):
+    odd = {"kind": "operation", "at": 1, "text": '{"event": "execution_migrated"}'}
+    data = incident.read_bytes()
+
+    def begin_as_it_ends(recording):
+        image = {"is": "Image", "at": 1, "rules": {"level": 15}, "entries": 0, "letters": []}
+        recording["moves"] = [image | {"record": recording["record"] | {"journal": [odd]}}]
+
+    data = changed(data, "events.json", lambda events: events.__setitem__(slice(None), [odd]))
+    data = changed(data, "recording.json", lambda recording: recording["record"].update(moves=1, told=0))
+    incident.write_bytes(changed(data, "recording.json", begin_as_it_ends))
+    for more in ((), ("--at", "1")):
+        status, _, err = await debug(incident, *more)
+        assert (status, "an event that no execution has" in err) == (1, True), err
+
+
+async def test_an_endless_expression_is_broken_off_or_ends_by_itself_and_the_next_is_answered(
+    bundle, monkeypatch
+):
+    with OfBundle(bundle) as recorded:
+        await recorded.at(ID)
+        pid = recorded._computing._pid
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.1):
+                await recorded.evaluate(ID, ENDLESS)
+        assert not Path(f"/proc/{pid}").exists()
+        monkeypatch.setattr(limits, "job_s_max", 0.3)
+        with pytest.raises(ApiError, match="job_s_max"):
+            await recorded.evaluate(ID, ENDLESS)
+        answers = await asyncio.gather(*(recorded.evaluate(ID, f"{number} * 2") for number in range(3)))
+        assert [each.value for each in answers] == [0, 2, 4]
+
+
+async def test_its_process_has_bounded_memory_and_nothing_of_the_command_open(bundle):
+    with OfBundle(bundle) as recorded:
+        await recorded.at(ID)
+        own = Path(f"/proc/{recorded._computing._pid}")
+        has = int((own / "statm").read_text().split()[0]) * resource.getpagesize()
+        assert 0 < resource.prlimit(int(own.name), resource.RLIMIT_AS)[1] <= has + 2 * limits.memory_bytes_max
+        assert {os.readlink(each)[:7] for each in (own / "fd").iterdir()} == {"/dev/nu", "socket:"}
+    assert not own.exists()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "status", "said"),
+    [
+        ("gone.tnx", 2, "gone.tnx: No such file or directory"),
+        ("./", 2, "this is a folder"),
+        ("notes", 1, "notes: this is no bundle"),
+        (f"{ID} --values node.price", 2, "go with --export"),
+        (f"{ID} --identity notes", 2, "--identity opens a sealed file"),
+        (f"{ID} --export a.tnx --at 3", 2, "takes a whole execution"),
+        ("incident.tnx --export a.tnx", 2, "give its id"),
+        (f"{ID} --export incident.tnx", 2, "incident.tnx is there already"),
+        (f"{ID} --export no/a.tnx", 2, "no/a.tnx cannot be written: No such file"),
+        (f"{ID} --export /dev/null --force", 2, "is no ordinary file"),
+        (f"{ID} --export - --json", 2, "is for a pipe"),
+        (f"{ID} --export a.tnx --for age1abc", 2, "age1abc… is cut short or mistyped"),
+        (f"{ID} --export a.tnx --for ann", 2, "no public key, and no file of such"),
+        (f"{ID} --export a.tnx --for AGE-SECRET-KEY-1HIDDEN", 2, "this is a secret key"),
+    ],
+)
+async def test_wrong_files_and_options_are_refused_before_a_node_is_asked(
+    debug, incident, arguments, status, said
+):
+    Path("notes").write_text("no ZIP")
+    ended = await debug(*arguments.split())
+    assert (ended.status, said in ended.err, "HIDDEN" in ended.err) == (status, True, False), ended.err
+    assert sorted(os.listdir()) == ["incident.tnx", "notes"]
+
+
+def test_a_file_that_is_called_like_an_id_needs_a_slash(incident):
+    Path("0001a2").touch()
+    assert [names_a_file(each) for each in ("0001a2", "./0001a2", "nothing", "A.TNX")] == [
+        False,
+        True,
+        False,
+        True,
+    ]
+
+
+def test_an_endless_file_is_not_read_to_its_end(monkeypatch):
+    monkeypatch.setattr(bundle_files, "file_bytes_max", 1000)
+    with pytest.raises(click.ClickException, match="file_bytes_max"):
+        open_bundle("/dev/zero")
+
+
+def test_a_file_is_written_whole_or_not_at_all_for_its_owner_and_over_none_that_has_come_meanwhile(incident):
+    def write(name, meanwhile, *, replaces=False):
+        with new_file(name, replaces=replaces) as file:
+            file.write(b"ours")
+            meanwhile()
+
+    with pytest.raises(ZeroDivisionError):
+        write("incident.tnx", lambda: 1 / 0, replaces=True)
+    with pytest.raises(click.ClickException, match="is there already"):
+        write("a.tnx", lambda: Path("a.tnx").write_text("theirs"))
+    assert (incident.read_bytes()[:2], Path("a.tnx").read_text()) == (b"PK", "theirs")
+    Path("link.tnx").symlink_to("a.tnx")
+    write("link.tnx", lambda: None, replaces=True)
+    write("b.tnx", lambda: None)
+    assert [Path(name).read_text() for name in ("a.tnx", "b.tnx", "link.tnx")] == ["theirs", "ours", "ours"]
+    assert Path("b.tnx").stat().st_mode & 0o777 == 0o600
+    assert sorted(os.listdir()) == ["a.tnx", "b.tnx", "incident.tnx", "link.tnx"]
+
+
+# ---- seals
+
+
+def age(*arguments, given=b""):
+    return subprocess.run(["age", *arguments], input=given, capture_output=True, check=True).stdout
+
+
+def key_of(name, encoding="utf-8"):
+    """Its public key."""
+    key = x25519.Identity.generate()
+    Path(name).write_text(f"# public key: {key.to_public()}\r\n{key}\r\n", encoding)
+    return str(key.to_public())
+
+
+@needs_age
+def test_age_opens_what_is_sealed_for_its_keys_and_those_of_ssh(incident):
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "bob"], check=True)
+    data = incident.read_bytes()
+    incident.write_bytes(sealed(data, recipients_of([key_of("ann"), "bob.pub"])))
+    assert b"versions.json" not in incident.read_bytes()
+    for name in ("ann", "bob"):
+        assert age("-d", "-i", name, incident) == data
+        assert open_bundle(str(incident), [name]) == unpacked(data)
+
+
+@needs_age
+@pytest.mark.parametrize("form", ["binary", "armored", "pasted"])
+async def test_what_age_has_sealed_is_opened(debug, incident, form):
+    key_of("other")
+    armor = [] if form == "binary" else ["--armor"]
+    content = age("-r", key_of("ann", "utf-16"), *armor, given=incident.read_bytes())
+    if form == "pasted":
+        content = b"\xef\xbb\xbf\r\n" + content.replace(b"\n", b"\r\n") + b"\r\n"
+    incident.write_bytes(content)
+    ended = await debug(incident, "--identity", "other", "--identity", "ann", lines=["node.basket"])
+    assert ended.out.endswith("[4, 2.5]\n"), ended.err
+
+
+def test_why_a_sealed_one_stays_shut_is_told_and_no_secret_is(incident, monkeypatch):
+    def why(content, *identities):
+        incident.write_bytes(content)
+        with pytest.raises(click.ClickException) as refused:
+            open_bundle(str(incident), identities)
+        assert "HIDDEN" not in refused.value.message
+        return refused.value.message
+
+    for_ann = sealed(incident.read_bytes(), recipients_of([key_of("ann")]))
+    Path("ann.pub").write_text(key_of("bob"))
+    Path("broken").write_text("AGE-SECRET-KEY-1HIDDEN")
+    assert "it is sealed: give the file of your secret key, by --identity" in why(for_ann)
+    assert "sealed for somebody else" in why(for_ann, "bob")
+    assert "cut short or was changed" in why(for_ann[:-9], "ann")
+    assert "its seal is damaged" in why(for_ann[:60], "ann")
+    assert "has no secret key" in why(for_ann, "ann.pub")
+    assert "its key is damaged" in why(for_ann, "broken")
+    assert "takes the name of a file" in why(for_ann, "AGE-SECRET-KEY-1HIDDEN")
+    assert "by a passphrase" in why(b"age-encryption.org/v1\n-> scrypt c2FsdA 63\n", "ann")
+    monkeypatch.setitem(sys.modules, "pyrage", None)
+    assert "pip install 'thaiyyal-node[debug]'" in why(for_ann, "ann")
