@@ -111,6 +111,7 @@ from raft import messages as raft
 from raft import storage_api, transport
 from raft.journal import FileJournal, JournalSettings
 from raft.snapshots import FileSnapshotStore
+from tests import bundle_formats
 from tests.features.templates.to_be_used import greeting, template_of, written
 from tests.unit.coordinator.plans import Machine, chain
 from workflow import messages as workflow
@@ -661,7 +662,7 @@ FILES: Final[dict[str, tuple[Callable[[Path], bytes], Callable[[Path, bytes], An
 def write() -> int:
     """Add what is missing; how much that was."""
     DIRECTORY.mkdir(parents=True, exist_ok=True)
-    count = 0
+    count = bundle_formats.write()
     files = read("files")
     with tempfile.TemporaryDirectory() as folder:
         for name in FILES.keys() - files.keys():

@@ -24,16 +24,21 @@ import raft
 import workflow
 from gossip.errors import Malformed
 from gossip.messages import decode_datagram, decode_stream
+from node.bundles.file import unpacked
+from node.bundles.reading import ReadingOfBundle
 from node.coordinator.run import commands
 from node.coordinator.run.moves import About
 from node.coordinator.state.recordings import Rules
 from node.features import schema
 from node.links.calls import Calls
 from node.links.settings import LinkClass, LinkSettings
+from node.replaying.change import Change
+from node.replaying.replay import replay
 from node.worker.session import Heartbeat, TaskMessage, TaskPort, encode
 from raft.messages import TimeoutNow, decode_known
-from tests import formats
+from tests import bundle_formats, formats
 from tests.formats import FAMILIES, kinds, read, told
+from workflow import codec
 
 WRITTEN = [(family, name) for family in FAMILIES for name in read(family)]
 FUTURE = {"from": ["the", "future"]}
@@ -154,6 +159,30 @@ def test_what_a_recording_says_by_a_number_or_by_silence_keeps_its_meaning():
     assert msgspec.structs.astuple(rules)[: len(then)] == then
     names = "CHANCE SLOT RATE WINDOW BREAKER LETTER HOLD KEYED CHILD CHILD_END PROBLEM NODE_KIND"
     assert [About[name] for name in names.split()] == list(range(1, 13))
+
+
+def test_the_names_and_defaults_in_bundles_keep_their_meaning():
+    now, then = bundle_formats.names(), bundle_formats.written()
+    assert now.keys() <= then.keys(), "run `python -m tests.formats` and commit what it writes"
+    assert {name: now.get(name) for name in then} == then, "bundles that people keep have these"
+
+
+@pytest.mark.parametrize("file", sorted(formats.DIRECTORY.glob("*.tnx")), ids=lambda file: file.name)
+def test_a_bundle_of_every_version_is_opened_shown_and_replayed(file: Path):
+    """A node has made each. The JSON beside it has its executions' results, as `repr` gives them."""
+    bundle = unpacked(file.read_bytes())
+    reading, found = ReadingOfBundle(bundle), {}
+    for id in bundle.sources:
+        timeline = reading.timeline(id)
+        assert (timeline.exact_until, timeline.last) == (None, len(timeline.events))
+        assert reading.plan(timeline.definition.payload).steps
+        results = [
+            [each.seq, each.step, [*each.path], repr(codec.decode(each.value))] for each in timeline.results
+        ]
+        found[id] = {"events": timeline.last, "results": results}
+    assert (found, bundle.edited) == (json.loads(file.with_suffix(".json").read_text()), ())
+    if not bundle.has_stand_ins:
+        assert replay(reading, bundle.id, Change()).verdict.outcome == "same"
 
 
 # ---- kinds that this version does not know

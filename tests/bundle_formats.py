@@ -1,0 +1,74 @@
+"""The names in the files of bundles, which every later release has to read: see tests/formats.py.
+
+Logs and snapshots know a field by its place. A bundle knows it by its name, and leaves it out where it has its default.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final, get_origin
+
+from msgspec import NODEFAULT
+from msgspec import inspect as types
+
+from node.bundles import layout
+from node.bundles.file import Versions
+from node.coordinator.replay.source import AnyMove
+from node.coordinator.run.moves import About
+from node.coordinator.state.journal import Kind
+from node.coordinator.state.state import Execution, Stage
+from workflow.messages import ControlPlan
+from workflow.steps.base import Settings
+
+FILE: Final = Path(__file__).parent / "data" / "formats" / "bundle_names.json"
+
+
+def names() -> dict[str, str]:
+    """What each stands for today."""
+    found = {
+        f"{kind.__name__}.{each.name}": str(each.value) for kind in (About, Kind, Stage) for each in kind
+    }
+    found |= {f"Settings.{name}": "a setting" for name in Settings.__dataclass_fields__}
+    seen, todo = set(), [*types.multi_type_info([AnyMove, Execution, ControlPlan, Versions])]
+    while todo:
+        for struct in _within(todo.pop()):
+            if isinstance(struct, types.StructType | types.DataclassType) and struct.cls not in seen:
+                seen.add(struct.cls)
+                for field in struct.fields:
+                    name = f"{(get_origin(struct.cls) or struct.cls).__name__}.{field.encode_name}"
+                    found[name] = _meaning(name, field)
+                    todo.append(field.type)
+    return found
+
+
+def _within(kind: Any) -> Iterator[Any]:
+    """It, and what it is made of; not the fields of structs."""
+    yield kind
+    inner = [getattr(kind, name, None) for name in ("type", "item_type", "key_type", "value_type")]
+    for each in (*inner, *getattr(kind, "types", ()), *getattr(kind, "item_types", ())):
+        if each is not None:
+            yield from _within(each)
+
+
+def _meaning(name: str, field: types.Field) -> str:
+    has_values = name not in layout._SPECIAL and any(
+        isinstance(k, types.BytesType) for k in _within(field.type)
+    )
+    default = field.default if field.default_factory is NODEFAULT else field.default_factory()
+    said = "needed" if field.required else f"left out: {json.dumps(default, default=bytes.hex)}"
+    return f"{said}; has values" if has_values else said
+
+
+def written() -> dict[str, str]:
+    """What each stood for when it came."""
+    return json.loads(FILE.read_text()) if FILE.exists() else {}
+
+
+def write() -> int:
+    """Add what is missing; how much that was."""
+    known = written()
+    whole = names() | known
+    FILE.write_text(json.dumps(whole, indent=1, sort_keys=True) + "\n")
+    return len(whole) - len(known)
