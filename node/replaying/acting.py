@@ -178,7 +178,7 @@ class Acting(AttemptOfReplay):
             return got
         is_unchanged = step.index in visit.report.pairing.unchanged
         if self.is_blurred and not is_unchanged:
-            found = SAME if visit.kind == "unknown" else self._unlike(step, visit, recorded(visit), got)
+            found = SAME if visit.kind == "unknown" else _unlike(visit, recorded(visit), got)
             self.tell(
                 "other_result", step, found, "is changed, and has read values that are not the real ones"
             )
@@ -209,11 +209,11 @@ class Acting(AttemptOfReplay):
         if visit.kind == "unknown":
             if visit.is_fated and error is not None:
                 self.tell("other_result", step, text=f"has failed then, and would not so: {error.message}")
-            elif not function and (found := self._unlike(step, visit, self._control(visit, state), got)):
+            elif not function and (found := _unlike(visit, self._control(visit, state), got)):
                 self.tell("other_result", step, found)
             return got
         was = recorded(visit)
-        found = self._unlike(step, visit, was, got)
+        found = _unlike(visit, was, got)
         if not found:
             self.exact = None if visit.kind == "gave" else self.exact
             return self._taken(step, visit, was, state) if visit.kind == "failed" else got
@@ -232,7 +232,7 @@ class Acting(AttemptOfReplay):
             self.exact = exact
             return self._taken(step, visit, was, state)
         if is_unsure or self.is_blurred:
-            found = self._unlike(step, visit, self._control(visit, state), got)
+            found = _unlike(visit, self._control(visit, state), got)
             if not found:
                 if self.scene.trying.stand_ins and port_of(was) != port_of(got):
                     exact = self.exact
@@ -259,10 +259,6 @@ class Acting(AttemptOfReplay):
         else:
             take_shared(step, was, state)
         return was
-
-    def _unlike(self, step: StepPlan, visit: Visit, was: Outcome, got: Outcome) -> Differing:
-        pairing = visit.report.pairing
-        return unlike(was, got, pairing.renamed, is_reworded=step.index not in pairing.unchanged)
 
     def _control(self, visit: Visit, state: RunState) -> Outcome:
         """What the step of then gives here: with the values of then, but with this clock, these masks and links."""
@@ -338,7 +334,8 @@ class Acting(AttemptOfReplay):
             comparison = self._compared(step, visit, question, state)
         if comparison.fields:
             self.waits_otherwise = True
-            self.tell("asks_otherwise", step, Differing(comparison.fields, comparison.more))
+            kind: Kind = "other_result" if question is not None and question.failure else "asks_otherwise"
+            self.tell(kind, step, Differing(comparison.fields, comparison.more))
         if question is not None and not comparison.answer_holds:
             if question.needs == "signal" and any(
                 each.place in ("name", "type") for each in comparison.fields
@@ -434,6 +431,10 @@ class Acting(AttemptOfReplay):
             self._stop(f"the replay ends here: {why}")
         self.scene.trying.findings.answered[step.id] = None
         return codec.decode(answer)
+
+
+def _unlike(visit: Visit, was: Outcome, got: Outcome) -> Differing:
+    return unlike(was, got, visit.report.pairing.wording)
 
 
 def _encoded(outcome: Outcome) -> bytes | None:

@@ -18,6 +18,7 @@ from node.coordinator.state.tables import encode
 from node.replaying.questions import asks
 from node.replaying.questions.lent import OPEN
 from node.replaying.renames import pairs_of
+from node.replaying.wording import Wording
 from workflow.definition import LoadError
 from workflow.level2.types import SHAPES
 from workflow.messages import ControlPlan, SegmentPlan
@@ -68,6 +69,7 @@ class Pairing:
             if at is not None
         ]
         same = [(was, step) for was, step in pairs if old.level == new.level and self._says_same(was, step)]
+        self.wording = Wording(self.renamed, pairs)
         self.unchanged = frozenset([step.index for _, step in same])
         """New steps that say what they said."""
         self.alike = frozenset([step.index for was, step in same if _takes(old, was) == _takes(new, step)])

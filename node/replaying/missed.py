@@ -126,14 +126,14 @@ def _is_inside(program: Program, segment: int, bodies: Collection[int]) -> bool:
 
 def tell_end(scene: Scene, x: Execution, *, is_explained: bool) -> None:
     """Of one whose branches have all gone on. `is_explained`: differences of its steps have been told."""
-    record, program, renamed = scene.record, scene.edition.program, scene.pairing.renamed
+    record, program = scene.record, scene.edition.program
     if not record.status and not x.status:
         return
     if is_explained and (x.error is None or x.error.node is not None or x.status == record.status):
         return
     opener, old = scene.trying.opener, scene.pairing.program
     was = _end(record.status, opener.error(record.error), opener.value(old.final_output(record.outputs)))
-    found = unlike(was, _end(x.status, x.error, program.final_output(x.outputs)), renamed, is_reworded=False)
+    found = unlike(was, _end(x.status, x.error, program.final_output(x.outputs)), scene.pairing.wording)
     if found:
         last = [at for at in program.terminals if at in x.outputs] or [len(scene.names) - 1]
         step = scene.edition.numbers.get((x.error and x.error.node) or "", last[0])

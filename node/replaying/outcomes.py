@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Coroutine, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from node.coordinator.replay.ledger import Write
 from node.coordinator.replay.shared import set_by
 from node.replaying.fields import Differing, differences, shown
 from node.replaying.past import Visit
 from node.replaying.verdicts import Field
+from node.replaying.wording import Wording
 from workflow import codec
 from workflow.errors import StepFailed
 from workflow.execute import state_of
@@ -27,11 +27,6 @@ from workflow.values import Value
 T = TypeVar("T")
 Outcome = Value | StepFailed | Suspend | None
 """A result; a failure; a loop's wish for rounds."""
-
-_OF_IDS: Final = frozenset({"failed_step", "step", "node", "signal", "place", "message", "error_message"})
-"""Fields in which the engine names steps."""
-_WORDS: Final = re.compile(r"[\w-]+")
-_LAYOUT: Final = re.compile(r"(?:position|column|character|line) \d+|\s")
 
 
 class Seen(NamedTuple):
@@ -180,35 +175,19 @@ def port_of(outcome: Outcome) -> object:
     return (outcome.get("path"), outcome.get("condition_met")) if type(outcome) is dict else (None, None)
 
 
-def unlike(was: Outcome, would_be: Outcome, renamed: Mapping[str, str], *, is_reworded: bool) -> Differing:
-    """`is_reworded`: the step is written otherwise, and what its errors quote of that may be laid out otherwise."""
-    if isinstance(was, StepFailed) and isinstance(would_be, StepFailed):
-        texts = [_with_ids(was.text, renamed), would_be.text]
-        if is_reworded and was.code == "expression":
-            texts = [_LAYOUT.sub("", text) for text in texts]
-        if (was.code, was.retryable, texts[0]) == (would_be.code, would_be.retryable, texts[1]):
-            return Differing()
-    old, new = _told(was), _told(would_be)
-    if old[0] != new[0]:
-        gone = Field(place=old[0], was=shown(old[1]), only="was")
-        return Differing((Field(place=new[0], would_be=shown(new[1]), only="would_be"), gone))
-    if old[0]:
-        return differences({old[0]: old[1]}, {new[0]: new[1]})
-    found = differences(old[1], new[1])
-    return differences(_with_ids(old[1], renamed, is_named=False), new[1]) if found and renamed else found
+def unlike(was: Outcome, would_be: Outcome, wording: Wording) -> Differing:
+    """False where they are the same."""
+    (old_kind, old), (new_kind, new) = _told(was), _told(would_be)
+    if old_kind != new_kind:
+        gone = Field(place=old_kind, was=shown(old), only="was")
+        return Differing((Field(place=new_kind, would_be=shown(new), only="would_be"), gone))
+    if old_kind:
+        old, new = {old_kind: old}, {new_kind: new}
+    found = differences(old, new)
+    return differences(wording.as_today(old, new), new) if found and wording else found
 
 
 def _told(outcome: Outcome) -> tuple[str, Value]:
     if isinstance(outcome, StepFailed):
         return "error", {"message": outcome.text, "code": outcome.code, "retryable": outcome.retryable}
     return ("items", outcome.data["items"]) if isinstance(outcome, Suspend) else ("", outcome)
-
-
-def _with_ids(value: Value, renamed: Mapping[str, str], *, is_named: bool = True) -> Value:
-    if type(value) is dict:
-        return {name: _with_ids(each, renamed, is_named=name in _OF_IDS) for name, each in value.items()}
-    if type(value) is list:
-        return [_with_ids(each, renamed, is_named=False) for each in value]
-    if type(value) is str and is_named and renamed:
-        return renamed.get(value) or _WORDS.sub(lambda word: renamed.get(word[0], word[0]), value)
-    return value

@@ -191,7 +191,7 @@ def _judge_failure(acting: Acting, error: StepError) -> None:
         acting.tell("other_result", step, text=f"would fail: {error.message}")
         return
     then = recorded(visit) if was is None or visit.kind == "gave" else failure_of(was)
-    if found := unlike(then, failure_of(error), visit.report.pairing.renamed, is_reworded=False):
+    if found := unlike(then, failure_of(error), visit.report.pairing.wording):
         acting.tell("other_result", step, found)
 
 
