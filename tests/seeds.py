@@ -5,8 +5,12 @@ from __future__ import annotations
 
 import os
 import random
+from collections.abc import Sequence
+from typing import TypeVar
 
 VARIABLE = "FRESH_SEED"
+
+T = TypeVar("T")
 
 
 def fresh_seed() -> int:
@@ -14,3 +18,11 @@ def fresh_seed() -> int:
     seed = int(os.environ.get(VARIABLE) or random.SystemRandom().randrange(10**6, 10**9))
     print(f"fresh seeds as with {VARIABLE}={seed}", flush=True)
     return seed
+
+
+def some(cases: Sequence[T], count: int) -> list[T]:
+    """Of cases that are alike and cost much: all in the long run, else so many, and other ones in the next run."""
+    if os.environ.get("THAIYYAL_SOAK") or len(cases) <= count:
+        return list(cases)
+    chosen = random.Random(int(os.environ.get(VARIABLE) or 0)).sample(range(len(cases)), count)
+    return [cases[at] for at in sorted(chosen)]

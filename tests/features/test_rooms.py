@@ -14,6 +14,7 @@ import pytest
 from node.features import features
 from tests.cluster_process import Cluster
 from tests.node_process import ROOT, NodeProcess
+from tests.seeds import some
 
 ROOMS = Path(__file__).parent / "rooms"
 PACKAGES = ("cli", "node", "raft", "gossip", "workflow", "thaiyyal", "examples")
@@ -87,7 +88,7 @@ def test_a_folder_is_a_feature(tmp_path: Path):
         again.stop()
 
 
-@pytest.mark.parametrize("name", [feature.name for feature in features()])
+@pytest.mark.parametrize("name", some([feature.name for feature in features()], 4))
 def test_a_node_starts_without_a_feature(name: str, tmp_path: Path):
     tree = copy_of_the_tree(tmp_path / "tree")
     (tree / "node" / "features" / name).unlink()
