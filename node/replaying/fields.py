@@ -10,12 +10,13 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import datetime
 from difflib import SequenceMatcher
 from itertools import islice, zip_longest
 from typing import Any, Final, NamedTuple
 
+from node.replaying.quotations import QUOTING, only_quotes
 from node.replaying.verdicts import Field
 from workflow.values import (
     Bytes,
@@ -67,19 +68,24 @@ class Differing(NamedTuple):
 SAME: Final = Differing()
 
 
-def differences(was: Value, would_be: Value, *, most: int = FIELDS_MAX) -> Differing:
-    """In the order of the values. An index is that of `would_be`, but for an element that only `was` has."""
-    found = _differing(was, would_be)
+def differences(
+    was: Value, would_be: Value, *, renamed: Mapping[str, str] | None = None, most: int = FIELDS_MAX
+) -> Differing:
+    """In the order of the values. An index is that of `would_be`, but for an element that only `was` has.
+
+    With `renamed`, new ids of steps by the old ones, what only quotes the workflow is passed over (quotations.py).
+    """
+    found = _differing(was, would_be, renamed)
     fields = tuple([_field(*pair) for pair in islice(found, most)])
     return Differing(fields, sum(1 for _ in islice(found, COUNTED_MAX))) if fields else SAME
 
 
 def is_same(was: Value, would_be: Value) -> bool:
     """Whether `differences` finds none."""
-    return next(_differing(was, would_be), None) is None
+    return next(_differing(was, would_be, None), None) is None
 
 
-def _differing(was: Value, would_be: Value) -> Iterator[_Pair]:
+def _differing(was: Value, would_be: Value, renamed: Mapping[str, str] | None) -> Iterator[_Pair]:
     ahead: list[Iterator[_Pair]] = [iter([(None, was, would_be)])]
     while ahead:
         for place, old, new in ahead[-1]:
@@ -88,7 +94,9 @@ def _differing(was: Value, would_be: Value) -> Iterator[_Pair]:
             old, new = _bare(old), _bare(new)
             kind = type(old)
             if kind is type(new) and (kind is dict or kind is list):
-                ahead.append((_members if kind is dict else _elements)(place, old, new))
+                ahead.append(
+                    _members(place, old, new, renamed) if kind is dict else _elements(place, old, new)
+                )
                 break
             if not _is_same_leaf(old, new):
                 yield place, old, new
@@ -121,9 +129,13 @@ def _is_same_leaf(old: Value, new: Value) -> bool:
     return bool(old == new or (old != old and new != new))
 
 
-def _members(place: _Place, old: dict[str, Value], new: dict[str, Value]) -> Iterator[_Pair]:
+def _members(
+    place: _Place, old: dict[str, Value], new: dict[str, Value], renamed: Mapping[str, str] | None
+) -> Iterator[_Pair]:
     for name, value in new.items():
-        yield (place, name), old.get(name, _ABSENT), value
+        may_quote = name in QUOTING and name in old
+        if not (may_quote and renamed is not None and only_quotes(name, old, new, renamed)):
+            yield (place, name), old.get(name, _ABSENT), value
     for name, value in old.items():
         if name not in new:
             yield (place, name), value, _ABSENT

@@ -7,6 +7,7 @@ from types import MappingProxyType
 from typing import Final, Literal, NamedTuple
 
 from node.replaying.fields import FIELDS_MAX, differences
+from node.replaying.quotations import is_same_error
 from node.replaying.verdicts import Field
 from workflow.errors import StepFailed
 from workflow.values import Value
@@ -47,14 +48,17 @@ class Comparison(NamedTuple):
 _SAME: Final = Comparison(True)
 
 
-def compared(old: Question, new: Question) -> Comparison:
-    """Two that fail before they ask are the same if they fail alike."""
+def compared(old: Question, new: Question, renamed: Mapping[str, str] | None = None) -> Comparison:
+    """Two that fail before they ask are the same if they fail alike.
+
+    `renamed`: as for `differences`. It does not count for a request: all of that is sent."""
     if old.type != new.type:
         return Comparison(False, (Field(place="type", was=old.type, would_be=new.type),))
     if old.failure is not None or new.failure is not None:
-        failures = differences(_failure(old), _failure(new))
-        return Comparison(not failures, *failures)
-    asked = differences(dict(old.asked), dict(new.asked))
+        if old.failure and new.failure and is_same_error(old.failure.text, new.failure.text, renamed or {}):
+            return _SAME
+        return Comparison(False, *differences(_failure(old), _failure(new)))
+    asked = differences(dict(old.asked), dict(new.asked), renamed=None if new.type == "http" else renamed)
     was, would_be = dict(old.beside), dict(new.beside)
     if PACKAGE not in was or PACKAGE not in would_be:
         was.pop(PACKAGE, None)

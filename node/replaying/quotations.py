@@ -1,0 +1,80 @@
+"""Where a value only quotes its workflow: a condition's result has the text of the condition, an error a step's id.
+
+That is no difference of what an execution does. Such fields are known by the objects that they stand in, since results
+are passed on inside of others. A step that makes something of one gives another result itself. Pure.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from workflow.values import Value
+
+_OF_ERROR: Final = frozenset({"code", "message", "step", "attempts"})
+_OF_REMINDER: Final = frozenset({"kind", "count", "title", "step", "until"})
+_SETTINGS: Final = {
+    "condition": (
+        {"condition_met", "path"},
+        {"filtered", "input_count"},
+        {"found", "index"},
+        {"found", "not_found"},
+        {"passed", "failed"},
+        {"final_value", "iterations"},
+    ),
+    "case": ({"matched", "case_index"},),
+    "case_index": ({"matched", "case"},),
+    "duration": ({"value", "delayed"},),
+    "until": ({"value", "delayed"},),
+    "timeout_duration": ({"value", "timed_out"},),
+    "ttl": ({"operation", "key", "value"},),
+    "max_requests": ({"value", "rate_limited"},),
+    "window": ({"value", "rate_limited"},),
+    "requests_per_second": ({"value", "throttled"},),
+}
+"""Fields that repeat what their step says, each with the others by which its result is known."""
+_WITH_IDS: Final = {
+    "failed_step": ({"error"},),
+    "step": (_OF_ERROR, _OF_REMINDER),
+    "title": (_OF_REMINDER,),
+    "place": (_OF_ERROR,),
+    "message": (_OF_ERROR, {"code", "retryable"}),
+    "error_message": ({"error_caught"},),
+    "last_error": ({"results", "failed"},),
+}
+QUOTING: Final = frozenset({*_SETTINGS, *_WITH_IDS})
+_EXPRESSION: Final = re.compile(r" \(at character \d+ of: .{0,120}\)", re.DOTALL)
+
+
+def only_quotes(
+    name: str, old: Mapping[str, Value], new: Mapping[str, Value], renamed: Mapping[str, str]
+) -> bool:
+    """Whether this field, which both objects have, can be passed over. `renamed`: new ids by the old ones."""
+    if old.keys() == new.keys() == {"found", "condition"}:  # of level 1's `find`
+        return True
+    shapes = _SETTINGS.get(name) or _WITH_IDS[name]
+    if not any(old.keys() >= shape and new.keys() >= shape for shape in shapes):
+        return False
+    if name in _SETTINGS:
+        return True
+    was, would_be = old[name], new[name]
+    return type(was) is str and type(would_be) is str and is_same_error(was, would_be, renamed)
+
+
+def is_same_error(was: str, would_be: str, renamed: Mapping[str, str]) -> bool:
+    """Whether two texts are the same but for the expression that they quote, and for ids that are renamed."""
+    if was == would_be:
+        return True
+    was, would_be = _EXPRESSION.sub("", was), _EXPRESSION.sub("", would_be)
+    ids = sorted([id for id in renamed if id in was], key=len, reverse=True)
+    if not ids:
+        return was == would_be
+    first, *pieces = re.split(rf"(?<![\w-])({'|'.join(map(re.escape, ids))})(?![\w-])", was)
+    if not would_be.startswith(first):
+        return False
+    ends = {len(first)}
+    for id, behind in zip(pieces[::2], pieces[1::2], strict=True):
+        forms = (id + behind, renamed[id] + behind)  # a word may only look like an id
+        ends = {end + len(form) for end in ends for form in forms if would_be.startswith(form, end)}
+    return len(would_be) in ends

@@ -1,0 +1,80 @@
+"""What a value only quotes of its workflow is no difference."""
+
+import pytest
+
+from node.replaying.fields import differences
+from node.replaying.questions import compared
+from node.replaying.quotations import is_same_error
+from tests.unit.replaying.asking import question
+from workflow.level2.control import error_value
+from workflow.level2.types import LEVEL2
+from workflow.node_labels import stand_in
+from workflow.steps.base import RunState, Services, Step
+from workflow.values import to_json
+
+
+def result(kind, data):
+    return LEVEL2[kind].run(Step("s", kind, data), [[1.0, 2.0]], RunState(), Services())
+
+
+def case(when):
+    return {"when": when, "output_path": when.strip()}
+
+
+@pytest.mark.parametrize(
+    ("kind", "old", "new"),
+    [
+        *[
+            (kind, {"condition": "1<2"}, {"condition": "1 < 3"})
+            for kind in ("condition", "filter", "find", "partition", "while_loop")
+        ],
+        ("switch", {"cases": [case("true")]}, {"cases": [case("false"), case(" true")]}),
+        ("delay", {"duration": "1h"}, {"duration": "60m"}),
+        ("throttle", {"requests_per_second": 1}, {"requests_per_second": 2}),
+        ("rate_limiter", *[{"max_requests": n, "per_duration": f"{n}s"} for n in (1, 2)]),
+        ("cache", *[{"cache_op": "set", "cache_key": "k", "ttl": ttl} for ttl in ("1h", "60m")]),
+    ],
+)
+def test_a_result_that_repeats_what_its_step_says_is_the_same_wherever_it_is_passed_on(kind, old, new):
+    was, would_be = ({"values": [result(kind, data)]} for data in (old, new))
+    assert differences(was, would_be)
+    assert not differences(was, would_be, renamed={})
+
+
+def test_fields_of_these_names_count_in_other_objects():
+    was = {"condition": "new", "case": "a", "step": "pay", "duration": "1h", "message": "pay"}
+    would_be = {"condition": "used", "case": "b", "step": "charge", "duration": "2h", "message": "charge"}
+    assert len(differences(was, would_be, renamed={"pay": "charge"}).fields) == 5
+
+
+def failed(step, message="GET https://shop.example/pay answered 404"):
+    return error_value(step, code="c", message=message, type="", attempts=1, place=f"each[0].{step}")
+
+
+def test_an_error_is_the_same_under_the_new_id_of_its_step_and_under_no_other():
+    assert not differences(failed("pay"), failed("my pay"), renamed={"pay": "my pay"})
+    assert differences(failed("pay"), failed("other"), renamed={"pay": "my pay"})
+    assert differences(failed("pay"), failed("pay", "it is gone"), renamed={"pay": "my pay"})
+
+
+@pytest.mark.parametrize(
+    ("would_be", "is_same"),
+    [
+        ("step 'b' has no result for a (at character 3 of: 1+node.b)", True),
+        ("step 'b' has no result for b (at character 1 of: node.b)", True),
+        ("step 'c' has no result for a (at character 1 of: node.a)", False),
+        ("step 'b' has no result for a, either (at character 1 of: node.a)", False),
+    ],
+)
+def test_the_texts_of_errors_are_compared_without_ids_and_expressions(would_be, is_same):
+    was = "step 'a' has no result for a (at character 1 of: node.a)"
+    assert is_same_error(was, would_be, {"a": "b", "b": "a"}) == is_same
+
+
+def test_a_function_gets_the_same_error_but_a_request_that_carries_it_is_another():
+    def holds(kind, data, **more):
+        old, new = (question(kind, data, to_json(failed(id)), **more) for id in ("pay", "charge"))
+        return compared(old, new, {"pay": "charge"}).answer_holds
+
+    assert holds("tell", {}, types={"tell": stand_in("tell", "write")})
+    assert not holds("http", {"url": "https://shop.example/", "method": "POST", "body": "{{ input }}"})
