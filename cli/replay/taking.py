@@ -54,10 +54,11 @@ async def of_targets(client: Client | None, targets: Sequence[str], identities: 
 
 async def of_listing(client: Client, wish: Wish, workflow: str | None) -> Bundles:
     """Newest first. `workflow` may have a version or a label: `order@4`."""
-    workflow, pin = (None, None) if workflow is None else named(workflow)
-    version = pin
-    if workflow is not None and isinstance(pin, str):
-        version = (await client.get_workflow(workflow, version=pin)).version
+    version = None
+    if workflow is not None and "@" in workflow:
+        workflow, version = named(workflow)
+        if not isinstance(version, int):
+            version = (await client.get_workflow(workflow, version=version)).version
     name, _, value = (wish.tag or "").partition("=")
     listed = partial(
         client.list,

@@ -50,7 +50,7 @@ def summary_lines(tally: Tally, against: Sequence[str], isolation: Isolation | N
     width = max((cell_len(text) for text in reasons if cell_len(text) <= _ALIGNED_WIDTH), default=0)
     for group, reason in zip(groups, reasons, strict=True):
         line = f"{group.count:>{max(count_width, 3)},}  {LABELS[group.outcome]:<{label_width}}  {reason}"
-        if group.outcome != "same" and tally.total > 1:
+        if reason and tally.total > 1:
             line += f"{' ' * (width - cell_len(reason))}  e.g. {escaped(group.example)}"
         yield line.rstrip()
     if tally.total == 1 and tally.first is not None:
