@@ -1,14 +1,29 @@
-"""What the steps of an execution have printed and logged: one feature keeps it, another one puts it into bundles."""
+"""What steps have printed and logged: one feature keeps it, others hand it out."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Protocol, runtime_checkable
+
+
+class Line(Protocol):
+    """Its texts may be sealed."""
+
+    time: float
+    step: str
+    path: tuple[int, ...]
+    text: str
+    fields: dict[str, Any]
 
 
 @runtime_checkable
 class KeepsLines(Protocol):
     """A part of the node."""
 
+    async def read(self, execution_id: str) -> Sequence[Line]:
+        """Oldest first. Raises Unavailable."""
+        ...
+
     async def told_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
-        """The last so many, oldest first, as the API tells them. Texts may be sealed. Raises Unavailable."""
+        """The last so many of these, as the API tells them. Raises Unavailable."""
         ...
