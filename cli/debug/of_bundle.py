@@ -71,7 +71,7 @@ class OfBundle:
         step: str | None = None,
     ) -> Moment:
         """See Client."""
-        place = _place({"at": seq, "path": path, "step": step})
+        place = _place({"at": None if seq == "last" else seq, "path": path, "step": step})
         return await self._asked(ShowMoment(execution_id, *place), moment_of)
 
     async def evaluate(
@@ -111,7 +111,7 @@ class OfBundle:
 
 def _place(where: Where) -> tuple[int | None, tuple[int, ...] | None, str | None]:
     at, path = where.get("at"), where.get("path")
-    return at if isinstance(at, int) else None, None if path is None else tuple(path), where.get("step")
+    return at, None if path is None else tuple(path), where.get("step")
 
 
 def _refusal(problem: Mapping[str, Any]) -> ApiError:

@@ -302,6 +302,8 @@ class _Unpacking:
             return read(plain)
         except Misfit as misfit:
             advice = f"; {_maybe_newer(self._versions.release)}" if misfit.may_be_newer else ""
+            if name in self._edited:
+                advice = "; somebody has changed this file since it was made"
             where = f" at {place}{misfit.place[:200]}" if place or misfit.place else ""
             raise BundleInvalid(f"{name}{where}: {misfit.problem}{advice}") from None
 

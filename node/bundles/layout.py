@@ -89,9 +89,9 @@ def _form(kind: types.Type, where: str, known: dict[Any, Form]) -> Form:
             return _tuple([_form(each, where, known) for each in kind.item_types])
         case types.DictType():
             key, value = _form(kind.key_type, where, known), _form(kind.value_type, where, known)
-            if isinstance(kind.key_type, types.StrType | types.IntType):
+            if isinstance(kind.key_type, types.StrType) or where.endswith(".outputs"):
                 return _object(value, is_numbered=isinstance(kind.key_type, types.IntType))
-            return _pairs(_sequence(_tuple([key, value])))
+            return _pairs(_sequence(_tuple([key, value])))  # their order counts, and formatters sort names
         case types.BytesType() | types.ByteArrayType() | types.IntType() if where in _SPECIAL:
             return _SPECIAL[where]()
         case types.BytesType():

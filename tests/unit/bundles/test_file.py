@@ -180,6 +180,16 @@ def test_one_that_was_unzipped_saved_and_zipped_again_is_the_same(bundle, how):
         assert (again.sources, again.edited) == (each.sources, ())
 
 
+def test_one_whose_names_were_put_in_another_order_shows_all_its_events():
+    steps = [step(f"s{at}", "expression", expression="1") for at in range(12)]
+    edges = "all>each each.item>s0 " + " ".join(f"s{at}>s{at + 1}" for at in range(11))
+    loop = flow(step("all", "expression", expression="[1]"), step("each", "for_each"), *steps, edges=edges)
+    files = unzipped(packed(bundles_rig.bundle_of(loop)))
+    files["events.json"] = json.dumps(json.loads(files["events.json"]), sort_keys=True)
+    timeline = ReadingOfBundle(unpacked(zip_of(files))).timeline(bundles_rig.ID)
+    assert (timeline.exact_until, timeline.last) == (None, len(timeline.events))
+
+
 @pytest.mark.parametrize("checksum_fits", [True, False])
 def test_a_definition_keeps_its_packages_through_an_editor(checksum_fits):
     payload = b'{ "packages":{"thaiyyal-mail":"1.0.0"},"nodes":[]}'

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import json
 import struct
 import tracemalloc
 import zipfile
@@ -12,6 +13,7 @@ import pytest
 from node.bundles import file_limits
 from node.bundles.file import FORMAT, BundleInvalid, packed, unpacked
 from node.bundles.reading import ReadingOfBundle
+from node.bundles.texts import checksum_of
 from node.coordinator.state.levels import LEVEL
 from node.errors import TooLarge
 from tests.unit.bundles.files import changed, eventful, unzipped, zip_of
@@ -86,6 +88,12 @@ def long_names(data):
     )
 
 
+def of_later(data):
+    data = in_record(slice=1)(data)
+    checksum = checksum_of(json.loads(unzipped(data)["recording.json"]))
+    return changed(data, "versions.json", lambda it: it["checksums"].update({"recording.json": checksum}))
+
+
 def nested(depth):
     return lambda data: zip_of(
         (files := unzipped(data))
@@ -125,9 +133,8 @@ REFUSED = {
     ),
     f"feature level 99, and this release speaks levels up to {LEVEL}: upgrade": in_versions(feature_level=99),
     "feature level 98": with_move(**{"is": "RulesChanged", "rules": {"level": 98}}),
-    "at record: a field 'slice' is not known; it was made by release 0.19.0: if that is later": in_record(
-        slice=1
-    ),
+    "at record: a field 'slice' is not known; somebody has changed this file": in_record(slice=1),
+    "'slice' is not known; it was made by release 0.19.0: if that is later than this one, upgrade": of_later,
     "at moves[1]: 'Teleported' is not known": with_move(**{"is": "Teleported"}),
     "a setting 'shell' is not known": in_file(
         "versions.json", lambda versions: versions["language"]["settings"].update(shell=True)
