@@ -8,7 +8,7 @@ from node.coordinator.run.breakpoints import held_in
 from node.coordinator.run.decisions import APPROVAL
 from node.coordinator.state.state import Definition, Execution, State
 from node.errors import Conflict
-from node.tenants import key_of
+from node.tenants import key_of, name_of
 
 
 def check_no_approval_ahead(state: State, x: Execution, step: str, path: tuple[int, ...]) -> None:
@@ -34,12 +34,8 @@ def _children(definition: Definition) -> list[Child]:
 
 def _plans_of(state: State, tenant: str, child: Child) -> set[bytes]:
     """A computed name may be that of any workflow that begins so."""
-    if child.name is not None:
-        found = [state.workflows.get(key_of(tenant, child.name))]
-    else:
-        found = [
-            each
-            for key, each in state.workflows.items()
-            if key == key_of(tenant, each.id) and child.may_be(each.id)
-        ]
+    names = [child.name]
+    if child.name is None:
+        names = [id for owner, id in map(name_of, state.workflows) if owner == tenant and child.may_be(id)]
+    found = [state.workflows.get(key_of(tenant, name)) for name in names if name]
     return {version.plan for each in found if each is not None for version in each.versions}
