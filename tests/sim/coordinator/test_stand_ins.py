@@ -1,0 +1,50 @@
+"""With stand-ins for all its values an execution goes as it did, whatever has failed on its way."""
+
+import os
+import random
+
+import pytest
+
+from node.bundles.bundle import Bundle
+from node.bundles.making import with_stand_ins
+from node.coordinator.replay.process.messages import Language
+from node.coordinator.replay.source import Source
+from node.coordinator.state.recordings import Part
+from node.coordinator.state.state import decode_execution
+from node.coordinator.state.tables import encode
+from node.values.references import array_of
+from tests.sim.coordinator.asking_world import AskingWorld
+from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
+from tests.sim.coordinator.crowded_world import CrowdedWorld
+from tests.sim.coordinator.priced_world import PricedWorld
+from tests.sim.coordinator.scheduled_world import ScheduledWorld
+from tests.unit.bundles.stepping import step_through
+
+IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+KINDS = (ClusterWorld, CrowdedWorld, AskingWorld, *((PricedWorld, ScheduledWorld) if IS_SOAK else ()))
+
+
+def sources_of(recordings):
+    sources = {}
+    for number, (record, definition) in recordings.ends.items():
+        x = decode_execution(record)
+        part = Part(number, 0, x.moves, array_of([recordings.moves[number, at] for at in range(x.moves)]))
+        sources[x.id] = Source(record, encode(definition.plan), definition.payload, [part])
+    return sources
+
+
+@pytest.mark.parametrize("seed", range(8 if IS_SOAK else 1))
+@pytest.mark.parametrize("kind", KINDS)
+def test_each_simulated_execution_is_exact_to_its_last_event_and_shows_the_same_steps(kind, seed, tmp_path):
+    sources = sources_of(
+        simulate(seed, tmp_path, faults_s=None if IS_SOAK else 4.0, kind=kind).checks.recordings
+    )
+    first = next(iter(sources))
+    hidden = with_stand_ins(sources, first, (), key=random.Random(seed).randbytes(32))
+    assert hidden != sources
+    real, made = [
+        Bundle(id=first, sources=each, language=Language({}, {}, []), version="", made_at=0.0)
+        for each in (sources, hidden)
+    ]
+    every = 3 if IS_SOAK else 11
+    assert step_through(made, every=every) == step_through(real, every=every)

@@ -1,0 +1,35 @@
+"""Does with a bundle what a person does in `debug`, and notes what of that no stand-in may change."""
+
+from __future__ import annotations
+
+from node.bundles.reading import ReadingOfBundle
+from node.coordinator.replay.moment import ShowMoment
+from node.coordinator.replay.origins.job import FindOrigin
+from node.coordinator.replay.sight import Sight
+
+
+def step_through(bundle, *, every=1, reading=None):
+    """Each execution is exact to its last event. `every`: so many events apart, moments are shown."""
+    reading, seen = reading or ReadingOfBundle(bundle), []
+    for id in bundle.sources:
+        timeline = reading.timeline(id)
+        assert (timeline.exact_until, timeline.last) == (None, len(timeline.events)), id
+        seen.append([(each.type, each.step, each.path, each.time, each.attempt) for each in timeline.events])
+        seen.append([(each.seq, each.step, each.path, each.how) for each in timeline.results])
+        for event in timeline.events[::-every]:
+            seen.append(_shown(reading, id, event))
+    return seen
+
+
+def _shown(reading, id, event):
+    moment, sight = ShowMoment(id, event.seq).answer(reading), Sight(reading, id)
+    steps = [(each.id, each.path, each.status) for each in moment.view.steps]
+    seen = [event.seq, moment.view.status, steps, [*moment.view.node_results], moment.rounds, moment.unknown]
+    place = sight.place(event.seq, None, None)
+    if event.type == "step_completed" and place.step and sight.plan(place) is not None:
+        values = ShowMoment(id, event.seq, None, place.step).answer(reading).step_values
+        seen += [sight.sources(place), values.gave is None, len(sight.shared(place).state.variables)]
+        if values.gave is not None:
+            [first, *_] = FindOrigin(id, f'node["{place.step}"]', event.seq).answer(reading).lines
+            assert first.value is None or reading.opened(first.value) == reading.opened(values.gave)
+    return seen

@@ -1,0 +1,313 @@
+"""What stands for a value, and what an execution is like that has such in the place of its own."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+
+import pytest
+from msgspec import Struct, msgpack
+from msgspec.structs import replace
+
+from node.bundles import making, values
+from node.bundles.hiding import LEFT_OUT
+from node.bundles.making import bundle_of as made_of
+from node.bundles.making import with_stand_ins
+from node.bundles.names import name_of, names_in, path_of
+from node.bundles.reading import ReadingOfBundle
+from node.bundles.stand_ins import StandIns
+from node.bundles.words import CODES
+from node.coordinator.replay.evaluating import Evaluate
+from node.coordinator.replay.origins.job import FindOrigin
+from node.coordinator.run import commands as c
+from node.coordinator.run import doubts
+from node.errors import Forbidden, NotRecorded, RequestInvalid
+from tests.bundles_rig import bundle_of, step_types_of
+from tests.marked import flow, step
+from tests.unit.bundles.stepping import step_through
+from thaiyyal import StepFailed
+from workflow import codec
+from workflow.values import Bytes, Int64, JsonNumber, MapSlice, NilSlice, SliceMap, StringPtr, StringSlice
+
+KEY = b"k" * 32
+
+
+def hidden(bundle, *names, key=KEY):
+    """It goes as the real one does."""
+    made = replace(bundle, sources=with_stand_ins(bundle.sources, bundle.id, names, key=key), values=names)
+    assert step_through(made) == step_through(bundle)
+    return made
+
+
+def value(bundle, expression, **where):
+    return codec.decode(Evaluate(bundle.id, expression, **where).answer(ReadingOfBundle(bundle)).value)
+
+
+def events(bundle, type):
+    return [each for each in ReadingOfBundle(bundle).timeline(bundle.id).events if each.type == type]
+
+
+def written(bundle):
+    return b"".join([each.record + b"".join(p.moves for p in each.parts) for each in bundle.sources.values()])
+
+
+def test_each_field_of_a_recording_that_has_texts_or_bytes_is_classified():
+    found = {(kind.__name__, name): has for kind, name, has in values.fields_of_recordings()}
+    assert [each for each, has in found.items() if has is None] == [], "add them to node/bundles/values.py"
+    listed = {(kind, name) for kind, of in values.FIELDS.items() for name in " ".join(of.values()).split()}
+    assert listed == found.keys()
+
+
+def test_a_field_that_nobody_has_classified_counts_as_somebodys():
+    class Later(Struct):
+        note: str
+        data: dict[str, list[bytes]]
+
+    class Blanking(values.Walk):
+        def text(self, has, text):
+            return "x"
+
+        def value(self, has, encoded):
+            return b"y"
+
+    assert Blanking().walked(Later("a", {"b": [b"c"]})) == Later("x", {"x": [b"y"]})
+
+
+def test_the_codes_that_the_run_rule_looks_at_stay():
+    looked_at = doubts._LEAVES_DOUBT | doubts._NOT_SENT | doubts._NOT_MADE | doubts._NOT_CONNECTED
+    assert looked_at <= CODES
+
+
+@pytest.mark.parametrize(
+    "reals",
+    [
+        [*range(-120, 1200), 2**53 - 1, 2**53, 2**63 - 1, -(2**63), 2**63, 10**40],
+        [n / 10 for n in range(-99, 200)] + [0.001, 0.1 + 0.2, 1e-7, 1.5e300, 1.7976931348623157e308, 1e16],
+    ],
+    ids=["whole", "fractions"],
+)
+def test_numbers_get_different_ones_of_their_length_also_where_all_of_that_length_are_needed(reals):
+    stand_ins = StandIns(KEY)
+    made = [stand_ins.number(each) for each in reals]
+    assert [(type(each), len(repr(each))) for each in made] == [
+        (type(each), len(repr(each))) for each in reals
+    ]
+    assert len(set(made)) == len(reals)
+    assert sum(one == other for one, other in zip(made, reals, strict=True)) < 20
+    assert made == [stand_ins.number(each) for each in reals]
+    assert stand_ins.number(7.0) == stand_ins.number(7) == stand_ins.number(Int64(7))
+
+
+def test_texts_get_different_ones_with_as_many_characters_and_bytes_and_others_under_another_key():
+    reals = [
+        "",
+        "ü",
+        "語",
+        "😀",
+        "aü語😀",
+        "ann@example.org",
+        "local:ann",
+        "token:7 (ann)",
+        *map(str, range(300)),
+    ]
+    stand_ins = StandIns(KEY, words=["a", "b"])
+    made = [stand_ins.text(each) for each in reals]
+    assert [(len(each), len(each.encode())) for each in made] == [(len(e), len(e.encode())) for e in reals]
+    assert len({*made, "a", "b"}) == len(reals) + 2
+    assert not any(one == other for one, other in zip(made[1:], reals[1:], strict=True))
+    assert stand_ins.text("local:ann") == "local:" + stand_ins.text("ann")
+    assert StandIns(b"l" * 32).text("ann@example.org") != stand_ins.text("ann@example.org")
+    letters = [stand_ins.text(chr(code)) for code in range(128)]  # more than there are letters and digits
+    assert (len(set(letters)), set(map(len, letters))) == (128, {1})
+
+
+def test_every_kind_of_value_keeps_its_type_and_loses_what_it_has():
+    reals = [
+        Bytes(b"secret data", "secret/type", "secret.txt"),
+        datetime(1980, 5, 6, tzinfo=UTC),
+        Int64(123_456),
+        JsonNumber("1234.5678"),
+        MapSlice([{"secret": "secret"}]),
+        SliceMap({"secret": ["secret"]}),
+        StringSlice(["secret"]),
+        StringPtr("secret"),
+    ]
+    waits = flow(step("a", "wait_signal", name="go"))
+    sent = codec.encode([NilSlice(), None, *reals])
+    bundle = bundle_of(waits, script=[(1, lambda run: run.do(c.Signal(run.id, "other", sent)))], until_s=5)
+    made = hidden(bundle)
+    [[kept]] = ReadingOfBundle(made).timeline(made.id).record.signals.values()
+    nil, none, *stand_ins = codec.decode(kept)
+    assert (type(nil), none, [*map(type, stand_ins)]) == (NilSlice, None, [*map(type, reals)])
+    assert all(one != other for one, other in zip(stand_ins, reals, strict=True))
+    assert (b"secret" in written(bundle), b"secret" in written(made)) == (True, False)
+
+
+BASKET = flow(
+    step("each", "for_each", items="{{ inputs.rows }}", max_concurrency=1),
+    step("basket", "expression", expression="item.price * item.count"),
+    step("big", "condition", condition="input > 100"),
+    step("discount", "expression", expression='input.value - inputs.vouchers["spring-sale"]'),
+    step("total", "variable", var_op="set", var_name="sum"),
+    edges="each.item>basket basket>big big.true>discount each>total",
+)
+ROWS = {
+    "rows": [{"price": 12, "count": 2, "note": "fragile"}, {"price": 450, "count": 3, "note": "fragile"}],
+    "vouchers": {"spring-sale": 15, "ann@example.org": 15},
+}
+
+
+def test_fields_that_the_definition_names_stay_so_that_expressions_and_origins_work():
+    real = bundle_of(BASKET, ROWS)
+    made = hidden(real)
+    first, second = value(made, "inputs.rows")
+    assert [*first][:2] == ["price", "count"]
+    assert [*first.items()][2] == [*second.items()][2] != ("note", "fragile")
+    assert len({*value(made, "inputs.vouchers").values(), 15}) == 2
+    assert value(made, "variables.sum") == value(made, "node.each")
+    assert (value(made, "index", path=(1,)), value(made, "item", path=(1,))) == (1, second)
+    origins = [
+        FindOrigin(each.id, "node.discount", path=(1,)).answer(ReadingOfBundle(each)).lines
+        for each in (made, real)
+    ]
+    assert [(each.name, each.kind) for each in origins[0]] == [(each.name, each.kind) for each in origins[1]]
+    assert len(origins[0]) >= 4
+
+
+def test_a_named_value_is_real_in_every_round_and_its_copies_are_not():
+    made = hidden(bundle_of(BASKET, ROWS), "node.basket", 'inputs.vouchers["ann@example.org"]')
+    assert [value(made, "node.basket", path=(at,)) for at in (0, 1)] == [24, 1350]
+    assert value(made, "node.big.value", path=(1,)) != 1350
+    assert (
+        value(made, 'inputs.vouchers["ann@example.org"]')
+        == 15
+        != value(made, 'inputs.vouchers["spring-sale"]')
+    )
+
+
+def test_a_result_that_a_person_has_given_is_real_if_its_step_is_named():
+    steps = (
+        step("wait", "delay", duration="1h"),
+        step("no", "fail", {"policy": {"on_exhausted": "dead_letter"}}),
+    )
+    script = [
+        (1, lambda run: run.skip("wait", "skipped")),
+        (2, lambda run: run.do(c.ResolveLetter(run.letters()[0], codec.encode("resolved")))),
+    ]
+    real = bundle_of(flow(*steps, edges="wait>no"), script=script)
+    assert value(hidden(real, "node.no", "node.wait"), "[node.wait, node.no]") == ["skipped", "resolved"]
+    assert value(hidden(real, "node.no"), "node.wait") != "skipped"
+
+
+def test_error_texts_are_left_out_also_of_a_named_result_but_for_what_decides_a_retry():
+    said = iter(["busy: ann is away", "ann is out", "never"])
+
+    def call(_=None):
+        raise StepFailed(next(said), code="ann")
+
+    guard = step("again", "retry", max_attempts=3, initial_delay="1s", retry_on_errors=["busy", "left"])
+    workflow = flow(
+        step("call", "call"), guard, step("next", "set", values={}), edges="call>again again.error>next"
+    )
+    real = bundle_of(workflow, step_types=step_types_of(call=("read", call)))
+    made = hidden(real, "node")
+    [retried] = events(made, "attempt_failed")
+    assert "busy" in retried.detail["message"]
+    assert (b"ann" in written(real), b"ann" in written(made)) == (True, False)
+    plain = bundle_of(flow(step("no", "fail", message="{{ inputs.who }}")), {"who": "ann"})
+    assert events(hidden(plain), "execution_failed")[0].detail == {"code": "failed", "message": LEFT_OUT}
+
+
+@pytest.mark.parametrize("limit", [{}, {"timeout_s": 5000}, {"timeout_s": 100}])
+@pytest.mark.parametrize("signal_at", [50, 10**6])
+def test_a_computed_wait_tells_no_more_than_the_events_and_a_written_one_stays(limit, signal_at):
+    workflow = flow(
+        step("paid", "wait_signal", {"policy": limit}, name="paid", timeout="{{ inputs.patience }}"),
+        step("rest", "wait_signal", name="paid", timeout="2h"),
+    )
+    script = [(signal_at, lambda run: run.x.status or run.signal("paid"))] * 2
+    real, other = [bundle_of(workflow, {"patience": each}, script=script) for each in ("4321s", "4567s")]
+    made = hidden(real)
+    paid, rest = [
+        {each.step: each.detail["until"] for each in events(b, "step_waiting")} for b in (made, real)
+    ]
+    assert paid["rest"] == rest["rest"]
+    if signal_at == 50:
+        assert events(made, "step_waiting") == events(hidden(other), "step_waiting")
+
+
+@pytest.mark.parametrize(
+    ("text", "paths"),
+    [
+        ("", []),
+        (" node.a-b.c[2] , inputs ,,inputs", [("node", "a-b", "c", 2), ("inputs",)]),
+        ("""node["a,\\"b"]['c.d']""", [("node", 'a,"b', "c.d")]),
+    ],
+)
+def test_names_are_read_as_expressions_write_them(text, paths):
+    assert [path_of(name) for name in names_in(text)] == paths == [path_of(name_of(each)) for each in paths]
+
+
+@pytest.mark.parametrize(
+    "text", ["nodes.a", "node.", "node.*", "node[-1]", 'node["\\x"]', "*,b", "node." + "a" * 200]
+)
+def test_what_is_no_name_is_refused(text):
+    with pytest.raises(RequestInvalid):
+        names_in(text)
+
+
+class Cluster:
+    """Has the sources of a bundle, none of which is sealed."""
+
+    def __init__(self, bundle, forbidden=()):
+        self.bundle, self.forbidden, self.masked = bundle, forbidden, set()
+
+    def source(self, id):
+        if id in self.forbidden:
+            raise Forbidden("no")
+        return self.bundle.sources[id]
+
+    def language(self, pins):
+        return replace(self.bundle.language, settings={"allowed_domains": ["intranet.example"]})
+
+    def export(self, *names):
+        return made_of(self, self.bundle.id, names, version="1", now=0.0, key=KEY)
+
+
+def test_children_beyond_the_bound_are_left_out_the_deepest_first_and_it_says_why(monkeypatch):
+    def calls(id):
+        return flow(
+            step("each", "for_each", items=[1, 2]),
+            step("call", "sub_workflow", workflow_id=id),
+            edges="each.item>call",
+        )
+
+    real = bundle_of(
+        calls("middle"), children={"middle": calls("last"), "last": flow(step("a", "set", values={}))}
+    )
+    whole = Cluster(real).export("*")
+    assert (whole.sources, whole.left_out) == (real.sources, {})
+    ids = [*whole.sources]
+    monkeypatch.setattr(making, "executions_max", 3)
+    some = Cluster(real, forbidden=[ids[1]]).export()
+    assert [*some.sources] == [ids[0], ids[2], ids[5]]
+    assert ["may not read" in some.left_out[ids[1]], "executions_max" in some.left_out[ids[6]]] == [
+        True,
+        True,
+    ]
+    assert "intranet" not in json.dumps(some.language.settings)
+    step_through(some)
+
+
+def test_without_a_recording_there_is_no_bundle_and_with_a_cut_one_it_goes_as_far_as_that():
+    real = bundle_of(BASKET, ROWS)
+    source = real.sources[real.id]
+    with pytest.raises(NotRecorded, match="recordings_keep_s"):
+        Cluster(replace(real, sources={real.id: replace(source, parts=[])})).export("*")
+    [part] = source.parts
+    moves = msgpack.decode(part.moves)[:3]
+    cut = replace(source, parts=[replace(part, count=3, moves=msgpack.encode(moves))])
+    made = Cluster(replace(real, sources={real.id: cut})).export()
+    timeline = ReadingOfBundle(made).timeline(real.id)
+    assert (timeline.exact_until, len(timeline.turns)) == (None, 3)
+    assert b"fragile" not in written(made)
