@@ -58,7 +58,7 @@ def opened_lines(path: str, bundle: Bundle) -> list[str]:
     lines = [f"{path}: execution {bundle.id}, exported at {time_text(bundle.made_at)} by {bundle.version}"]
     if bundle.has_stand_ins:
         lines.append(
-            f"its values are stand-ins{_but_for(bundle.values, whole=False)}: steps, branches and origins are "
+            f"its values are stand-ins{_but_for(bundle.values, whole=False)}: steps and branches are "
             "the real ones, what expressions give is not"
         )
     if bundle.edited:

@@ -323,7 +323,7 @@ def test_the_commands_of_the_guide_print_what_it_says(five: Planted, tmp_path: P
     assert results == re.findall(r"Its result is (\d+)", guide) == ["47", "50"]
 
 
-@pytest.mark.parametrize("name", ["child", "edited"])
+@pytest.mark.parametrize("name", FAULTS if os.environ.get("THAIYYAL_SOAK") else ["child"])
 def test_an_exported_file_answers_as_its_node_does(five: Planted, name: str, tmp_path: Path) -> None:
     file, fault = str(tmp_path / "incident.tnx"), FAULTS[name]
     done = run_cli("debug", five.ids[name][-8:], "--export", file, "--values", "*", node=five.node)
