@@ -324,3 +324,40 @@ def test_who_may_only_look_steps_and_is_offered_no_fork(browser: Any, shop: Shop
         page.goto(f"/#/executions/{shop.order}?at={shop.ended('discount', 2)}&step=discount")
         expect(value(page, "output")).to_contain_text("-3")
         expect(page.get_by_role("button", name="Fork")).to_have_count(0)
+
+
+def test_held_steps_are_marked_and_go_on_by_continue_and_a_workflow_has_its_replay(
+    page: Page, shop: Shop
+) -> None:
+    each = step("each", "for_each", items=[10, 20, 30], max_concurrency=3)
+    price = step("price", "expression", expression="{total: item}")
+    charge = step("charge", "http", method="POST", url=shop.sink.url("held"), body="{{ input }}")
+    shop.client.register_workflow(
+        flow(each, price, charge, edges="each.item>price price>charge"), workflow_id="~held"
+    )
+    shop.client.breakpoints.add("~held", "charge")
+    id = shop.client.start(workflow_id="~held").id
+    page.goto(f"/#/executions/{id}")
+    why = page.get_by_role("status", name="Why it waits")
+    held = why.get_by_role("listitem").filter(
+        has_text=re.compile(r"is held at a breakpoint, since .+, until ")
+    )
+    expect(held).to_have_count(3)
+    expect(step_on(page, "charge")).to_contain_text("held at a breakpoint")
+    why.get_by_role("button", name="charge[1]").click()
+    expect(value(page, "input from price")).to_contain_text("20")
+    look(page)
+    page.get_by_role("complementary").get_by_role("button", name="Continue").press("Enter")
+    expect(held).to_have_count(2)
+    page.get_by_role("button", name="Continue all").click()
+    assert shop.client.wait(id, timeout_s=30).status == "completed"
+    assert sorted(each.body["total"] for each in shop.sink.of("held")) == [10, 20, 30]
+
+    page.goto("/#/workflows/~held")
+    page.get_by_role("button", name="Try on recent executions").click()
+    page.get_by_label("File with the changed workflow").fill("my order.json")
+    command = (
+        f"thaiyyal-node replay --workflow '~held' --last 1000 --with 'my order.json' --node {shop.address}"
+    )
+    expect(page.locator("dialog .command")).to_have_text(command)
+    look(page, "dialog")

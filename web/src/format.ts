@@ -86,3 +86,7 @@ export const words = (name: string) => name.replaceAll("_", " ")
 /** A call of the API as people say it: `startExecution` is start execution. */
 export const toldCall = (operation: string) =>
   operation.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
+
+/** One word of a command, whatever it holds, for a POSIX shell. */
+export const forShell = (word: string) =>
+  /^[\w@:/.-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`

@@ -14,6 +14,7 @@ import {
   Layers,
   ListTree,
   type LucideIcon,
+  Pause,
   Pin,
   Plug,
   Repeat,
@@ -51,6 +52,8 @@ export interface StepData extends Look, Record<string, unknown> {
   hasErrorPort?: boolean
   isErrorJoined?: boolean
   isCritical?: boolean
+  /** At a breakpoint. */
+  isHeld?: boolean
   mark?: "added" | "removed" | "changed"
   /** How slow it is beside the others, from 0 to 4. */
   heat?: number
@@ -108,11 +111,12 @@ interface StepViewProps {
 }
 
 export function StepView({ id, data, selected, children }: StepViewProps) {
-  const Icon = iconOf(data.type)
+  const Icon = data.isHeld ? Pause : iconOf(data.type)
   const { ports, isEditable = false } = data
   const classes = ["step", data.status && `is-${data.status}`, data.mark && `mark-${data.mark}`]
   if (selected) classes.push("selected")
   if (data.isCritical) classes.push("critical")
+  if (data.isHeld) classes.push("held")
   if (data.isStale) classes.push("stale")
   if (data.problem) classes.push("faulty")
   else if (data.warning) classes.push("doubtful")

@@ -132,6 +132,13 @@ export function CopyButton({ text, label }: { text: string | (() => string); lab
   )
 }
 
+export const CommandLine = ({ text }: { text: string }) => (
+  <div className="command to-copy">
+    <span>{text}</span>
+    <CopyButton text={text} label="Copy the line" />
+  </div>
+)
+
 /** An execution's id, short to read; what is copied is all of it. */
 export function ExecutionId({ id, href }: { id: string; href?: string }) {
   const short = shortId(id)

@@ -4,7 +4,7 @@ import { type ReactNode, useState } from "react"
 import { at, send } from "../api"
 import { ConnectionDialog } from "../connections/ConnectionDialog"
 import { SecretField } from "../packages/SecretField"
-import { CopyButton, Dialog } from "../parts/basics"
+import { CommandLine, Dialog } from "../parts/basics"
 import { Form } from "../parts/Form"
 import { useMay } from "../session"
 import { fullName, type Lack, type Template } from "./shapes"
@@ -38,7 +38,7 @@ export function Lacks({ template, lacks, onMended, toWorkflow }: LacksProps) {
             <li>
               The cluster lacks {packages.join(", ")}. {isAdmin ? "Add" : "An admin of the cluster adds"}{" "}
               {packages.length > 1 ? "them" : "it"} by this line, and the form goes on:
-              <Line text={`thaiyyal-node templates add-packages ${fullName(template)}`} />
+              <CommandLine text={`thaiyyal-node templates add-packages ${fullName(template)}`} />
             </li>
           )}
           {python.length > 0 && (
@@ -49,7 +49,7 @@ export function Lacks({ template, lacks, onMended, toWorkflow }: LacksProps) {
               </code>
               .
               {files.map((file) => (
-                <Line
+                <CommandLine
                   key={file}
                   text={`thaiyyal-node templates show ${fullName(template)} --file ${file} > ${file}`}
                 />
@@ -77,13 +77,6 @@ export function Lacks({ template, lacks, onMended, toWorkflow }: LacksProps) {
     </>
   )
 }
-
-const Line = ({ text }: { text: string }) => (
-  <div className="command to-copy">
-    <span>{text}</span>
-    <CopyButton text={text} label="Copy the line" />
-  </div>
-)
 
 function SecretDialog({ name, onClose }: { name: string; onClose: () => void }) {
   const [value, setValue] = useState<string | null>()

@@ -2,6 +2,7 @@
 
 import { Kind, parse } from "graphql"
 import { ask, type Asking, eventsOf, type Json, type Place, Problem, sent } from "../../api"
+import { forShell } from "../../format"
 import { fromJson } from "../../json"
 
 const PATH = "/v1/graphql"
@@ -118,9 +119,6 @@ export async function follow(request: Request, follower: Follower, how: Asking &
   }
 }
 
-/** For a POSIX shell. */
-const quoted = (word: string) => (/^[\w@:/.-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)
-
 /** JSON leaves these as they are, and a terminal may take them for keys. */
 const CONTROLS = /[\x7f-\x9f]/g
 
@@ -136,5 +134,5 @@ export function asCurl({ kind, body }: Request, to: { origin: string; tenant: st
   const data = JSON.stringify(body).replace(CONTROLS, (one) => `\\u00${one.charCodeAt(0).toString(16)}`)
   const curl = ["curl", isStream ? "-sSN" : "-sS", ...headers, to.origin + PATH, "-d", data]
   const login = ["thaiyyal-node", "access", "header", "--node", to.origin]
-  return (to.needsLogin ? [login, curl] : [curl]).map((words) => words.map(quoted).join(" ")).join(" | ")
+  return (to.needsLogin ? [login, curl] : [curl]).map((words) => words.map(forShell).join(" ")).join(" | ")
 }

@@ -10,6 +10,8 @@ import { TextArea } from "../../parts/TextArea"
 import { href } from "../../route"
 import { useMay } from "../../session"
 import type { ForkProps } from "./ForkDialog"
+import { Continue } from "./Held"
+import { isHeld } from "./replay"
 import { SignalDialog } from "./SignalDialog"
 
 interface ActionsProps {
@@ -57,6 +59,9 @@ export function Actions({ execution, inputs, definition, step, onDone }: Actions
         <button className="primary" onClick={() => run("resume", "Resumed")}>
           <Play size={14} aria-hidden="true" /> Resume
         </button>
+      )}
+      {isLive && (execution.steps ?? []).filter(({ waits_for }) => isHeld(waits_for)).length > 1 && (
+        <Continue execution={id} />
       )}
       {isLive && !["paused", "cancelling"].includes(execution.status) && (
         <button onClick={() => run("pause", "Paused: what runs goes on, nothing more is handed out")}>

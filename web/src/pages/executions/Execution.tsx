@@ -25,7 +25,7 @@ import { isRecorded, useMoment } from "./moments/useMoment"
 import { usePlace } from "./moments/usePlace"
 import { useSought } from "./moments/useSought"
 import { Holdings } from "./moments/Values"
-import { byStep, criticalPath, keyOf, replay, withPresent } from "./replay"
+import { byStep, criticalPath, isHeld, keyOf, replay, withPresent } from "./replay"
 import { StepPanel } from "./StepPanel"
 import { Timeline } from "./Timeline"
 import { useHistory } from "./useHistory"
@@ -92,11 +92,13 @@ export function ExecutionPage({ id }: { id: string }) {
   const chosen = place.step
 
   // The present of a live execution is not computed: each of its events would ask for that anew.
-  const wanted = place.at ?? (chosen && !isLive ? "last" : undefined)
+  // But what a held step would get is known in no other way.
+  const isChosenHeld = execution?.steps?.some((one) => one.id === chosen && isHeld(one.waits_for))
+  const wanted = place.at ?? (chosen && (!isLive || isChosenHeld) ? "last" : undefined)
   const sight = useMoment(
     id,
     execution?.id === id && wanted ? { at: wanted, step: chosen, round: place.round } : undefined,
-    execution?.finished_at ?? "live",
+    execution?.finished_at ?? (isChosenHeld ? `held after ${execution?.steps_done}` : "live"),
   )
   // For an instant graph and panel stay at the moment before, and say so: then all of them change together.
   const held = sight.isAsking && !sight.isSlow ? sight.moment : undefined
@@ -246,11 +248,13 @@ export function ExecutionPage({ id }: { id: string }) {
                 onChoose={choose}
                 look={(step) => {
                   const one = shown.get(step)
+                  const waitsFor = one?.status === "waiting" ? one.waitsFor : ""
                   return {
                     status: one?.status ?? "pending",
                     took: one?.took,
                     attempt: one?.attempt,
-                    note: one?.status === "waiting" ? one.waitsFor : "",
+                    note: isHeld(waitsFor) ? "held at a breakpoint" : waitsFor,
+                    isHeld: isHeld(waitsFor),
                     runs: one && one.runs > 1 ? `${one.done}/${one.runs}` : undefined,
                     isCritical: critical.has(step),
                   }

@@ -14,6 +14,7 @@ import { canonical, memberOf } from "../../parts/traced"
 import { href } from "../../route"
 import { nameOf, useMay } from "../../session"
 import { Fork } from "./Actions"
+import { Continue, heldWords } from "./Held"
 import { StepLogs } from "./Logs"
 import { Rounds } from "./moments/Rounds"
 import type { Moment, Sought } from "./moments/shapes"
@@ -23,7 +24,7 @@ import type { Place } from "./moments/usePlace"
 import { traceOf } from "./moments/Values"
 import { Refused } from "./Refused"
 import { byStep, keyOf, type StepState, type States } from "./replay"
-import { useWhy } from "./Why"
+import { isStopped, useWhy } from "./Why"
 
 interface StepPanelProps {
   step: string
@@ -72,14 +73,16 @@ export function StepPanel(props: StepPanelProps) {
     (one) => one.id === step && `${one.path}` === `${then.step_values?.path}`,
   )?.child
   const main = byStep(new Map(all.map((state) => [keyOf(state.id, state.path), state]))).get(step)
-  const refusals = useWhy(execution.id)?.refused?.filter((refusal) => refusal.step === step) ?? []
+  const why = useWhy(execution.id)
+  const isNow = place.at === undefined || place.at === props.lastEvent
+  const held = why?.reasons.find(
+    (one) => isNow && isStopped(one) && one.step === step && (!path?.length || isWithin(one.path, path)),
+  )
+  const refusals = why?.refused?.filter((refusal) => refusal.step === step) ?? []
   const canOperate = useMay("executions:operate")
   const canFork = canOperate && ["completed", "failed"].includes(main?.status ?? "")
   const skippable = ENDED.has(execution.status) ? ["failed"] : ["waiting", "queued"]
-  const stuck =
-    canOperate && (place.at === undefined || place.at === props.lastEvent)
-      ? all.find(({ status }) => skippable.includes(status))
-      : undefined
+  const stuck = canOperate && isNow ? all.find(({ status }) => skippable.includes(status)) : undefined
   return (
     <aside className="panel" aria-label={`Step ${step}`}>
       <header>
@@ -98,6 +101,7 @@ export function StepPanel(props: StepPanelProps) {
             <GitFork size={13} aria-hidden="true" /> Again from here…
           </button>
         )}
+        {held && <Continue execution={execution.id} held={held} />}
         {stuck && (
           <button onClick={() => setSkipping(stuck)}>
             <SkipForward size={13} aria-hidden="true" /> Skip…
@@ -129,7 +133,12 @@ export function StepPanel(props: StepPanelProps) {
           Has started <Linked text={`child ${child}`} />
         </p>
       )}
-      {main?.waitsFor && (
+      {held && (
+        <p className="note">
+          {keyOf(step, held.path)} is {heldWords(held)}
+        </p>
+      )}
+      {main?.waitsFor && !held && (
         <p className="note">
           Waits for <Linked text={main.waitsFor} />
         </p>
@@ -226,7 +235,7 @@ function GotAndGave({ step, execution, definition, states, sight, moment, place,
         )}
       </Fold>
       <Fold title={`Input${got.length > 1 ? `: ${got.length} values` : ""}`} open>
-        {values?.edited && <p className="note">Somebody has edited this input, in a dead letter.</p>}
+        {values?.edited && <p className="note">Somebody has edited this input.</p>}
         {got.map(({ title, name, value }) => (
           <div key={title}>
             <h3>

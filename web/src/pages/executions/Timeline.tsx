@@ -3,7 +3,7 @@
 import { useVirtualizer } from "@tanstack/react-virtual"
 import { useMemo, useRef } from "react"
 import { duration } from "../../format"
-import { keyOf, type Span, type States } from "./replay"
+import { isHeld, keyOf, type Span, type States } from "./replay"
 
 const ROW = 24
 const TICKS = 5
@@ -46,7 +46,7 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
     return { left: `${from}%`, width: `max(2px, ${to - from}%)` }
   }
   const say = (span: Span) =>
-    `${KINDS[span.kind]} ${duration((span.to ?? end) - span.from)}${span.text && `: ${span.text}`}${span.failed ? ", failed" : ""}`
+    `${isHeld(span.text) ? "held" : KINDS[span.kind]} ${duration((span.to ?? end) - span.from)}${span.text && `: ${span.text}`}${span.failed ? ", failed" : ""}`
   return (
     <div className="timeline">
       <div className="axis" aria-hidden="true">
@@ -79,7 +79,7 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
                   {state.spans.map((span, number) => (
                     <i
                       key={number}
-                      className={`span ${span.kind} ${span.failed ? "failed" : ""}`}
+                      className={`span ${isHeld(span.text) ? "held" : span.kind} ${span.failed ? "failed" : ""}`}
                       style={place(span)}
                       title={say(span)}
                     >
@@ -105,6 +105,11 @@ export function Timeline({ states, now, isLive, chosen, critical, onChoose }: Ti
         <span>
           <i className="span run failed" /> failed attempt
         </span>
+        {rows.some(({ spans }) => spans.some(({ text }) => isHeld(text))) && (
+          <span>
+            <i className="span held" /> held at a breakpoint
+          </span>
+        )}
         {critical.size > 0 && (
           <span>
             <i className="critical" /> critical path

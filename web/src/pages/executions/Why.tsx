@@ -9,7 +9,9 @@ import { useReader } from "../../masks/Showing"
 import { attempt, Linked } from "../../parts/basics"
 import { go, href } from "../../route"
 import { If, useSession } from "../../session"
+import { Continue, heldWords } from "./Held"
 import { type Refusal, refusalWords } from "./Refused"
+import { keyOf } from "./replay"
 import { SignalDialog, type Wanted } from "./SignalDialog"
 
 export interface Reason {
@@ -42,11 +44,12 @@ const FOLLOWS = new Set(["steps_before", "join"]) // these wait for others, whos
 const OF_CONNECTIONS = new Set(["connection_failed", "connection_missing"])
 /** What holds an execution as a whole has no code. */
 const BY_BUDGET = /^the budgets? /
+export const isStopped = ({ code }: Reason) => code === "breakpoint"
 const SHOWN = 4
 
 interface WhyProps {
   execution: Execution
-  onChoose: (step: string) => void
+  onChoose: (step: string, path?: number[]) => void
 }
 
 export function Why({ execution, onChoose }: WhyProps) {
@@ -145,8 +148,11 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
         )}
         {shown.map((reason) => (
           <li key={`${reason.step}${reason.path}`}>
-            <button className="link strong" onClick={() => onChoose(reason.step)}>
-              {reason.step}
+            <button
+              className="link strong"
+              onClick={() => onChoose(reason.step, isStopped(reason) ? reason.path : undefined)}
+            >
+              {isStopped(reason) ? keyOf(reason.step, reason.path) : reason.step}
             </button>{" "}
             <Masked text={wordsOf(reason)} />{" "}
             <Remedy reason={reason} execution={execution.id} onSignal={onSignal} />
@@ -168,8 +174,10 @@ function Reasons({ execution, onChoose, onSignal }: WhyProps & { onSignal: (want
 }
 
 /** Whoever is shown *Decide…* has no use for the name of the signal. */
-const wordsOf = ({ text, step }: Reason) =>
-  text.replace(`waiting for signal approval:${step} `, "waiting for an answer ")
+const wordsOf = (reason: Reason) =>
+  isStopped(reason)
+    ? `is ${heldWords(reason)}`
+    : reason.text.replace(`waiting for signal approval:${reason.step} `, "waiting for an answer ")
 
 /** What helps, where it can be done from here; else the words of the node. */
 function Remedy({
@@ -202,6 +210,8 @@ function Remedy({
         </If>
       )
     }
+    case "breakpoint":
+      return <Continue execution={execution} held={reason} />
     case "breaker":
       return (
         <a className="button" href={href(["queues"])}>

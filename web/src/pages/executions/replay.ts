@@ -38,6 +38,9 @@ export type States = Map<string, StepState>
 export const keyOf = (step: string, path: number[] = []) =>
   path.length ? `${step}[${path.join(".")}]` : step
 
+/** At a breakpoint, by what a step waits for. */
+export const isHeld = (waitsFor?: string | null) => !!waitsFor?.startsWith("breakpoint ")
+
 const ENDINGS = /^execution_(completed|failed|cancelled|terminated)$/
 
 function stateOf(states: States, id: string, path: number[]): StepState {
@@ -117,6 +120,7 @@ function apply(states: States, event: HistoryEvent) {
       break
     case "step_scheduled":
     case "dead_letter_redriven":
+    case "step_continued":
     case "timer_fired":
       if (event.type === "step_scheduled") state.agreed = []
       close(state, time)
@@ -259,7 +263,8 @@ export function byStep(states: States): Map<string, Shown> {
       runs: (before?.runs ?? 0) + 1,
       done: (before?.done ?? 0) + (isDone ? 1 : 0),
       took: (before?.took ?? 0) + took,
-      waitsFor: louder ? state.waitsFor : before.waitsFor,
+      waitsFor:
+        louder || (state.status === "waiting" && isHeld(state.waitsFor)) ? state.waitsFor : before.waitsFor,
     })
   }
   return found

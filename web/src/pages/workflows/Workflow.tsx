@@ -1,6 +1,6 @@
 /** One workflow: its graph, its versions and what each has changed, its labels and release, and how it has done. */
 
-import { ChartColumn, Pencil, Play, Rocket, Trash2 } from "lucide-react"
+import { ChartColumn, History, Pencil, Play, Rocket, Trash2 } from "lucide-react"
 import { lazy, Suspense, useEffect, useMemo, useState } from "react"
 import { at, send, type Summary, type Workflow } from "../../api"
 import { ago, duration, ms } from "../../format"
@@ -23,6 +23,7 @@ import { LabelList, MoveList, StandingTag, type Use, UseList, VersionList } from
 import { MigrateDialog, MigrationDialog, MigrationList } from "./Migrate"
 import { type Asked, Moving } from "./Moving"
 import { ReleaseCard } from "./Release"
+import { ReplayDialog } from "./ReplayDialog"
 import { drawnWay, type Way, WayTable } from "./Way"
 
 const MadeFrom = lazy(() => import("./MadeFrom"))
@@ -45,7 +46,7 @@ export function WorkflowPage({ id }: { id: string }) {
   const { data: versions } = useQuery<Versions>(versionsAt(id))
   const { data: known, error: unknown, reload } = useQuery<Labels>(`${path}/labels`)
   const { data: use } = useQuery<Use>(`${path}/use`, { gap_ms: 2000 })
-  const [dialog, setDialog] = useState<"start" | "delete" | "migrate">()
+  const [dialog, setDialog] = useState<"start" | "delete" | "migrate" | "replay">()
   const [asked, ask] = useState<Asked>()
   const isReleasing = !!known && !!underWay(known)
   useEffect(() => {
@@ -110,6 +111,9 @@ export function WorkflowPage({ id }: { id: string }) {
             <a className="button quiet" href={href(["analytics"], { workflow: id })}>
               <ChartColumn size={14} aria-hidden="true" /> Analytics
             </a>
+            <button className="quiet" onClick={() => setDialog("replay")}>
+              <History size={14} aria-hidden="true" /> Try on recent executions
+            </button>
           </If>
           <If may="workflows:write">
             <button className="quiet" aria-label="Delete this workflow" onClick={() => setDialog("delete")}>
@@ -216,6 +220,7 @@ export function WorkflowPage({ id }: { id: string }) {
           onClose={() => setDialog(undefined)}
         />
       )}
+      {dialog === "replay" && <ReplayDialog id={id} onClose={() => setDialog(undefined)} />}
       {migration && <MigrationDialog id={id} migration={migration} />}
       {dialog === "delete" && (
         <Dialog title={`Delete ${id}`} onClose={() => setDialog(undefined)}>

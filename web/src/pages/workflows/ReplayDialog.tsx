@@ -1,0 +1,37 @@
+/** The command that tries a change on recorded executions. It runs where the change is, so the console only writes it. */
+
+import { useState } from "react"
+import { forShell } from "../../format"
+import { CommandLine, Dialog } from "../../parts/basics"
+import { useSession } from "../../session"
+
+export function ReplayDialog({ id, onClose }: { id: string; onClose: () => void }) {
+  const { tenant } = useSession().who
+  const [file, setFile] = useState("")
+  const usual = `${id}.json`
+  const words = ["replay", "--workflow", id, "--last", "1000", "--with", file.trim() || usual]
+  const before = tenant === "default" ? "" : `THAIYYAL_TENANT=${forShell(tenant)} `
+  return (
+    <Dialog title="Try on recent executions" onClose={onClose} wide>
+      <p>
+        See what a change would have done to the last 1,000 executions of {id}. It runs on your machine,
+        answers come from the recordings, and nothing is sent.
+      </p>
+      <div className="field">
+        <label htmlFor="changed">File with the changed workflow</label>
+        <input
+          id="changed"
+          value={file}
+          placeholder={usual}
+          onChange={(event) => setFile(event.target.value)}
+        />
+      </div>
+      <CommandLine
+        text={`${before}thaiyyal-node ${[...words, "--node", location.origin].map(forShell).join(" ")}`}
+      />
+      <p className="hint">
+        For Python steps add <code>--load MODULE</code>. The exit status is 1 when something differs.
+      </p>
+    </Dialog>
+  )
+}
