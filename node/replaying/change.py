@@ -21,8 +21,10 @@ class Override(Struct, frozen=True):
     execution: str
     step: str
     path: tuple[int, ...]
-    what: Literal["node", "inputs", "variables", "item"]
-    name: str  # of the step, the input or the variable; "" for the item
+    what: Literal[
+        "node", "inputs", "variables", "item", "result"
+    ]  # `result`: the step gives it, and is not run
+    name: str  # of the step, the input or the variable; "" for the item and the result
     value: bytes  # encoded
 
 

@@ -16,7 +16,6 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from node.coordinator.inprocess import InProcess
-from node.coordinator.replay.source import Source
 from node.coordinator.run import children
 from node.coordinator.run import commands as c
 from node.coordinator.run import moves as m
@@ -24,21 +23,18 @@ from node.coordinator.run.transition import Transition
 from node.coordinator.run.values import RECEIVED
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, TimerSet
-from node.coordinator.state.journal import Kind
 from node.coordinator.state.program import Program
-from node.coordinator.state.recordings import Moved, parts_of
+from node.coordinator.state.recordings import Moved
 from node.coordinator.state.state import (
     Attempt,
     AttemptKey,
     Execution,
-    Phase,
     Scope,
     Stage,
-    encode_execution,
     scope_at,
-    scopes_of,
 )
 from node.replaying import cues, starting
+from node.replaying.beyond import go_beyond
 from node.replaying.findings import LATER, Position
 from node.replaying.missed import tell_end, tell_missed
 from node.replaying.outcomes import finished
@@ -58,6 +54,11 @@ class Ended(NamedTuple):
     outcome: bytes | None  # None: it has not
     at: float
     differs: bool
+
+    @property
+    def is_by_itself(self) -> bool:
+        """It has ended, and not because somebody has ended it."""
+        return self.outcome is not None and codec.decode(self.outcome)["status"] in ("completed", "failed")
 
 
 class Course:
@@ -86,16 +87,16 @@ class Course:
         self._taken: Taken = {}
         self._is_on_time = True  # what is being done was done at this very moment
         self._performed: Performed | None = None
-        self._out: dict[AttemptKey, Performed] = {}
+        self.out: dict[AttemptKey, Performed] = {}  # not reported yet
         self._waiting: dict[int, list[Performed]] = {}
         self._due: deque[Performed] = deque()
-        self._stopped: dict[AttemptKey, None] = {}
+        self.stopped: dict[AttemptKey, None] = {}
         self._late: list[int] = []
-        self._timers: dict[TimerSet, bool] = {}  # True: it is the replay's own
+        self.timers: dict[TimerSet, None] = {}
         self._own: list[tuple[float, int, TimerSet | Place]] = []  # or the end of a child
-        self._children: dict[Place, Ended | None] = {}
+        self.children: dict[Place, Ended | None] = {}
         self._numbers = count(1 << 40)
-        self._moves: list[Moved] = []
+        self.moves: list[Moved] = []
         self._rounds: set[Path] = set()
         self._read: Counter[str] = Counter()
         self._awaited: dict[Place, str] = {}
@@ -113,23 +114,6 @@ class Course:
         if not self.ended:
             tell_end(scene, self.x, is_explained=len(findings) > told)
         return Ended(*self._first_end, len(findings) > told)
-
-    def source(self) -> Source:
-        """Its own recording. A step at which a branch has ended fails there, so that those before it are seen."""
-        self._taken = {}
-        stuck = [each for each in self.ended.values() if each and self._is_active(_key(each.task))]
-        for each in stuck[1:]:
-            self.do(
-                Done(partial(_fail_alone, self.find(self.scene.place_of(*_key(each.task)[1:3])), each.result))
-            )
-        if stuck:
-            self.do(c.Completed(*_key(stuck[0].task), stuck[0].result))
-            for key in list(self._stopped):
-                self.do(c.Withdrawn(*key))
-        compiled = self.scene.edition.compiled
-        return Source(
-            encode_execution(self.x), compiled.control_bytes, compiled.payload, parts_of(self._moves)
-        )
 
     # --- what it is handed as
 
@@ -163,19 +147,19 @@ class Course:
 
     def note(self, fx: Effects) -> None:
         """See World."""
-        self._moves += fx.moves
+        self.moves += fx.moves
         if fx.touched:
             self.x = fx.touched[-1]
         for timer in fx.timers_cleared:
-            self._timers.pop(timer, None)
+            self.timers.pop(timer, None)
         for timer in fx.timers:
             segment = timer.key.segment
             is_own = segment >= 0 and not (self._is_on_time and segment in self.scene.pairing.same_policies)
-            self._timers[timer] = is_own
+            self.timers[timer] = None
             if is_own:
-                heapq.heappush(self._own, (timer.due, next(self._numbers), timer))
+                self.ring_at(timer.due, timer)
         if fx.cancels or fx.ends:
-            self._stopped |= dict.fromkeys([*fx.cancels, *fx.ends])
+            self.stopped |= dict.fromkeys([*fx.cancels, *fx.ends])
         if fx.finished and self._first_end[0] is None:
             self._first_end = children.outcome_of(self.x, fx.finished[0].definition), self.scene.now
 
@@ -183,7 +167,7 @@ class Course:
         """See World."""
         performed = self._performed
         assert performed is not None
-        self._out[_key(task)] = performed
+        self.out[performed.key] = performed
         self._rounds.add(task.path)
         if task.resume is not None and task.resume.startswith(RECEIVED):
             self._read[self._awaited.pop(self.scene.place_of(task.segment, task.path), "")] += 1
@@ -203,7 +187,7 @@ class Course:
         self._taken, self._is_on_time = {}, False
         if self._due:
             self._report(self._due.popleft())
-        elif (self._late and self._catch_up()) or (self._stopped and self._withdraw()):
+        elif (self._late and self._catch_up()) or (self.stopped and self._withdraw()):
             pass
         elif self._own and (scene.is_over or self._own[0][0] <= self._coming()):
             self._ring(heapq.heappop(self._own))
@@ -212,13 +196,13 @@ class Course:
             self._take_turn(self._next - 1)
         else:
             scene.is_over = True
-            return bool(self._own) or (bool(scene.record.status) and not self.x.status and self._go_beyond())
+            return bool(self._own) or (bool(scene.record.status) and not self.x.status and go_beyond(self))
         return True
 
     def _coming(self) -> float:
         return self._turns[min(self._next, len(self._turns) - 1)].move.at
 
-    # --- for cues.py
+    # --- for the modules beside this one
 
     def do(self, command: Command) -> object:
         """Its answer."""
@@ -235,6 +219,10 @@ class Course:
         if scope is None or attempt is None or (stages and attempt.stage not in stages):
             return None
         return x, program, scope, attempt
+
+    def ring_at(self, due: float, what: TimerSet | Place) -> None:
+        """No turn will: a timer, or the end of a step's child."""
+        heapq.heappush(self._own, (due, next(self._numbers), what))
 
     def has_own_timer(self, segment: int, path: Path) -> bool:
         """One that is not set as it was then."""
@@ -253,8 +241,8 @@ class Course:
         """The step gets how its child has ended: as it did, unless the child's replay differs."""
         found = self.find(place, Stage.CHILD)
         if found is None:
-            return place in self._children
-        child = self._children[place]
+            return place in self.children
+        child = self.children[place]
         outcome = self.scene.trying.opener.value(recorded)
         if child is not None and (child.differs or outcome is None):
             outcome = child.outcome
@@ -262,7 +250,12 @@ class Course:
             self.end_branch(place)
             return True
         ended = m.ChildEnded(self.scene.now, None, found[3].segment, place[1], outcome)
-        self.do(Done(lambda t: (t.touch(found[0], ended), children.go_on_with(t, *found, ended.outcome))))
+
+        def go_on(t: Transition) -> None:
+            t.touch(found[0], ended)
+            children.go_on_with(t, *found, ended.outcome)
+
+        self.do(Done(go_on))
         return True
 
     # --- what comes next
@@ -288,7 +281,7 @@ class Course:
         """It was not handed out then; here it may have been ready for no time at all."""
         found = self.find((report.pairing.anchors[report.task.segment], report.task.path), Stage.ACTIVE)
         key = found and (self.x.id, found[3].segment, found[2].path, found[3].number)
-        if key and key in self._stopped and key not in self._out:
+        if key and key in self.stopped and key not in self.out:
             for visit in report.visits:
                 visit.is_met = True
             self.do(c.Withdrawn(*key))
@@ -302,45 +295,41 @@ class Course:
         self._taken = {}
         return False
 
-    def _is_active(self, key: AttemptKey) -> bool:
+    def is_active(self, key: AttemptKey) -> bool:
+        """Whether a report of this attempt would count."""
         found = self.find(self.scene.place_of(key[1], key[2]), Stage.ACTIVE)
         return found is not None and found[3].number == key[3]
 
     def _withdraw(self) -> bool:
         """An attempt that is to be stopped, and of which no turn will tell."""
-        for key in list(self._stopped):
-            performed, place = self._out.get(key), self.scene.place_of(key[1], key[2])
-            visit = None if performed else self.scene.past.peek(place)
-            report = performed.report if performed else visit and visit.report
-            if not self._is_active(key):
-                del self._stopped[key]
-            elif (
-                report is None
-                or (report.turn < self._next and (report.fate == "open" or not performed))
-                or not (performed or report.fate)
-            ):
-                del self._stopped[key]
+        for key in list(self.stopped):
+            if not self.is_active(key):
+                del self.stopped[key]
+            elif not self._is_told_later(key):
+                del self.stopped[key]
                 self.do(c.Withdrawn(*key))
                 return True
         return False
 
+    def _is_told_later(self, key: AttemptKey) -> bool:
+        if key in self.out:
+            report = self.out[key].report
+            return report is not None and (report.fate != "open" or report.turn >= self._next)
+        visit = self.scene.past.peek(self.scene.place_of(key[1], key[2]))
+        return visit is not None and bool(visit.report.fate) and visit.report.turn >= self._next
+
     def _report(self, performed: Performed) -> None:
-        scene, report, key = self.scene, performed.report, _key(performed.task)
-        self._out.pop(key, None)
-        if not self._is_active(key):
+        scene, report, key = self.scene, performed.report, performed.key
+        self.out.pop(key, None)
+        if not self.is_active(key):
             return
         scene.position = performed.position
         move: Any = report.move if report is not None else None
         if report is not None and report.fate != "open":
             self._is_on_time = scene.now == report.at and not performed.waits_otherwise
             self._taken = scene.past.taken(report.turn)
-        if (
-            report is not None
-            and performed.is_fated
-            and report.fate == "stopped"
-            and key not in self._stopped
-        ):
-            self._run_again(performed)
+        if report is not None and performed.is_fated and report.fate == "stopped" and key not in self.stopped:
+            self.run_again(performed)
         elif performed.is_fated and isinstance(move, c.ParkAttempts):
             self.do(c.ParkAttempts(move.breaker, [key]))
         elif performed.is_fated and isinstance(move, c.Lost | c.Held | c.Withdrawn):
@@ -352,7 +341,7 @@ class Course:
             if performed.result.wait is not None:
                 self._note_wait(scene.place_of(key[1], key[2]), performed.result.wait.name or "")
 
-    def _run_again(self, performed: Performed) -> None:
+    def run_again(self, performed: Performed) -> None:
         """It has not run then, or not to its end, and would."""
         self._performed = perform(self.scene, performed.task)
         self.take(performed.task, self._performed.result)
@@ -362,19 +351,19 @@ class Course:
         found = self.find(place, Stage.CHILD)
         if found is None:
             return
-        child = self._children[place] = self._child(
+        child = self.children[place] = self._child(
             found[3].name or "", self.scene.within(self.scene.position)
         )
         is_untold = self.scene.past.lasts.get((m.ChildEnded, place), 0) < self._next
         if child is not None and child.differs and child.outcome is None:
             self.end_branch(place)
-        elif child is not None and child.differs and is_untold and _is_by_itself(child):
-            heapq.heappush(self._own, (child.at, next(self._numbers), place))
+        elif child is not None and child.differs and is_untold and child.is_by_itself:
+            self.ring_at(child.at, place)
 
     def _ring(self, own: tuple[float, int, TimerSet | Place]) -> None:
         due, _, timer = own
         scene, x = self.scene, self.x
-        if x.status or (isinstance(timer, TimerSet) and timer not in self._timers):
+        if x.status or (isinstance(timer, TimerSet) and timer not in self.timers):
             return
         if isinstance(timer, TimerSet):
             place = scene.place_of(timer.key.segment, timer.key.path)
@@ -390,68 +379,11 @@ class Course:
             return
         scene.now = max(scene.now, due)
         if isinstance(timer, TimerSet):
-            del self._timers[timer]
+            del self.timers[timer]
             self.do(c.TimerFired(x.id, timer.key.segment, timer.key.path, timer.key.attempt))
         else:
             self.end_child(timer, None)
 
-    def _go_beyond(self) -> bool:
-        """The execution has ended and its replay has not: all goes on that needs no answer. False: nothing does."""
-        scene, x, has_moved = self.scene, self.x, False
-        for performed in [each for each in self._out.values() if not each.ends]:
-            key = _key(performed.task)
-            del self._out[key]
-            if self._is_active(key):
-                has_moved = True
-                self.do(c.Withdrawn(*key)) if key in self._stopped else self._run_again(performed)
-        attempts = [(scope.path, each) for scope in scopes_of(x) for each in scope.attempts.values()]
-        waiting = []
-        for path, attempt in () if has_moved else attempts:
-            place = scene.place_of(attempt.segment, path)
-            if attempt.stage in (Stage.SLOT, Stage.QUEUED, Stage.BREAKER):
-                has_moved |= cues.let_go(self, place, Stage(attempt.stage))
-            elif attempt.stage in (Stage.TIMER, Stage.BACKOFF, Stage.RATE) and attempt.due:
-                for timer in self._timers:
-                    if (timer.key.segment, timer.key.path, timer.due) == (attempt.segment, path, attempt.due):
-                        heapq.heappush(self._own, (timer.due, next(self._numbers), timer))
-                        has_moved |= place not in self.ended
-            elif attempt.stage in _WAITS_FOR and place not in self.ended:
-                child = self._children.get(place) if attempt.stage == Stage.CHILD else None
-                if child is not None and _is_by_itself(child):
-                    has_moved = self.end_child(place, None)
-                waiting.append((place, _WAITS_FOR[attempt.stage]))
-        for place, what in () if has_moved else waiting:
-            self.end_branch(place, f"would still wait {what} when the recording ends")
-        return has_moved
-
-
-_WAITS_FOR: dict[int, str] = {
-    Stage.SIGNAL: "for its signal",
-    Stage.CHILD: "for its child",
-    Stage.DEAD: "as a dead letter",
-    Stage.HELD: "in a pause",
-}
-
-
-def _fail_alone(found: Found | None, result: SegmentResult, t: Transition) -> None:
-    """Nothing follows of it."""
-    assert found is not None
-    x, program, scope, attempt = found
-    t.touch(x)
-    t.leave_active(x, program, attempt)
-    scope.outputs.update(result.outputs)
-    t.record_end(x, program, scope, attempt, result, Kind.FAILED)
-    t.close(x, program, scope, attempt.segment, Phase.FAILED)
-
 
 def _no_chance() -> float:
     return 0.0
-
-
-def _key(task: Task) -> AttemptKey:
-    return task.execution_id, task.segment, task.path, task.attempt
-
-
-def _is_by_itself(child: Ended) -> bool:
-    """It has ended, and not because somebody has ended it."""
-    return child.outcome is not None and codec.decode(child.outcome)["status"] in ("completed", "failed")

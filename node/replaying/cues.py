@@ -51,15 +51,15 @@ def take_up(course: Course, number: int) -> bool:
     elif isinstance(what, c.RedriveLetters | c.PurgeLetters | c.ResolveLetter):
         return _letter(course, what)
     elif isinstance(what, m.Granted):
-        return all([let_go(course, (anchors[at], path), Stage.QUEUED) for at, path in what.steps])  # noqa: C419
+        return False not in [let_go(course, (anchors[at], path), Stage.QUEUED) for at, path in what.steps]
     elif isinstance(what, m.LetIn | m.Released):
         stage = Stage.SLOT if isinstance(what, m.LetIn) else Stage.BREAKER
         return let_go(course, (anchors[what.segment], what.path), stage)
     elif isinstance(what, m.TurnedAway):
         found = course.find((anchors[what.segment], what.path), Stage.SLOT, Stage.RATE)
-        return found is not None and bool(
-            course.do(Done(lambda t: limits.turn_away(t, *found, what.why))) or True
-        )
+        if found is not None:
+            course.do(Done(lambda t: limits.turn_away(t, *found, what.why)))
+        return found is not None
     elif isinstance(what, Continue | m.LetGo):
         _give_time(course, course.scene.past.timeline.after(number))
     elif isinstance(what, m.ChildEnded):

@@ -18,8 +18,8 @@ from node.coordinator.state.tables import encode
 from node.replaying.questions import asks
 from node.replaying.questions.lent import OPEN
 from node.replaying.renames import pairs_of
-from node.replaying.wording import Wording
 from workflow.definition import LoadError
+from workflow.level2.plan import ITEM
 from workflow.level2.types import SHAPES
 from workflow.messages import ControlPlan, SegmentPlan
 from workflow.node_labels import python_name, stand_in
@@ -69,7 +69,6 @@ class Pairing:
             if at is not None
         ]
         same = [(was, step) for was, step in pairs if old.level == new.level and self._says_same(was, step)]
-        self.wording = Wording(self.renamed, pairs)
         self.unchanged = frozenset([step.index for _, step in same])
         """New steps that say what they said."""
         self.alike = frozenset([step.index for was, step in same if _takes(old, was) == _takes(new, step)])
@@ -95,7 +94,8 @@ class Pairing:
         ) == _layout(new)
 
     def _says_same(self, was: StepPlan, step: StepPlan) -> bool:
-        sources = tuple([(self.pairs.new_ids.get(source), handle) for source, handle in was.sources])
+        ids = self.pairs.new_ids
+        sources = tuple([(ITEM if id == ITEM else ids.get(id), handle) for id, handle in was.sources])
         text = _said(step)
         names_another = any(id in text for pair in self.renamed.items() for id in pair)
         return (was.type, sources, _said(was)) == (step.type, step.sources, text) and not names_another
@@ -128,7 +128,7 @@ class Edition:
     functions: frozenset[str]
     made_of: object  # keeps alive what it is found by
     pairings: dict[bytes, Pairing] = field(default_factory=dict)
-    acted: Plan | None = None  # see acting.py
+    acted: Plan | None = None  # see tasks.py
 
     @cached_property
     def compiled(self) -> Compiled:

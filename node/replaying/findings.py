@@ -10,6 +10,7 @@ from node.replaying.verdicts import Difference, Kind, Outcome
 
 differences_max: Final = 100
 """In a verdict; the others are counted."""
+OF_THE_END: Final = "the execution would end otherwise"
 LATER: Final = 1 << 30
 Position = tuple[int, ...]
 """(turn, number of the step) in the recording; in a child behind the position of its start."""
@@ -44,7 +45,8 @@ class Findings:
 
     def tell(self, position: Position, difference: Difference) -> None:
         """At any time."""
-        key = difference.kind, difference.execution, difference.step, difference.path
+        step = "" if difference.text == OF_THE_END else difference.step
+        key = difference.kind, difference.execution, step, difference.path
         if key in self._told:
             return
         self._told.add(key)

@@ -9,12 +9,13 @@ from node.coordinator.run.values import RECEIVED
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import Execution
 from node.replaying.editions import GONE
-from node.replaying.findings import LATER
+from node.replaying.findings import LATER, OF_THE_END
 from node.replaying.outcomes import unlike
 from node.replaying.past import Path, Place, Visit
 from node.replaying.questions import asks
 from node.replaying.scene import Scene
 from node.replaying.tasks import signal_name
+from node.replaying.verdicts import Kind
 from workflow import codec
 from workflow.messages import StepError
 from workflow.values import Value
@@ -87,13 +88,13 @@ def _tell_left(scene: Scene, place: Place, visits: list[Visit], first: Visit) ->
         )
 
 
-def _tell(scene: Scene, kind: str, place: Place, visit: Visit, text: str) -> None:
+def _tell(scene: Scene, kind: Kind, place: Place, visit: Visit, text: str) -> None:
     report = visit.report
     step = report.pairing.old.steps[visit.step]
     at = scene.numbers.get(place[0])
     id = place[0].removeprefix(GONE) if at is None else scene.edition.plan.steps[at].id
     position = report.turn, visit.step
-    scene.tell(kind, (id, step.effect), place[1], position, text=text, seq=report.seq)  # type: ignore[arg-type]
+    scene.tell(kind, (id, step.effect), place[1], position, text=text, seq=report.seq)
 
 
 def _behind(program: Program, segments: list[int]) -> tuple[set[int], set[int]]:
@@ -129,19 +130,17 @@ def tell_end(scene: Scene, x: Execution, *, is_explained: bool) -> None:
     record, program = scene.record, scene.edition.program
     if not record.status and not x.status:
         return
-    if is_explained and (x.error is None or x.error.node is not None or x.status == record.status):
+    if is_explained and x.status == record.status:
         return
     opener, old = scene.trying.opener, scene.pairing.program
     was = _end(record.status, opener.error(record.error), opener.value(old.final_output(record.outputs)))
-    found = unlike(was, _end(x.status, x.error, program.final_output(x.outputs)), scene.pairing.wording)
+    found = unlike(was, _end(x.status, x.error, program.final_output(x.outputs)), scene.pairing.renamed)
     if found:
         last = [at for at in program.terminals if at in x.outputs] or [len(scene.names) - 1]
         step = scene.edition.numbers.get((x.error and x.error.node) or "", last[0])
-        position = scene.position if x.status == "failed" else (LATER, 0)
+        position = scene.position if x.error is not None and x.error.node is None else (LATER, 0)
         named = step if step >= 0 else ("", "pure")
-        scene.tell(
-            "other_result", named, (), position, differing=found, text="the execution would end otherwise"
-        )
+        scene.tell("other_result", named, (), position, differing=found, text=OF_THE_END)
 
 
 def _end(status: str, error: StepError | None, output: bytes | None) -> Value:

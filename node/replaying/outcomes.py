@@ -13,7 +13,6 @@ from node.coordinator.replay.shared import set_by
 from node.replaying.fields import Differing, differences, shown
 from node.replaying.past import Visit
 from node.replaying.verdicts import Field
-from node.replaying.wording import Wording
 from workflow import codec
 from workflow.errors import StepFailed
 from workflow.execute import state_of
@@ -175,7 +174,7 @@ def port_of(outcome: Outcome) -> object:
     return (outcome.get("path"), outcome.get("condition_met")) if type(outcome) is dict else (None, None)
 
 
-def unlike(was: Outcome, would_be: Outcome, wording: Wording) -> Differing:
+def unlike(was: Outcome, would_be: Outcome, renamed: Mapping[str, str]) -> Differing:
     """False where they are the same."""
     (old_kind, old), (new_kind, new) = _told(was), _told(would_be)
     if old_kind != new_kind:
@@ -183,8 +182,7 @@ def unlike(was: Outcome, would_be: Outcome, wording: Wording) -> Differing:
         return Differing((Field(place=new_kind, would_be=shown(new), only="would_be"), gone))
     if old_kind:
         old, new = {old_kind: old}, {new_kind: new}
-    found = differences(old, new)
-    return differences(wording.as_today(old, new), new) if found and wording else found
+    return differences(old, new, renamed=renamed)
 
 
 def _told(outcome: Outcome) -> tuple[str, Value]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 from node.coordinator.state.program import Program
 from node.replaying.change import Override
@@ -16,13 +16,15 @@ from workflow.values import Value
 class Overrides:
     """Of one execution."""
 
-    def __init__(self, overrides: Iterable[Override], program: Program) -> None:
-        self._ahead = list(overrides)
+    def __init__(self, overrides: Sequence[Override], program: Program) -> None:
+        self._ahead = [each for each in overrides if each.what != "result"]
+        self.results = {(each.step, each.path): each.value for each in overrides if each.what == "result"}
+        """Encoded, by step and round."""
         self._holding: list[Override] = []
         self._program = program
 
     def __bool__(self) -> bool:
-        return bool(self._ahead or self._holding)
+        return bool(self._ahead or self._holding or self.results)
 
     def lay_over(self, step: StepPlan, path: tuple[int, ...], state: RunState) -> bool:
         """Before a step runs. Whether it may see any."""

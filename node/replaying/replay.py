@@ -17,6 +17,7 @@ from node.replaying.course import Course, Ended
 from node.replaying.editions import NotReplayed, Pairing, edition_of
 from node.replaying.findings import Position
 from node.replaying.opening import Opener
+from node.replaying.own_recording import source_of
 from node.replaying.past import Past
 from node.replaying.scene import Scene, Trying
 from node.replaying.starting import start_of
@@ -47,7 +48,7 @@ class Replayed:
 
     @cached_property
     def _sources(self) -> dict[str, Source]:
-        return {id: course.source() for id, course in self._courses.items() if hasattr(course, "x")}
+        return {id: source_of(course) for id, course in self._courses.items() if hasattr(course, "x")}
 
 
 def replay(

@@ -85,7 +85,7 @@ class Scene:
         return Links(self.record.id, self._values)
 
     def _values(self) -> list[bytes]:
-        values = []
+        values: list[bytes] = []
         for report in self.past.reports.values():
             result = report.result
             values += result.outputs.values()

@@ -1,4 +1,4 @@
-"""One task of a replay: the engine's own walk over its steps, each of which is in the hands of `acting.py`."""
+"""One task of a replay: the engine's own walk over its steps, each of which computes or is answered."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from typing import Any
 
 from msgspec.structs import replace as with_fields
 
+from node.coordinator.state.state import AttemptKey
 from node.replaying.acting import Acting
+from node.replaying.answering import act
 from node.replaying.editions import Edition, Pairing, anchor_of
 from node.replaying.findings import Position
 from node.replaying.outcomes import failure_of, recorded, unlike
@@ -36,6 +38,11 @@ class Performed:
     ends: bool = False  # its branch: it is never reported
     is_told: bool = False  # that it ends is a difference
     waits_otherwise: bool = False
+
+    @property
+    def key(self) -> AttemptKey:
+        """Of its attempt."""
+        return self.task.execution_id, self.task.segment, self.task.path, self.task.attempt
 
 
 def perform(scene: Scene, task: Task) -> Performed:
@@ -90,7 +97,7 @@ def _acted(edition: Edition) -> Plan:
 
     def acted(step: StepPlan) -> StepPlan:
         def run(_: Step, inputs: Sequence[Any], state: RunState, services: Services) -> Any:
-            return _acting.get().act(step, inputs, state)
+            return act(_acting.get(), step, inputs, state)
 
         own = step.step_type
         name, needs_data = (own.data_name, own.needs_data) if own is not None else ("", False)
@@ -191,7 +198,7 @@ def _judge_failure(acting: Acting, error: StepError) -> None:
         acting.tell("other_result", step, text=f"would fail: {error.message}")
         return
     then = recorded(visit) if was is None or visit.kind == "gave" else failure_of(was)
-    if found := unlike(then, failure_of(error), visit.report.pairing.wording):
+    if found := unlike(then, failure_of(error), visit.report.pairing.renamed):
         acting.tell("other_result", step, found)
 
 

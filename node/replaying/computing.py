@@ -1,0 +1,118 @@
+"""A step that only computes: it runs with today's code, and what it gives is held against what it gave."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from node.replaying.acting import EFFECT, Acting
+from node.replaying.fields import SAME, Differing
+from node.replaying.outcomes import (
+    Outcome,
+    port_of,
+    recorded,
+    unlike,
+)
+from node.replaying.past import Visit
+from node.replaying.questions.built_in import LOOPS
+from workflow import codec
+from workflow.errors import StepFailed
+from workflow.node_labels import python_name
+from workflow.plan import StepPlan
+from workflow.steps.base import RunState, Suspend
+from workflow.values import Value
+
+
+def compute(
+    a: Acting, step: StepPlan, inputs: Sequence[Value], state: RunState, visit: Visit | None
+) -> Outcome:
+    """What the replay goes on with."""
+    is_python = bool(a.scene.edition.python[step.index])
+    if visit is not None and visit.is_fated and a.shares_fate(step, visit):
+        a.stop("as it was then", visit)
+    a.lacks, asked = False, a.inexact_reads
+    got = a.run(step, inputs, state, is_python=is_python)
+    if isinstance(got, StepFailed) and got.code == EFFECT:
+        a.tell("effect_in_pure_step", step, text=got.text)
+        a.stop(got.text)
+    if visit is None or visit.kind == "waits":
+        if a.is_beyond():
+            a.stop("the execution has not come so far")
+        if a.task.resume is None or step.type in LOOPS:
+            a.tell("other_result", step, text="would run, and did not")
+        return got
+    is_unchanged = step.index in visit.report.pairing.unchanged
+    if a.is_blurred and not is_unchanged:
+        found = SAME if visit.kind == "unknown" else _unlike(visit, recorded(visit), got)
+        a.tell("other_result", step, found, "is changed, and has read values that are not the real ones")
+    elif visit.kind == "gave" and _encoded(got) == visit.report.result.outputs[visit.step]:
+        return got
+    is_unsure = a.lacks or a.inexact_reads > asked or bool(getattr(step.step.data, "secrets", ()))
+    return _judged(a, step, inputs, state, visit, got, is_unsure=is_unsure)
+
+
+def _judged(
+    a: Acting,
+    step: StepPlan,
+    inputs: Sequence[Value],
+    state: RunState,
+    visit: Visit,
+    got: Outcome,
+    *,
+    is_unsure: bool,
+) -> Outcome:
+    """`is_unsure`: the step has read what the recording has not exactly."""
+    function, error = a.scene.edition.python[step.index], visit.report.result.error
+    if visit.kind == "unknown":
+        if visit.is_fated and error is not None:
+            a.tell("other_result", step, text=f"has failed then, and would not so: {error.message}")
+        elif not function and (found := _unlike(visit, _control(a, visit, state), got)):
+            a.tell("other_result", step, found)
+        return got
+    was = recorded(visit)
+    found = _unlike(visit, was, got)
+    if not found:
+        a.exact = None if visit.kind == "gave" else a.exact
+        return a.taken(step, visit, was, state) if visit.kind == "failed" else got
+    if function:
+        question = a.question(step, inputs, state)
+        is_asked_alike = a.compared(step, visit, question, state, exactly=True).answer_holds
+        if is_asked_alike and is_unsure:
+            a.scene.trying.findings.not_run[function] = None
+            return a.taken(step, visit, was, state)
+        exact = a.exact
+        text = "gives something else for the same arguments" if is_asked_alike else ""
+        a.tell("not_repeatable" if is_asked_alike else "other_result", step, found, text)
+        if not (is_asked_alike and a.is_blurred):
+            return got
+        a.exact = exact
+        return a.taken(step, visit, was, state)
+    if is_unsure or a.is_blurred:
+        found = _unlike(visit, _control(a, visit, state), got)
+        if not found:
+            if a.scene.trying.stand_ins and port_of(was) != port_of(got):
+                exact = a.exact
+                a.tell("other_result", step, text="would go another way on stand-ins; the record is followed")
+                a.exact = exact
+            return a.taken(step, visit, was, state, got)
+    a.tell("other_result", step, found)
+    return got
+
+
+def _control(a: Acting, visit: Visit, state: RunState) -> Outcome:
+    """What the step of then gives here: with the values of then, but with this clock, these masks and links."""
+
+    def run(step: StepPlan, inputs: Sequence[Value], then: RunState) -> Outcome:
+        old = visit.report.pairing.old
+        if python_name(step.step, old.level) or step.step_type is None or step.effect not in ("pure", "wait"):
+            return recorded(visit) if visit.kind != "unknown" else None
+        return a.run(step, inputs, then)
+
+    return a.then(visit, state, run)
+
+
+def _unlike(visit: Visit, was: Outcome, got: Outcome) -> Differing:
+    return unlike(was, got, visit.report.pairing.renamed)
+
+
+def _encoded(outcome: Outcome) -> bytes | None:
+    return None if isinstance(outcome, StepFailed | Suspend) else codec.encode(outcome)
