@@ -166,6 +166,7 @@ ELSEWHERE = {
     "test_trials.py": "trySample tryTemplate getSampleVerdict",
     "tests/features/people": "exportPerson searchPerson checkData",
     "tests/features/analytics/test_facts.py": "runSql exportAnalytics getAnalyticsFile",
+    "tests/features/bundles": "getBundle",
     "tests/features/backup": "getBackup",
     "tests/process/test_graphql_parity.py, tests/features/graphql/test_marked.py": "postGraphql getGraphql",
 }

@@ -29,6 +29,9 @@ from node.api import holding, issuer
 from node.api.access_settings import AccessSettings
 from node.api.server import ApiSettings
 from node.bundles import file_limits as bundle_files
+from node.bundles import job as bundle_job
+from node.bundles import making as bundle_making
+from node.bundles import names as value_names
 from node.bundles import reading as bundle_reading
 from node.cluster import asking, facts, lens, rotating, steering, trust_wire, voters_clocks
 from node.cluster.autopilot import AutopilotSettings
@@ -56,6 +59,7 @@ from node.features.analytics import limits as analytics
 from node.features.analytics.exchange import limits as exchange
 from node.features.analytics.goals import state as goals
 from node.features.analytics.saved import state as saved
+from node.features.bundles import api as bundles
 from node.features.connections import forms, trying
 from node.features.connections import state as connections
 from node.features.cost.budgets import state as budgets
@@ -377,6 +381,15 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("message_bytes_max", dap.message_bytes_max, "`dap`: of a message of the editor; a bigger one ends it"),
     ("stops_max", stops.stops_max, "steps that it goes through in one replay; more are refused"),
     ("lease_s_max", leases.lease_s_max, "that a breakpoint of its `attach` outlives the editor"),
+    ("bundle_bytes_max", bundle_job.bundle_bytes_max, "of the ZIP of a bundle that is exported: 413"),
+    ("opened_bytes_max", bundle_making.opened_bytes_max, "of the big values of one execution in it: 413"),
+    ("executions_max", bundle_making.executions_max, "in it; further children are left out"),
+    ("sources_bytes_max", bundle_making.sources_bytes_max, "of its records and recordings; likewise"),
+    ("left_out_max", bundle_making.left_out_max, "children that it names as left out"),
+    ("log_lines_max", bundles.log_lines_max, "of steps in it; it has the last ones"),
+    ("log_bytes_max", bundles.log_bytes_max, "of these; likewise"),
+    ("names_max", value_names.names_max, "values that are named for it: 400"),
+    ("name_chars_max", value_names.name_chars_max, "of such a name: 400"),
     ("file_bytes_max", bundle_files.file_bytes_max, "of the file of a bundle; a bigger one is not opened"),
     (
         "unpacked_bytes_max",

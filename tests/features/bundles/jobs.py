@@ -1,0 +1,24 @@
+"""A job that takes its turn as an export does. The process imports this module."""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+
+from node.bundles.job import MakeBundle
+from node.coordinator.replay.jobs import Job, Reading
+
+
+class Bulk(Job[int], frozen=True):
+    """Makes the file `began`, and waits for the file `ends`. Its answer is the id of its process."""
+
+    is_bulk = MakeBundle.is_bulk
+    began: str
+    ends: str
+
+    def answer(self, reading: Reading) -> int:
+        Path(self.began).touch()
+        while not Path(self.ends).exists():
+            time.sleep(0.01)
+        return os.getpid()
