@@ -87,5 +87,5 @@ ORDER = 66
 @node_option
 @json_option
 @click.pass_context
-def command(context: click.Context, addresses: list[str], as_json: bool, **given: Any) -> None:
+def command(context: click.Context, /, addresses: list[str], as_json: bool, **given: Any) -> None:
     context.exit(replay_all(Wish(**given), addresses, as_json=as_json))

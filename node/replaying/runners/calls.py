@@ -38,6 +38,8 @@ class Calls:
         """In the present replay: by execution, step and round, the first thing that each has tried."""
         self.denied_outside = ""
         """The last thing that was tried by no step, as by a module that is imported."""
+        self.is_debugged = False
+        """A debugger answers nothing more after an expression that ends with no `Exception`."""
 
     def begin(self, root: str = "", workflow_id: str = "", version: int | None = None) -> None:
         """Another replay."""
@@ -63,7 +65,7 @@ class Calls:
 
     def deny(self, effect: str) -> NoReturn:
         """A module that is imported gets the error that it would expect, and may do without."""
-        if self.note(effect):
+        if self.note(effect) and not self.is_debugged:
             raise EffectDenied(effect)
         raise PermissionError(errno.EPERM, f"in a replay nothing {effect}")
 

@@ -52,7 +52,7 @@ class _Program(ctypes.Structure):
     _fields_ = (("length", ctypes.c_ushort), ("filter", ctypes.c_char_p))
 
 
-def filter_system_calls(on_connection: Callable[[str], None]) -> None:
+def filter_system_calls(on_connection: Callable[[str], object]) -> None:
     """Of this thread and those that it starts, if the kernel can. The process has given up new privileges."""
     machine = os.uname().machine
     if machine not in MACHINES:
@@ -83,7 +83,7 @@ def deny_effects(deny: Callable[[str], NoReturn]) -> None:
     for name, verb in (("connect", _CONNECTS), ("connect_ex", _CONNECTS), ("sendto", _SENDS)):
         setattr(socket.socket, name, denied(getattr(socket.socket, name), verb))
     # `multiprocessing` starts its processes by this one, which tells no hook.
-    _posixsubprocess.fork_exec = lambda *_: deny(_STARTS)  # type: ignore[assignment]
+    _posixsubprocess.fork_exec = lambda *_: deny(_STARTS)
     sys.addaudithook(hook)
 
 

@@ -50,6 +50,7 @@ class Replayer:
 
     def answer(self, asked: Check | Job | Call) -> Checked | Done | Called:
         """See each of them."""
+        self._calls.is_debugged = isinstance(asked, Call)
         if isinstance(asked, Check):
             return self._check(asked.workflow)
         if isinstance(asked, Job):
