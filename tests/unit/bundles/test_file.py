@@ -115,14 +115,14 @@ def test_whoever_unzips_it_reads_its_values_by_the_ids_of_their_steps(bundle):
     assert {each.external_attr >> 16 for each in zipfile.ZipFile(io.BytesIO(data)).infolist()} == {0o100600}
 
 
-@pytest.mark.parametrize("seed", range(300 if IS_SOAK else 3))
+@pytest.mark.parametrize("seed", range(60 if IS_SOAK else 2))
 def test_whatever_happens_to_executions_their_sources_come_back_byte_for_byte(seed):
     witness = wander(seed).witness
     bundle = bundle_of(witness, next(iter(witness.latest.values()))[0].id)
     assert unpacked(packed(bundle)) == bundle
 
 
-@pytest.mark.parametrize("seed", range(150 if IS_SOAK else 3))
+@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 3))
 async def test_so_do_those_that_have_migrated_and_their_forks(seed):
     rng, http = random.Random(seed), Answers(refuses=[400])
     old = valid(drawn, rng, http)

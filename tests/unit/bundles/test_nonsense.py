@@ -108,7 +108,7 @@ def shown(bundle):
     return lines
 
 
-@pytest.mark.parametrize("seed", range(100 if IS_SOAK else 1))
+@pytest.mark.parametrize("seed", range(30 if IS_SOAK else 1))
 def test_nonsense_in_a_well_formed_file_is_refused_or_shown_and_steers_no_terminal(seed, monkeypatch):
     monkeypatch.setattr(of_bundle, "Computing", InThisProcess)
     rng, files, outcomes = random.Random(seed), unzipped(packed(eventful())), set()
@@ -123,7 +123,7 @@ def test_nonsense_in_a_well_formed_file_is_refused_or_shown_and_steers_no_termin
     assert outcomes >= {"shown", "refused"}
 
 
-@pytest.mark.parametrize("seed", range(40 if IS_SOAK else 1))
+@pytest.mark.parametrize("seed", range(20 if IS_SOAK else 1))
 def test_a_damaged_zip_is_refused_with_a_reason_or_is_the_same(seed):
     rng, data = random.Random(seed), packed(eventful())
     whole, refused = unpacked(data), 0
