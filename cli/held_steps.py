@@ -29,9 +29,8 @@ def held_text(reason: Mapping[str, Any]) -> str:
     return f"{step} is held at a breakpoint{''.join(times)}"
 
 
-def clock_text(moment: str | float, now: datetime | None = None) -> str:
-    """`14:02` of an RFC 3339 or a Unix time, on the reader's clock; on another day, `2027-01-01 14:02`."""
-    time = datetime.fromisoformat(moment) if isinstance(moment, str) else datetime.fromtimestamp(moment, UTC)
-    time = time.astimezone()
+def clock_text(moment: str, now: datetime | None = None) -> str:
+    """`14:02` of an RFC 3339 time, on the reader's clock; on another day, `2027-01-01 14:02`."""
+    time = datetime.fromisoformat(moment).astimezone()
     is_today = time.date() == (now or datetime.now(UTC)).astimezone().date()
     return f"{time:%H:%M}" if is_today else f"{time:%F %H:%M}"

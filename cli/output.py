@@ -25,7 +25,7 @@ from rich.spinner import Spinner
 from rich.table import Table
 from rich.text import Text
 
-from cli.held_steps import clock_text, held_steps, is_held
+from cli.held_steps import held_steps, is_held
 from cli.hints import with_node
 from cli.stand_ins import is_unicode
 from thaiyyal.client import TERMINAL, Event, Execution, Step, Usage
@@ -653,7 +653,8 @@ def _continued_note(detail: Mapping[str, Any]) -> str:
 def _waiting_note(event: Event) -> str:
     until = event.detail.get("until")
     if is_held(waits_for := event.detail.get("waits_for")):
-        return f"held at {waits_for}" + (f", until {clock_text(until)}" if until else "")
+        ends = f", until {datetime.fromtimestamp(until, UTC):%F %T} UTC" if until else ""
+        return f"held at {waits_for}{ends}"
     if isinstance(until, int | float):
         seconds = until - datetime.fromisoformat(event.time).timestamp()
         return (

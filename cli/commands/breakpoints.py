@@ -56,6 +56,8 @@ def add_command(
     as_json: bool,
 ) -> None:
     """Hold executions of a workflow before one of its steps."""
+    if "@" in workflow_id:
+        raise click.UsageError("a breakpoint is for all versions of a workflow: name it without @")
     try:
         point = ask(
             addresses,

@@ -1,0 +1,40 @@
+"""What is typed and told about steps that are held at breakpoints."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import pytest
+
+from cli.debug.orders import CannotDo, LetGo, Named, order_of
+from cli.held_steps import clock_text
+
+
+@pytest.mark.parametrize(
+    ("line", "order"),
+    [
+        ("continue", LetGo("continue", None)),
+        ("continue charge[2]", LetGo("continue", Named("charge", (2,)))),
+        ('continue --input {"a": "b --input c"}', LetGo("continue", None, '{"a": "b --input c"}')),
+        ("continue pay--now --input='[1, 2]'", LetGo("continue", Named("pay--now"), "[1, 2]")),
+        ('skip "my step" --value @~/a b.json', LetGo("skip", Named("my step"), "@~/a b.json")),
+    ],
+)
+def test_the_value_for_a_held_step_is_the_rest_of_the_line(line: str, order: LetGo) -> None:
+    assert order_of(line) == order
+
+
+@pytest.mark.parametrize(
+    "line", ["continue --input", "continue --value 1", "skip a --input 1", "skip --help"]
+)
+def test_a_wrong_option_lets_nothing_go(line: str) -> None:
+    with pytest.raises(CannotDo, match="with JSON or @FILE"):
+        order_of(line)
+
+
+def test_a_time_of_another_day_has_its_date() -> None:
+    now, today, tomorrow = (
+        datetime.fromisoformat(each).astimezone()
+        for each in ("2026-05-30T14:02", "2026-05-30T15:02", "2026-05-31T09:00")
+    )
+    assert [clock_text(each.isoformat(), now) for each in (today, tomorrow)] == ["15:02", "2026-05-31 09:00"]
