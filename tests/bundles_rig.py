@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
+from functools import lru_cache, partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -96,10 +97,10 @@ class Run:
             harmless_services(lambda: datetime.fromtimestamp(self.now, UTC)),
             **{"settings": settings, "http": self._send, "step_types": self._step_types, **services},
         )
-        self._compile = language_compiler({**LEVEL1, **self._step_types}, settings)
+        self._compile = partial(_compiled, settings, tuple(self._step_types.items()))
         self._plans, self._latest, self._moved = {}, {}, defaultdict(list)
         self._coming, self._order, self._cleared, self._taken = [], itertools.count(), set(), set()
-        main = self._compile(payload_of(workflow))
+        main, _ = self._compile(payload_of(workflow))
         self.engine = InProcess(main, self._run_task, self, chance=random.Random(seed).random, world=self)
         for name, child in (children or {}).items():
             self.do(c.RegisterWorkflow(name, self.put(child).plan, "", ""))
@@ -145,8 +146,8 @@ class Run:
         return answer
 
     def put(self, workflow):
-        compiled = self._compile(payload_of(workflow))
-        self._plans[compiled.plan] = compiled.whole()
+        compiled, plan = self._compile(payload_of(workflow))
+        self._plans[compiled.plan] = plan
         self.do(c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes))
         return compiled
 
@@ -227,6 +228,12 @@ class Run:
         if isinstance(answer, HttpResponse):
             return answer
         return HttpResponse(200, {"content-type": "application/json"}, json.dumps(answer).encode())
+
+
+@lru_cache(64)
+def _compiled(settings: Settings, step_types: tuple[tuple[str, StepType], ...], payload: bytes):
+    compiled = language_compiler({**LEVEL1, **dict(step_types)}, settings)(payload)
+    return compiled, compiled.whole()
 
 
 def _nothing(*_: Any) -> None:

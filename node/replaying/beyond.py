@@ -25,6 +25,7 @@ _WAITS_FOR: Final[dict[int, str]] = {
 def go_beyond(course: Course) -> bool:
     """The execution has ended and its replay has not: all goes on that needs no answer. False: nothing does."""
     scene, x, has_moved = course.scene, course.x, False
+    scene.trying.spend(0)
     for performed in [each for each in course.out.values() if not each.ends]:
         key = performed.key
         del course.out[key]

@@ -13,6 +13,7 @@ from node.replaying.outcomes import (
     unlike,
 )
 from node.replaying.past import Visit
+from node.replaying.questions import asks
 from node.replaying.questions.built_in import LOOPS
 from workflow import codec
 from workflow.errors import StepFailed
@@ -29,6 +30,8 @@ def compute(
     is_python = bool(a.scene.edition.python[step.index])
     if visit is not None and visit.is_fated and a.shares_fate(step, visit):
         a.stop("as it was then", visit)
+    if visit is not None and _has_asked(a, step, visit):
+        a.tell("asks_no_more", step, text=f"only computes, and was a step of the type {_was(visit).type}")
     a.lacks, asked = False, a.inexact_reads
     got = a.run(step, inputs, state, is_python=is_python)
     if isinstance(got, StepFailed) and got.code == EFFECT:
@@ -108,6 +111,20 @@ def _control(a: Acting, visit: Visit, state: RunState) -> Outcome:
         return a.run(step, inputs, then)
 
     return a.then(visit, state, run)
+
+
+def _was(visit: Visit) -> StepPlan:
+    return visit.report.pairing.old.steps[visit.step]
+
+
+def _has_asked(a: Acting, step: StepPlan, visit: Visit) -> bool:
+    """In its place stood a step of another type, which has read, written or waited."""
+    pairing = visit.report.pairing
+    if step.index in pairing.unchanged or step.index in a.scene.edition.asking:
+        return False
+    was = _was(visit)
+    name = python_name(was.step, pairing.old.level) or was.type
+    return name != (a.scene.edition.python[step.index] or step.type) and asks(pairing.old, was)
 
 
 def _unlike(visit: Visit, was: Outcome, got: Outcome) -> Differing:

@@ -32,6 +32,7 @@ from node.coordinator.state.state import (
     Scope,
     Stage,
     scope_at,
+    scopes_of,
 )
 from node.replaying import cues, starting
 from node.replaying.beyond import go_beyond
@@ -109,6 +110,9 @@ class Course:
         scene.now, scene.position = self._turns[start].move.at, (start, LATER)
         self._taken = scene.past.taken(start)
         self.has_begun = bool(self.do(Done(lambda t: starting.begin(t, scene, self._start))))
+        for scope in list(scopes_of(self.x)) if self._start is not None else ():
+            for segment, attempt in scope.attempts.items():
+                self._note_wait(scene.place_of(segment, scope.path), attempt.name or "")
         finished(self._engine.follow())
         tell_missed(scene, self.ended, self._rounds, self._read)
         if not self.ended:

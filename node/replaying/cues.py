@@ -10,7 +10,6 @@ from node.coordinator.replay.timeline import Turn
 from node.coordinator.run import commands as c
 from node.coordinator.run import limits, operators
 from node.coordinator.run import moves as m
-from node.coordinator.run.commands.breakpoints import Continue
 from node.coordinator.run.commands.questions import Say
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command
@@ -46,6 +45,8 @@ def take_up(course: Course, number: int) -> bool:
         return _signal(course, number, what)
     elif isinstance(what, Say):
         return _say(course, what, (anchors[what.place[0]], what.place[1]))
+    elif number in course.scene.past.passed_over:
+        _give_time(course, course.scene.past.timeline.after(number))
     elif isinstance(what, c.SkipStep):
         return _skip(course, what, (course.scene.past.pairing_of(turn).names[what.step], what.path))
     elif isinstance(what, c.RedriveLetters | c.PurgeLetters | c.ResolveLetter):
@@ -60,8 +61,6 @@ def take_up(course: Course, number: int) -> bool:
         if found is not None:
             course.do(Done(lambda t: limits.turn_away(t, *found, what.why)))
         return found is not None
-    elif isinstance(what, Continue | m.LetGo):
-        _give_time(course, course.scene.past.timeline.after(number))
     elif isinstance(what, m.ChildEnded):
         return course.end_child((anchors[what.segment], what.path), what.outcome)
     return True

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TypeVar
 
 from msgspec.structs import replace
 
+from node.bundles.reading import ReadingOfBundle
 from node.coordinator.replay.jobs import Reading
 from node.values.references import MARK
 from node.values.sealed import SEAL_MARK, TEXT_MARK_BYTES
@@ -16,11 +18,20 @@ Encoded = TypeVar("Encoded", bytes, bytes | None)
 
 
 class Opener:
-    """`is_plain`: nothing is sealed or lies elsewhere, as in a bundle."""
+    """In a bundle nothing is sealed or lies elsewhere."""
 
-    def __init__(self, reading: Reading, *, is_plain: bool) -> None:
+    def __init__(self, reading: Reading) -> None:
         self._reading = reading
-        self._is_plain = is_plain
+        self._is_plain = isinstance(reading, ReadingOfBundle)
+
+    @property
+    def masks(self) -> Collection[str]:
+        """That stand in the values which it has given."""
+        return (
+            self._reading.bundle.masked
+            if isinstance(self._reading, ReadingOfBundle)
+            else self._reading.masked
+        )
 
     def value(self, value: Encoded) -> Encoded:
         """Encoded again."""

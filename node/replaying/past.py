@@ -98,6 +98,8 @@ class Past:
         """The last turn in which a timer has fired, a slot was decided, a child has ended."""
         self.has_holds = False
         """A step was held at a breakpoint."""
+        self.passed_over: set[int] = set()
+        """Turns after which a held task has gone on: it brings what was given in them."""
         self._held: list[Report] = []
         self._edits: dict[Place, bytes] = {}
         for number in range(start, len(timeline.turns)):
@@ -191,9 +193,11 @@ class Past:
             attempt = scope.attempts.get(report.task.segment) if scope and report.pairing is pairing else None
             if attempt is not None and attempt.stage == Stage.BREAKPOINT:
                 self._held.append(report)
-            for visit in report.visits if attempt is not None and attempt.stage != Stage.BREAKPOINT else ():
-                visit.is_met = True
-                self.visits[pairing.names[visit.step], report.task.path].remove(visit)
+            elif attempt is not None:
+                self.passed_over.add(number)
+                for visit in report.visits:
+                    visit.is_met = True
+                    self.visits[pairing.names[visit.step], report.task.path].remove(visit)
 
     def _note_open(self, before: int, number: int) -> None:
         x, pairing = self.timeline.after(before), self.pairing_of(self.timeline.turns[before])

@@ -63,8 +63,7 @@ def replay(
 
     Raises what `reading.timeline(id)` does."""
     timeline = reading.timeline(id)
-    opener = Opener(reading, is_plain=isinstance(reading, ReadingOfBundle))
-    replaying = _Replaying(Trying(reading, change, step_types, stand_ins, opener))
+    replaying = _Replaying(Trying(reading, change, step_types, stand_ins, Opener(reading)))
     findings, record = replaying.trying.findings, timeline.record
     outcome: Outcome
     try:

@@ -89,7 +89,17 @@ def perform(scene: Scene, task: Task) -> Performed:
             acting.note(each)
         return Performed(task, _as_then(scene, task, exact, result.live), acting.position, exact)
     result = _completed(acting, steps, result)
-    return Performed(task, result, acting.position, acting.report, waits_otherwise=acting.waits_otherwise)
+    report = (
+        acting.report if acting.report is not None and _is_last_part(scene, acting.report, steps) else None
+    )
+    return Performed(task, result, acting.position, report, waits_otherwise=acting.waits_otherwise)
+
+
+def _is_last_part(scene: Scene, report: Report, steps: Sequence[int]) -> bool:
+    """A task of then may be several now. Only the last of them waits for its turn: it is under way meanwhile."""
+    last = report.visits[-1]
+    step = scene.numbers.get(report.pairing.names[last.step])
+    return last.is_met or step is None or step in steps
 
 
 def _acted(edition: Edition) -> Plan:
@@ -137,7 +147,7 @@ def _sees_the_same(report: Report, task: Task) -> bool:
 
 
 def _is_blurred(scene: Scene, task: Task, report: Report | None) -> bool:
-    masks = scene.trying.reading.masked
+    masks = scene.trying.opener.masks
     if scene.trying.stand_ins or not masks:
         return scene.trying.stand_ins
     values = [*task.inputs.values(), task.state, task.context, task.item, task.resume]

@@ -1,0 +1,148 @@
+"""Executions replay to the same journal and results, and nothing is sent: the examples as a real node has run them, and
+simulated ones with all the trouble that there is."""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import threading
+from collections import Counter
+from collections.abc import Iterator
+
+import pytest
+
+from examples.services import Services
+from node.bundles.bundle import Bundle
+from node.bundles.file import unpacked
+from node.bundles.making import with_stand_ins
+from node.bundles.reading import ReadingOfBundle
+from node.coordinator.state.state import decode_execution
+from node.replaying.change import Change
+from node.replaying.replay import replay
+from node.worker.user_steps import load_step_types
+from tests.bundles_rig import payload_of
+from tests.node_process import node
+from tests.process.test_examples import EXAMPLES, NAMES, SIGNALS, start
+from tests.scenario.replay_worlds import CALLED, TYPES, Troubled, changed, cut_otherwise
+
+IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+MODULES = ["examples.thumbnails", "examples.digest"]
+
+
+@pytest.fixture(scope="module")
+def services() -> Iterator[Services]:
+    """It counts: `calls` has every request."""
+    with Services(0) as running:
+        thread = threading.Thread(target=running.serve_forever, args=(0.05,))
+        thread.start()
+        yield running
+        running.shutdown()
+        thread.join()
+
+
+@pytest.fixture(scope="module")
+def examples(services: Services, tmp_path_factory: pytest.TempPathFactory) -> dict[str, Bundle]:
+    folder = tmp_path_factory.mktemp("examples")
+    (folder / "clients.json").write_text(services.clients())
+    options = [
+        "--slots",
+        "2",
+        "--allow-http",
+        "--allow-localhost",
+        "--http-clients",
+        str(folder / "clients.json"),
+    ]
+    options += [word for module in MODULES for word in ("--load", module)]
+    with node(folder / "data", *options) as process, process.client() as client:
+        client.register_workflow((EXAMPLES / "etl.json").read_text())
+        ids = {
+            name: start(client, name, signals=[SIGNALS[name]] if name in SIGNALS else ()) for name in NAMES
+        }
+        next(event for event in client.events(ids["webhooks"]) if event.type == "step_dead_lettered")
+        services.gone.clear()
+        client.dead_letters.redrive(client.dead_letters.list(workflow="webhooks")[0][0].id)
+        for id in ids.values():
+            assert client.wait(id, timeout_s=60).status == "completed"
+        return {name: unpacked(client.bundle(id, values=["*"])) for name, id in ids.items()}
+
+
+def assert_replays_alike(reading: ReadingOfBundle, step_types, about: object) -> None:
+    bundle = reading.bundle
+    replayed = replay(reading, bundle.id, Change(), step_types=step_types)
+    verdict, sources = replayed.verdict, replayed.sources()
+    assert (verdict.outcome, verdict.differences, verdict.why) == ("same", (), ""), about
+    assert sources.keys() == bundle.sources.keys(), about
+    for id, source in sources.items():
+        again, then = decode_execution(source.record), decode_execution(bundle.sources[id].record)
+        assert again.journal == then.journal, about
+        assert (again.status, again.error, again.outputs) == (then.status, then.error, then.outputs), about
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_an_example_replays_to_the_same_journal_and_results_and_sends_nothing(examples, services, name):
+    sent = len(services.calls)
+    assert sent > 0
+    assert_replays_alike(ReadingOfBundle(examples[name]), load_step_types(MODULES), name)
+    assert len(services.calls) == sent
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_an_example_is_the_same_when_its_file_is_given_and_its_code_is_not(examples, name):
+    bundle, written = examples[name], json.loads((EXAMPLES / f"{name}.json").read_text())
+    change = Change(workflow=json.dumps(written, indent=3).encode())
+    assert replay(ReadingOfBundle(bundle), bundle.id, change).verdict.outcome == "same"
+
+
+def address_of(services: Services) -> str:
+    return f"http://127.0.0.1:{services.server_address[1]}/files"
+
+
+def test_500_simulated_executions_replay_to_the_same_journal_and_results_and_send_nothing(services):
+    sent, seen = len(services.calls), Counter()
+    for seed in range(5000 if IS_SOAK else 500):
+        bundle = Troubled(seed, seed // 10, address_of(services)).bundle()
+        reading, called = ReadingOfBundle(bundle), CALLED.total()
+        assert_replays_alike(reading, TYPES, seed)
+        assert CALLED.total() == called
+        events = reading.timeline(bundle.id).events
+        seen.update({event.type for event in events})
+        seen["rounds"] += any(event.path for event in events)
+        seen["tries"] += any(event.type == "step_scheduled" and event.attempt > 1 for event in events)
+        seen["children"] += len(bundle.sources) > 1
+    assert len(services.calls) == sent
+    wanted = """children rounds tries step_failed signal_received step_dead_lettered step_skipped
+        execution_paused execution_retried execution_cancelled execution_terminated"""
+    assert [kind for kind in wanted.split() if not seen[kind]] == [], seen
+
+
+def test_other_cuts_and_stand_ins_are_no_difference_and_what_is_called_the_same_is_so():
+    address, outcomes = "http://shop.example", Counter()
+    for seed in range(3000 if IS_SOAK else 40):
+        rng, is_calm = random.Random(seed), seed % 2 == 0
+        run = Troubled(seed, seed // 3, address, is_calm=is_calm)
+        bundle = run.bundle()
+        reading = ReadingOfBundle(bundle)
+
+        change = Change(workflow=payload_of(cut_otherwise(run.workflow, rng)))
+        assert replay(reading, bundle.id, change, step_types=TYPES).verdict.outcome == "same", seed
+
+        hidden = ReadingOfBundle(bundle, with_stand_ins(bundle.sources, bundle.id, [], key=bytes(32)))
+        verdict = replay(hidden, bundle.id, Change(), step_types=TYPES, stand_ins=True).verdict
+        assert verdict.outcome in ("same", "stand_ins_decide"), (seed, verdict)
+
+        other = changed(run.workflow, rng)
+        replayed = replay(reading, bundle.id, Change(workflow=payload_of(other)), step_types=TYPES)
+        outcomes[replayed.verdict.outcome] += 1
+        assert replayed.verdict.outcome != "not_replayed" or "does not load" in replayed.verdict.why, seed
+        own = ReadingOfBundle(bundle, replayed.sources())
+        assert all(own.timeline(id).last == len(own.timeline(id).events) for id in own.sources), seed
+        if is_calm and replayed.verdict.outcome == "same":
+            really = Troubled(seed, seed // 3, address, is_calm=True, workflow=other)
+            really.bundle()
+            assert (really.x.status, asked_by(really)) == (run.x.status, asked_by(run)), seed
+    assert min(outcomes[each] for each in ("same", "other_result", "asks_otherwise")) > 3
+
+
+def asked_by(run: Troubled) -> list[tuple[str, str]]:
+    return sorted((request.method, request.url) for request in run.requests)

@@ -1,0 +1,475 @@
+"""What a replay does where it leaves the record, and with what only some executions have."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import json
+import random
+import weakref
+
+import pytest
+from msgspec.structs import replace
+
+from node.bundles.making import with_stand_ins
+from node.bundles.reading import ReadingOfBundle
+from node.coordinator.replay.source import moves_of
+from node.coordinator.run import commands as c
+from node.coordinator.state.recordings import parts_of
+from node.coordinator.state.state import decode_control, decode_execution, encode_execution
+from node.replaying import editions, scene
+from node.replaying.change import Answer, Change, Override
+from node.replaying.findings import OF_THE_END, differences_max
+from node.replaying.replay import replay
+from tests.bundles_rig import ID, Run, bundle_of, encoded, payload_of, step_types_of
+from tests.features.forks.world import calc, flow, post, step, with_step
+from thaiyyal import StepFailed
+from workflow import codec
+from workflow.messages import SegmentResult, StepError
+from workflow.steps.base import HttpResponse
+from workflow.values import to_json
+
+BUSY = HttpResponse(503, {}, b"")
+
+
+def again(bundle, workflow=None, *, step_types=None, stand_ins=False, **change):
+    change = Change(workflow=workflow and payload_of(workflow), **change)
+    reading = ReadingOfBundle(bundle)
+    return replay(reading, bundle.id, change, step_types=step_types or {}, stand_ins=stand_ins)
+
+
+def told(replayed):
+    return [(each.kind, each.step, *each.path) for each in replayed.verdict.differences]
+
+
+def fields(replayed, at=0):
+    return [(each.place, each.was, each.would_be) for each in replayed.verdict.differences[at].fields]
+
+
+def results(replayed, id=ID):
+    source = replayed.sources()[id]
+    ids = decode_control(source.control).step_ids
+    return {
+        ids[at]: to_json(codec.decode(value)) for at, value in decode_execution(source.record).outputs.items()
+    }
+
+
+def answers(*statuses):
+    left = list(statuses)
+    return lambda request: left.pop(0) if left else {"ok": 1}
+
+
+# --- branches
+
+FORKED = flow(
+    [
+        calc("a", "inputs.n"),
+        post("left"),
+        calc("l", "input.ok + 1"),
+        post("right", "1"),
+        calc("r", "input.ok"),
+    ],
+    "a>left>l",
+    "a>right>r",
+)
+
+
+def test_a_branch_that_asks_otherwise_ends_and_the_others_go_on():
+    changed = with_step(with_step(FORKED, calc("a", "inputs.n + 1")), calc("r", "input.ok * 5"))
+    replayed = again(bundle_of(FORKED, {"n": 1}, http=answers()), changed)
+    assert told(replayed) == [("other_result", "a"), ("asks_otherwise", "left"), ("other_result", "r")]
+    assert (replayed.verdict.outcome, results(replayed)) == (
+        "asks_otherwise",
+        {"a": 2, "right": {"ok": 1}, "r": 5},
+    )
+
+
+def test_an_answer_that_somebody_gives_lets_the_branch_go_on_and_replaces_no_recorded_one():
+    given = (Answer("left", encoded({"ok": 7})), Answer("right", encoded({"ok": 8})))
+    replayed = again(
+        bundle_of(FORKED, {"n": 1}, http=answers()), with_step(FORKED, post("left", "x")), answers=given
+    )
+    assert told(replayed) == [("asks_otherwise", "left"), ("other_result", "l")]
+    assert (replayed.verdict.answered, results(replayed)["l"], results(replayed)["r"]) == (("left",), 8, 1)
+
+
+def test_the_steps_before_one_that_ends_its_branch_are_in_the_recording_of_the_replay():
+    workflow = flow([calc("a", "1"), post("p"), calc("b", "2"), post("q")], "a>p", "b>q")
+    changed = with_step(with_step(workflow, calc("a", "3")), calc("b", "4"))
+    bundle = bundle_of(workflow)
+    events = ReadingOfBundle(bundle, again(bundle, changed).sources()).timeline(ID).events
+    ends = {each.step: each.type for each in events if each.type in ("step_completed", "step_failed")}
+    assert ends == {"a": "step_completed", "b": "step_completed", "p": "step_failed", "q": "step_failed"}
+
+
+def test_a_write_that_has_become_a_constant_is_told_though_it_gives_the_same():
+    replayed = again(
+        bundle_of(FORKED, {"n": 1}, http=answers()), with_step(FORKED, calc("left", '{"ok": 1}'))
+    )
+    assert told(replayed) == [("asks_no_more", "left")]
+
+
+def test_a_step_that_is_renamed_and_moved_is_found_by_its_question():
+    get = {"url": "https://shop.test/rates"}
+    workflow = flow(
+        [calc("a", "1"), step("old", "http", **get), calc("b", "2"), post("p", "1")], "a>old", "b>p"
+    )
+    changed = flow(
+        [calc("a", "1"), calc("b", "2"), post("p", "1"), step("new", "http", method="GET", **get)], "b>p>new"
+    )
+    verdict = again(bundle_of(workflow), changed).verdict
+    assert verdict.renamed == {"old": "new"}
+    assert [each.text for each in verdict.differences] in ([], [OF_THE_END])
+
+
+# --- tries and time
+
+RETRIED = flow([post("p", "1", policy={"retry": {"max_attempts": 3}}), calc("end", "input.ok")])
+
+
+def with_policy(workflow, id, policy):
+    return workflow | {
+        "nodes": [each | {"policy": policy} if each["id"] == id else each for each in workflow["nodes"]]
+    }
+
+
+@pytest.mark.parametrize("interval_s", [0.001, 500])
+def test_other_pauses_between_tries_are_no_difference(interval_s):
+    retry = {"max_attempts": 3, "initial_interval_s": interval_s, "max_interval_s": 1000}
+    assert (
+        told(again(bundle_of(RETRIED, http=answers(BUSY, BUSY)), with_policy(RETRIED, "p", {"retry": retry})))
+        == []
+    )
+
+
+def test_fewer_tries_are_told_with_the_failure_that_they_lead_to():
+    changed = with_policy(RETRIED, "p", {"retry": {"max_attempts": 2}})
+    replayed = again(bundle_of(RETRIED, http=answers(BUSY, BUSY)), changed)
+    assert told(replayed) == [("asks_no_more", "p"), ("other_result", "end"), ("other_result", "p")]
+    assert ("status", "completed", "failed") in fields(replayed, 2)
+
+
+def test_a_further_try_gets_no_answer():
+    changed = with_policy(RETRIED, "p", {"retry": {"max_attempts": 4}})
+    assert told(again(bundle_of(RETRIED, http=answers(BUSY, BUSY, BUSY)), changed)) == [("asks_anew", "p")]
+
+
+def test_a_step_with_more_time_has_no_answer_and_one_with_too_little_fails():
+    def timed_out(key, result):
+        return c.Completed(*key, SegmentResult({}, (), None, {}, StepError("timeout", "too slow", None)))
+
+    workflow = with_policy(RETRIED, "p", {"timeout_s": 5})
+    replayed = again(bundle_of(workflow, reports=timed_out), with_policy(workflow, "p", {"timeout_s": 50}))
+    assert (told(replayed), fields(replayed)) == ([("asks_otherwise", "p")], [("policy.timeout_s", 5, 50)])
+
+    def slow(key, result):
+        return c.Completed(*key, replace(result, timings=dict.fromkeys(result.timings, (0, 3_000_000))))
+
+    replayed = again(
+        bundle_of(workflow, http=answers(), reports=slow), with_policy(workflow, "p", {"timeout_s": 1})
+    )
+    assert (told(replayed)[0], fields(replayed)) == (("other_result", "p"), [("policy.timeout_s", 5, 1)])
+
+
+def test_the_clock_shows_the_moment_that_the_step_had_and_is_no_difference():
+    workflow = flow(
+        [step("d", "delay", duration="1h"), calc("t", "now()"), post("p", "{{ input }} {{ now() }}")]
+    )
+    bundle = bundle_of(workflow, takes_s=lambda step, path: 0.7)
+    assert told(again(bundle)) == []
+    assert told(again(bundle, with_step(workflow, calc("t", "( now() )")))) == []
+    replayed = again(bundle, with_step(workflow, calc("t", '"" + now()')), answers=(Answer("p", encoded(1)),))
+    assert "2027-01-15T09:00:0" in results(replayed)["t"]
+
+
+def test_results_of_parallel_steps_come_in_the_recorded_order():
+    steps = [calc("a", "1"), post("slow"), post("fast"), step("one", "wait_signal", name="go")]
+    workflow = flow([*steps, step("two", "wait_signal", name="go")], "a>slow>one", "a>fast>two")
+    script = [(at, lambda run, at=at: run.signal("go", at)) for at in (0, 50)]
+    bundle = bundle_of(workflow, script=script, takes_s=lambda step, path: 9 if step == "slow" else 0)
+    replayed = again(bundle, workflow | {"nodes": workflow["nodes"][::-1]})
+    assert [results(replayed)[id]["payload"] for id in ("two", "one")] == [0, 50]
+
+
+def test_a_signal_that_nobody_waits_for_any_more_is_told():
+    workflow = flow([calc("a", "1"), step("w", "wait_signal", name="paid"), calc("b", "2")])
+    bundle = bundle_of(
+        workflow, script=[(5, lambda run: run.signal("paid")), (1, lambda run: run.signal("other"))]
+    )
+    replayed = again(bundle, flow([calc("a", "1"), calc("b", "2")]))
+    assert told(replayed) == [("asks_no_more", "w"), ("signal_unread", "w")]
+
+
+def test_a_wait_that_was_cut_short_by_a_failure_gets_no_invented_timeout():
+    workflow = flow(
+        [calc("a", "1"), step("w", "wait_signal", name="go", timeout="1h"), post("p")], "a>w", "a>p"
+    )
+    guarded = flow([*workflow["nodes"], step("or", "try_catch")], "a>w", "a>p>or")
+    bundle = bundle_of(workflow, http=answers(BUSY), takes_s=lambda step, path: 9 if step == "p" else 0)
+    assert told(again(bundle, guarded)) == [("other_result", "or"), ("asks_anew", "w")]
+
+
+def test_what_an_operator_did_is_done_when_the_step_gets_there():
+    workflow = flow(
+        [step("d", "delay", duration="1s"), post("p", "1", policy={"on_exhausted": "dead_letter"})]
+    )
+    script = [(60, lambda run: run.do(c.ResolveLetter(run.letters()[0], encoded("by hand"))))]
+    bundle = bundle_of(workflow, http=answers(BUSY), script=script)
+    replayed = again(bundle, with_step(workflow, step("d", "delay", duration="1h")))
+    assert (told(replayed), results(replayed)["p"]) == ([("asks_otherwise", "d")], "by hand")
+
+
+def test_a_live_execution_is_replayed_as_far_as_it_has_come():
+    workflow = flow([calc("a", "1"), post("p"), post("q", "1")])
+    bundle = bundle_of(workflow, takes_s=lambda step, path: 100, until_s=50)
+    assert (told(again(bundle, with_step(workflow, post("q", "2")))), again(bundle).verdict.is_partial) == (
+        [],
+        True,
+    )
+    assert told(again(bundle, with_step(workflow, post("p", "2")))) == [("asks_otherwise", "p")]
+
+
+def test_an_execution_that_has_waited_at_its_gate_begins_when_it_did():
+    workflow = flow([calc("a", "1"), post("p")], policy={"concurrency": {"max": 1}})
+    run = Run(workflow, takes_s=lambda step, path: 10)
+    run.do(c.Start("second", run.x.plan, "order", 1, None, 5, {}, "default", 15.0))
+    run.bundle()
+    bundle = run.taken("second")
+    replayed = again(bundle)
+    ours, theirs = (decode_execution(each["second"].record) for each in (replayed.sources(), bundle.sources))
+    assert (told(replayed), ours.error.code, ours.journal) == ([], "timeout", theirs.journal)
+
+
+def test_a_new_default_of_an_input_is_a_difference_and_a_new_required_input_too():
+    workflow = flow([calc("a", "inputs.rate")], inputs={"rate": {"type": "number", "default": 1}})
+    other = workflow | {"inputs": {"rate": {"type": "number", "default": 2}}}
+    assert fields(again(bundle_of(workflow, {}), other)) == [("", 1, 2)]
+    assert told(again(bundle_of(workflow, {"rate": 7}), other)) == []
+    strict = workflow | {"inputs": {"who": {"type": "string", "required": True}}}
+    assert "is required" in str(again(bundle_of(workflow, {"rate": 7}), strict).verdict.differences[0])
+
+
+# --- functions
+
+
+def test_a_function_that_reads_or_writes_is_never_called_whatever_the_policy_says():
+    calls = []
+    types = step_types_of(send=("write", lambda value: calls.append(value) or "sent"))
+    workflow = flow([calc("a", "1"), step("s", "send"), calc("b", "input")])
+    bundle = bundle_of(workflow, step_types=types)
+    as_pure = with_policy(workflow, "s", {"effect": "pure"})
+    assert told(again(bundle, as_pure, step_types=types)) == []
+    assert told(again(bundle, with_step(as_pure, calc("a", "2")), step_types=types))[1] == (
+        "asks_otherwise",
+        "s",
+    )
+    assert calls == [1]
+
+
+CALLING = flow([calc("a", "2"), step("f", "work"), post("p")])
+
+
+def work(function):
+    return step_types_of(work=("pure", function))
+
+
+def test_a_function_that_reads_chance_is_not_repeatable_and_other_arguments_are_no_such_thing():
+    types = work(lambda value: random.random())
+    bundle = bundle_of(CALLING, step_types=types)
+    assert again(bundle, step_types=types).verdict.outcome == "not_repeatable"
+    assert told(again(bundle, with_step(CALLING, calc("a", "3")), step_types=types))[1] == (
+        "other_result",
+        "f",
+    )
+
+
+def test_a_function_whose_code_is_not_here_is_answered_and_named():
+    bundle = bundle_of(CALLING, step_types=work(lambda value: value * 2))
+    assert (again(bundle).verdict.outcome, again(bundle).verdict.not_run) == ("same", ("work",))
+    assert told(again(bundle, with_step(CALLING, calc("a", "3")))) == [
+        ("other_result", "a"),
+        ("asks_otherwise", "f"),
+    ]
+
+
+def test_a_function_that_awaits_is_run_also_where_a_loop_runs():
+    async def doubled(value):
+        return await asyncio.to_thread(lambda: value * 2)
+
+    async def in_a_loop():
+        return again(bundle, step_types=work(doubled)).verdict
+
+    bundle = bundle_of(CALLING, step_types=work(lambda value: value * 2))
+    for verdict in (again(bundle, step_types=work(doubled)).verdict, asyncio.run(in_a_loop())):
+        assert (verdict.outcome, verdict.not_run) == ("same", ())
+
+
+def test_a_function_that_computes_with_a_secret_keeps_its_result_and_is_named():
+    bundle = bundle_of(CALLING, step_types=work(lambda value: "signature"))
+    verdict = again(bundle, step_types=work(lambda value, *, ctx: len(ctx.secret("key")))).verdict
+    assert (verdict.outcome, verdict.not_run) == ("same", ("work",))
+
+
+def test_a_function_that_is_stopped_for_an_effect_ends_its_branch():
+    def connects(value):
+        raise StepFailed("it connects", code="effect_in_pure_step")
+
+    replayed = again(bundle_of(CALLING, step_types=work(lambda value: 1)), step_types=work(connects))
+    assert (replayed.verdict.outcome, told(replayed)) == (
+        "effect_in_pure_step",
+        [("effect_in_pure_step", "f")],
+    )
+
+
+# --- children
+
+CHILD = flow([calc("n", "inputs.n * 2")])
+PARENT = flow(
+    [step("s", "sub_workflow", workflow_id="child", inputs={"n": 4}), post("p", "{{ input.value }}")]
+)
+
+
+def test_what_a_changed_child_gives_reaches_its_parent():
+    bundle = bundle_of(PARENT, children={"child": CHILD})
+    replayed = again(bundle, children={"child": payload_of(flow([calc("n", "inputs.n * 3")]))})
+    assert told(replayed) == [("other_result", "n"), ("other_result", "s"), ("asks_otherwise", "p")]
+    assert [each.execution == ID for each in replayed.verdict.differences] == [False, True, True]
+
+
+def test_a_child_that_is_not_there_is_answered_and_named_unless_it_is_what_is_changed():
+    bundle = bundle_of(PARENT, children={"child": CHILD})
+    bundle = replace(bundle, sources={ID: bundle.sources[ID]})
+    verdict = again(bundle).verdict
+    assert (verdict.outcome, verdict.not_run, "cannot be read" in verdict.why) == (
+        "same",
+        ("sub_workflow",),
+        True,
+    )
+    assert again(bundle, children={"child": payload_of(CHILD)}).verdict.outcome == "not_recorded"
+
+
+# --- values that are not the real ones
+
+BRANCHED = flow(
+    [
+        step("c", "condition", condition='inputs.plan == "gold" && inputs.n == 41'),
+        post("yes", "{{ inputs.n + 1 }}"),
+    ],
+    "c.true>yes",
+)
+
+
+def test_on_stand_ins_the_record_is_followed_and_it_is_told_where_they_would_decide():
+    bundle = bundle_of(BRANCHED, {"plan": "gold", "n": 41})
+    hidden = replace(bundle, sources=with_stand_ins(bundle.sources, ID, [], key=bytes(32)))
+    changed = with_step(BRANCHED, step("c", "condition", condition='inputs.plan == "gold"'))
+    assert again(hidden, changed, stand_ins=True).verdict.outcome == "stand_ins_decide"
+    bundle = bundle_of(
+        with_step(BRANCHED, step("c", "condition", condition="inputs.n - 1 == 4710")), {"n": 4711}
+    )
+    replayed = again(
+        replace(bundle, sources=with_stand_ins(bundle.sources, ID, [], key=bytes(32))), stand_ins=True
+    )
+    assert (told(replayed), "yes" in results(replayed)) == ([("stand_ins_decide", "c")], True)
+
+
+def test_a_mask_is_no_difference_until_a_step_that_reads_it_is_changed():
+    workflow = flow([calc("size", "length(inputs.iban)"), post("p")])
+    bundle = bundle_of(workflow, {"iban": "DE89370400440532013000"})
+    record = replace(decode_execution(bundle.sources[ID].record), context=encoded({"iban": "[payment]"}))
+    source = replace(bundle.sources[ID], record=encode_execution(record))
+    masked = replace(bundle, sources={ID: source}, masked=("[payment]",))
+    assert told(again(masked)) == []
+    assert again(masked, with_step(workflow, calc("size", "length(inputs.iban) + 0"))).verdict.outcome == (
+        "stand_ins_decide"
+    )
+
+
+LOOPED = flow(
+    [
+        calc("a", "1"),
+        step("each", "for_each", items=[1, 2]),
+        calc("x", "item * 10 + node.a + inputs.n"),
+        calc("z", "input.results"),
+    ],
+    "a>each.item>x",
+    "each.done>z",
+)
+
+
+@pytest.mark.parametrize(
+    ("step", "path", "what", "name", "expected"),
+    [
+        ("x", (1,), "item", "", [11, 51]),
+        ("x", (1,), "node", "a", [11, 25]),
+        ("a", (), "inputs", "n", [16, 26]),
+        ("x", (0,), "result", "", [5, 21]),
+    ],
+)
+def test_a_value_that_is_changed_in_a_debugger_holds_from_there_on(step, path, what, name, expected):
+    replayed = again(
+        bundle_of(LOOPED, {"n": 0}), overrides=(Override(ID, step, path, what, name, encoded(5)),)
+    )
+    assert (results(replayed)["z"], told(replayed)[0][:2]) == (expected, ("other_result", "x"))
+
+
+# --- language level 1
+
+
+def test_at_level_1_the_shared_state_goes_on_and_a_change_is_found():
+    def level1(value):
+        nodes = [step("n", "number", value=value), step("v", "variable", var_name="v", var_op="set")]
+        nodes += [
+            step("h", "http", url="https://shop.test/a"),
+            step("g", "variable", var_name="v", var_op="get"),
+        ]
+        return json.dumps({name: each for name, each in flow(nodes).items() if name != "language"}).encode()
+
+    bundle = bundle_of(level1(1))
+    assert (decode_execution(bundle.sources[ID].record).status, told(again(bundle))) == ("completed", [])
+    assert told(again(bundle, level1(2))) == [("other_result", id) for id in "nvg"]
+
+
+# --- what cannot be replayed
+
+
+def test_a_recording_that_is_missing_or_cut_says_so():
+    bundle = bundle_of(RETRIED, http=answers(BUSY, BUSY))
+    source = bundle.sources[ID]
+    for count, why in ((0, "no recording"), (2, "execution_bytes_max")):
+        parts = parts_of([(1, at, move) for at, move in enumerate(moves_of(source.parts, count))])
+        verdict = again(replace(bundle, sources={ID: replace(source, parts=parts)})).verdict
+        assert (verdict.outcome, why in verdict.why) == ("not_recorded", True)
+
+
+def test_a_definition_that_does_not_load_says_why():
+    verdict = again(bundle_of(RETRIED, http=answers()), flow([calc("a", "1 +")])).verdict
+    assert (verdict.outcome, "nodes[0].data.expression" in verdict.why) == ("not_replayed", True)
+
+
+@pytest.mark.parametrize(
+    ("body", "limit"), [("input", "tasks_beyond_max"), ("input + input", "bytes_beyond_max")]
+)
+def test_a_loop_without_end_and_values_that_grow_are_ended_by_a_bound(monkeypatch, body, limit):
+    def looping(condition, body):
+        loop = step("w", "while_loop", condition=condition, max_iterations=10**6)
+        return flow([calc("a", '"ab"'), loop, calc("b", body)], "a>w.body>b")
+
+    monkeypatch.setattr(scene, "tasks_beyond_max", 600)
+    monkeypatch.setattr(scene, "bytes_beyond_max", 100_000)
+    verdict = again(bundle_of(looping("index < 1", "input")), looping("true", body)).verdict
+    assert (verdict.outcome, limit in verdict.why) == ("not_replayed", True)
+    assert (
+        (verdict.differences_more > 0) == (len(verdict.differences) == differences_max) == (body == "input")
+    )
+
+
+def test_nothing_of_an_execution_stays_and_only_so_many_definitions():
+    bundle = bundle_of(RETRIED, http=answers())
+    reading = ReadingOfBundle(bundle)
+    kept = weakref.ref(reading.timeline(ID))
+    for number in range(editions.editions_max + 3):
+        replay(reading, ID, Change(workflow=payload_of(with_step(RETRIED, calc("end", str(number))))))
+    del reading
+    gc.collect()
+    assert (kept(), len(editions._editions)) == (None, editions.editions_max)
