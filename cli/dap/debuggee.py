@@ -13,6 +13,7 @@ import os
 import socket
 import sys
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import UTC, datetime
 from importlib import import_module
 from importlib.util import find_spec
@@ -21,24 +22,26 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from cli.dap.looking import Look
+from cli.dap.looking import Look, Overlay
 from cli.dap.moving import Tour
 from cli.dap.stops import stops_of
-from cli.local import begin_attempt
 from node.bundles.bundle import Bundle
 from node.bundles.reading import ReadingOfBundle
-from node.replaying.change import Override
+from node.replaying.attempt import AttemptOfReplay
+from node.replaying.questions import lent
+from node.worker.user_steps import current_attempt
 from thaiyyal.step_types import registered
 from workflow import codec
 from workflow.errors import StepFailed
 from workflow.node_labels import stand_ins
 from workflow.payload import load
 from workflow.plan import compile_plan
-from workflow.steps.base import Services, Settings, StepType
+from workflow.steps.base import Settings, StepType
 from workflow.versions.meaning import parsed
 
 connect_s_max: Final = 60.0
 """For the editor to begin the session of the function."""
+_LINK: Final = "[link]"  # only a node makes real ones
 
 
 class Entry(Struct, frozen=True):
@@ -53,7 +56,7 @@ class Call(Struct, frozen=True):
     """`bundle`: with the recording that is stepped through; `listener`: a descriptor of this process."""
 
     bundle: Bundle
-    overrides: tuple[Override, ...]
+    overlay: Overlay
     stop: int
     listener: int
 
@@ -87,6 +90,12 @@ class _NoEditor(Exception):
     pass
 
 
+class _Attempt(AttemptOfReplay):
+    def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
+        """To the editor's console, as what it prints."""
+        sys.stdout.write(text + "".join(f"  {name}={value}" for name, value in fields.items()) + "\n")
+
+
 def _entry(name: str) -> Entry:
     declared = registered().get(name)
     if declared is None:
@@ -111,7 +120,7 @@ def _called(call: Call, step_types: Mapping[str, StepType]) -> Any:
     reading = ReadingOfBundle(call.bundle)
     tour = Tour(stops_of(reading, call.bundle.id))
     stop = tour.stops[call.stop]
-    look, payload = Look(reading, tour, call.overrides, stop), stop.definition.payload
+    look, payload = Look(reading, tour, call.overlay, stop), stop.definition.payload
     settings = Settings(**call.bundle.language.settings)
     known = {**stand_ins(parsed(payload)), **reading.plan(payload).definition.step_types, **step_types}
     packages = {package.pin: package for package in call.bundle.language.packages}
@@ -120,17 +129,16 @@ def _called(call: Call, step_types: Mapping[str, StepType]) -> Any:
     assert step.step_type is not None
     assert stop.place.run is not None
     time = look.timeline.events[stop.place.seq - 1].time
-    services = Services(
-        settings=settings, now=lambda: datetime.fromtimestamp(time, UTC), step_types=step_types
-    )
+    lent_ones = lent(lambda: datetime.fromtimestamp(time, UTC), lambda *_: _LINK)
+    services = replace(lent_ones, settings=settings, step_types=step_types)
     arguments = step.step, look.inputs(stop.place), look.state(stop.place), services
-    begin_attempt(stop.place.run.task)
+    current_attempt.set(_Attempt(stop.place.run.task))
     _wait_for_editor(call.listener)
     try:
         value: Any = step.step_type.run(*arguments)
         return asyncio.run(value) if step.step_type.is_async else value
     finally:
-        sys.settrace(None)
+        import_module("debugpy").trace_this_thread(False)
 
 
 def _wait_for_editor(descriptor: int) -> None:
@@ -145,6 +153,22 @@ def _wait_for_editor(descriptor: int) -> None:
             raise _NoEditor from None
     connection.settimeout(None)
     sys.modules["pydevd"].start_client = lambda *_: connection  # type: ignore[attr-defined]
+    _answer_every_evaluation(import_module("_pydevd_bundle.pydevd_vars"))
     debugpy.configure(subProcess=False)
     debugpy.connect(("relay", 0))
     debugpy.wait_for_client()
+
+
+def _answer_every_evaluation(module: Any) -> None:
+    """debugpy leaves one unanswered that ends with no `Exception`, as a denied connection does, and `exit()`."""
+    evaluate = module.evaluate_expression
+
+    def answered(*given: Any, **named: Any) -> Any:
+        try:
+            return evaluate(*given, **named)
+        except (Exception, KeyboardInterrupt):
+            raise
+        except BaseException as error:
+            raise RuntimeError(f"{type(error).__name__}: {error}") from None
+
+    module.evaluate_expression = answered

@@ -10,7 +10,7 @@ from cli.dap.editor import Editor, Refused, Request
 from cli.dap.looking import Look
 from cli.dap.marks import Marks
 from cli.dap.replays import Replay
-from cli.dap.stops import Key, Lane, Stop
+from cli.dap.stops import REPLAY_ENDS, Key, Lane, Stop
 from cli.dap.variables import RESULT, STEP, Numbers, Shelf, Way, at
 from cli.debug.wording import escaped, named
 from node.coordinator.replay.evaluating import compiled
@@ -150,6 +150,8 @@ class Inspection:
 
 def failure_text(stop: Stop) -> str:
     """Without the error."""
+    if stop.ends_replay:
+        return f"the branch ends at {named(stop.step, stop.place.path)}"
     return f"{named(stop.step, stop.place.path)} has failed{'' if stop.is_final else ', and is tried again'}"
 
 
@@ -157,6 +159,7 @@ def _scopes(look: Look) -> dict[str, Mapping[str, Value]]:
     own = look.own() | ({"error": look.stop.error} if look.stop.kind == "failed" else {})
     if look.stop.kind == "end":
         record = look.timeline.record
-        own = {"status": record.status or "not ended"}
+        is_cut = record.error is not None and record.error.code == REPLAY_ENDS
+        own = {"status": "not ended" if is_cut else record.status or "not ended"}
         own |= {} if record.error is None else {"error": record.error.message}
     return {STEP: own, **look.names()}

@@ -26,7 +26,6 @@ from cli.dap.surroundings import Surroundings
 from cli.dap.variables import RESULT, part_named, preview
 from cli.debug.wording import named
 from node.coordinator.replay.evaluating import compiled
-from node.errors import ExpressionInvalid
 from node.replaying.change import Override
 from node.replaying.verdicts import Difference
 from workflow import codec
@@ -173,8 +172,13 @@ class Launching:
             raise Refused(
                 "a bundle with stand-ins is not replayed, so nothing can be changed: export it with values"
             )
-        same = msgspec.structs.astuple(override)[:-1]
-        others = [each for each in replay.overrides if msgspec.structs.astuple(each)[:-1] != same]
+        # A result that the function has given under the debugger is of the values before this change.
+        others = [
+            each
+            for each in replay.overlay.overrides
+            if (each.execution, each.step, each.path) != (override.execution, override.step, override.path)
+            or (each.what != "result" and (each.what, each.name) != (override.what, override.name))
+        ]
         if len(others) >= overrides_max:
             raise Refused(f"at most {overrides_max} variables are changed (overrides_max): restart")
         return await self._replays.replay([*others, override])
@@ -209,8 +213,8 @@ class Launching:
         try:
             value = self._seen.replay.look(stop).value(mark.condition)
             problem = "" if type(value) is bool else f"it gives {preview(value)}, not true or false"
-        except ExpressionInvalid as error:
-            value, problem = False, error.message
+        except Exception as error:  # of the expression, or of a recording that makes no sense
+            value, problem = False, text_of(error)
         if problem and not mark.has_told:
             mark.has_told = True
             where = self._marks.where(stop.definition.payload, stop.step)
@@ -341,18 +345,17 @@ class Launching:
         known = outputs.get(stop.order[1])
         if known is not None and codec.decode(known) == codec.decode(value):
             return stop
-        later = (each for each in replay.tour.stops[stop.index + 1 :] if each.kind == "before")
-        first = next((each for each in later if each.key[0:3:2] == stop.key[0:3:2]), None)
-        if replay.verdict is None or known is None or first is None:
-            self._editor.say("that is not what it gave in the replay, which goes on as it was")
+        if replay.verdict is None:
+            self._editor.say("the recording has another result, and is what is stepped along")
             return stop
         changed = await self._changed(
-            Override(first.execution, first.step, first.place.path, "node", stop.step, value)
+            Override(stop.execution, stop.step, stop.place.path, "result", "", value)
         )
-        self._editor.say(f"that is not what it gave in the replay: it holds from {first.step} on")
+        self._editor.say("that is not what it gave in the replay: it holds from here on")
         self._show_anew(changed)
-        self._seen.here = changed.tour.find(self._seen.here.key) or changed.tour.stops[0]
-        return changed.tour.find(stop.key) or self._seen.here
+        same = changed.tour.find(stop.key) or changed.tour.first_try(*stop.key[:3]) or changed.tour.stops[0]
+        self._seen.here = changed.tour.find(self._seen.here.key) or same
+        return same
 
     async def _end_function(self) -> bool:
         """Whether one was under way."""

@@ -2,21 +2,56 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from copy import copy
+
+from msgspec import Struct
 
 from cli.dap.moving import Tour
 from cli.dap.stops import Order, Stop
+from node.bundles.bundle import Bundle
+from node.bundles.reading import ReadingOfBundle
 from node.coordinator.replay.booking import depth_of
 from node.coordinator.replay.evaluating import value_at
 from node.coordinator.replay.jobs import Reading
-from node.coordinator.replay.ledger import outwards
+from node.coordinator.replay.ledger import Edit, Path, outwards
 from node.coordinator.replay.sight import Place, Sight
 from node.coordinator.replay.timeline import Result
+from node.coordinator.state.state import decode_execution
 from node.replaying.change import Override
 from workflow.level2.grammar import Compiled
+from workflow.level2.plan import ITEM
 from workflow.steps.base import RunState
 from workflow.values import Value
+
+
+class Edited(Struct, frozen=True):
+    """The input that somebody gave a step at a breakpoint of the cluster."""
+
+    execution: str
+    step: str
+    path: Path
+    value: bytes
+
+
+class Overlay(Struct, frozen=True):
+    """What the steps of a replay have got, and its recording does not have."""
+
+    overrides: tuple[Override, ...] = ()
+    edits: tuple[Edited, ...] = ()
+
+
+def edits_of(bundle: Bundle, renamed: Mapping[str, str]) -> tuple[Edited, ...]:
+    """`renamed`: steps of the execution itself."""
+    reading, found = ReadingOfBundle(bundle), []
+    for id, source in bundle.sources.items():
+        if not decode_execution(source.record).times_stopped:
+            continue
+        for (_, step), runs in Sight(reading, id).ledger.runs.items():
+            run, name = runs[-1], renamed.get(step, step) if id == bundle.id else step
+            if run.edit is not None and run.task.stops is not None and run.task.stops.edited:
+                found.append(Edited(id, name, run.task.path, run.edit.value))
+    return tuple(found)
 
 
 class Look(Sight):
@@ -26,7 +61,7 @@ class Look(Sight):
         self,
         reading: Reading,
         tour: Tour,
-        overrides: Sequence[Override],
+        overlay: Overlay,
         stop: Stop,
         until: Order | None = None,
     ) -> None:
@@ -34,9 +69,12 @@ class Look(Sight):
         super().__init__(reading, stop.execution)
         self.stop = stop
         self._until = stop.order if until is None else min(until, stop.order)
+        self._edits = [
+            each for each in overlay.edits if (each.execution, each.step, each.path) == stop.key[:3]
+        ]
         self._changes = [
             (override, first.order)
-            for override in overrides
+            for override in overlay.overrides
             if override.execution == stop.execution
             and (first := tour.first_try(override.execution, override.step, override.path)) is not None
             and first.order <= stop.order
@@ -69,6 +107,17 @@ class Look(Sight):
                     return result if result.value else None
         return None
 
+    def edit(self, place: Place) -> Edit | None:
+        """See Sight."""
+        found, definition = super().edit(place), self.stop.definition
+        if found is not None or not self._edits:
+            return found
+        ids = definition.plan.step_ids
+        source = definition.program.input_place(ids.index(self.stop.step))
+        if not isinstance(source, int):
+            return None
+        return Edit(place.seq, ITEM if source < 0 else ids[source], self._edits[-1].value)
+
     def encoded(self, place: Place, step: str) -> bytes | None:
         """See Sight."""
         found, loops = super().encoded(place, step), self.loops(place.seq)
@@ -82,13 +131,10 @@ class Look(Sight):
 
     def loop(self, place: Place) -> dict[str, Value] | None:
         """See Sight."""
-        loop, loops = super().loop(place), self.loops(place.seq)
-        for override, _ in self._of("item"):
-            if loop is not None and (override.path, loops.get(override.step)) == (
-                place.path,
-                loops[self.stop.step],
-            ):
-                loop = loop | {"item": self.opened(override.value)}
+        loop = super().loop(place)
+        for override, _ in self._of("item") if loop is not None else ():
+            if place.path[: len(override.path)] == override.path:
+                loop = _with_item(loop, len(place.path) - len(override.path), self.opened(override.value))
         return loop
 
     def state(self, place: Place, names: Collection[str] | None = None) -> RunState:
@@ -113,3 +159,11 @@ class Look(Sight):
         if result.turn != order[0]:
             return result.turn < order[0]
         return self.timeline.turns[result.turn].base.definition.plan.step_ids.index(result.step) < order[1]
+
+
+def _with_item(loop: Value, outwards_by: int, item: Value) -> Value:
+    if type(loop) is not dict:
+        return loop
+    return loop | (
+        {"outer": _with_item(loop["outer"], outwards_by - 1, item)} if outwards_by else {"item": item}
+    )

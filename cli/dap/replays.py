@@ -14,7 +14,7 @@ from cli.dap import documents
 from cli.dap.arguments import Launch, listed
 from cli.dap.documents import Document
 from cli.dap.editor import Editor, Refused, path_of
-from cli.dap.looking import Look
+from cli.dap.looking import Look, Overlay, edits_of
 from cli.dap.moving import Tour
 from cli.dap.stops import Order, Stop, stops_of
 from cli.replay.wishes import Tried, answers_of
@@ -40,7 +40,7 @@ class Replay:
 
     reading: ReadingOfBundle
     tour: Tour
-    overrides: tuple[Override, ...]
+    overlay: Overlay
     verdict: Verdict | None
 
     @property
@@ -50,7 +50,7 @@ class Replay:
 
     def look(self, stop: Stop, until: Order | None = None) -> Look:
         """See Look."""
-        return Look(self.reading, self.tour, self.overrides, stop, until)
+        return Look(self.reading, self.tour, self.overlay, stop, until)
 
     def workflow_of(self, execution: str) -> str:
         """Its id."""
@@ -79,7 +79,7 @@ class Replays:
     async def replay(self, overrides: Sequence[Override] = ()) -> Replay:
         """Raises Refused, and errors of node/errors.py."""
         if self.bundle.has_stand_ins:
-            return self._toured(ReadingOfBundle(self.bundle), (), None)
+            return self._toured(ReadingOfBundle(self.bundle), Overlay(), None)
         try:
             runner = await self._started()
         except RunnerFailed as error:
@@ -90,17 +90,16 @@ class Replays:
             verdict = done.verdict
             why = verdict.why or "; ".join(f"{each.step} {each.text}" for each in verdict.differences)
             raise Refused(f"execution {self.bundle.id} cannot be replayed: {why}")
-        return self._toured(ReadingOfBundle(self.bundle, done.sources), tuple(overrides), done.verdict)
+        overlay = Overlay(change.overrides, edits_of(self.bundle, done.verdict.renamed))
+        return self._toured(ReadingOfBundle(self.bundle, done.sources), overlay, done.verdict)
 
     def close(self) -> None:
         """Ends the process."""
         if self._runner is not None:
             self._runner.kill()
 
-    def _toured(
-        self, reading: ReadingOfBundle, overrides: tuple[Override, ...], verdict: Verdict | None
-    ) -> Replay:
-        return Replay(reading, Tour(stops_of(reading, self.bundle.id)), overrides, verdict)
+    def _toured(self, reading: ReadingOfBundle, overlay: Overlay, verdict: Verdict | None) -> Replay:
+        return Replay(reading, Tour(stops_of(reading, self.bundle.id)), overlay, verdict)
 
     async def _started(self) -> Runner:
         if self._runner is None or not self._runner.is_alive:

@@ -17,9 +17,16 @@ requests_max: Final = 1000
 """That wait for their turn; further ones are refused."""
 parting_s_max: Final = 3.0
 """For the requests that came before the editor's `disconnect`, or the end of its input; then they are broken off."""
+ending_s_max: Final = 15
+"""After a signal; then the process ends, whatever it does."""
 
 FILTERS: Final = [
-    {"filter": "failed", "label": "Failed steps", "description": "When no try follows.", "default": True},
+    {
+        "filter": "failed",
+        "label": "Failed steps",
+        "description": "For good; also where a branch ends.",
+        "default": True,
+    },
     {"filter": "tries", "label": "Failed tries", "description": "Also when the step is tried again."},
     {"filter": "differences", "label": "Differences", "description": "Before a step that leaves the record."},
     {
@@ -56,6 +63,8 @@ class Session:
         """As at the end of its input. For the main thread."""
         for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, self._parting.set)
+            # The loop still hears of it. This is for one that computes, and would not listen for long.
+            signal.signal(number, lambda *_: signal.alarm(ending_s_max))
 
     async def run(self) -> str:
         """Until the editor leaves. Returns what is wrong with its stream, if that has ended it."""

@@ -20,8 +20,7 @@ from cli.dap.stops import Stop
 from cli.debug.wording import named
 from node.replaying.runners.messages import Setup
 from node.replaying.runners.runner import Runner, RunnerFailed
-from workflow.level2.types import LEVEL2, SHAPES
-from workflow.steps.registry import LEVEL1
+from workflow.node_labels import python_name
 
 _DEBUGGEE: Final = "cli.dap.debuggee"
 _FOLDER_BYTES_MAX: Final = 60  # the path of a Unix socket has 107
@@ -31,13 +30,11 @@ def function_of(replay: Replay, stop: Stop) -> str | None:
     """The type of a step that runs Python; None for a built-in one. Raises Refused for one of a package."""
     look = replay.look(stop)
     plan, step = look.plan(stop.place), look.step(stop.place)
-    found = None if plan is None or step is None else plan.definition.type_of(step.step)
-    if found is None or stop.kind != "before":
+    if plan is None or step is None or stop.kind != "before":
         return None
-    if found.package:
+    if plan.definition.package_of(step.step):
         raise Refused("it is of a package, and those run only on a node")
-    is_built_in = found.parameters is None and found.name in {*LEVEL1, *LEVEL2, *SHAPES}
-    return None if is_built_in else found.name
+    return python_name(step.step, plan.level) or None
 
 
 async def step_into(
@@ -57,7 +54,7 @@ async def step_into(
             )
         except RunnerFailed as error:
             raise Refused(str(error)) from None
-        call = Call(replay.stepped, replay.overrides, stop.index, listener.fileno())
+        call = Call(replay.stepped, replay.overlay, stop.index, listener.fileno())
         listener.close()
         try:
             found = await runner.call(f"{_DEBUGGEE}:find", name.encode(), timeout_s=connect_s_max)

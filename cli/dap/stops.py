@@ -23,6 +23,8 @@ stops_max: Final = 500_000
 depth_max: Final = 100
 """Of rounds and children within each other."""
 
+REPLAY_ENDS: Final = "replay_ends"
+"""The code by which a replay's own recording says that a branch goes no further."""
 _FAILURES: Final = ("attempt_failed", "step_failed", "step_dead_lettered")
 
 Kind = Literal["before", "failed", "end"]
@@ -45,6 +47,7 @@ class Stop:
     definition: Definition
     error: str = ""
     is_final: bool = False  # no try follows this failure by itself
+    ends_replay: bool = False  # it is no fault of the step: the recording has no answer for it
     nth: int = 1
     index: int = 0
     after: int = 0  # the index of the first stop that is not within it
@@ -121,7 +124,8 @@ class _Execution:
         if has_begun and (run.task.resume is None or segment.steps[0] != number):  # else its wait is over
             self._add("before", place, (run.turn, number))
         if has_failed and result.error is not None:
-            self._fail(place, run.turn, result.error.message).is_final = is_last
+            stop = self._fail(place, run.turn, result.error.message)
+            stop.is_final, stop.ends_replay = is_last, result.error.code == REPLAY_ENDS
 
     def _note_events(self) -> None:
         """Of steps that have never reported, and of failures that no runner has reported."""
@@ -181,6 +185,9 @@ class _Walk:
         self.stops: list[Stop] = []
         self._reading = reading
         self._seen: set[str] = set()
+        self._counts: dict[tuple[str, str, Path, Kind], int] = defaultdict(
+            int
+        )  # also of a round that is run anew
         self._graphs: dict[bytes, dict[str, list[str]]] = {}
 
     def execution(self, id: str, outer: Stop | None) -> None:
@@ -198,7 +205,6 @@ class _Walk:
         main = () if outer is None else outer.lane
         latest: dict[str, Stop] = {}  # by step
         tails: dict[Lane, Stop] = {}
-        counts: dict[tuple[str, Kind], int] = defaultdict(int)
         for stop in execution.stops.get(round, ()):
             if len(self.stops) >= stops_max or depth > depth_max:
                 raise TooLarge(
@@ -217,8 +223,8 @@ class _Walk:
             else:
                 stop.lane = (*main, (depth, stop.step))
                 stop.since = max([each.after for each in before], default=began)
-            counts[stop.step, stop.kind] += 1
-            stop.nth, stop.index = counts[stop.step, stop.kind], len(self.stops)
+            self._counts[stop.key[:4]] += 1
+            stop.nth, stop.index = self._counts[stop.key[:4]], len(self.stops)
             stop.outer, stop.depth = outer, depth
             latest[stop.step] = tails[stop.lane] = stop
             self.stops.append(stop)

@@ -80,6 +80,7 @@ def test_a_changed_file_is_replayed_at_a_restart_and_a_wrong_one_is_refused_with
     e.ask("setExceptionBreakpoints", filters=["differences", "failed"])
     assert (e.go("continue"), e.stopped["description"][-7:]) == ("total", "90 → 91")
     assert (e.go("continue"), e.value("input")) == ("book", "91")
+    assert (e.go("continue"), e.stopped["description"]) == ("book", "the branch ends at book")
     assert e.go("continue") == "terminated"
     assert e.event("exited") == {"exitCode": 1}
     e.ask("restart", arguments=CONFIG | {"answers": {"book": {"booked": 0}}})
