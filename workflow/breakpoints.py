@@ -26,7 +26,7 @@ from workflow.steps.base import RunState, Services
 from workflow.values import Value
 from workflow.veils import NOTHING_HIDDEN, Hidden
 
-condition_work_max: Final = 1_000_000
+condition_work_max: Final = 200_000
 """Elements and tokens that the condition of a breakpoint may go through, each time; above, it holds nothing."""
 _PROBLEM_CHARS_MAX: Final = 400
 

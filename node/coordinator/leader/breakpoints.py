@@ -13,8 +13,11 @@ from node.coordinator.run.breakpoints import steps_ahead
 from node.coordinator.run.marking import why_closed
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import Execution, State
+from node.worker.usage import full_size
 from workflow.messages import SegmentResult, Stop, Stops, Task
 
+lent_bytes_max: Final = 8 * 1024 * 1024
+"""Of the results that go along with a task for conditions alone; above, these have none of them."""
 _PROBLEM_CHARS_MAX: Final = 500
 
 
@@ -33,6 +36,8 @@ def with_breakpoints(task: Task, ready: Ready, state: State, now: float) -> Task
     before = [Stop(id, ahead[row.step], row.when, () if is_barred else row.classes) for id, row in found]
     named = {ids.index(id) for _, row in found for id in row.results if id in ids}
     lent = results_for(ready, sorted(named - program.step_sets[task.segment] - task.inputs.keys()))
+    if sum(map(full_size, lent.values())) > lent_bytes_max:
+        lent = {}
     lends_state = task.state is None and x.shared is not None and any(row.reads_state for _, row in found)
     stops = replace(task.stops or Stops(), before=tuple(before), lent=tuple(lent), is_state_lent=lends_state)
     return replace(

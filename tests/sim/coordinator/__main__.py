@@ -5,7 +5,7 @@ python -m tests.sim.coordinator --seeds 1000 [--first 0]  # a soak
 python -m tests.sim.coordinator --schedules --seeds 1000  # with schedules, and faults when they are due
 python -m tests.sim.coordinator --questions --seeds 1000  # with approvals that remind, and faults of the leader
 python -m tests.sim.coordinator --prices --seeds 1000     # with steps that reserve, and a price list
-python -m tests.sim.coordinator --crowds --seeds 1000     # with full slots, rates, breakers and dead letters
+python -m tests.sim.coordinator --crowds --seeds 1000     # with full slots, rates, breakers, letters, breakpoints
 """
 
 from __future__ import annotations

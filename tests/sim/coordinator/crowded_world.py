@@ -1,5 +1,5 @@
 """A cluster whose executions get in each other's way, under every fault: full slots, rates, a breaker that opens and
-closes, dead letters, pauses. All of it is what a recording has to know (`recording_checks.py`).
+closes, dead letters, pauses, breakpoints. All of it is what a recording has to know (`recording_checks.py`).
 
 `python -m tests.sim.coordinator --crowds --seed 7` repeats a run.
 """
@@ -13,7 +13,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.levels import RECORDING_LEVEL
+from node.coordinator.run.breakpoints import held_in
+from node.coordinator.state.breakpoints import Breakpoint
+from node.coordinator.state.levels import BREAKPOINTS_LEVEL
+from node.coordinator.state.state import State
+from node.features.breakpoints.state import AddBreakpoint, ExtendBreakpoint, RemoveBreakpoint
 from tests.sim.coordinator.cluster_world import ClusterWorld
 from workflow.messages import Concurrency, RateLimit, StepPolicy
 
@@ -25,6 +29,7 @@ class CrowdedWorld(ClusterWorld):
     def __init__(self, seed: int, directory: Path) -> None:
         super().__init__(seed, directory)
         self._own = rng = random.Random(f"{seed}/crowds")
+        self._stops = random.Random(f"{seed}/breakpoints")
         plans = self.workflows.plans
         for name, plan in plans.items():
             segments = []
@@ -42,7 +47,9 @@ class CrowdedWorld(ClusterWorld):
 
     async def prepare(self) -> None:
         await self._until(
-            lambda: self.leader().coordinator.cluster_level() >= RECORDING_LEVEL, 20.0, "the level is raised"
+            lambda: self.leader().coordinator.cluster_level() >= BREAKPOINTS_LEVEL,
+            20.0,
+            "the level is raised",
         )
         self.spawn(self._operate())
 
@@ -64,5 +71,42 @@ class CrowdedWorld(ClusterWorld):
                 commands.append(c.ForceBreaker("default", "step", "", to, "ann", "to see"))
             if not self.calm and state.executions:
                 commands.append(c.Pause(rng.choice(list(state.executions)), "ann", "", ""))
+            if not self.calm:
+                commands += self._at_breakpoints(state)
             for command in commands:
                 await self.ask(leader, lambda _, to=leader.coordinator, each=command: to.propose(each), 2.0)
+
+    def _at_breakpoints(self, state: State) -> list[c.Command]:
+        """What nobody lets go has to go on by itself. An input is edited to what it was."""
+        rng, commands = self._stops, []
+        live = [x.workflow_id for x in state.executions.values()]
+        for name in (rng.choice(sorted(self.workflows.plans)), *rng.sample(live, min(len(live), 2))):
+            step, when = (
+                rng.choice(self.workflows.plans[name].step_ids),
+                rng.choice(["", "", "", "again", "?"]),
+            )
+            row = Breakpoint(name, step, when, rng.randint(1, 2), 0.0, "ann", 0.0)
+            commands.append(
+                AddBreakpoint("default", f"bp-{rng.getrandbits(48):012x}", row, rng.uniform(0.5, 3.0))
+            )
+        for _, id in sorted(state.breakpoints.holding):
+            if rng.random() < 0.4:
+                commands.append(
+                    rng.choice(
+                        [RemoveBreakpoint("default", id, "ann"), ExtendBreakpoint("default", id, 1.0, ())]
+                    )
+                )
+        for x in state.executions.values():
+            program = state.definitions[x.plan].program
+            for scope, _, stop in held_in(x):
+                same = scope.outputs.get(program.input_place(program.plan.step_ids.index(stop.step)))
+                if rng.random() < 0.4:
+                    commands.append(
+                        c.Continue(x.id, stop.step, scope.path, rng.choice([None, same]), "ann", "", "")
+                    )
+        return commands
+
+    async def settle(self) -> None:
+        await self._until(
+            lambda: not self.leader().coordinator.state.breakpoints, 20.0, "breakpoints have ended"
+        )

@@ -97,6 +97,9 @@ class SimPool:
             return
         world, rng = self._world, self._world.rng
         run.started = True
+        if (held := world.workflows.at_breakpoint(run.frame.task)) is not None:  # its step does not begin
+            world.later(rng.random() * 0.05, lambda: self._runs.get(key) is run and self._end(key, run, held))
+            return
         world.checks.run_begins(self._node.name, self._process, key, run.frame)
         if world.calm:
             seconds = rng.random() * 0.05

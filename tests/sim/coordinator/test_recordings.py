@@ -9,12 +9,12 @@ from tests.sim.coordinator.cluster_world import simulate
 from tests.sim.coordinator.crowded_world import CrowdedWorld
 
 
-def test_each_computed_state_is_the_live_one_with_full_slots_rates_and_open_breakers(tmp_path_factory):
+def test_each_computed_state_is_the_live_one_with_full_slots_rates_breakers_and_breakpoints(tmp_path_factory):
     worlds = [simulate(seed, tmp_path_factory.mktemp("world"), kind=CrowdedWorld) for seed in range(6)]
     seen = sum([world.checks.recordings.seen for world in worlds], Counter())
     assert seen["states"] > 1000
     assert sum(world.crashes for world in worlds) > 0
-    taken = {"CHANCE", "RATE", "WINDOW", "BREAKER", "LETTER"}
+    taken = {"CHANCE", "RATE", "WINDOW", "BREAKER", "LETTER", "BREAKPOINT"}
     assert seen.keys() >= taken | {
         "LetIn",
         "Released",
@@ -24,4 +24,6 @@ def test_each_computed_state_is_the_live_one_with_full_slots_rates_and_open_brea
         "Pause",
         "RedriveLetters",
         "Image",
+        "LetGo",
+        "Continue",
     }

@@ -18,6 +18,7 @@ from tests.unit.coordinator.plans import Seg, make_plan, spawns, waits
 from tests.unit.coordinator.rig import encode
 from workflow import codec
 from workflow.messages import (
+    BREAKPOINT,
     Concurrency,
     ControlPlan,
     RateLimit,
@@ -26,6 +27,8 @@ from workflow.messages import (
     StepPolicy,
     Task,
     Usage,
+    Wait,
+    try_of,
 )
 
 EPOCH = 1_700_000_000.0
@@ -174,13 +177,26 @@ class Workflows:
 
     def behave(self, task: Task) -> SegmentResult:
         """Its result when nothing goes wrong."""
-        return replace(self._result(task), usage=ONE)
+        stops = task.stops.before if task.stops is not None else ()
+        problems = tuple([(stop.id, "it has no answer") for stop in stops if stop.when == "?"])
+        return replace(self._result(task), usage=ONE, problems=problems)
+
+    def at_breakpoint(self, task: Task) -> SegmentResult | None:
+        """Its report where it stops before a step: a condition holds from the second try on; "?" has no answer."""
+        stops = [stop for stop in task.stops.before if stop.when != "?"] if task.stops is not None else []
+        stops = [stop for stop in stops if not stop.when or try_of(task.attempt) > 1]
+        if not stops:
+            return None
+        step = min(stop.step for stop in stops)
+        wait = Wait(step, BREAKPOINT, name=" ".join(stop.id for stop in stops if stop.step == step))
+        before = {at: value for at, value in self._result(task).outputs.items() if at < step}
+        return SegmentResult(before, (), None, {}, None, wait, usage=ONE)
 
     def _result(self, task: Task) -> SegmentResult:
         name = self.by_hash[task.plan_hash]
         plan = self.plans[name]
         segment = plan.segments[task.segment]
-        base = sum(_number(value) for value in task.inputs.values())
+        base = sum(_number(value) for step, value in task.inputs.items() if step >= 0)
         kind = self.kinds[name].get(task.segment)
         if kind is not None and task.resume is None:
             if kind[0] == "signal":

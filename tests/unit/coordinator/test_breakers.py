@@ -31,15 +31,18 @@ from node.coordinator.state.breakers import (
     moved,
     told,
 )
+from node.coordinator.state.breakpoints import Breakpoint
 from node.coordinator.state.invariants import check_invariants
+from node.coordinator.state.levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage
 from node.errors import NotFound
+from node.features.breakpoints.state import AddBreakpoint
 from node.features.queues.questions import ForceBreaker, ListBreakers
 from tests.forward_rig import engine_of
 from tests.unit.coordinator.plans import Seg, done, make_plan, retrying
 from tests.unit.coordinator.rig import MemoryLog, running
-from workflow.messages import SegmentResult, StepError
+from workflow.messages import BREAKPOINT, SegmentResult, StepError, Wait
 
 RULES = BreakerRules(
     window_s=10.0,
@@ -304,6 +307,25 @@ async def test_probes_find_it_down_then_up_and_everything_is_carried_out(tmp_pat
         for id in ids[6:]:
             assert (await rig.engine.get(id, wait_s=10)).status == "completed"
         assert rig.engine.replica.state.breakers.parked == {}
+
+
+async def test_a_step_that_stops_at_a_breakpoint_is_no_probe(tmp_path):
+    sink, stopped = Sink(), []
+
+    def behave(task):
+        if task.stops is None:
+            return sink(task)
+        stopped.append(task)
+        return SegmentResult({}, (), None, {}, None, Wait(0, BREAKPOINT, name="bp-1"))
+
+    async with service(tmp_path, behave, level=BREAKPOINTS_LEVEL) as rig:
+        await opened(rig, sink)
+        await rig.engine.propose(
+            AddBreakpoint("default", "bp-1", Breakpoint("w", "s0", "", 10, 0, "", 0), 60)
+        )
+        await rig.engine.start([rig.request() for _ in range(2)])
+        await until(lambda: len(stopped) >= 2)
+        assert [row.state for row in rig.engine.state.breakers.rows.values()] == [HALF_OPEN]
 
 
 def trial(rig):

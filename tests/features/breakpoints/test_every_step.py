@@ -1,0 +1,85 @@
+"""Drawn workflows with a breakpoint before every step: whatever is done to them there, nothing is sent twice, and every
+state and every moment is computed again from the recording."""
+
+from __future__ import annotations
+
+import os
+import random
+from types import SimpleNamespace
+
+import pytest
+
+from node.coordinator.replay.moment import ShowMoment
+from node.coordinator.run import commands as c
+from node.coordinator.run.breakpoints import held_in
+from tests.features.breakpoints.holding import Holding
+from tests.features.migrations.test_every_moment import agreeing, differing, drawn, valid
+
+SEEDS = range(300) if os.environ.get("THAIYYAL_SOAK") else range(1, 5)
+SINK = SimpleNamespace(url=lambda name: f"http://localhost/{name}")
+
+
+async def played(seed, versions, act=None) -> Holding:
+    """`act` is called for as long as something is held."""
+    play = Holding(*versions)
+    play.rng.seed(seed)
+    for id in sorted({node["id"] for version in versions for node in version["nodes"]}) if act else ():
+        play.add(id, for_s=86_400)
+    play.start()
+    while not play.x().status:
+        if play.held() and (play.rng.random() < 0.5 or not (play.ready or play.reports)):
+            await act(play)
+        else:
+            assert await play.step()
+    assert len(set(play.keys)) == len(play.keys)
+    assert not play.state.breakpoints.stopped
+    play.witness.check()
+    return play
+
+
+def some(play):
+    scope, _, stop = play.rng.choice(list(held_in(play.x())))
+    return {"step": stop.step, "path": scope.path}
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_what_is_let_go_step_by_step_gives_and_sends_what_it_would_have(seed):
+    workflow = valid(drawn, random.Random(seed), SINK)
+    plain = await played(seed, [workflow])
+    held = await played(seed, [workflow], lambda play: play.go_on(**some(play)))
+    assert (held.results(), held.statuses(), sorted(held.keys)) == (
+        plain.results(),
+        plain.statuses(),
+        sorted(plain.keys),
+    )
+    places = [(each.step, each.path) for each in held.events() if each.type == "step_continued"]
+    assert len(places) == len(set(places)) >= len(plain.results())
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_edits_skips_migrations_and_time_leave_nothing_held_and_every_moment_can_be_shown(seed):
+    rng = random.Random(-seed)
+    old = valid(drawn, rng, SINK)
+
+    async def act(play):
+        chance = rng.random()
+        if chance < 0.15:
+            await play.migrate(3 - play.x().workflow_version)
+        elif chance < 0.35:
+            await play.go_on(**some(play), input=[7])
+        elif chance < 0.5:
+            await play.skip(value=[8], **some(play))
+        elif chance < 0.6:
+            await play.pass_time(900)
+        elif chance < 0.7:
+            play.do((c.Resume if play.x().paused else c.Pause)("x", "ann", "", ""))
+        else:
+            await play.go_on(**some(play))
+        if play.x().paused and not play.x().status and not play.held():
+            play.do(c.Resume("x", "ann", "", ""))
+
+    play = await played(seed, [old, valid(rng.choice([agreeing, differing]), rng, SINK, old)], act)
+    timeline = play.witness.timeline("x")
+    play.reading.timeline = lambda id: timeline
+    for event in play.events():
+        play.reading.ask(ShowMoment("x", event.seq))
