@@ -42,6 +42,7 @@ from node.cluster.name_settings import NameSettings
 from node.cluster.payloads.service import PayloadSettings
 from node.coordinator import feed, too_big
 from node.coordinator.leader import needs
+from node.coordinator.leader.breakpoints import lent_bytes_max
 from node.coordinator.leader.remote import RemoteSettings
 from node.coordinator.replay import changes as differences
 from node.coordinator.replay import moment, sight, step_values
@@ -51,7 +52,7 @@ from node.coordinator.replay.process import limits as replays
 from node.coordinator.run import asking as open_questions
 from node.coordinator.settings import FLOW_LIMITS
 from node.coordinator.settings import Settings as CoordinatorSettings
-from node.coordinator.state import node_time, usage
+from node.coordinator.state import breakpoints, node_time, usage
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.store import recording_rows
 from node.features.access.background import AccessServiceSettings
@@ -59,6 +60,7 @@ from node.features.analytics import limits as analytics
 from node.features.analytics.exchange import limits as exchange
 from node.features.analytics.goals import state as goals
 from node.features.analytics.saved import state as saved
+from node.features.breakpoints.questions import condition_chars_max
 from node.features.bundles import api as bundles
 from node.features.connections import forms, trying
 from node.features.connections import state as connections
@@ -112,6 +114,7 @@ from thaiyyal import meters
 from thaiyyal.client import RetrySettings
 from thaiyyal.host.wire import message_values_max
 from workflow import resources
+from workflow.breakpoints import condition_work_max
 from workflow.importing import building, report
 from workflow.level2 import questions
 from workflow.steps.base import Settings as LanguageSettings
@@ -378,6 +381,13 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("memory_bytes_max", replaying.memory_bytes_max, "that such a process can write to; then the step fails"),
     ("ahead_max", replaying.ahead_max, "executions that it begins while an earlier one has not ended"),
     ("busy_s_max", taking.busy_s_max, "that it waits for a cluster that answers 429; then it ends"),
+    ("breakpoints_max", breakpoints.breakpoints_max, "of a tenant: 409"),
+    ("breakpoint_s_max", breakpoints.breakpoint_s_max, "from the making of a breakpoint to its end"),
+    ("held_executions_max", breakpoints.held_executions_max, "the highest `most` of a breakpoint: 422"),
+    ("held_rounds_max", breakpoints.held_rounds_max, "that it holds of one execution; further ones pass"),
+    ("condition_chars_max", condition_chars_max, "of its condition: 422"),
+    ("condition_work_max", condition_work_max, "elements that this goes through; above, it holds nothing"),
+    ("lent_bytes_max", lent_bytes_max, "of results that only conditions read; above, they are missing"),
     ("message_bytes_max", dap.message_bytes_max, "`dap`: of a message of the editor; a bigger one ends it"),
     ("stops_max", stops.stops_max, "steps that it goes through in one replay; more are refused"),
     ("lease_s_max", leases.lease_s_max, "that a breakpoint of its `attach` outlives the editor"),
