@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run import commands as c
 from node.coordinator.state.journal import Entry, Kind, operation_of
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import PHASE_MASK, Execution, Phase, Stage, scope_at
 from workflow.state_uses import StateUse, first_carried, readers_of_inputs
+
+if TYPE_CHECKING:
+    from node.coordinator.run import commands as c
 
 OPERATIONS_KEPT_MAX: Final = 16
 """Keys of operations that an execution remembers: repetitions come within seconds."""

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from node.caller import not_looking
 from node.cluster.questions import Ask, Change, OnceKey, Question
 from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.around_approvals import check_edit
 from node.coordinator.leader.given_values import check_given_value
 from node.coordinator.leader.rights import workflow_of
 from node.coordinator.leader.unlocking import open_classes
@@ -228,7 +229,9 @@ class Continue(Change[ExecutionView], frozen=True, tag=410):
         except Refusal as refusal:
             raise Conflict(refusal.message) from None
         await check_undecided(leader, x, step, scope.path)
-        place = program.input_place(program.plan.step_ids.index(step))
+        number = program.plan.step_ids.index(step)
+        check_edit(leader.state, x, number)
+        place = program.input_place(number)
         if isinstance(place, int) and place >= 0:
             value = await leader.signalling.stand_in(x, program, place, self.input, scope.path)
         else:

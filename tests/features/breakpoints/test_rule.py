@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from node.coordinator.leader.around_approvals import check_edit, check_skip
 from node.coordinator.replay.evaluating import Evaluate
 from node.coordinator.replay.forking.sent import begun_in
 from node.coordinator.replay.moment import ShowMoment
@@ -12,6 +13,7 @@ from node.coordinator.run.apply import outstanding
 from node.coordinator.state import breakpoints as rows
 from node.coordinator.state.effects import Refused
 from node.coordinator.state.state import Stage, encode_execution
+from node.errors import Conflict
 from node.features.breakpoints.state import ExtendBreakpoint
 from tests.features.breakpoints.holding import Holding, post
 from tests.features.migrations.play import ALONE, LETTER, TENANT, delay, signal, value
@@ -314,6 +316,22 @@ async def test_any_held_step_is_skipped(holding, held, given, sent):
     assert (play.sent, play.results()[held], play.x().status) == (sent, given, "completed")
     assert [id for id, status in play.statuses().items() if status != "completed"] == [held]
     assert asked(play, f"node.{held}") == given
+
+
+async def test_no_step_that_leads_to_an_approval_or_past_it_is_steered(holding):
+    steps = value("price"), step("big", "condition", condition="input > 0"), step("boss", "approval")
+    edges = "price>big big.true>boss big.false>direct"
+    play = holding(flow(*steps, post("direct"), value("a"), post("other"), edges=f"{edges} a>other"))
+    play.add("big")
+    play.add("other")
+    await play.begin()
+    number = play.state.definitions[play.x().plan].plan.step_ids.index
+    with pytest.raises(Conflict, match="past the approval boss"):
+        check_edit(play.state, play.x(), number("big"))
+    with pytest.raises(Conflict, match="an approval is to decide"):
+        check_skip(play.state, play.x(), number("big"), ())
+    check_edit(play.state, play.x(), number("other"))
+    check_skip(play.state, play.x(), number("other"), ())
 
 
 async def test_the_time_limit_stands_still_while_anything_waits_for_a_person(holding):

@@ -217,7 +217,8 @@ def test_each_state_is_computed_byte_for_byte_whatever_happens(first):
         m.Image,
         m.Before,
     }
-    assert seen.keys() >= set(m.About) - {m.About.HOLD, m.About.PROBLEM, m.About.NODE_KIND, m.About.BREAKER}
+    elsewhere = {m.About.HOLD, m.About.PROBLEM, m.About.NODE_KIND, m.About.BREAKER, m.About.BREAKPOINT}
+    assert seen.keys() >= set(m.About) - elsewhere
 
 
 # ---- the witness
