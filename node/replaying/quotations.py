@@ -12,7 +12,6 @@ from typing import Final
 
 from workflow.values import Value
 
-_OF_ERROR: Final = frozenset({"code", "message", "step", "attempts"})
 _OF_REMINDER: Final = frozenset({"kind", "count", "title", "step", "until"})
 _SETTINGS: Final = {
     "condition": (
@@ -36,10 +35,10 @@ _SETTINGS: Final = {
 """Fields that repeat what their step says, each with the others by which its result is known."""
 _WITH_IDS: Final = {
     "failed_step": ({"error"},),
-    "step": (_OF_ERROR, _OF_REMINDER),
+    "step": ({"code"}, _OF_REMINDER),
     "title": (_OF_REMINDER,),
-    "place": (_OF_ERROR,),
-    "message": (_OF_ERROR, {"code", "retryable"}),
+    "place": ({"code", "step"},),
+    "message": ({"code"},),
     "error_message": ({"error_caught"},),
     "last_error": ({"results", "failed"},),
 }

@@ -1,0 +1,139 @@
+"""The built-in templates are run on their samples, and replayed: as they are, renamed, and asking something else.
+
+The short run takes the first sample of each template, and changes one of its steps."""
+
+import copy
+import json
+import os
+import random
+import re
+from contextvars import ContextVar
+from dataclasses import replace
+
+import pytest
+
+from node.bundles.reading import ReadingOfBundle
+from node.replaying.change import Change
+from node.replaying.replay import replay
+from node.values.signal_links import Bound, links_of
+from tests.built_in import NAMES, built_in
+from tests.bundles_rig import ID, Run, payload_of
+from workflow.errors import StepFailed
+from workflow.level2.links import LinkedQuestions
+from workflow.level2.types import SHAPES
+from workflow.node_labels import python_name, stand_in
+from workflow.renaming import renamed
+from workflow.trials.sampled import ATTEMPTS, EACH, ERROR, TIMEOUT, VALUE, answer_of, has
+from workflow.trials.samples import read_sample
+from workflow.values import to_json
+
+IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
+CASES = [
+    (name, sample) for name in NAMES for sample in sorted(built_in(name).samples)[: None if IS_SOAK else 1]
+]
+task_now = ContextVar("task_now")
+
+
+class OnSample(Run):
+    """Steps that read or write give what the sample has, signals come a minute after their waits, links are signed."""
+
+    def __init__(self, workflow, sample):
+        self.sample, self.asked = sample, []
+        named = {
+            node["data"]["step"] if node["type"] == "task" else node["type"] for node in workflow["nodes"]
+        }
+        own = {name: stand_in(name, "write") for name in named - SHAPES.keys()}
+        super().__init__(workflow, to_json(sample.inputs), step_types=own, link=self._link, until_s=1e8)
+
+    def put(self, workflow):
+        compiled = super().put(workflow)
+        plan = self._plans[compiled.plan]
+        steps = [
+            replace(step, step_type=replace(step.step_type, run=self._answer))
+            if step.type in ("http", "analytics") or python_name(step.step, plan.level)
+            else step
+            for step in plan.steps
+        ]
+        self._plans[compiled.plan] = replace(plan, steps=tuple(steps))
+        return compiled
+
+    async def _run_task(self, task):
+        task_now.set(task)
+        return await super()._run_task(task)
+
+    def _entry(self, step, task):
+        entry = self.sample.results.get(step, {ERROR: {}})
+        for number in task.path if step in self.sample.results else ():
+            entry = entry[EACH] if has(entry, EACH) else entry[min(number, len(entry) - 1)]
+        return entry[ATTEMPTS][min(task.attempt, len(entry[ATTEMPTS])) - 1] if has(entry, ATTEMPTS) else entry
+
+    def _answer(self, step, inputs, state, services):
+        self.asked.append(step.id)
+        entry = self._entry(step.id, task_now.get())
+        if has(entry, ERROR) or has(entry, TIMEOUT):
+            error = entry.get(ERROR, {"code": "timeout"})
+            raise StepFailed(error.get("message") or "it fails", code=error.get("code") or "failed")
+        return entry[VALUE] if has(entry, VALUE) else entry
+
+    def take(self, task, result):
+        super().take(task, result)
+        if result.wait is not None and result.wait.kind == "signal":
+            entry = self._entry(self._plans[task.plan_hash].steps[result.wait.step].id, task)
+            if not has(entry, TIMEOUT) and not has(entry, ERROR):
+                value = to_json(answer_of(entry[VALUE] if has(entry, VALUE) else entry))
+                self.at(self.now + 60, lambda: self.x.status or self.signal(result.wait.name, value))
+
+    def _link(self, name, to=""):
+        task, links = task_now.get(), links_of(b"k" * 32, "https://flows.example", ID)
+        plan = self._plans[task.plan_hash]
+        questions = LinkedQuestions(plan)
+        if (question := questions.by_name.get(name)) is None:
+            return links.address(name, Bound(to))
+        depth = questions.depth(question, plan.segments[task.segment].steps[0])
+        return links.address(question.id, Bound(to, task.path[:depth]))
+
+
+def verdict_of(bundle, workflow=None):
+    change = Change(workflow=workflow and payload_of(workflow))
+    return replay(ReadingOfBundle(bundle), bundle.id, change).verdict
+
+
+def with_other_ids(workflow, rng):
+    """But for approvals, which links name in texts, and for a workflow that tells which of its steps has failed."""
+    if re.search(r"\.failed_step|error\??\.(step|place)", json.dumps(workflow)):
+        return workflow
+    ids = [node["id"] for node in workflow["nodes"] if node["type"] != "approval"]
+    changed, left = renamed(workflow, dict(zip(ids, rng.sample(ids, len(ids)), strict=True)))
+    assert not left
+    return changed
+
+
+def asking_more(workflow, id):
+    changed = copy.deepcopy(workflow)
+    [node] = [node for node in changed["nodes"] if node["id"] == id]
+    data = node.setdefault("data", {})
+    if node["type"] == "http":
+        data["response"] = "body" if data.get("response") == "full" else "full"
+    else:
+        inner = {"task": "args", "analytics": "params"}.get(node["type"])
+        (data.setdefault(inner, {}) if inner else data)["more"] = 1
+    return changed
+
+
+@pytest.mark.parametrize(("name", "sample"), CASES)
+def test_a_template_is_replayed_without_alarm_and_each_other_question_is_found(name, sample):
+    template, rng = built_in(name), random.Random(f"{name} {sample}")
+    workflow = {"language": 1} | template.workflow
+    run = OnSample(workflow, read_sample(template.samples[sample]))
+    bundle = run.bundle()
+
+    for harmless in (None, with_other_ids(workflow, rng)):
+        verdict = verdict_of(bundle, harmless)
+        assert (verdict.outcome, verdict.differences) == ("same", ()), verdict
+
+    asked = sorted(set(run.asked))
+    for id in asked if IS_SOAK else rng.sample(asked, min(1, len(asked))):
+        verdict = verdict_of(bundle, asking_more(workflow, id))
+        assert [(each.kind, each.step) for each in verdict.differences[:1]] == [("asks_otherwise", id)], (
+            verdict
+        )
