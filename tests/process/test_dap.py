@@ -177,6 +177,13 @@ def test_attach_holds_live_steps_as_threads_and_lets_them_go_with_a_changed_inpu
         e.line.shutdown(socket.SHUT_WR)
         assert (process.wait(60), client.breakpoints.list(), client.wait(second).final_output) == (0, (), 14)
 
+    with running.client() as client, adapter(running.address) as (e, process):
+        e.begin("attach", {"workflow": str(file)})
+        e.mark(file, "sum")
+        assert len(client.breakpoints.list()) == 1
+        process.terminate()
+        assert (process.wait(60), client.breakpoints.list()) == (0, ())
+
     with editor() as e:
         e.begin("launch", {"execution": first, "node": running.address})
         saved(file, PAY)

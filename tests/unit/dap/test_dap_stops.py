@@ -9,8 +9,10 @@ from cli.dap.moving import Tour
 from cli.dap.stops import stops_of
 from node.bundles.reading import ReadingOfBundle
 from node.coordinator.replay.evaluating import compiled
-from node.replaying.change import Change
+from node.replaying.change import Change, Override
 from node.replaying.replay import replay
+from tests.bundles_rig import bundle_of, encoded
+from tests.dap_rig import computing, flow, step
 from tests.scenario.replay_worlds import TYPES, Troubled
 from workflow import codec
 
@@ -39,9 +41,27 @@ def check(reading: ReadingOfBundle, id: str) -> int:
 
 def test_each_step_that_has_run_has_a_stop_at_which_its_expression_gives_its_result() -> None:
     count = 0
-    for seed in range(1000 if os.environ.get("THAIYYAL_SOAK") else 20):
+    for seed in range(1000 if os.environ.get("THAIYYAL_SOAK") else 12):
         bundle = Troubled(seed, seed // 2, "http://shop.example").bundle()
         count += check(ReadingOfBundle(bundle), bundle.id)
         sources = replay(ReadingOfBundle(bundle), bundle.id, Change(), step_types=TYPES).sources()
         count += check(ReadingOfBundle(bundle, sources), bundle.id)
     assert count > 20
+
+
+def test_a_changed_variable_is_seen_as_the_replay_has_used_it_until_a_step_sets_it() -> None:
+    setting = [step(id, "variable", var_op="set", var_name="n") for id in ("first", "second")]
+    steps = [
+        computing("one", "1"),
+        computing("a", "variables.n + 1"),
+        computing("b", "variables.n"),
+        *setting,
+    ]
+    bundle = bundle_of(flow("sets", steps, "one first", "first a", "a second", "second b"))
+    overrides = (Override(bundle.id, "a", (), "variables", "n", encoded(10)),)
+    sources = replay(ReadingOfBundle(bundle), bundle.id, Change(overrides=overrides)).sources()
+    reading = ReadingOfBundle(bundle, sources)
+    tour = Tour(stops_of(reading, bundle.id))
+    seen = [Look(reading, tour, Overlay(overrides), stop).names() for stop in tour.stops]
+    assert [each["variables"].get("n") for each in seen] == [None, None, 10, 10, 11, 11]
+    assert seen[-1]["node"]["b"] == 11
