@@ -296,7 +296,7 @@ def seen(answers: dict[str, Answer]) -> dict[str, Any]:
     """What they say, as far as that is the same a moment later."""
     lasting = {
         route.request for route in routes() if route.permission in (Permission.READ, Permission.WORKFLOWS)
-    }
+    } - {"GET /v1/executions/{id}/bundle"}  # its stand-ins are others each time
     return {
         at: _TIMES.sub("", answer.text) if answer.status == 200 and at in lasting else answer.status
         for at, answer in answers.items()
