@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from thaiyyal import step_type
+from thaiyyal import StepContext, step_type
 
 
 def _connect(port: int) -> None:
@@ -45,11 +45,6 @@ def _natively(family: int, address: bytes) -> int:
         return int(ctypes.CDLL(None).connect(own.fileno(), address, len(address)))
 
 
-def _hang(_: Any) -> None:
-    print("hanging", os.getpid())
-    time.sleep(600)
-
-
 def _interrupt(_: Any) -> None:
     raise KeyboardInterrupt
 
@@ -75,7 +70,7 @@ _DEEDS: dict[str, Callable[[Any], Any]] = {
     ),
     "surroundings": lambda _: " ".join(os.environ.keys() & {"PATH", "THAIYYAL_API_TOKEN"}),
     "print": lambda _: print("noise\x1b[2J" * 20_000),
-    "hang": _hang,
+    "hang": lambda _: time.sleep(600),
     "exit": lambda _: os._exit(3),
     "sys.exit": lambda _: sys.exit(3),
     "interrupt": _interrupt,
@@ -85,7 +80,9 @@ _DEEDS: dict[str, Callable[[Any], Any]] = {
 
 
 @step_type("deed", effect="pure")
-def deed(*, does: str, to: Any = None) -> Any:
+def deed(*, does: str, to: Any = None, ctx: StepContext) -> Any:
+    if does == "hang":
+        ctx.log("hanging", pid=os.getpid())
     return _DEEDS[does](to)
 
 

@@ -275,7 +275,7 @@ def hanging(place: Place, id: str) -> Iterator[tuple[subprocess.Popen[bytes], An
         command = forks.start(arguments, cwd=ROOT, env=env, streams=(0, out.fileno(), theirs))
         os.close(theirs)
         try:
-            runner = open_process(int(logs.readline().removeprefix("hanging")))
+            runner = open_process(int(logs.readline().removeprefix("hanging  pid=")))
             yield command, out
             assert select.select([runner], [], [], 30)[0], "a process is left behind"
             os.close(runner)
@@ -309,7 +309,8 @@ def test_a_listing_leaves_out_trials_other_versions_and_what_is_under_way(place:
     client.register_workflow(computing("listed", "2"))
     second = client.run(workflow_id="listed", tags={"team": "blue"}).id
     trial = client.run(workflow_id="listed", tags={"trial": "*"}).id
-    live = client.start({"language": 2, "workflow_id": "listed", "nodes": [waiting]}).id
+    client.register_workflow({"language": 2, "workflow_id": "listed", "nodes": [waiting]}, hold=True)
+    live = client.start(workflow_id="listed", version=3).id
 
     def listed(workflow: str = "listed", **filters: Any) -> list[str]:
         usual = dict.fromkeys(("last", "status", "tag", "since", "until", "unfinished", "trials"))
@@ -357,7 +358,7 @@ def test_files_need_no_node_and_the_change_is_for_its_own_workflow_wherever_that
     place.client.register_workflow(computing("part", "1"))
     calling = {"id": "call", "type": "sub_workflow", "data": {"workflow_id": "part"}}
     files = [
-        place.file("part.tnx", place.bundle(computing("part", "1"))),
+        place.file("part.tnx", place.bundle(computing("part", "0 + 1"))),
         place.file("whole.tnx", place.bundle({"language": 2, "workflow_id": "whole", "nodes": [calling]})),
         place.file("other.tnx", place.bundle(computing("other", "5"))),
         place.file("broken.tnx", b"PK\x03\x04 and no more"),
@@ -378,7 +379,11 @@ def test_files_need_no_node_and_the_change_is_for_its_own_workflow_wherever_that
     ]
     for each in executions[:2]:
         first = each["differences"][0]
-        assert (first["workflow_id"], first["step"], first["fields"][0]["would_be"]) == ("part", "sum", 2)
+        assert (
+            first["workflow_id"].removesuffix(" (inline)"),
+            first["step"],
+            first["fields"][0]["would_be"],
+        ) == ("part", "sum", 2)
 
 
 def test_a_change_that_was_tried_on_nothing_is_no_success(place: Place) -> None:

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, cast
 
 import msgspec
 
 from node.replaying.runners import limits
 from node.replaying.runners.messages import NOTE_BYTES, Note
-from node.worker.user_steps import current_attempt
+from node.worker.user_steps import Attempt, current_attempt
 from workflow.errors import StepFailed
 from workflow.steps.base import Step, StepType
 
@@ -25,6 +26,19 @@ _running: ContextVar[Note] = ContextVar("running")
 
 class EffectDenied(BaseException):
     """No `Exception`: a client that would wait and try again is stopped at once."""
+
+
+class _Logging:
+    """An attempt whose log, with the traceback of a function that fails, goes where its prints go."""
+
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._attempt, name)
+
+    def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
+        print(text, *(f"{name}={value}" for name, value in fields.items()), sep="  ", file=sys.stderr)
 
 
 class Calls:
@@ -38,8 +52,8 @@ class Calls:
         """In the present replay: by execution, step and round, the first thing that each has tried."""
         self.denied_outside = ""
         """The last thing that was tried by no step, as by a module that is imported."""
-        self.is_debugged = False
-        """A debugger answers nothing more after an expression that ends with no `Exception`."""
+        self.prints_logs = True
+        """Else they go to the attempt, as a debugger wants."""
 
     def begin(self, root: str = "", workflow_id: str = "", version: int | None = None) -> None:
         """Another replay."""
@@ -65,7 +79,7 @@ class Calls:
 
     def deny(self, effect: str) -> NoReturn:
         """A module that is imported gets the error that it would expect, and may do without."""
-        if self.note(effect) and not self.is_debugged:
+        if self.note(effect):
             raise EffectDenied(effect)
         raise PermissionError(errno.EPERM, f"in a replay nothing {effect}")
 
@@ -84,11 +98,12 @@ class Calls:
 
     @contextmanager
     def _call(self, step: Step) -> Iterator[None]:
-        task, between = current_attempt.get().task, self._between
+        attempt, between = current_attempt.get(), self._between
+        task, with_log = attempt.task, cast(Attempt, _Logging(attempt))
         call = self._latest = Note(
             between.root, between.workflow_id, between.version, task.execution_id, step.id, tuple(task.path)
         )
-        token = _running.set(call)
+        token, lent = _running.set(call), current_attempt.set(with_log if self.prints_logs else attempt)
         self._write(call)
         try:
             yield
@@ -97,6 +112,7 @@ class Calls:
                 raise
         finally:
             _running.reset(token)
+            current_attempt.reset(lent)
             self._write(between)
         if call.tried:
             raise StepFailed(f"it is declared pure, and {call.tried}", code=EFFECT, retryable=False)

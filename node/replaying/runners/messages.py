@@ -91,7 +91,7 @@ class Called(Struct, frozen=True):
     result: bytes
 
 
-class Note(Struct, array_like=True):
+class Note(Struct):
     """Where a process is. It lies in memory that the starter reads when the process says nothing any more."""
 
     root: str = ""  # the execution of the bundle

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from node.bundles.file import unpacked
 from node.bundles.reading import ReadingOfBundle
 from node.coordinator.checking import check_payload
+from node.coordinator.engine import DRAFT, INLINE
 from node.coordinator.state.state import decode_execution
 from node.errors import NotRecorded, ThaiyyalError
 from node.framing import HEAD_BYTES, framed
@@ -50,7 +51,7 @@ class Replayer:
 
     def answer(self, asked: Check | Job | Call) -> Checked | Done | Called:
         """See each of them."""
-        self._calls.is_debugged = isinstance(asked, Call)
+        self._calls.prints_logs = not isinstance(asked, Call)
         if isinstance(asked, Check):
             return self._check(asked.workflow)
         if isinstance(asked, Job):
@@ -82,7 +83,7 @@ class Replayer:
                 known, execution=bundle.id, workflow_id=record.workflow_id, version=record.workflow_version
             )
             self._calls.begin(known.execution, known.workflow_id, known.version)
-            return self._replay(job, reading, known.workflow_id)
+            return self._replay(job, reading, known.workflow_id.removesuffix(INLINE).removesuffix(DRAFT))
         except ThaiyyalError as error:
             outcome: Outcome = "not_recorded" if isinstance(error, NotRecorded) else "not_replayed"
             return Done(verdict=replace(known, outcome=outcome, why=error.message))
