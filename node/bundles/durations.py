@@ -16,6 +16,7 @@ from node.bundles.values import Walk
 from node.bundles.words import Words
 from node.coordinator.replay.source import Source
 from node.coordinator.run import commands as c
+from node.coordinator.run.moves import About, Taken
 from node.coordinator.state.asked import Asked
 from node.coordinator.state.journal import Entry, Kind, steps_of
 from node.coordinator.state.program import Program
@@ -85,6 +86,9 @@ class Durations(Walk):
         if isinstance(thing, Attempt) and thing.stage in (Stage.TIMER, Stage.SIGNAL):
             is_kept = thing.due == thing.expires or not is_computed(_first(plan, thing.segment))
             return thing if is_kept else replace(thing, due=self._moment(thing.due))
+        if isinstance(thing, Taken) and thing.about == About.KEYED and isinstance(thing.answer, float):
+            is_kept = not is_computed(_first(plan, thing.segment))
+            return thing if is_kept else replace(thing, answer=self._moment(thing.answer))
         if isinstance(thing, Asked) and is_computed(_first(plan, thing.segment)):
             return replace(
                 thing,

@@ -199,6 +199,7 @@ class Hiding(Walk):
 
     def _object(self, value: dict[str, Value], wanted: Wanted | None) -> dict[str, Value]:
         made = {}
+        hidden: Value
         for name, each in value.items():
             below = _below(wanted, name)
             if name in _ERROR_FIELDS and type(each) is str:
@@ -235,7 +236,8 @@ class Hiding(Walk):
 
     def _error(self, error: dict[str, Value]) -> dict[str, Value]:
         """As the run rule would make it of the error that is in the bundle."""
-        steps, made = self._words.steps, {}
+        steps = self._words.steps
+        made: dict[str, Value] = {}
         for name, each in error.items():
             if name in ("code", "type", "message", "item") and type(each) is str:
                 has = Has.ERROR if name == "message" else Has.BEGINNING if name == "item" else Has.CODE

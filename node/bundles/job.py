@@ -20,7 +20,7 @@ bundle_bytes_max: Final = 31 * 1024 * 1024
 """Of the ZIP that the leader makes: it has to fit into one answer between nodes."""
 
 
-class Made(Struct, frozen=True, array_like=True):
+class Made(Struct, frozen=True):
     """`file`: as a value, sealed if any in it was. `ids`: of the executions in it."""
 
     file: BigValue

@@ -135,7 +135,7 @@ class _Family:
         stored = [source.record, *[part.moves for part in source.parts]]
         self._size += sum(map(len, stored))
         children = [each for each in _children_of(source, record, stored) if each not in self.ids]
-        self.ids.update(children, filter(None, [record.origin, record.parent and record.parent.id]))
+        self.ids.update(children, filter(None, [record.origin, record.parent.id if record.parent else None]))
         self.pins.update(pins_in(source.payload))
         for move in moves_of(source.parts, record.moves) if record.migrated is not None else ():
             self.pins.update(pins_in(move.payload) if isinstance(move, Before) else ())

@@ -20,6 +20,7 @@ from node.coordinator.run.decisions import LOGINS
 KEY_BYTES: Final = 32
 
 _DRAWS: Final = 16  # then what is still free is looked for
+_SEARCHED_MAX: Final = 1_000_000  # numbers of one length; of more a bundle has only some
 _LETTERS: Final = [
     bytes([ord(alphabet[byte % len(alphabet)]) for byte in range(256)])
     for alphabet in (ascii_lowercase, ascii_letters + digits)
@@ -110,17 +111,26 @@ class StandIns:
         def made(digits: int) -> float | None:
             text = str(digits) if point < 0 else f"{str(digits)[:point]}.{str(digits)[point:]}"
             other = float(before + text + exponent)
-            is_alike = len(repr(other)) == len(repr(number)) and other.is_integer() == number.is_integer()
-            return other if is_alike and math.isfinite(other) and other else None
+            return other if math.isfinite(other) and other else None
 
-        return self._free(number, 10 ** (length - 1), 10**length, made)
+        def alike(digits: int) -> float | None:
+            """Not all rows of 17 digits are a float of their own."""
+            other = made(digits)
+            is_alike = other is not None and other.is_integer() == number.is_integer()
+            return other if is_alike and len(repr(other)) == len(repr(number)) else None
+
+        low, high = 10 ** (length - 1), 10**length
+        found_alike = self._free(number, low, high, alike)
+        is_rare = found_alike == number and high - low > _SEARCHED_MAX
+        return self._free(number, low, high, made) if is_rare else found_alike
 
     def _free(self, real: Number, low: int, high: int, made: Callable[[int], Number | None]) -> Number:
-        """One that is made of a number from `low` to below `high`. Itself only if all others are taken."""
+        """One that is made of a number from `low` to below `high`. Itself only if no other is found."""
         size, seed = high - low, b"number" + repr(real).encode()
+        draws, searched = (_DRAWS, size) if size <= _SEARCHED_MAX else (64 * _DRAWS, 0)
         at = 0
-        for draw in range(_DRAWS + size):
-            if draw < _DRAWS:
+        for draw in range(draws + searched):
+            if draw < draws:
                 at = int.from_bytes(self._drawn(seed, draw, size.bit_length() // 8 + 9), "big")
             other = made(low + (at + draw) % size)
             if other is not None and other != real and other not in self._taken:

@@ -201,8 +201,9 @@ class Walk:
 
     def walked(self, thing: T) -> T:
         """A struct."""
+        kind: Any = type(thing)
         changed = {}
-        for name, mapper in _mappers(thing.__class__):
+        for name, mapper in _mappers(kind):
             if (found := getattr(thing, name)) is not None:
                 changed[name] = mapper(self, found, thing)
         made: T = self.thing(replace(thing, **changed) if changed else thing)  # type: ignore[type-var]
@@ -292,7 +293,8 @@ def _mappers(kind: type[Struct]) -> list[tuple[str, Mapper]]:
     def of_leaves(has: Has) -> Mapper:
         return lambda walk, found, _: walk._leaves(has, found)
 
-    listed, mappers = _listed(kind), []
+    listed = _listed(kind)
+    mappers: list[tuple[str, Mapper]] = []
     for name, hint in _hints(kind).items():
         has, parts = listed.get(name), list(_parts(hint))
         if has is None and any(map(_is_struct, parts)):

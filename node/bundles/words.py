@@ -51,7 +51,8 @@ CODES: Final = frozenset(
 """And types of errors. Any other may be made of a value."""
 
 _PORTS: Final = ("true", "false", "default", "timeout", "received", "approved", "rejected")
-_TIMES: Final = ("duration", "until", "zone", "timeout", "ttl", "remind", "escalate")
+_RATES: Final = ("max_requests", "per_duration", "requests_per_second")
+_TIMES: Final = ("duration", "until", "zone", "timeout", "ttl", "remind", "escalate", *_RATES)
 _WORDS: Final = (
     re.compile(r"[^\W\d]\w*"),
     re.compile(r"[^\W\d][\w-]*"),

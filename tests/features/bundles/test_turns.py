@@ -9,11 +9,13 @@ import pytest
 from node.coordinator.replay.process import limits
 from node.errors import Conflict, Overloaded
 from node.features.bundles.questions import GetBundle
+from tests.decisions_rig import ask, deciding
 from tests.features.bundles.jobs import Bulk
 from tests.features.moments.probes import Probe
 from tests.level2_rig import level2
 from tests.marks_rig import step
 
+ADA = "ada admins"
 SUM = {"nodes": [step("a", "expression", expression="1 + 2")]}
 
 
@@ -42,3 +44,11 @@ async def test_below_its_feature_level_nothing_is_exported_and_no_process_starts
         with pytest.raises(Conflict, match="17"):
             await GetBundle((await bench.run(SUM)).id, ("*",), False).answer(bench.engine)
         assert bench.engine.replays.figures()["processes"] == 0
+
+
+async def test_the_route_says_so_without_asking_a_leader_that_may_not_know_the_question(tmp_path):
+    async with deciding(tmp_path, level=16) as node:
+        _, started = await ask(node, ADA, "POST", "/v1/executions", {"workflow": SUM | {"language": 2}})
+        status, problem = await ask(node, ADA, "GET", f"/v1/executions/{started['id']}/bundle")
+        assert (status, "feature level 17 of the cluster on: upgrade" in problem["detail"]) == (409, True)
+        assert (await ask(node, ADA, "GET", f"/v1/executions/{'0' * 26}/bundle"))[0] == 404

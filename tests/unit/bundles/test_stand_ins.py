@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 from datetime import UTC, datetime
 
 import pytest
@@ -96,6 +97,15 @@ def test_numbers_get_different_ones_of_their_length_also_where_all_of_that_lengt
     assert sum(one == other for one, other in zip(made, reals, strict=True)) < 20
     assert made == [stand_ins.number(each) for each in reals]
     assert stand_ins.number(7.0) == stand_ins.number(7) == stand_ins.number(Int64(7))
+
+
+def test_numbers_with_all_digits_of_a_float_get_others_though_few_are_as_long():
+    chance, stand_ins = random.Random(1), StandIns(KEY)
+    reals = [1.8e9 + chance.random() for _ in range(300)]
+    reals += [chance.uniform(-1, 1) * 10.0 ** chance.randrange(-320, 308) for _ in range(1000)]
+    made = [stand_ins.number(each) for each in reals]
+    assert set(made).isdisjoint(reals)
+    assert [len(repr(each)) for each in made[:300]] == [len(repr(each)) for each in reals[:300]]
 
 
 def test_texts_get_different_ones_with_as_many_characters_and_bytes_and_others_under_another_key():
@@ -234,6 +244,16 @@ def test_a_computed_wait_tells_no_more_than_the_events_and_a_written_one_stays(l
     assert paid["rest"] == rest["rest"]
     if signal_at == 50:
         assert events(made, "step_waiting") == events(hidden(other), "step_waiting")
+
+
+def test_the_moment_of_a_computed_rate_tells_nothing_of_it_before_it_has_come():
+    steps = [
+        step(id, "rate_limiter", key="k", max_requests=1, per_duration="{{ inputs.per }}") for id in "ab"
+    ]
+    one, other = [
+        hidden(bundle_of(flow(*steps, edges="a>b"), {"per": each}, until_s=5)) for each in ("4321s", "4567s")
+    ]
+    assert events(one, "step_waiting") == events(other, "step_waiting") != []
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterable
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Any, Final
 
 import msgspec
@@ -86,7 +86,7 @@ class ReadingOfNode:
     def plan(self, payload: bytes) -> Plan:
         """See Reading. Python steps and those of packages are stand-ins. Raises Conflict."""
         if payload not in self._compiled:
-            language = self.language(pins_in(payload))
+            language = _language(pins_in(payload))
             key = payload, tuple(package.pin for package in language.packages)
             timelines = (kept.timeline for kept in self._used.values())
             plan = self._plans.pop(key, None) or compiled(payload, language, timelines)
@@ -103,8 +103,7 @@ class ReadingOfNode:
 
     def language(self, pins: Iterable[str]) -> m.Language:
         """With those of these packages that are there."""
-        language: m.Language = _given(m.WantLanguage(tuple(pins)), m.Language)[0]
-        return language
+        return _language(wanted) if (wanted := tuple(pins)) else _language_without_packages()
 
     def opened(self, encoded: bytes) -> Value:
         """See Reading."""
@@ -183,6 +182,17 @@ class ReadingOfNode:
         text = mask(lock.classes, self._whys.get(lock) or "")
         self.masked.add(text)
         return text
+
+
+def _language(pins: tuple[str, ...]) -> m.Language:
+    language: m.Language = _given(m.WantLanguage(pins), m.Language)[0]
+    return language
+
+
+@cache
+def _language_without_packages() -> m.Language:
+    """It stays as it is for as long as the node runs."""
+    return _language(())
 
 
 def _given(want: m.Want, kind: Any, piece: Any = None) -> tuple[Any, list[Any]]:

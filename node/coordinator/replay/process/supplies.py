@@ -77,7 +77,7 @@ class Supplies:
     async def _source(self, want: m.WantSource) -> Supplied:
         stores = self._c.stores
         x, plan = self._found if want.id == self._found[0].id else await self._c.live_or_ended(want.id)
-        is_kept = x.recording != 0 and await stores.has_recording(x.recording)
+        is_kept = x.recording != 0 and (want.has is None or await stores.has_recording(x.recording))
         if not x.status:  # it may have moved meanwhile; from here to its record nothing waits
             x, plan = await self._c.live_or_ended(want.id)
         record = encode_execution(x) if x.status else b""
@@ -94,6 +94,8 @@ class Supplies:
                 return None, ()
         record, recording, moves = record or encode_execution(x), x.recording, x.moves
         parts = await stores.recording(recording, moves=moves) if recording else []
+        if want.has is None and not parts:
+            stamp = replace(stamp, recording=0)
         try:
             payload = await self._c.fetch_plan(stamp.plan)
         except NotFound:
