@@ -141,7 +141,7 @@ class Acting(AttemptOfReplay):
         self, step: StepPlan, inputs: Sequence[Value], state: RunState, *, is_python: bool = False
     ) -> Outcome:
         """One that computes, or a loop."""
-        if step.type in LOOPS and state.resumed is None and not is_python:
+        if step.type in LOOPS and step.effect == "wait" and state.resumed is None:
             return begin_loop(step, inputs, state, self.services)
         return run_step(step, inputs, state, self.services, is_python=is_python)
 

@@ -90,7 +90,8 @@ def _judged(
         a.exact = exact
         return a.taken(step, visit, was, state)
     if is_unsure or a.is_blurred:
-        found = _unlike(visit, _control(a, visit, state), got)
+        is_as_then = a.exact is not None and step.index in visit.report.pairing.unchanged
+        found = SAME if is_as_then else _unlike(visit, _control(a, visit, state), got)
         if not found:
             if a.scene.trying.stand_ins and port_of(was) != port_of(got):
                 exact = a.exact

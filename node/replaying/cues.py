@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from node.coordinator.replay.timeline import Turn
+from node.coordinator.run import breakpoints, limits, operators
 from node.coordinator.run import commands as c
-from node.coordinator.run import limits, operators
 from node.coordinator.run import moves as m
+from node.coordinator.run.commands.breakpoints import Continue
 from node.coordinator.run.commands.questions import Say
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command
@@ -61,6 +62,8 @@ def take_up(course: Course, number: int) -> bool:
         if found is not None:
             course.do(Done(lambda t: limits.turn_away(t, *found, what.why)))
         return found is not None
+    elif isinstance(what, Continue | m.LetGo):
+        _go_on(course, what, anchors)
     elif isinstance(what, m.ChildEnded):
         return course.end_child((anchors[what.segment], what.path), what.outcome)
     return True
@@ -94,6 +97,14 @@ def _give_time(course: Course, then: Execution) -> None:
     """The time limit has stood still while a step was held at a breakpoint."""
     if 0 < course.x.deadline < then.deadline:
         course.do(Done(lambda t: starting.limit_as_then(t, course.x, then)))
+
+
+def _go_on(course: Course, what: Continue | m.LetGo, anchors: list[str]) -> None:
+    """A replay has no holds but those that it has begun with, behind a migration."""
+    if isinstance(what, Continue):
+        course.do(replace(what, input=course.scene.trying.opener.value(what.input)))
+    elif (found := course.find((anchors[what.segment], what.path), Stage.BREAKPOINT)) is not None:
+        course.do(Done(lambda t: breakpoints.let_go(t, *found, replace(what, taken=None))))
 
 
 def _signal(course: Course, number: int, signal: c.Signal) -> bool:

@@ -189,15 +189,17 @@ class Past:
             return
         x, held, self._held = self.timeline.after(number), self._held, []
         for report in held:
-            scope = scope_at(x, pairing.program, report.task.segment, report.task.path)
-            attempt = scope.attempts.get(report.task.segment) if scope and report.pairing is pairing else None
+            name = report.pairing.anchors[report.task.segment]  # it may have migrated since
+            segment = pairing.program.segment_of(pairing.names.index(name)) if name in pairing.names else -1
+            scope = scope_at(x, pairing.program, segment, report.task.path)
+            attempt = scope.attempts.get(segment) if scope is not None else None
             if attempt is not None and attempt.stage == Stage.BREAKPOINT:
                 self._held.append(report)
             elif attempt is not None:
                 self.passed_over.add(number)
                 for visit in report.visits:
                     visit.is_met = True
-                    self.visits[pairing.names[visit.step], report.task.path].remove(visit)
+                    self.visits[report.pairing.names[visit.step], report.task.path].remove(visit)
 
     def _note_open(self, before: int, number: int) -> None:
         x, pairing = self.timeline.after(before), self.pairing_of(self.timeline.turns[before])

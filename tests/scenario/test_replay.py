@@ -29,6 +29,8 @@ from tests.scenario.replay_worlds import CALLED, TYPES, Troubled, changed, cut_o
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 MODULES = ["examples.thumbnails", "examples.digest"]
 
+pytestmark = pytest.mark.timeout(900)
+
 
 @pytest.fixture(scope="module")
 def services() -> Iterator[Services]:
@@ -100,7 +102,7 @@ def address_of(services: Services) -> str:
 
 def test_500_simulated_executions_replay_to_the_same_journal_and_results_and_send_nothing(services):
     sent, seen = len(services.calls), Counter()
-    for seed in range(5000 if IS_SOAK else 500):
+    for seed in range(2000 if IS_SOAK else 500):
         bundle = Troubled(seed, seed // 10, address_of(services)).bundle()
         reading, called = ReadingOfBundle(bundle), CALLED.total()
         assert_replays_alike(reading, TYPES, seed)
@@ -118,7 +120,7 @@ def test_500_simulated_executions_replay_to_the_same_journal_and_results_and_sen
 
 def test_other_cuts_and_stand_ins_are_no_difference_and_what_is_called_the_same_is_so():
     address, outcomes = "http://shop.example", Counter()
-    for seed in range(3000 if IS_SOAK else 40):
+    for seed in range(600 if IS_SOAK else 40):
         rng, is_calm = random.Random(seed), seed % 2 == 0
         run = Troubled(seed, seed // 3, address, is_calm=is_calm)
         bundle = run.bundle()

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import gc
 import json
+import os
 import random
 import weakref
+from contextlib import suppress
 
 import pytest
 from msgspec.structs import replace
@@ -17,16 +19,18 @@ from node.coordinator.replay.source import moves_of
 from node.coordinator.run import commands as c
 from node.coordinator.state.recordings import parts_of
 from node.coordinator.state.state import decode_control, decode_execution, encode_execution
+from node.errors import RequestInvalid, TooLarge
 from node.replaying import editions, scene
 from node.replaying.change import Answer, Change, Override
 from node.replaying.findings import OF_THE_END, differences_max
 from node.replaying.replay import replay
 from tests.bundles_rig import ID, Run, bundle_of, encoded, payload_of, step_types_of
+from tests.conformance.cases import FAMILIES, load_family, missing_reason
 from tests.features.forks.world import calc, flow, post, step, with_step
 from thaiyyal import StepFailed
 from workflow import codec
 from workflow.messages import SegmentResult, StepError
-from workflow.steps.base import HttpResponse
+from workflow.steps.base import HttpResponse, Settings
 from workflow.values import to_json
 
 BUSY = HttpResponse(503, {}, b"")
@@ -428,6 +432,15 @@ def test_at_level_1_the_shared_state_goes_on_and_a_change_is_found():
     bundle = bundle_of(level1(1))
     assert (decode_execution(bundle.sources[ID].record).status, told(again(bundle))) == ("completed", [])
     assert told(again(bundle, level1(2))) == [("other_result", id) for id in "nvg"]
+
+
+@pytest.mark.parametrize("family", [family for family in FAMILIES if missing_reason(family) is None])
+def test_the_cases_of_the_original_engine_replay_as_the_same(family):
+    cases = load_family(family)
+    for case in cases if os.environ.get("THAIYYAL_SOAK") else cases[:: max(len(cases) // 8, 1)]:
+        with suppress(RequestInvalid, TooLarge):  # it does not load
+            bundle = bundle_of(case.payload("http://localhost:9"), settings=Settings.from_config(case.config))
+            assert again(bundle).verdict.outcome == "same", case.id
 
 
 # --- what cannot be replayed

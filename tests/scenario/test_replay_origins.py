@@ -114,3 +114,16 @@ async def test_a_change_behind_an_edited_input_sees_the_edited_one():
         play.reading, "x", with_step(HELD, holding.post("p", "{{ input + 1 }}"))
     ).verdict.differences
     assert [(each.place, each.was, each.would_be) for each in difference.fields] == [("body.got", 40, 41)]
+
+
+async def test_a_step_that_is_held_through_a_migration_goes_on_as_it_did():
+    second = with_step(HELD, holding.post("q", "2"))
+    play = Holding(HELD, second)
+    play.add("p")
+    await play.begin()
+    await play.migrate()
+    await play.go_on(input=40)
+    assert (play.sent, told(again(play.reading, "x"))) == ([("p", 40), ("q", "2")], [])
+    assert told(again(play.reading, "x", with_step(HELD, holding.post("q", "3")))) == [
+        ("asks_otherwise", "q")
+    ]
