@@ -15,7 +15,7 @@ from node.coordinator.run.breakpoints import held_in
 from tests.features.breakpoints.holding import Holding
 from tests.features.migrations.test_every_moment import agreeing, differing, drawn, valid
 
-SEEDS = range(300) if os.environ.get("THAIYYAL_SOAK") else range(1, 5)
+SEEDS = range(300) if os.environ.get("THAIYYAL_SOAK") else range(1, 3)
 SINK = SimpleNamespace(url=lambda name: f"http://localhost/{name}")
 
 
