@@ -136,7 +136,7 @@ class Shelf:
         parts = islice(_parts(inner), start, min(end, start + variables_max))
         found = [
             {"name": _name(part), "evaluateName": way.to(part).expression}
-            | self.described(way.to(part), inner[part])
+            | self.described(way.to(part), at(inner, (part,)))
             for part in parts
         ]
         if end > start + variables_max:
