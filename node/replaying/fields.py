@@ -33,10 +33,10 @@ from workflow.values import (
     to_json,
 )
 
-FIELDS_MAX: Final = 20
+fields_max: Final = 20
 """Places that are told of two values; the others are counted."""
-COUNTED_MAX: Final = 10_000
-SHOWN_CHARS_MAX: Final = 2000
+fields_counted_max: Final = 10_000
+field_chars_max: Final = 2000
 """Of one side of a field, about. What is left out is marked with `…`."""
 _SHOWN_DEPTH_MAX: Final = 16
 _NAME_CHARS_MAX: Final = 200
@@ -56,7 +56,7 @@ _Block = tuple[int, int, int, int]
 
 
 class Differing(NamedTuple):
-    """`more`: further places, up to COUNTED_MAX. False where there is no difference."""
+    """`more`: further places, up to fields_counted_max. False where there is no difference."""
 
     fields: tuple[Field, ...] = ()
     more: int = 0
@@ -69,7 +69,7 @@ SAME: Final = Differing()
 
 
 def differences(
-    was: Value, would_be: Value, *, renamed: Mapping[str, str] | None = None, most: int = FIELDS_MAX
+    was: Value, would_be: Value, *, renamed: Mapping[str, str] | None = None, most: int = fields_max
 ) -> Differing:
     """In the order of the values. An index is that of `would_be`, but for an element that only `was` has.
 
@@ -77,7 +77,7 @@ def differences(
     """
     found = _differing(was, would_be, renamed)
     fields = tuple([_field(*pair) for pair in islice(found, most)])
-    return Differing(fields, sum(1 for _ in islice(found, COUNTED_MAX))) if fields else SAME
+    return Differing(fields, sum(1 for _ in islice(found, fields_counted_max))) if fields else SAME
 
 
 def is_same(was: Value, would_be: Value) -> bool:
@@ -188,10 +188,10 @@ def _key(value: Value) -> bytes:
 
 
 def _field(place: _Place, old: Value, new: Value) -> Field:
-    if type(old) is str and type(new) is str and max(len(old), len(new)) > SHOWN_CHARS_MAX:
+    if type(old) is str and type(new) is str and max(len(old), len(new)) > field_chars_max:
         skipped = max(0, _first_unlike(old, new) - _BEFORE_CHARS)
         if skipped:
-            old, new = (f"…{text[skipped : skipped + SHOWN_CHARS_MAX]}" for text in (old, new))
+            old, new = (f"…{text[skipped : skipped + field_chars_max]}" for text in (old, new))
     return Field(
         place=_written(place),
         was=None if old is _ABSENT else shown(old),
@@ -228,7 +228,7 @@ def shown(value: Value) -> Any:
 
 class _Showing:
     def __init__(self) -> None:
-        self._left = SHOWN_CHARS_MAX
+        self._left = field_chars_max
 
     def of(self, value: Value, depth: int) -> Any:
         value = _bare(value)

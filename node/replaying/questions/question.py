@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final, Literal, NamedTuple
 
-from node.replaying.fields import FIELDS_MAX, differences
+from node.replaying.fields import differences, fields_max
 from node.replaying.quotations import is_same_error
 from node.replaying.verdicts import Field
 from workflow.errors import StepFailed
@@ -67,7 +67,7 @@ def compared(old: Question, new: Question, renamed: Mapping[str, str] | None = N
     if not asked and not beside:
         return _SAME
     fields = asked.fields + beside.fields
-    return Comparison(not asked, fields[:FIELDS_MAX], asked.more + beside.more + len(fields[FIELDS_MAX:]))
+    return Comparison(not asked, fields[:fields_max], asked.more + beside.more + len(fields[fields_max:]))
 
 
 def _failure(question: Question) -> dict[str, Value]:

@@ -100,6 +100,10 @@ from node.links import calls, door
 from node.links.settings import ClassLimits, LinkSettings
 from node.process import peer
 from node.process.settings import ClusterSettings, NodeSettings
+from node.replaying import editions, scene
+from node.replaying import fields as differing
+from node.replaying import findings as replay_findings
+from node.replaying import replay as replay_of_one
 from node.replaying.runners import limits as replaying
 from node.rights import rules, step_faults
 from node.sampling import local as local_trials
@@ -380,6 +384,18 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
     ("start_s_max", replaying.start_s_max, "for the start of one of its processes, with the user's modules"),
     ("memory_bytes_max", replaying.memory_bytes_max, "that such a process can write to; then the step fails"),
     ("ahead_max", replaying.ahead_max, "executions that it begins while an earlier one has not ended"),
+    (
+        "tasks_beyond_max",
+        scene.tasks_beyond_max,
+        "of a replay, beyond twice the recorded moves; then it ends",
+    ),
+    ("bytes_beyond_max", scene.bytes_beyond_max, "of its results, beyond twice the recorded ones; likewise"),
+    ("depth_max", replay_of_one.depth_max, "levels of its children; likewise"),
+    ("differences_max", replay_findings.differences_max, "that its verdict lists; the others are counted"),
+    ("editions_max", editions.editions_max, "definitions that its process keeps compiled"),
+    ("fields_max", differing.fields_max, "places that a replay tells of two values that differ"),
+    ("fields_counted_max", differing.fields_counted_max, "further ones that it counts"),
+    ("field_chars_max", differing.field_chars_max, "of each side of such a place, about; the rest is cut"),
     ("busy_s_max", taking.busy_s_max, "that it waits for a cluster that answers 429; then it ends"),
     ("breakpoints_max", breakpoints.breakpoints_max, "of a tenant: 409"),
     ("breakpoint_s_max", breakpoints.breakpoint_s_max, "from the making of a breakpoint to its end"),

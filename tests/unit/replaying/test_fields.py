@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.replaying.fields import COUNTED_MAX, FIELDS_MAX, SHOWN_CHARS_MAX, differences, is_same
+from node.replaying.fields import differences, field_chars_max, fields_counted_max, fields_max, is_same
 from workflow.level2.grammar import compile_expression
 from workflow.level2.scope import Scope
 from workflow.values import Bytes, Int64, JsonNumber, MapSlice, NilSlice, StringPtr, from_json
@@ -91,8 +91,8 @@ def test_elements_that_have_changed_in_their_places_are_compared_there():
 
 def test_many_differences_are_counted_and_then_no_more():
     found = differences([0.0] * 100, [1.0] * 100)
-    assert (len(found.fields), found.more) == (FIELDS_MAX, 100 - FIELDS_MAX)
-    assert differences([0.0] * 50_000, [1.0] * 50_000).more == COUNTED_MAX
+    assert (len(found.fields), found.more) == (fields_max, 100 - fields_max)
+    assert differences([0.0] * 50_000, [1.0] * 50_000).more == fields_counted_max
 
 
 def test_long_texts_are_shown_where_they_begin_to_differ():
@@ -113,7 +113,7 @@ def test_big_files_are_told_apart_by_their_digests():
 )
 def test_what_is_shown_of_a_value_is_bounded(big):
     [field] = differences(None, big).fields
-    assert len(json.dumps(field.would_be, ensure_ascii=False)) < 2 * SHOWN_CHARS_MAX
+    assert len(json.dumps(field.would_be, ensure_ascii=False)) < 2 * field_chars_max
 
 
 def test_values_of_any_depth_are_compared():
