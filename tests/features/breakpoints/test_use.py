@@ -216,6 +216,21 @@ def test_a_breakpoint_is_no_way_around_an_approval(shop: Shop) -> None:
     assert shop.sent("approved", id) == [{"total": 100}]
 
 
+def test_a_held_sub_workflow_is_not_skipped_where_an_approval_lies_in_what_it_would_start(shop: Shop) -> None:
+    register = shop.client.register_workflow
+    register(flow(step("boss", "approval")), workflow_id="asks")
+    register(flow(step("down", "sub_workflow", workflow_id="as{{ 'ks' }}")), workflow_id="between")
+    register(flow(step("one", "expression", expression="1")), workflow_id="plain")
+    register(
+        flow(*(step(id, "sub_workflow", workflow_id=id) for id in ("between", "plain"))), workflow_id="top"
+    )
+    points = [shop.client.breakpoints.add("top", each) for each in ("between", "plain")]
+    id = shop.held(points[0])
+    shop.wait_held(points[1], id)
+    assert "may ask for an approval" in refusal(shop.client.skip, id, "between", {"approved": True}).detail
+    shop.client.skip(id, "plain", 2)
+
+
 def test_where_a_rule_wants_four_eyes_nothing_is_held_or_let_go_before_they_have_agreed(shop: Shop) -> None:
     shop.order("guarded")
     shop.client.access.put_rules(
