@@ -28,9 +28,10 @@ async def check_undecided(leader: Coordinator, x: Execution, step: str, path: tu
                 f"{cannot}: step {decided}{where} was decided, and not for an input like this; "
                 f"let it go on as it is, or fork from {decided} and cancel this one"
             )
-        if each.parent is None or each.parent.id not in leader.state.executions:
+        parent = each.parent
+        if parent is None or parent.id not in leader.state.executions:
             return
-        each, path = leader.state.executions[each.parent.id], each.parent.path
+        each, path = leader.state.executions[parent.id], parent.path
 
 
 async def _decided_around(leader: Coordinator, x: Execution, path: tuple[int, ...]) -> str:
