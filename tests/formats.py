@@ -304,6 +304,7 @@ ELSEWHERE: Final = {
     "node.coordinator.run.moves.Move",  # what moves begin with
     "node.coordinator.run.moves._OfStep",
     "node.coordinator.replay.player.Told",  # made of the journal, and kept nowhere
+    "node.replaying.rule.Done",  # applied in a replay, and kept nowhere
     "node.coordinator.state.state._Run",  # what Execution and Body begin with
     "node.coordinator.state.commands.Command",  # and what commands do
     "node.coordinator.state.commands.Own",
