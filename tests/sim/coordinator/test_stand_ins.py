@@ -39,6 +39,8 @@ def test_each_simulated_execution_is_exact_to_its_last_event_and_shows_the_same_
     sources = sources_of(
         simulate(seed, tmp_path, faults_s=None if IS_SOAK else 4.0, kind=kind).checks.recordings
     )
+    if not sources and IS_SOAK:
+        pytest.skip("this world has recorded no execution")
     first = next(iter(sources))
     hidden = with_stand_ins(sources, first, (), key=random.Random(seed).randbytes(32))
     assert hidden != sources
