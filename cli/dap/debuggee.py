@@ -163,12 +163,15 @@ def _answer_every_evaluation(module: Any) -> None:
     """debugpy leaves one unanswered that ends with no `Exception`, as a denied connection does, and `exit()`."""
     evaluate = module.evaluate_expression
 
-    def answered(*given: Any, **named: Any) -> Any:
+    def answered(debugger: Any, frame: Any, expression: str, is_exec: bool) -> Any:
         try:
-            return evaluate(*given, **named)
+            return evaluate(debugger, frame, expression, is_exec)
         except (Exception, KeyboardInterrupt):
             raise
         except BaseException as error:
-            raise RuntimeError(f"{type(error).__name__}: {error}") from None
+            failure = RuntimeError(f"{type(error).__name__}: {error}")
+        if is_exec:  # of a statement it catches the error, of an expression it expects one back
+            raise failure
+        return module.ExceptionOnEvaluate(failure, RuntimeError, None)
 
     module.evaluate_expression = answered

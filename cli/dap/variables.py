@@ -134,7 +134,7 @@ class Shelf:
         start = min(asked.start, len(inner))
         end = min(start + (asked.count or len(inner)), len(inner))
         parts = islice(_parts(inner), start, min(end, start + variables_max))
-        found = [
+        found: list[Message] = [
             {"name": _name(part), "evaluateName": way.to(part).expression}
             | self.described(way.to(part), at(inner, (part,)))
             for part in parts

@@ -164,8 +164,9 @@ def test_only_pure_functions_are_stepped_into_and_they_reach_no_network(e: Edito
         inner.ask("configurationDone")
         inner.stop()
         code = f"socket.create_connection({listener.getsockname()})"
-        with pytest.raises(Failed, match=r"connects to 127\.0\.0\.1"):
-            inner.ask("evaluate", expression=code, frameId=inner.frames[0]["id"], context="repl")
+        for typed in (code, f"line = {code}"):
+            with pytest.raises(Failed, match=r"connects to 127\.0\.0\.1"):
+                inner.ask("evaluate", expression=typed, frameId=inner.frames[0]["id"], context="repl")
         listener.setblocking(False)
         with pytest.raises(BlockingIOError):
             listener.accept()
