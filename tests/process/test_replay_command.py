@@ -386,6 +386,7 @@ def test_files_need_no_node_and_the_change_is_for_its_own_workflow_wherever_that
         ) == ("part", "sum", 2)
 
 
+@soak
 def test_a_change_that_was_tried_on_nothing_is_no_success(place: Place) -> None:
     id = place.client.run(computing("lonely", "1")).id
     done = place.replay(id, "--child", place.file("stranger.json", computing("stranger", "2")))
@@ -400,6 +401,7 @@ def test_no_execution_at_all_is_no_success(place: Place) -> None:
     assert "nothing was replayed: no execution matches" in done.stderr
 
 
+@soak
 def test_a_wrong_workflow_is_refused_with_its_line_before_a_node_is_asked(
     place: Place, listener: socket.socket
 ) -> None:
