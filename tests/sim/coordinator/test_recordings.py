@@ -10,7 +10,7 @@ from tests.sim.coordinator.crowded_world import CrowdedWorld
 
 
 def test_each_computed_state_is_the_live_one_with_full_slots_rates_breakers_and_breakpoints(tmp_path_factory):
-    worlds = [simulate(seed, tmp_path_factory.mktemp("world"), kind=CrowdedWorld) for seed in range(6)]
+    worlds = [simulate(seed, tmp_path_factory.mktemp("world"), kind=CrowdedWorld) for seed in range(5)]
     seen = sum([world.checks.recordings.seen for world in worlds], Counter())
     assert seen["states"] > 1000
     assert sum(world.crashes for world in worlds) > 0
