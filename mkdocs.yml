@@ -52,6 +52,10 @@ nav:
       - Analytics: analytics.md
       - Resources and cost: cost.md
       - Stepping through an execution: debugging.md
+      - Replay: replay.md
+      - Bundles: bundles.md
+      - Breakpoints: breakpoints.md
+      - Debugging in your editor: editor.md
       - Templates and catalogues: templates.md
       - Metrics: metrics.md
       - Differences from the original engine: compatibility.md

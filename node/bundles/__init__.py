@@ -1,1 +1,1 @@
-"""A bundle: one execution and its children, as they are taken out of a cluster (docs/replay.md)."""
+"""A bundle: one execution and its children, as they are taken out of a cluster (docs/bundles.md)."""
