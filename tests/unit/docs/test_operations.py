@@ -58,7 +58,8 @@ def shown_commands(text: str) -> list[str]:
         for line in re.split(r"\n|\s&&\s", block.replace("\\\n", ""))
     ]
     lines = [found[1] for line in blocks if (found := re.search(r"(?:^|\$ |/)thaiyyal-node (.*)", line))]
-    return [re.split(r"\s+#|\s\||\s>", command)[0].strip() for command in spans + lines]
+    up_to_its_end = re.compile(r"(?:'[^']*'|(?!\s+#|\s\||\s>).)*")
+    return [up_to_its_end.findall(command)[0].strip() for command in spans + lines]
 
 
 # ---- limits -----------------------------------------------------------------------------------------------------
