@@ -1,7 +1,7 @@
 """What recording costs executions, against the last release that records none; and how long a person waits for a
 moment.
 
-python -m benchmarks.recordings speed [--only W1] [--pairs 6] [--rounds 20]    # by the method of `pairs.py`
+python -m benchmarks.recordings speed [--only W1] [--pairs 6] [--rounds 20] [--against 0.18.0]  # see `pairs.py`
 python -m benchmarks.recordings size
 python -m benchmarks.recordings moments
 """
@@ -52,7 +52,7 @@ LOOP: Final = {
 async def speed(chosen: argparse.Namespace) -> Rows:
     rows = []
     for name in chosen.only or KINDS:
-        rates, costs = await in_pairs(WITHOUT, KINDS[name], chosen.pairs, chosen.rounds)
+        rates, costs = await in_pairs(chosen.against, KINDS[name], chosen.pairs, chosen.rounds)
         rows += [(f"{name}: processor time of the node", told(costs)), (f"{name}: rate", told(rates))]
     return rows
 
@@ -121,6 +121,7 @@ if __name__ == "__main__":
     parser.add_argument("--only", action="append", choices=KINDS)
     parser.add_argument("--pairs", type=int, default=6, choices=range(2, 100), metavar="N")
     parser.add_argument("--rounds", type=int, default=20, help="bursts for each node")
+    parser.add_argument("--against", default=WITHOUT, metavar="RELEASE", help="of `speed`")
     options = parser.parse_args()
     print_table(
         f"Recordings: {options.part}", [("machine", machine()), *uvloop.run(parts[options.part](options))]
