@@ -511,7 +511,7 @@ class Client:
         return await self._moments.origin(execution_id, expression, where)
 
     async def bundle(self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False) -> bytes:
-        """An execution and its children as one file, for `debug` and `replay`. All values are stand-ins but those named:
+        """An execution and its children as one file, for `debug` and `replay`. Values are stand-ins but those named:
         `["node.price", "inputs.total"]`, or `["*"]`. `logs`: with `*`, also what its steps printed and logged."""
         return await self._moments.bundle(execution_id, values, logs=logs)
 
