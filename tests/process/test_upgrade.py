@@ -96,7 +96,8 @@ def upgrade(node: NodeProcess) -> NodeProcess:
 def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Release]:
     """The newest one, unless a test names its wheel."""
     directory = tmp_path_factory.mktemp("release")
-    release = Release(directory / "code", directory / "empty", directory / "used")
+    used = tmp_path_factory.getbasetemp() / "used"  # one for all: Python's own modules are compiled once
+    release = Release(directory / "code", directory / "empty", used)
     release.empty.mkdir()
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
     offline = ["--no-index", "--no-deps", "--no-compile", "--target", str(release.code)]
