@@ -217,13 +217,15 @@ def run_with_planted(cluster, admin, shop, it):
 
     def waiting(path=path):
         steps = admin.get(f"{path}?steps=1")["steps"]
-        return {each["id"] for each in steps if each.get("waits_for")} >= {"paid", "later", "agree", "refuse"}
+        waits = {each["id"] for each in steps if each.get("waits_for")}
+        done = {each["id"] for each in steps if each["status"] == "completed"}
+        return waits >= {"paid", "later", "agree", "refuse"} and done >= {"tell", "keep", "store", "fee"}
 
     def letter(but=None):
         letters = admin.get(f"/v1/dead-letters?execution={started['id']}")["dead_letters"]
         return next((each["id"] for each in letters if each["id"] != but), None)
 
-    eventually(waiting, timeout_s=90, what="the waits")
+    eventually(waiting, timeout_s=60, what="the waits")
     operated("pause", "paused")
     operated("resume", "resumed")
     operated("steps/later/skip", "skipped", value=[it.text("a given result"), it.whole("a given number")])
@@ -238,17 +240,17 @@ def run_with_planted(cluster, admin, shop, it):
         person.post(f"{path}/signals/approval:agree", payload=decision)
     first = letter()
     admin.post(f"/v1/dead-letters/{first}/redrive", input=it.text("an edited input"))
-    second = eventually(lambda: letter(but=first), timeout_s=90, what="the next letter")
+    second = eventually(lambda: letter(but=first), timeout_s=60, what="the next letter")
     admin.post(f"/v1/dead-letters/{second}/resolve", value=it.text("what resolves a letter"))
     assert admin.ended(started)["status"] == "completed"
 
     events = admin.get(f"{path}/history?limit=10000")["events"]
     at = next(each["seq"] for each in events if each["type"] == "execution_resumed")
     fork = operated("fork", "forked", at=at)
-    eventually(lambda: waiting(f"/v1/executions/{fork['id']}"), timeout_s=90, what="the waits of the fork")
+    eventually(lambda: waiting(f"/v1/executions/{fork['id']}"), timeout_s=60, what="the waits of the fork")
     people[0].post(f"/v1/executions/{fork['id']}/cancel", reason=it.text("why cancelled"))
     admin.ended(fork)
-    eventually(lambda: admin.get(f"{path}/logs")["lines"], timeout_s=90, what="the logs")
+    eventually(lambda: admin.get(f"{path}/logs")["lines"], timeout_s=60, what="the logs")
     return started["id"], fork["id"]
 
 
@@ -388,7 +390,7 @@ def test_marked_values_are_masks_for_a_viewer_on_record_for_who_sees_them_and_go
     assert decode_execution(unpacked(file).sources[id].record).key_rows is None
 
     admin.post("/v1/data/erasures", subject=it["email"] + "@example.org", why="asked", now=True)
-    eventually(lambda: "erased" in str(admin.inputs({"id": id})), timeout_s=90, what="the erasure")
+    eventually(lambda: "erased" in str(admin.inputs({"id": id})), timeout_s=60, what="the erasure")
     assert it.found_in(export(admin, id, values="*")) == {"n"}
 
 
@@ -397,10 +399,10 @@ def test_every_node_answers_with_a_big_bundle_and_says_the_limit_of_a_bigger_one
         noise = random.Random(1).randbytes(megabytes * 2**20)
         with SyncClient(admin.node.address) as client:
             execution = client.start(flow(step("a", "wait_signal", name="go")), inputs={"noise": noise})
-            client.signal(execution.id, "go", noise[: 9 * 2**20] if IS_SOAK else 1)
+            client.signal(execution.id, "go", bytes(9 * 2**20) if IS_SOAK else 1)  # over signal_bytes_max
             return admin.ended({"id": execution.id})["id"], noise
 
-    id, noise = run(10 if IS_SOAK else 1)
+    id, noise = run(6 if IS_SOAK else 1)
     for node in cluster.alive():
         file = export(admin.at(node), id, values="*")
         assert unpacked(file).masked == ()
