@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from node.caller import current_caller
 from node.coordinator.engine import ExecutionView
 from node.coordinator.leader.around_approvals import check_skip
-from node.coordinator.leader.children_ahead import check_no_approval_ahead
 from node.coordinator.leader.forks import check_not_refused, definition_again, fork
 from node.coordinator.leader.starts import makes_tokens
 from node.coordinator.leader.views import nobody_runs, view_of
@@ -167,7 +166,6 @@ class Operating:
         value = await self._c.signalling.stand_in(x, program, step, operation.value, operation.path)
         if x.plan != program.plan.hash:
             raise Conflict(f"execution {id} has migrated meanwhile: ask again")
-        check_no_approval_ahead(self._c.replica.state, x, operation.step, operation.path)
         check_skip(self._c.replica.state, x, step, operation.path)
         refusal = cannot_skip(x, program, step, operation.path)
         if refusal is not None:

@@ -35,7 +35,6 @@ from node.errors import (
     ThaiyyalError,
 )
 from node.features.breakpoints import state
-from node.features.breakpoints.decided import check_undecided
 from node.features.breakpoints.state import BreakpointView, unknown, view_of
 from node.rights.permissions import Permission
 from node.tenants import key_of
@@ -228,9 +227,8 @@ class Continue(Change[ExecutionView], frozen=True, tag=410):
             [(scope, _, step)] = command.meant(x, program)
         except Refusal as refusal:
             raise Conflict(refusal.message) from None
-        await check_undecided(leader, x, step, scope.path)
         number = program.plan.step_ids.index(step)
-        check_edit(leader.state, x, number)
+        await check_edit(leader, x, number, scope.path)
         place = program.input_place(number)
         if isinstance(place, int) and place >= 0:
             value = await leader.signalling.stand_in(x, program, place, self.input, scope.path)

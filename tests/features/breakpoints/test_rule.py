@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.leader.around_approvals import check_edit, check_skip
+from node.coordinator.leader.around_approvals import check_none_ahead, check_skip
 from node.coordinator.replay.evaluating import Evaluate
 from node.coordinator.replay.forking.sent import begun_in
 from node.coordinator.replay.moment import ShowMoment
@@ -318,20 +318,70 @@ async def test_any_held_step_is_skipped(holding, held, given, sent):
     assert asked(play, f"node.{held}") == given
 
 
-async def test_no_step_that_leads_to_an_approval_or_past_it_is_steered(holding):
-    steps = value("price"), step("big", "condition", condition="input > 0"), step("boss", "approval")
+ASKS = flow(step("boss", "approval"))
+BIG = step("big", "condition", condition="input > 0")
+THROUGH_A_CHILD = step("boss", "sub_workflow", workflow_id="asks")
+
+
+@pytest.mark.parametrize("boss", [*ASKS["nodes"], THROUGH_A_CHILD])
+async def test_no_step_that_leads_to_an_approval_or_past_it_is_steered(holding, boss):
+    steps = value("price"), BIG, boss
     edges = "price>big big.true>boss big.false>direct"
     play = holding(flow(*steps, post("direct"), value("a"), post("other"), edges=f"{edges} a>other"))
+    play.register(ASKS, id="asks")
     play.add("big")
     play.add("other")
     await play.begin()
     number = play.state.definitions[play.x().plan].plan.step_ids.index
-    with pytest.raises(Conflict, match="past the approval boss"):
-        check_edit(play.state, play.x(), number("big"))
+    with pytest.raises(Conflict, match="past an approval at step boss"):
+        check_none_ahead(play.state, play.x(), number("big"))
     with pytest.raises(Conflict, match="an approval is to decide"):
         check_skip(play.state, play.x(), number("big"), ())
-    check_edit(play.state, play.x(), number("other"))
+    check_none_ahead(play.state, play.x(), number("other"))
     check_skip(play.state, play.x(), number("other"), ())
+
+
+@pytest.mark.parametrize(
+    ("steps", "edges", "workflow", "held"),
+    [
+        ((value("a"), THROUGH_A_CHILD), "a>boss", "w", "boss"),
+        ((EACH, post("ship"), *ASKS["nodes"]), "each.item>ship each>boss", "w", "ship"),
+        ((step("a", "sub_workflow", workflow_id="order"), *ASKS["nodes"]), "a>boss", "order", "price"),
+    ],
+)
+async def test_an_input_reaches_approvals_in_a_child_behind_its_loop_and_behind_its_execution(
+    holding, steps, edges, workflow, held
+):
+    play = holding(flow(*steps, edges=edges))
+    play.register(ASKS, id="asks")
+    play.register(ORDER, id="order")
+    id = play.add(held, workflow=workflow)
+    await play.begin(items=[1])
+    [x] = map(play.x, play.state.breakpoints.holding[TENANT, id])
+    with pytest.raises(Conflict, match="past an approval at step boss"):
+        check_none_ahead(play.state, x, play.state.definitions[x.plan].plan.step_ids.index(held))
+
+
+@pytest.mark.parametrize(
+    ("steps", "edges"), [((THROUGH_A_CHILD,), ""), ((EACH, THROUGH_A_CHILD), "each.item>boss")]
+)
+async def test_what_would_start_an_approval_is_not_skipped_while_held_nor_paused_behind_that(
+    holding, steps, edges
+):
+    play = holding(flow(*steps, edges=edges))
+    play.register(ASKS, id="asks")
+    play.add(steps[0]["id"])
+    await play.begin(items=[1])
+    number = play.state.definitions[play.x().plan].plan.step_ids.index(steps[0]["id"])
+    with pytest.raises(Conflict, match="may ask for an approval"):
+        check_skip(play.state, play.x(), number, ())
+    play.do(c.Pause("x", "ann", "", ""))
+    await play.go_on()
+    with pytest.raises(Conflict, match="may ask for an approval"):
+        check_skip(play.state, play.x(), number, ())
+    play.do(c.Resume("x", "ann", "", ""))
+    await play.rest()
+    check_skip(play.state, play.x(), number, ())  # its child's approvers are asked from here on
 
 
 async def test_the_time_limit_stands_still_while_anything_waits_for_a_person(holding):
@@ -411,6 +461,15 @@ async def test_a_migration_keeps_a_step_held_unless_the_new_version_lacks_it(hol
     await play.migrate(3, "y")
     await play.go_on()
     assert sorted(play.sent) == [("charge", 2), ("pay", 5)]
+
+
+async def test_a_migration_to_a_version_that_ends_before_the_held_step_ends_the_execution(holding):
+    price = value("price", "1", ALONE)
+    play = holding(flow(price, post("charge"), edges="price>charge"), flow(price))
+    play.add("charge")
+    await play.begin()
+    await play.migrate(2)
+    assert (play.x().status, play.sent, play.state.breakpoints.stopped) == ("completed", [], {})
 
 
 async def test_rounds_stay_held_through_a_migration(holding):
