@@ -88,10 +88,6 @@ class InProcess:
     def _ended(self) -> asyncio.Future[None]:
         return asyncio.get_running_loop().create_future()
 
-    def do(self, *commands: Command) -> Effects:
-        """One batch, at the time of the clock: a start, a workflow to register, a signal, what an operator asks."""
-        return self._do(*commands)
-
     async def follow(self) -> None:
         """Until its world has nothing more. It awaits nothing but `run_task`."""
         world = self._world
@@ -121,7 +117,7 @@ class InProcess:
         )
         try:
             put = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
-            answer = self._do(put, start).answers[1]
+            answer = self.do(put, start).answers[1]
             assert isinstance(answer, Accepted)
             assert answer.execution is not None
             self._execution = answer.execution
@@ -136,7 +132,8 @@ class InProcess:
             if self._running:
                 await asyncio.wait(self._running.values())
 
-    def _do(self, *commands: Command) -> Effects:
+    def do(self, *commands: Command) -> Effects:
+        """One batch, at the time of the clock: a start, a workflow to register, a signal, what an operator asks."""
         fx = apply(self._state, c.Batch(self._clock.wall(), self._chance(), 0, list(commands)), self._rule)
         if self._world is None:
             self._perform(fx)
@@ -180,12 +177,12 @@ class InProcess:
             self._timers[timer] = asyncio.get_running_loop().call_later(delay, self._fire, timer)
             return
         self._timers.pop(timer, None)
-        self._do(c.TimerFired(timer.key.id, timer.key.segment, timer.key.path, timer.key.attempt))
+        self.do(c.TimerFired(timer.key.id, timer.key.segment, timer.key.path, timer.key.attempt))
 
     def _withdraw(self, key: AttemptKey) -> None:
         """An attempt that was never handed out, and whose execution or loop is ending."""
         if self._execution is not None and not self._execution.status:
-            self._do(c.Withdrawn(*key))
+            self.do(c.Withdrawn(*key))
 
     def _hand_out(self) -> None:
         while self._ready and len(self._running) < AT_ONCE_MAX:
@@ -194,7 +191,7 @@ class InProcess:
                 continue
             key = key_of(ready)
             if ready.attempt.stage == Stage.QUEUED:
-                self._do(c.Grant([key]))
+                self.do(c.Grant([key]))
                 continue
             task = task_for(ready, ready.program.timeouts[ready.attempt.segment])
             running = asyncio.create_task(self._run(key, task), name=f"step {key}")
@@ -230,4 +227,4 @@ class InProcess:
             result = msgspec.structs.replace(
                 result, wait=None, error=StepError("needs_node", text, node, retryable=False)
             )
-        self._do(c.Completed(*key, result))
+        self.do(c.Completed(*key, result))
