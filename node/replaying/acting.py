@@ -21,20 +21,19 @@ from node.replaying.outcomes import (
 from node.replaying.past import Report, Visit
 from node.replaying.questions import Comparison, Question, compared, question_of
 from node.replaying.questions.built_in import LOOPS
-from node.replaying.questions.lent import NamedSecrets
+from node.replaying.questions.lent import NO_BASE, lent
 from node.replaying.scene import Scene
 from node.replaying.verdicts import Field, Kind
 from workflow.errors import StepFailed
 from workflow.messages import Task
 from workflow.node_labels import python_name
 from workflow.plan import StepPlan
-from workflow.steps.base import RunState, Services, Suspend
+from workflow.steps.base import RunState, Suspend
 from workflow.trials.sampled import ENDS_TRIAL
 from workflow.values import Value
 
 EFFECT: Final = "effect_in_pure_step"
 """The code of a failure by which whoever watches functions says that one has tried to reach outside."""
-_SECRETS: Final = NamedSecrets()
 
 
 class Halt(StepFailed):
@@ -42,10 +41,6 @@ class Halt(StepFailed):
 
     def __init__(self, text: str) -> None:
         super().__init__(text, code="replay_ends", retryable=False, type=ENDS_TRIAL)  # no port takes it
-
-
-async def _no_sleep(seconds: float) -> None:
-    """The time is that of the recording."""
 
 
 class Acting(AttemptOfReplay):
@@ -72,9 +67,7 @@ class Acting(AttemptOfReplay):
         self.moment = scene.now
         self.inexact_reads = 0  # times that the clock was read, or a link made
         self.plan = scene.edition.plan
-        self.services = Services(
-            scene.edition.settings, self._now, sleep=_no_sleep, secrets=_SECRETS, link=self._link
-        )
+        self.services = lent(self._now, self._link, scene.edition.settings)
         self._linking = self.plan, self.plan.segments[task.segment].steps[0]
 
     def _now(self) -> datetime:
@@ -85,7 +78,9 @@ class Acting(AttemptOfReplay):
         self.inexact_reads += 1
         plan, step = self._linking
         old_ids = self.scene.pairing.pairs.old_ids if plan is self.plan else None
-        return self.scene.links.of(plan, step, self.task.path, old_ids)(name, to)
+        link = self.scene.links.of(plan, step, self.task.path, old_ids)(name, to)
+        self.lacks |= link.startswith(NO_BASE)
+        return link
 
     def meet(self, step: StepPlan) -> Visit | None:
         """The step's next visit. One that only computes and is run more often than it was has its last one again."""
@@ -190,6 +185,27 @@ class Acting(AttemptOfReplay):
         if was is None or (would_be is not None and would_be <= was):
             return SAME
         return Differing((Field(place="policy.timeout_s", was=was, would_be=would_be),))
+
+    def timed_out(
+        self, step: StepPlan, visit: Visit, of_request: tuple[float | None, float | None] = (None, None)
+    ) -> StepFailed | None:
+        """Its failure, if it took longer than it may take now. `of_request`: the old timeout and the new one."""
+        report = visit.report
+        took_s = report.result.timings.get(visit.step, (0, 0))[1] / 1e6
+        for place, code, was_s, limit_s in (
+            (
+                "policy.timeout_s",
+                "timeout",
+                report.pairing.program.timeouts[report.task.segment],
+                self.task.deadline_s,
+            ),
+            ("timeout", "http_failed", *of_request),
+        ):
+            if limit_s is not None and took_s > limit_s and (was_s is None or limit_s < was_s):
+                field = Field(place=place, was=was_s, would_be=limit_s)
+                self.tell("other_result", step, Differing((field,)), f"would time out: it took {took_s:g} s")
+                return StepFailed(f"the step did not end within {limit_s:g} s", code=code)
+        return None
 
     def question(self, step: StepPlan, inputs: Sequence[Value], state: RunState) -> Question:
         """Of a new step."""

@@ -24,6 +24,8 @@ from workflow.steps.base import RunState, Suspend
 from workflow.values import Value
 
 _HOLDS: Final = Comparison(True)
+_TIMED_OUT: Final = "context deadline exceeded"
+"""In the failure of a request whose own time was over."""
 
 
 def act(a: Acting, step: StepPlan, inputs: Sequence[Value], state: RunState) -> Outcome:
@@ -75,16 +77,37 @@ def _answer(
         return question.failure or _given(a, step, "it asks otherwise than it did")
     if step.type == "http" and a.plan.level == 1:
         state.http_calls += 1
-    return _answered(a, step, inputs, state, visit)
+    _tell_unseen(a, step, visit, question)
+    return _answered(a, step, inputs, state, visit, comparison.timeouts_s)
 
 
-def _answered(a: Acting, step: StepPlan, inputs: Sequence[Value], state: RunState, visit: Visit) -> Outcome:
+def _tell_unseen(a: Acting, step: StepPlan, visit: Visit, question: Question | None) -> None:
+    """What two questions that are alike do not show."""
+    pairing = visit.report.pairing
+    is_changed = step.index not in pairing.unchanged
+    lacks_secret = question is not None and question.failure is not None and visit.kind in ("gave", "waits")
+    if (a.is_blurred and is_changed) or (lacks_secret and (is_changed or not pairing.has_same_inputs)):
+        a.tell("stand_ins_decide", step, text="is changed, and has read values that are not the real ones")
+    for other, would_wait in pairing.reordered(visit.step, step.index, a.scene.edition.program):
+        if (name := pairing.names[other]) in a.scene.past.have_run:
+            a.tell("asks_otherwise", step, text=f"would {'' if would_wait else 'not '}wait for {name}")
+            break
+
+
+def _answered(
+    a: Acting,
+    step: StepPlan,
+    inputs: Sequence[Value],
+    state: RunState,
+    visit: Visit,
+    timeouts_s: tuple[float | None, float | None],
+) -> Outcome:
     report = visit.report
     if visit.kind == "unknown":
         if visit.is_fated and a.shares_fate(step, visit):
             a.stop("as it was then", visit)
         if later := [each for each in _left(a, step) if each.kind != "unknown" and not visit.is_fated]:
-            return _answered(a, step, inputs, state, later[0])
+            return _answered(a, step, inputs, state, later[0], timeouts_s)
         if not visit.is_fated and a.exact is not None:
             a.stop("as it was then", report.visits[-1])
         a.tell("asks_otherwise", step, a.more_time(report), "has got no answer then")
@@ -94,13 +117,12 @@ def _answered(a: Acting, step: StepPlan, inputs: Sequence[Value], state: RunStat
         return Suspend("timer")  # the recorded wait takes its place
     if step.effect == "wait" and visit.kind != "failed":
         return _waits(a, step, inputs, state)
-    limit_s, took_s = a.task.deadline_s, report.result.timings.get(visit.step, (0, 0))[1] / 1e6
-    was_s = report.pairing.program.timeouts[report.task.segment]
-    if limit_s is not None and took_s > limit_s and (was_s is None or limit_s < was_s):
-        field = Field(place="policy.timeout_s", was=was_s, would_be=limit_s)
-        a.tell("other_result", step, Differing((field,)), f"would time out: it took {took_s:g} s")
-        return StepFailed(f"the step did not end within {limit_s:g} s", code="timeout")
-    return a.taken(step, visit, recorded(visit), state)
+    (was_s, limit_s), error = timeouts_s, report.result.error
+    if visit.kind == "failed" and error and _TIMED_OUT in error.message and (limit_s or 0) > (was_s or 0):
+        field = Field(place="timeout", was=was_s, would_be=limit_s)
+        a.tell("asks_otherwise", step, Differing((field,)), "has got no answer then")
+        return _given(a, step, "it has got no answer then")
+    return a.timed_out(step, visit, timeouts_s) or a.taken(step, visit, recorded(visit), state)
 
 
 def _left(a: Acting, step: StepPlan) -> Sequence[Visit]:

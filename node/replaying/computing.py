@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from node.replaying.acting import EFFECT, Acting
-from node.replaying.fields import SAME, Differing
+from node.replaying.fields import SAME, Differing, fields_counted_max, fields_max
 from node.replaying.outcomes import (
     Outcome,
     port_of,
@@ -21,6 +22,9 @@ from workflow.node_labels import python_name
 from workflow.plan import StepPlan
 from workflow.steps.base import RunState, Suspend
 from workflow.values import Value
+
+_SHIFTS_S: Final = (-61.137, -0.413, 2.259, -3607.771)
+"""Of the clock, to find out what of a function's result depends on it."""
 
 
 def compute(
@@ -43,6 +47,8 @@ def compute(
         if a.task.resume is None or step.type in LOOPS:
             a.tell("other_result", step, text="would run, and did not")
         return got
+    if (timed_out := a.timed_out(step, visit)) is not None:
+        return timed_out
     is_unchanged = step.index in visit.report.pairing.unchanged
     if a.is_blurred and not is_unchanged:
         found = SAME if visit.kind == "unknown" else _unlike(visit, recorded(visit), got)
@@ -80,6 +86,8 @@ def _judged(
         question = a.question(step, inputs, state)
         is_asked_alike = a.compared(step, visit, question, state, exactly=True).answer_holds
         if is_asked_alike and is_unsure:
+            found = _beside_the_clock(a, step, inputs, state, was, got)
+        if not found:
             a.scene.trying.findings.not_run[function] = None
             return a.taken(step, visit, was, state)
         exact = a.exact
@@ -100,6 +108,31 @@ def _judged(
             return a.taken(step, visit, was, state, got)
     a.tell("other_result", step, found)
     return got
+
+
+def _beside_the_clock(
+    a: Acting, step: StepPlan, inputs: Sequence[Value], state: RunState, was: Outcome, got: Outcome
+) -> Differing:
+    """Where a function gives something else whatever the time; nowhere if it has read other stand-ins too."""
+    if a.lacks or a.is_blurred or getattr(step.step.data, "secrets", ()):
+        return SAME
+    moment, left = a.moment, list(unlike(was, got, {}, fields_counted_max).fields)
+    for shift_s in _SHIFTS_S:
+        a.moment = moment + shift_s
+        moved = unlike(got, a.run(step, inputs, state, is_python=True), {}, fields_counted_max)
+        places = {each.place for each in moved.fields}
+        around = {outer for place in places for outer in _around(place)}
+        left = [each for each in left if each.place not in around and places.isdisjoint(_around(each.place))]
+        if moved.more or not left:
+            left = []
+            break
+    a.moment = moment
+    return Differing(tuple(left[:fields_max]), len(left[fields_max:]))
+
+
+def _around(place: str) -> list[str]:
+    """Itself, and those that it lies in."""
+    return ["", *[place[:at] for at, char in enumerate(place) if char in ".["], place]
 
 
 def _control(a: Acting, visit: Visit, state: RunState) -> Outcome:

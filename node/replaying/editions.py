@@ -15,6 +15,7 @@ from node.coordinator.definitions import Compiled
 from node.coordinator.replay.process.messages import Language
 from node.coordinator.state.program import Program
 from node.coordinator.state.tables import encode
+from node.replaying.order import asked_before
 from node.replaying.questions import asks
 from node.replaying.questions.lent import OPEN
 from node.replaying.renames import pairs_of
@@ -57,6 +58,7 @@ class Pairing:
         ]
         self.old = old if self.is_cut_as_then else replace(old, segments=control.segments)
         self.program = program
+        self.new = new
         self.pairs = pairs_of(old, new)
         self.renamed = self.pairs.renamed
         self.names = [self.pairs.new_ids.get(step.id, GONE + step.id) for step in old.steps]
@@ -89,9 +91,30 @@ class Pairing:
                 if policies.get(new.steps[anchor_of(each)].id, 0) == each.policy
             ]
         )
-        self.is_laid_out_alike = self.new_numbers == list(range(len(new.steps))) and _layout(
-            control
-        ) == _layout(new)
+        self.is_laid_out_alike = (
+            self.new_numbers == list(range(len(new.steps)))
+            and _layout(control) == _layout(new)
+            and (not self.is_cut_as_then or old.exits == new.exits)
+        )
+        self._reordered: dict[tuple[int, int], list[tuple[int, bool]]] = {}
+
+    def reordered(self, was: int, step: int, program: Program) -> list[tuple[int, bool]]:
+        """Old steps that one which asks would not come after (False), and waits that it would come after (True).
+
+        `was`, `step`: its old and its new number. `program`: the new one. A read counts only before a write."""
+        if self.is_laid_out_alike:
+            return []
+        if (was, step) not in self._reordered:
+            then, now = asked_before(self.old, self.program, was), asked_before(self.new, program, step)
+            counting = {"write", "wait", *(["read"] if self.new.steps[step].effect == "write" else ())}
+            self._reordered[was, step] = [
+                (old.index, at in now)
+                for old, at in zip(self.old.steps, self.new_numbers, strict=True)
+                if at is not None
+                and (old.index in then) != (at in now)
+                and old.effect in (("wait",) if at in now else counting)
+            ]
+        return self._reordered[was, step]
 
     def _says_same(self, was: StepPlan, step: StepPlan) -> bool:
         ids = self.pairs.new_ids
@@ -105,7 +128,7 @@ def _said(step: StepPlan) -> str:
     raw = step.step.raw
     if raw is not None and step.type in SHAPES:
         raw = {name: value for name, value in raw.items() if name != "label"}
-    return json.dumps(raw, default=repr)
+    return json.dumps(raw, default=repr, ensure_ascii=False)
 
 
 def _takes(plan: Plan, step: StepPlan) -> object:

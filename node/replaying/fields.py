@@ -68,6 +68,12 @@ class Differing(NamedTuple):
 SAME: Final = Differing()
 
 
+class Written(NamedTuple):
+    """An object of which no field is taken for a quotation; inside of these one may be."""
+
+    members: dict[str, Value]
+
+
 def differences(
     was: Value, would_be: Value, *, renamed: Mapping[str, str] | None = None, most: int = fields_max
 ) -> Differing:
@@ -91,12 +97,12 @@ def _differing(was: Value, would_be: Value, renamed: Mapping[str, str] | None) -
         for place, old, new in ahead[-1]:
             if old is new:
                 continue
+            may_quote = type(new) is not Written
             old, new = _bare(old), _bare(new)
             kind = type(old)
             if kind is type(new) and (kind is dict or kind is list):
-                ahead.append(
-                    _members(place, old, new, renamed) if kind is dict else _elements(place, old, new)
-                )
+                ids = renamed if may_quote else None
+                ahead.append(_members(place, old, new, ids) if kind is dict else _elements(place, old, new))
                 break
             if not _is_same_leaf(old, new):
                 yield place, old, new
@@ -109,6 +115,8 @@ def _bare(value: Value) -> Value:
     kind = type(value)
     if kind in _SIMPLE:
         return value
+    if kind is Written:
+        return value.members
     if kind is MapSlice or kind is SliceMap or kind is StringSlice:
         return value.items
     if kind is JsonNumber:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from node.coordinator.replay.ledger import Write
 from node.coordinator.replay.shared import set_by
-from node.replaying.fields import Differing, differences, shown
+from node.replaying.fields import Differing, differences, fields_max, shown
 from node.replaying.past import Visit
 from node.replaying.verdicts import Field
 from workflow import codec
@@ -174,7 +174,7 @@ def port_of(outcome: Outcome) -> object:
     return (outcome.get("path"), outcome.get("condition_met")) if type(outcome) is dict else (None, None)
 
 
-def unlike(was: Outcome, would_be: Outcome, renamed: Mapping[str, str]) -> Differing:
+def unlike(was: Outcome, would_be: Outcome, renamed: Mapping[str, str], most: int = fields_max) -> Differing:
     """False where they are the same."""
     (old_kind, old), (new_kind, new) = _told(was), _told(would_be)
     if old_kind != new_kind:
@@ -182,7 +182,7 @@ def unlike(was: Outcome, would_be: Outcome, renamed: Mapping[str, str]) -> Diffe
         return Differing((Field(place=new_kind, would_be=shown(new), only="would_be"), gone))
     if old_kind:
         old, new = {old_kind: old}, {new_kind: new}
-    return differences(old, new, renamed=renamed)
+    return differences(old, new, renamed=renamed, most=most)
 
 
 def _told(outcome: Outcome) -> tuple[str, Value]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Final, Literal
 
 from msgspec.structs import replace
@@ -110,6 +111,15 @@ class Past:
             if number > start:
                 self._read(number, turn)
         self._note_open(len(timeline.turns) - 1, len(timeline.turns))
+
+    @cached_property
+    def have_run(self) -> set[str]:
+        """The names of the steps that have, in any round."""
+        return {
+            name
+            for (name, _), visits in self.visits.items()
+            if any(each.kind != "skipped" for each in visits)
+        }
 
     def peek(self, place: Place) -> Visit | None:
         """The next one that the replay has not met."""

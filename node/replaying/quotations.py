@@ -13,26 +13,29 @@ from typing import Final
 from workflow.values import Value
 
 _OF_REMINDER: Final = frozenset({"kind", "count", "title", "step", "until"})
-_SETTINGS: Final = {
-    "condition": (
-        {"condition_met", "path"},
-        {"filtered", "input_count"},
-        {"found", "index"},
-        {"found", "not_found"},
-        {"passed", "failed"},
-        {"final_value", "iterations"},
-    ),
-    "case": ({"matched", "case_index"},),
-    "case_index": ({"matched", "case"},),
-    "duration": ({"value", "delayed"},),
-    "until": ({"value", "delayed"},),
-    "timeout_duration": ({"value", "timed_out"},),
-    "ttl": ({"operation", "key", "value"},),
-    "max_requests": ({"value", "rate_limited"},),
-    "window": ({"value", "rate_limited"},),
-    "requests_per_second": ({"value", "throttled"},),
-}
-"""Fields that repeat what their step says, each with the others by which its result is known."""
+_RESULTS: Final = (
+    ("condition", "value condition_met path true_path false_path"),
+    ("condition", "filtered input_count output_count skipped_count error_count is_array"),
+    ("condition", "found"),
+    ("condition", "found index"),
+    ("condition", "found not_found input_count"),
+    ("condition", "passed failed passed_count failed_count input_count"),
+    ("condition", "final_value iterations"),
+    ("case case_index", "value matched output_path"),
+    ("duration", "value delayed"),
+    ("until", "value delayed"),
+    ("timeout_duration", "value timed_out"),
+    ("timeout_duration", "value timed_out timeout_exceeded"),
+    ("timeout_duration", "value timed_out execution_time"),
+    ("timeout_duration", "value timed_out execution_time timeout_exceeded partial_result"),
+    ("ttl", "operation key value"),
+    ("max_requests window", "value rate_limited"),
+    ("max_requests window", "value rate_limited requests_count"),
+    ("requests_per_second", "value throttled"),
+    ("requests_per_second", "value throttled delay_ms"),
+)
+"""Of built-in steps: the fields that repeat what the step says, and all the others."""
+_SETTINGS: Final = {frozenset(f"{said} {others}".split()): said.split() for said, others in _RESULTS}
 _WITH_IDS: Final = {
     "failed_step": ({"error"},),
     "step": ({"code"}, _OF_REMINDER),
@@ -42,7 +45,7 @@ _WITH_IDS: Final = {
     "error_message": ({"error_caught"},),
     "last_error": ({"results", "failed"},),
 }
-QUOTING: Final = frozenset({*_SETTINGS, *_WITH_IDS})
+QUOTING: Final = frozenset(_WITH_IDS).union(*_SETTINGS.values())
 _EXPRESSION: Final = re.compile(r" \(at character \d+ of: .{0,120}\)", re.DOTALL)
 
 
@@ -50,13 +53,10 @@ def only_quotes(
     name: str, old: Mapping[str, Value], new: Mapping[str, Value], renamed: Mapping[str, str]
 ) -> bool:
     """Whether this field, which both objects have, can be passed over. `renamed`: new ids by the old ones."""
-    if old.keys() == new.keys() == {"found", "condition"}:  # of level 1's `find`
-        return True
-    shapes = _SETTINGS.get(name) or _WITH_IDS[name]
-    if not any(old.keys() >= shape and new.keys() >= shape for shape in shapes):
+    if name not in _WITH_IDS:
+        return old.keys() == new.keys() and name in _SETTINGS.get(frozenset(new), ())
+    if not any(old.keys() >= shape and new.keys() >= shape for shape in _WITH_IDS[name]):
         return False
-    if name in _SETTINGS:
-        return True
     was, would_be = old[name], new[name]
     return type(was) is str and type(would_be) is str and is_same_error(was, would_be, renamed)
 

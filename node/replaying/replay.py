@@ -113,8 +113,7 @@ class _Replaying:
                 pairings[id(then)] = edition.pairing(trying.reading.plan(then.payload), then.program)
             return pairings[id(then)]
 
-        is_changed = len(pairing.unchanged) < len(edition.plan.steps)
-        start = start_of(timeline, pairing, is_changed=is_changed)
+        start = start_of(timeline, pairing, trying.opener)
         past = Past(timeline, start or 0, pairing_of, trying.opener)
         trying.tasks_allowed += 2 * len(timeline.turns)
         trying.bytes_allowed += 2 * size_of(list(past.reports.values()))

@@ -13,14 +13,27 @@ from node.coordinator.state.recordings import Rules
 from node.coordinator.state.state import Definition, Execution, Gate, decode_execution, encode_execution
 from node.replaying.editions import GONE, NotReplayed, Pairing
 from node.replaying.fields import is_same
+from node.replaying.opening import Opener
 from node.replaying.scene import Scene
 from workflow import codec
 
 
-def start_of(timeline: Timeline, pairing: Pairing, *, is_changed: bool) -> int | None:
+def start_of(timeline: Timeline, pairing: Pairing, opener: Opener) -> int | None:
     """The turn whose image a replay begins with; None: it begins as any start. Raises NotReplayed."""
     turns, record = timeline.turns, timeline.record
     migrations = [at for at, turn in enumerate(turns) if type(turn.move) is m.Before and turn.move.control]
+    if not migrations and record.origin is None:
+        return None
+    has_other_inputs = _inputs(record, pairing, opener) != opener.value(record.context)
+    is_changed = (
+        has_other_inputs
+        or len(pairing.unchanged) < len(pairing.new.steps)
+        or len(pairing.same_policies) < len(pairing.new.segments)
+    )
+    if has_other_inputs and record.origin is not None:
+        raise NotReplayed(
+            f"it is a fork, and has taken over inputs whose defaults are changed; replay {record.origin}"
+        )
     if migrations and pairing.is_laid_out_alike and (record.origin is not None or not is_changed):
         start = migrations[-1] + 1
     elif record.origin is None:
@@ -71,7 +84,7 @@ def begin(t: Transition, scene: Scene, start: int | None) -> bool:
         definition,
         workflow_id=record.workflow_id,
         version=record.workflow_version,
-        context=_inputs(scene),
+        context=_inputs(record, scene.pairing, scene.trying.opener),
         priority=record.priority,
         tags=record.tags,
         tenant=record.tenant,
@@ -133,21 +146,18 @@ def _limit_s(scene: Scene) -> float:
     )
 
 
-def _inputs(scene: Scene) -> bytes | None:
+def _inputs(record: Execution, pairing: Pairing, opener: Opener) -> bytes | None:
     """The record has them with their defaults. So one that is its old default is taken for one that was not given."""
-    record, opener = scene.record, scene.trying.opener
     context = opener.value(record.context)
-    if context is None or scene.pairing.has_same_inputs or record.parent is not None:
+    if context is None or pairing.has_same_inputs or record.parent is not None:
         return context
-    given, new = codec.decode(context), scene.edition.plan.definition.inputs
-    for name, was in scene.pairing.old.definition.inputs.items() if type(given) is dict else ():
-        if (
-            was.has_default
-            and name in new
-            and new[name].has_default
-            and is_same(given.get(name), was.default)
-        ):
-            given[name] = new[name].default
+    given, new = codec.decode(context), pairing.new.definition.inputs
+    for name, was in pairing.old.definition.inputs.items() if type(given) is dict else ():
+        if was.has_default and name in given and is_same(given[name], was.default):
+            if name in new and new[name].has_default:
+                given[name] = new[name].default
+            else:
+                del given[name]
     return codec.encode(given)
 
 

@@ -57,6 +57,19 @@ def test_a_change_of_a_fork_is_found_behind_what_it_has_taken_over_and_else_its_
         assert (verdict.outcome, verdict.why.endswith(f"replay {origin}")) == ("not_replayed", True)
 
 
+def test_a_fork_is_not_called_the_same_where_a_default_or_a_port_would_have_decided_otherwise():
+    def branched(port, default):
+        steps = [step("c", "condition", condition="inputs.n > 0"), post("p"), post("more"), post("z")]
+        return flow(steps, "c.true>p>z", f"c.{port}>more", inputs={"n": {"default": default}})
+
+    world = World()
+    origin = world.run(world.start(branched("false", 1), {"n": 1}))
+    fork = world.run(world.fork(origin, world.event(origin, "step_completed", "p"))[0])
+    tried = branched("false", 1), branched("true", 1), branched("false", 0)
+    outcomes = [again(world.reading, fork, each).verdict.outcome for each in tried]
+    assert outcomes == ["same", "not_replayed", "not_replayed"]
+
+
 async def test_an_execution_that_has_migrated_replays_as_the_same_and_a_change_is_found_on_either_side():
     steps = [calc("a", "1"), holding.post("p"), step("w", "wait_signal", name="go")]
     first, second = (

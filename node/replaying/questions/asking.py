@@ -78,7 +78,8 @@ def _of_built_in(
         return Question("http", "answer", level1_request(step, state, services.settings))
     found = filled(step, inputs, state, services)
     if step.type == "http":
-        return Question("http", "answer", level2_request(step, found, services.settings))
+        asked, timeout_s = level2_request(step, found, services.settings)
+        return Question("http", "answer", asked, timeout_s=timeout_s)
     ready = Step(step.id, step.type, found.data, step.raw, step.policy, step.index)
     if step.type == ANALYTICS:
         return Question(ANALYTICS, "answer", _of_tables(ready))

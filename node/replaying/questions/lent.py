@@ -26,7 +26,8 @@ OPEN: Final = Settings(
 )
 """For steps whose requests are only noted. What a node has refused is in the recording, as a failure."""
 SECRET: Final = "[secret "  # noqa: S105
-_NO_BASE: Final = "https://node.invalid"
+NO_BASE: Final = "https://node.invalid"
+"""Of a link that opens nothing."""
 _BASE_CHARS_MAX: Final = 2000
 _PROOF_CHARS: Final = 32
 
@@ -44,9 +45,9 @@ class NamedSecrets(SampleSecrets):
 _SECRETS: Final = NamedSecrets()
 
 
-def lent(now: Callable[[], datetime], link: MakesLinks | None = None) -> Services:
+def lent(now: Callable[[], datetime], link: MakesLinks | None = None, settings: Settings = OPEN) -> Services:
     """For all steps of a replay, and for the questions of both definitions. It has no HTTP client."""
-    return Services(OPEN, now, sleep=_no_sleep, secrets=_SECRETS, link=link)
+    return Services(settings, now, sleep=_no_sleep, secrets=_SECRETS, link=link)
 
 
 async def _no_sleep(seconds: float) -> None:
@@ -61,7 +62,7 @@ class Links:
     """
 
     def __init__(self, execution_id: str, recorded: Callable[[], Iterable[bytes]] = tuple) -> None:
-        self._unsigned = SignalLinks(_NO_BASE, execution_id, b"")
+        self._unsigned = SignalLinks(NO_BASE, execution_id, b"")
         self._recorded = recorded
 
     def of(
@@ -81,7 +82,7 @@ class Links:
 
     def _address(self, name: str, bound: Bound) -> str:
         made = self._unsigned.address(name, bound)
-        return self._known.get(made[len(_NO_BASE) : -_PROOF_CHARS], made)
+        return self._known.get(made[len(NO_BASE) : -_PROOF_CHARS], made)
 
     @cached_property
     def _known(self) -> dict[str, str]:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final, Literal, NamedTuple
 
-from node.replaying.fields import differences, fields_max
+from node.replaying.fields import Written, differences, fields_max
 from node.replaying.quotations import is_same_error
 from node.replaying.verdicts import Field
 from workflow.errors import StepFailed
@@ -35,6 +35,8 @@ class Question(NamedTuple):
     """Worth telling when it changes, though the answer holds: how long a step waits."""
     failure: StepFailed | None = None
     """The step does not get as far as asking: this is its result."""
+    timeout_s: float | None = None
+    """Of a request. It counts only where it would have decided."""
 
 
 class Comparison(NamedTuple):
@@ -43,6 +45,7 @@ class Comparison(NamedTuple):
     answer_holds: bool
     fields: tuple[Field, ...] = ()
     more: int = 0
+    timeouts_s: tuple[float | None, float | None] = (None, None)  # the old one and the new one
 
 
 _SAME: Final = Comparison(True)
@@ -58,16 +61,25 @@ def compared(old: Question, new: Question, renamed: Mapping[str, str] | None = N
         if old.failure and new.failure and is_same_error(old.failure.text, new.failure.text, renamed or {}):
             return _SAME
         return Comparison(False, *differences(_failure(old), _failure(new)))
-    asked = differences(dict(old.asked), dict(new.asked), renamed=None if new.type == "http" else renamed)
+    asked = differences(_asked(old), _asked(new), renamed=None if new.type == "http" else renamed)
     was, would_be = dict(old.beside), dict(new.beside)
     if PACKAGE not in was or PACKAGE not in would_be:
         was.pop(PACKAGE, None)
         would_be.pop(PACKAGE, None)
     beside = differences(was, would_be)
-    if not asked and not beside:
-        return _SAME
     fields = asked.fields + beside.fields
-    return Comparison(not asked, fields[:fields_max], asked.more + beside.more + len(fields[fields_max:]))
+    more = asked.more + beside.more + len(fields[fields_max:])
+    return Comparison(not asked, fields[:fields_max], more, (old.timeout_s, new.timeout_s))
+
+
+def _asked(question: Question) -> dict[str, Value]:
+    """What an author has named is no result of a built-in step, whatever the names."""
+    return {
+        name: Written(value)
+        if name in ("args", "inputs", "params", "show") and type(value) is dict
+        else value
+        for name, value in question.asked.items()
+    }
 
 
 def _failure(question: Question) -> dict[str, Value]:

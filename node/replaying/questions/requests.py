@@ -61,8 +61,8 @@ def level1_request(step: Step, state: RunState, settings: Settings) -> dict[str,
     return {"language": 1.0, **_told(request)}  # which reads a response in its own way
 
 
-def level2_request(step: Step, filled: Filled, settings: Settings) -> dict[str, Value]:
-    """Raises StepFailed."""
+def level2_request(step: Step, filled: Filled, settings: Settings) -> tuple[dict[str, Value], float]:
+    """With its timeout. Raises StepFailed."""
     data, clients = dict(filled.data), {}
     url, client = str(data["url"]), data.get("client")
     base = ""  # what stands for `_BASE` in the question
@@ -79,7 +79,9 @@ def level2_request(step: Step, filled: Filled, settings: Settings) -> dict[str, 
         asked["url"] = asked["url"].replace(_BASE, base, 1)
     asked["expected_statuses"] = _statuses(data.get("expected_statuses"))
     asked["response"] = data.get("response") or "body"
-    return asked | {"of_secrets": dict(filled.unknown)} if filled.unknown else asked
+    if filled.unknown:
+        asked["of_secrets"] = dict(filled.unknown)
+    return asked, request.timeout_s
 
 
 def _told(request: HttpRequest) -> dict[str, Value]:

@@ -1,0 +1,33 @@
+"""What a step comes after. Its question does not say that, and a payment before its approval is another. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from node.coordinator.state.program import Program
+from node.replaying.questions import asks
+from workflow.plan import Plan
+
+
+def asked_before(plan: Plan, program: Program, step: int) -> set[int]:
+    """The steps that read, write or wait, and have ended before this one begins."""
+    sources: dict[int, list[int]] = defaultdict(list)
+    for each in program.segments:
+        for edge in program.edges_out[each.index]:
+            sources[edge.target].append(each.index)
+    segment = program.segment_of(step)
+    steps = [at for at in program.segments[segment].steps if at < step]
+    ahead = list(sources[segment])
+    while scope := program.scope_of[segment]:
+        segment = program.loop_of[scope]
+        ahead += sources[segment]
+    seen: set[int] = set()
+    while ahead:
+        segment = ahead.pop()
+        if segment not in seen:
+            seen.add(segment)
+            found = program.segments[segment]
+            steps += found.steps
+            ahead += sources[segment]
+            ahead += program.bodies[found.body].segments if found.body is not None else ()
+    return {at for at in steps if asks(plan, plan.steps[at])}
