@@ -79,6 +79,9 @@ def _judged(
         return got
     was = recorded(visit)
     found = _unlike(visit, was, got)
+    is_as_then = a.exact is not None and step.index in visit.report.pairing.unchanged
+    if not found and is_unsure and is_as_then:  # it may quote a time: the `until` of a delay
+        return a.taken(step, visit, was, state, got)
     if not found:
         a.exact = None if visit.kind == "gave" else a.exact
         return a.taken(step, visit, was, state) if visit.kind == "failed" else got
@@ -98,7 +101,6 @@ def _judged(
         a.exact = exact
         return a.taken(step, visit, was, state)
     if is_unsure or a.is_blurred:
-        is_as_then = a.exact is not None and step.index in visit.report.pairing.unchanged
         found = SAME if is_as_then else _unlike(visit, _control(a, visit, state), got)
         if not found:
             if a.scene.trying.stand_ins and port_of(was) != port_of(got):

@@ -15,7 +15,7 @@ from node.coordinator.definitions import Compiled
 from node.coordinator.replay.process.messages import Language
 from node.coordinator.state.program import Program
 from node.coordinator.state.tables import encode
-from node.replaying.order import asked_before
+from node.replaying.order import steps_before
 from node.replaying.questions import asks
 from node.replaying.questions.lent import OPEN
 from node.replaying.renames import pairs_of
@@ -105,7 +105,7 @@ class Pairing:
         if self.is_laid_out_alike:
             return []
         if (was, step) not in self._reordered:
-            then, now = asked_before(self.old, self.program, was), asked_before(self.new, program, step)
+            then, now = steps_before(self.program, was), steps_before(program, step)
             counting = {"write", "wait", *(["read"] if self.new.steps[step].effect == "write" else ())}
             self._reordered[was, step] = [
                 (old.index, at in now)
@@ -113,6 +113,7 @@ class Pairing:
                 if at is not None
                 and (old.index in then) != (at in now)
                 and old.effect in (("wait",) if at in now else counting)
+                and asks(self.old, old)
             ]
         return self._reordered[was, step]
 

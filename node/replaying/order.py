@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 
 from node.coordinator.state.program import Program
-from node.replaying.questions import asks
-from workflow.plan import Plan
 
 
-def asked_before(plan: Plan, program: Program, step: int) -> set[int]:
-    """The steps that read, write or wait, and have ended before this one begins."""
+def steps_before(program: Program, step: int) -> set[int]:
+    """Those that have ended before this one begins."""
     sources: dict[int, list[int]] = defaultdict(list)
     for each in program.segments:
         for edge in program.edges_out[each.index]:
@@ -30,4 +28,4 @@ def asked_before(plan: Plan, program: Program, step: int) -> set[int]:
             steps += found.steps
             ahead += sources[segment]
             ahead += program.bodies[found.body].segments if found.body is not None else ()
-    return {at for at in steps if asks(plan, plan.steps[at])}
+    return set(steps)

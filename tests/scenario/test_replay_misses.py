@@ -102,3 +102,14 @@ def test_arguments_and_values_that_only_resemble_the_result_of_a_built_in_step_c
     assert fields(again(bundle_of(workflow, step_types=types), changed)) == [("args.ttl", 60, 5)]
     old, new = (flow([step("s", "set", values={"passed": 2, "failed": 0, "condition": c})]) for c in "AB")
     assert fields(again(bundle_of(old), new)) == [("condition", "A", "B")]
+
+
+def test_the_end_of_a_delay_that_was_computed_of_the_clock_is_passed_on_as_it_was():
+    workflow = flow([step("d", "delay", until="{{ now() }}"), post("p")])
+    assert told(again(bundle_of(workflow, takes_s=lambda step, path: 2))) == []
+
+
+def test_a_label_among_the_arguments_of_a_task_is_an_argument():
+    old, new = (flow([step("t", "task", step="tag", args={"label": label})]) for label in "AB")
+    bundle = bundle_of(old, step_types=step_types_of(tag=("write", lambda **fields: None)))
+    assert fields(again(bundle, new)) == [("args.label", "A", "B")]

@@ -10,14 +10,15 @@ from workflow.values import Value, from_json
 
 
 def arguments(
-    takes: Parameters | None, inputs: Sequence[Value], data: Mapping[str, Value]
+    takes: Parameters | None, inputs: Sequence[Value], data: Mapping[str, Value], *, is_of_task: bool
 ) -> dict[str, Value]:
     """`input`, `others` (the inputs behind the first) and `args`: only what the function can see, with its defaults.
 
     One that takes `ctx` can see everything. So can, for all that is known, one whose code is not here: `takes` None.
+    `is_of_task`: `data` are the `args` of a `task`, among which nothing is for people and editors.
     """
     if takes is None:
-        args = for_function({}, data)
+        args = dict(data) if is_of_task else for_function({}, data)
     else:
         known = takes.schema.get("properties", {})
         args = {
@@ -25,7 +26,8 @@ def arguments(
             for name, each in known.items()
             if isinstance(each, dict) and "default" in each
         }
-        args |= for_function(takes.schema, data) if takes.others else {}
+        if takes.others:
+            args |= data if is_of_task else for_function(takes.schema, data)
         args |= {name: data[name] for name in (*takes.fields, takes.input_field) if name in data}
         inputs = _taken(takes, inputs, args)
     asked: dict[str, Value] = {"input": inputs[0]} if inputs else {}

@@ -58,9 +58,8 @@ def _of_function(
     step_type = plan.definition.type_of(step)
     takes = None if step_type is None else step_type.parameters
     data, unknown = filled(step, inputs, state, services, takes.code if takes else ())
-    if plan.level == 2 and step.type == "task":
-        data = data.get("args") or {}
-    asked = arguments(takes, inputs, data)
+    is_task = plan.level == 2 and step.type == "task"
+    asked = arguments(takes, inputs, (data.get("args") or {}) if is_task else data, is_of_task=is_task)
     if unknown:
         asked["of_secrets"] = dict(unknown)
     pin = "" if step_type is None else step_type.package
