@@ -12,7 +12,6 @@ import click
 
 from cli.dap import arguments as a
 from cli.dap import documents
-from cli.dap.changing import literal
 from cli.dap.editor import Editor, Handler, Refused, Request, is_same_file, path_of, stopped
 from cli.dap.failures import text_of
 from cli.dap.framing import Message
@@ -71,7 +70,14 @@ class Attaching:
             )
         client = self._client = self._surroundings.client(config, _RETRY)
         self._leases = Leases(client.breakpoints, self._workflow_id, config.most, time.monotonic)
-        await client.get_workflow(self._workflow_id)
+        try:
+            await client.get_workflow(self._workflow_id)
+        except ApiError as error:
+            if error.code != "not_found":
+                raise
+            raise Refused(
+                f"{error.detail}: give `workflowId`, as `thaiyyal-node workflows list` has it"
+            ) from None
         await client.breakpoints.list(workflow_id=self._workflow_id)
         self._watching = asyncio.create_task(self._watch(), name="dap-breakpoints")
         self._editor.event("capabilities", capabilities=_NOT_HERE)
@@ -262,9 +268,7 @@ class Attaching:
         around = self._shelf.ways.thing(asked.variables_reference)
         hold, spot = self._frame(around.frame)
         way = around.to(part_named(await hold.value(spot, around), asked.name))
-        [value] = literal(asked.value) or [await hold.evaluated(spot, asked.value)]
-        await hold.change(spot, way, value)
-        request.answer(**self._shelf.described(way, value))
+        request.answer(**self._shelf.described(way, await hold.change(spot, way, asked.value)))
         self._editor.say(f"{_name(hold)} gets the changed input when it is continued")
 
     async def _continue(self, request: Request) -> None:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import json
-
 from cli.dap.editor import Refused
 from cli.dap.looking import Look
 from cli.dap.variables import STEP, Way, with_part
 from node.replaying.change import Override
 from workflow import codec
 from workflow.level2.plan import ITEM
-from workflow.values import Value, from_json
+from workflow.values import Value
 
 
 def override_of(look: Look, way: Way, value: Value) -> Override:
@@ -32,11 +30,3 @@ def override_of(look: Look, way: Way, value: Value) -> Override:
         raise Refused("what can be changed: `input`, `item`, and what is in `node`, `inputs` and `variables`")
     source = ITEM if name == "item" else look.sources(stop.place)[0]
     return override(*(("item", "") if source == ITEM else ("node", source)), look.own()[name])
-
-
-def literal(text: str) -> tuple[Value] | None:
-    """What is JSON; anything else is an expression."""
-    try:
-        return (from_json(json.loads(text)),)
-    except (ValueError, OverflowError, RecursionError):
-        return None

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from cli.dap.editor import Refused
-from cli.dap.variables import RESULT, STEP, Way, at, with_part
+from cli.dap.variables import RESULT, STEP, Way, at, literal, with_part
 from cli.debug.places import starter_of
 from cli.debug.wording import named
 from node.coordinator.replay.evaluating import compiled, value_of
+from thaiyyal import files
 from thaiyyal.breakpoints import HeldStep
 from thaiyyal.client import ApiError, Client
 from thaiyyal.moments import Moment
@@ -43,6 +45,7 @@ class Hold:
         self._moments: dict[tuple[str, str, tuple[int, ...]], Moment] = {}
         self._scopes: dict[Spot, dict[str, Mapping[str, Value]]] = {}
         self._results: dict[tuple[Spot, str], Value] = {}
+        self._state: RunState | None = None
 
     async def frames(self) -> list[Spot]:
         """The step, and the loops and parents around it, as far as they can be read."""
@@ -70,7 +73,7 @@ class Hold:
                 "variables": moment.variables,
             }
             self._scopes[spot] = {
-                name: {field: from_json(value) for field, value in values.items()}
+                name: {field: _value_of(value) for field, value in values.items()}
                 for name, values in found.items()
                 if isinstance(values, Mapping)
             }
@@ -90,28 +93,45 @@ class Hold:
 
     async def evaluated(self, spot: Spot, expression: str) -> Value:
         """By the cluster; here, once the input is another than the cluster knows."""
-        moment = await self._moment(spot)
         if spot != self.top or self.edited is None:
+            moment = await self._moment(spot)
             found = await self._client.evaluate(
                 spot.execution, expression, at=moment.at, path=spot.path or None, step=spot.step
             )
-            return from_json(found.value)
-        scopes, state = await self.scopes(spot), RunState(spot.execution)
-        state.results, state.variables = dict(scopes["node"]), dict(scopes["variables"])
-        state.inputs = scopes.get("inputs", {})
-        state.context = from_json(moment.raw.get("state") or {}).get("context") or dict(state.inputs)
-        if spot.path:
-            state.loop = {"item": scopes[STEP]["item"], "index": scopes[STEP]["index"], "outer": None}
+            return await self._whole(found.value)
+        self._state = self._state or await self._whole_state()
         services = Services(now=lambda: datetime.now(UTC))
-        return value_of(compiled(expression), scope_of([*self.edited], state, services))
+        return value_of(compiled(expression), scope_of([*self.edited], self._state, services))
 
-    async def change(self, spot: Spot, way: Way, value: Value) -> None:
-        """Raises Refused."""
+    async def change(self, spot: Spot, way: Way, text: str) -> Value:
+        """To JSON, or to what an expression gives; returns that. Raises Refused, and what the client does."""
         if spot != self.top or way.scope != STEP or way.parts[0] != "input":
             raise Refused("of a live execution only the `input` of the held step can be changed")
-        if way.parts[1:] and self.edited is None and (await self._moment(spot)).raw.get("masked"):
-            raise Refused("masks stand for a part of what you see, and would be sent: set `input` as a whole")
+        given = literal(text)
+        keeps_some = given is None or (way.parts[1:] and self.edited is None)
+        if keeps_some and (await self._moment(spot)).raw.get("masked"):
+            raise Refused(
+                "masks stand for a part of what you see, and would be sent: set `input` as a whole, in JSON"
+            )
+        [value] = given or [await self.evaluated(spot, text)]
         self.edited = (with_part((await self.scopes(spot))[STEP]["input"], way.parts[1:], value),)
+        return value
+
+    async def _whole(self, given: Any) -> Value:
+        """With the big values, which an answer only names."""
+        return _value_of(await self._client.fetch(given))
+
+    async def _whole_state(self) -> RunState:
+        moment, state = await self._moment(self.top), RunState(self.top.execution)
+        state.results = await self._whole(dict(moment.execution.node_results))
+        state.variables = await self._whole(dict(moment.variables))
+        state.inputs = await self._whole(moment.inputs if isinstance(moment.inputs, dict) else {})
+        context = (moment.raw.get("state") or {}).get("context")
+        state.context = await self._whole(context) or dict(state.inputs)
+        if self.top.path:
+            item, index = await self._whole(moment.item), _value_of(self.top.path[-1])
+            state.loop = {"item": item, "index": index, "outer": None}
+        return state
 
     async def _moment(self, spot: Spot) -> Moment:
         key = spot.execution, spot.step, spot.path
@@ -134,3 +154,8 @@ class Hold:
             return None
         name = f"{named(starter.step, starter.path)}: {spot.workflow_id} {spot.execution}"
         return Spot(parent, starter.step, starter.path, name, (await self._client.get(parent)).workflow_id)
+
+
+def _value_of(given: Any) -> Value:
+    """Of what the client gives, which has files as bytes."""
+    return from_json(json.loads(files.to_json(given)))

@@ -13,7 +13,7 @@ import msgspec
 
 from cli.dap import arguments as a
 from cli.dap import telling
-from cli.dap.changing import literal, override_of
+from cli.dap.changing import override_of
 from cli.dap.editor import Editor, Handler, Refused, Request, stopped
 from cli.dap.failures import text_of
 from cli.dap.framing import Message
@@ -23,7 +23,7 @@ from cli.dap.moving import Tour
 from cli.dap.replays import Replay, Replays, taken
 from cli.dap.stops import Stop
 from cli.dap.surroundings import Surroundings
-from cli.dap.variables import RESULT, part_named, preview
+from cli.dap.variables import RESULT, literal, part_named, preview
 from cli.debug.wording import named
 from node.coordinator.replay.evaluating import compiled
 from node.replaying.change import Override
@@ -122,7 +122,7 @@ class Launching:
         self._differences = {}
         for each in reversed(replay.verdict.differences if replay.verdict else ()):
             if (stop := replay.tour.first_try(each.execution, each.step, each.path)) is not None:
-                self._differences[stop] = telling.difference_text(each, replay.reading.bundle.id)
+                self._differences[stop] = telling.difference_text(each, replay)
         telling.tell_verdict(self._editor, replay, self._where)
 
     def _where(self, difference: Difference) -> Message:

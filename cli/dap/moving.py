@@ -15,6 +15,8 @@ class Tour:
 
     def __init__(self, stops: Sequence[Stop]) -> None:
         self.stops = stops
+        self.ended = {stop.key[:3] for stop in stops if stop.ends_replay}
+        """Execution, step and round of each branch that the recording has no answer for."""
         self._keys = {stop.key: stop for stop in stops}
         self._lanes: dict[Lane, list[int]] = defaultdict(list)
         for stop in stops:

@@ -23,7 +23,7 @@ _KINDS: Final = {
     "other_result": "has another result",
     "stand_ins_decide": "is decided by stand-ins",
 }
-_ENDS: Final = ("asks_otherwise", "asks_anew")
+_ASKS: Final = ("asks_otherwise", "asks_anew")
 
 
 def tell_beginning(editor: Editor, replays: Replays, replay: Replay) -> None:
@@ -61,21 +61,22 @@ def tell_verdict(editor: Editor, replay: Replay, where: Callable[[Difference], M
         editor.say("the replay keeps to the record")
     for number, each in enumerate(verdict.differences):
         beginning = "the replay leaves the record at " if number == 0 else "then "
-        editor.say(f"{beginning}{difference_text(each, verdict.execution)}", **where(each))
+        editor.say(f"{beginning}{difference_text(each, replay)}", **where(each))
     if verdict.differences_more:
         editor.say(f"and {verdict.differences_more} more differences")
 
 
-def difference_text(difference: Difference, root: str) -> str:
+def difference_text(difference: Difference, replay: Replay) -> str:
     """`charge, which would ask otherwise: body.amount 12 → 9.6`."""
-    step = named(difference.step, difference.path)
+    step, root = named(difference.step, difference.path), replay.reading.bundle.id
     of = "" if difference.execution == root else f" of {difference.workflow_id or 'a child'}"
     details = [*filter(None, [difference.text]), *map(_field_text, difference.fields)]
     details += [f"{difference.fields_more} more"] if difference.fields_more else []
     text = f"{step}{of}, which {_KINDS.get(difference.kind, difference.kind)}"
     text += f": {', '.join(details)}" if details else ""
+    ends = (difference.execution, difference.step, difference.path) in replay.tour.ended
     return text + (
-        "; its branch ends there (`answers` gives it a result)" if difference.kind in _ENDS else ""
+        "; its branch ends there (`answers` gives it a result)" if ends and difference.kind in _ASKS else ""
     )
 
 

@@ -173,6 +173,14 @@ def with_part(value: Value, parts: tuple[Part, ...], new: Value) -> Value:
     return inner
 
 
+def literal(text: str) -> tuple[Value] | None:
+    """What is JSON; anything else is an expression."""
+    try:
+        return (from_json(json.loads(text)),)
+    except (ValueError, OverflowError, RecursionError):
+        return None
+
+
 def preview(value: Value) -> str:
     """As JSON on one line. No more of it is looked at than is shown."""
     text = ""

@@ -149,7 +149,7 @@ def test_attach_holds_live_steps_as_threads_and_lets_them_go_with_a_changed_inpu
 ) -> None:
     file = saved(tmp_path / "pay.json", PAY | {"nodes": [*PAY["nodes"], computing("new", "1")]})
     with running.client() as client, adapter(running.address) as (e, process):
-        with pytest.raises(Failed, match="nobody"):
+        with pytest.raises(Failed, match=r"nobody.*give `workflowId`"):
             e.ask("attach", workflow=str(file), workflowId="nobody")
         e.begin("attach", {"workflow": str(file)})
         marks = e.mark(file, "charge", "new", condition="input.total > 2")
@@ -172,8 +172,15 @@ def test_attach_holds_live_steps_as_threads_and_lets_them_go_with_a_changed_inpu
         e.ask("continue", threadId=e.thread)
         assert (client.wait(first).final_output, e.threads()) == (102, {})
 
-        second = client.start(workflow_id="pay", inputs={"amounts": [7]}).id
-        assert e.stop() == "charge[0]"
+        second = client.start(
+            workflow_id="pay", inputs={"amounts": [7], "scan": b"abc", "big": "x" * 2**21}
+        ).id
+        assert (e.stop(), e.variables("inputs")["scan"], e.value("inputs.scan")) == (
+            "charge[0]",
+            *["<3 bytes>"] * 2,
+        )
+        for _ in ("by the cluster", "by the adapter, as the input is changed"):
+            assert e.set("Step", "input", "total", value="length(inputs.big)") == str(2**21)
         e.line.shutdown(socket.SHUT_WR)
         assert (process.wait(60), client.breakpoints.list(), client.wait(second).final_output) == (0, (), 14)
 

@@ -83,8 +83,11 @@ def test_a_changed_file_is_replayed_at_a_restart_and_a_wrong_one_is_refused_with
     assert (e.go("continue"), e.stopped["description"]) == ("book", "the branch ends at book")
     assert e.go("continue") == "terminated"
     assert e.event("exited") == {"exitCode": 1}
+    assert "90 → 91; its branch ends there" in e.said
+    e.console.clear()
     e.ask("restart", arguments=CONFIG | {"answers": {"book": {"booked": 0}}})
-    assert e.stop() == "each"
+    assert (e.stop(), "book, which would ask otherwise" in e.said) == ("each", True)
+    assert not any("book" in line and "branch ends" in line for line in e.said.splitlines())
     e.ask("setExceptionBreakpoints", filters=[])
     e.mark(file, "deliver")
     assert (e.go("continue"), e.value("input")) == ("deliver", '{"booked": 0}')
