@@ -98,8 +98,13 @@ def print_json(document: Any) -> None:
 
 def print_json_line(document: Any, *, indent: int | None = None) -> None:
     """One JSON document on one line, also on a terminal."""
+    click.echo(printable_json(document, indent=indent))
+
+
+def printable_json(document: Any, *, indent: int | None = None) -> str:
+    """With nothing that a terminal would obey."""
     text = json_text(document, indent=indent)
-    click.echo(text if text.isascii() else _STEERING.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
+    return text if text.isascii() else _STEERING.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 
 
 def json_text(value: Any, *, indent: int | None = None, file: Callable[[Any], Any] = in_json) -> str:

@@ -42,7 +42,7 @@ def replay_all(wish: Wish, addresses: list[str], *, as_json: bool) -> int:
         run.tell(is_complete=False)
         note("interrupted")
         return exits.INTERRUPTED
-    except (ClientError, RunnerFailed) as error:
+    except (ClientError, RunnerFailed, exits.Stop) as error:
         if run.tally.total:
             run.tell(is_complete=False)
         if isinstance(error, RunnerFailed):
@@ -70,13 +70,14 @@ class _Run:
             size_max=wish.jobs or slots_auto(),
             on_output=(lambda text: click.echo(shown(text), err=True, nl=False)) if wish.logs else None,
         )
+        self._workflow: str | None = None  # whose executions are listed
         self.tally = Tally()
 
     async def work(self, client: Client | None) -> None:
         wish, document = self._wish, self._document
         is_watched = not wish.logs and not (document and sys.stdout.isatty())
         try:
-            terms, workflow = await self._checked()
+            terms, self._workflow = await self._checked()
             with progress(len(wish.targets) or wish.last or LAST, is_wanted=is_watched) as move:
 
                 def tell(taken: Taken, done: Done) -> None:
@@ -85,7 +86,7 @@ class _Run:
                         document.add(taken, done)
                     move(self.tally)
 
-                await self._crew.work(self._bundles(client, workflow), terms, tell)
+                await self._crew.work(self._bundles(client), terms, tell)
         finally:
             await self._crew.close()
 
@@ -101,7 +102,10 @@ class _Run:
     def untried(self) -> str:
         """Why this run says nothing about the change; a pipeline must not take that for a yes."""
         if not self.tally.total:
-            return "nothing was replayed: no execution matches (see also --unfinished and --trials)"
+            of = f" of {self._workflow}" if self._workflow else ""
+            return (
+                f"nothing was replayed: no execution{of} matches (see --workflow, --unfinished and --trials)"
+            )
         if not self.tally.replayed:
             return "nothing was replayed"
         for key, (path, workflow_id) in self._stands_for.items():
@@ -146,8 +150,8 @@ class _Run:
             raise tried.refusal(checked)
         return checked.workflow_id
 
-    def _bundles(self, client: Client | None, workflow: str | None) -> Bundles:
+    def _bundles(self, client: Client | None) -> Bundles:
         if self._wish.targets:
             return of_targets(client, list(dict.fromkeys(self._wish.targets)), self._wish.identities)
         assert client is not None
-        return of_listing(client, self._wish, workflow)
+        return of_listing(client, self._wish, self._workflow)

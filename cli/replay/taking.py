@@ -76,7 +76,7 @@ async def of_listing(client: Client, wish: Wish, workflow: str | None) -> Bundle
                 continue
             if is_trial(each.workflow_id, each.tags) and not wish.trials:
                 continue
-            if version is not None and await _version_of(client, each.id) != version:
+            if version is not None and not await _may_be_of(client, each.id, version):
                 continue
             yield Taken(each.id), await _fetched(client, each.id, "not_recorded", each.workflow_id)
             left -= 1
@@ -88,27 +88,27 @@ async def of_listing(client: Client, wish: Wish, workflow: str | None) -> Bundle
 
 
 async def _fetched(client: Client, id: str, if_gone: Outcome | None, workflow_id: str = "") -> bytes | Done:
-    """Raises what would keep all others from being fetched, too."""
+    """Raises what would keep all others from being fetched, too. Without `if_gone` there are no others."""
     try:
         return await _patiently(partial(client.bundle, id, values=["*"]))
     except NotRecorded as error:
         return _missing(id, "not_recorded", error.detail, workflow_id)
     except ApiError as error:
-        if error.status in (409, 413):
+        if error.status in (409, 413) or (error.status == 403 and if_gone is not None):
             return _missing(id, "not_replayed", error.detail, workflow_id)
         if error.status == 404 and error.code != "no_such_route" and if_gone is not None:
             return _missing(id, if_gone, error.detail, workflow_id)
         raise
 
 
-async def _version_of(client: Client, id: str) -> int | None:
-    """A list does not tell it."""
+async def _may_be_of(client: Client, id: str, version: int) -> bool:
+    """A list does not tell it. One that may not be read is not passed over in silence."""
     try:
-        return (await _patiently(partial(client.get, id))).workflow_version
+        return (await _patiently(partial(client.get, id))).workflow_version == version
     except ApiError as error:
-        if error.status != 404:
+        if error.status not in (403, 404):
             raise
-        return None
+        return error.status == 403
 
 
 async def _patiently(call: Callable[[], Awaitable[T]]) -> T:

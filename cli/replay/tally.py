@@ -19,7 +19,7 @@ names_max: Final = 1000
 """Workflows, step types and the like that a summary knows of."""
 
 OUTCOMES: Final[tuple[Outcome, ...]] = get_args(Outcome)
-_KINDS: Final = {"asks_otherwise": ("asks_otherwise", "asks_anew", "asks_no_more")}
+_KINDS: Final = {"asks_otherwise": ("asks_otherwise", "asks_anew", "asks_no_more", "signal_unread")}
 _ID: Final = re.compile(r"\b[0-9a-f]{26}\b")
 _NUMBER: Final = re.compile(r"\b[0-9]+\b")
 

@@ -11,7 +11,7 @@ import click
 from msgspec import to_builtins
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
-from cli.output import json_text, live_console
+from cli.output import live_console, printable_json
 from cli.replay.taking import Taken
 from cli.replay.tally import OUTCOMES, Tally
 from node.replaying.runners.messages import Done, Isolation
@@ -28,7 +28,7 @@ class Document:
         """With every difference."""
         entry = to_builtins(done.verdict) | {"file": taken.name if taken.is_file else None}
         entry |= {"masked": done.masked, "has_stand_ins": done.has_stand_ins}
-        click.echo(self._before + json_text(entry), nl=False)
+        click.echo(self._before + printable_json(entry), nl=False)
         self._before, self._has_begun = ",\n", True
 
     def end(self, tally: Tally, isolation: Isolation | None, *, is_complete: bool, is_ok: bool) -> None:
@@ -41,7 +41,7 @@ class Document:
             "isolation": isolation,
         }
         before = "\n" if self._has_begun else self._before
-        click.echo(f'{before}], "summary": {json_text(summary)}}}')
+        click.echo(f'{before}], "summary": {printable_json(summary)}}}')
 
 
 @contextmanager

@@ -110,7 +110,7 @@ def _remarks(tally: Tally) -> Iterator[str]:
     if tally.answered:
         yield f"answered by --answer: {some(sorted(tally.answered))}"
     if tally.not_run:
-        yield f"not run, for want of their code (--load MODULE): {some(sorted(tally.not_run))}"
+        yield f"not run, but answered from the recording (is a --load missing?): {some(sorted(tally.not_run))}"
     if tally.partial:
         yield f"{tally.partial:,} had not ended, and went as far as recorded"
     if tally.with_stand_ins:

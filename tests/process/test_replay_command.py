@@ -329,8 +329,8 @@ def test_a_listing_leaves_out_trials_other_versions_and_what_is_under_way(place:
     assert listed(since=4e9) == listed(until=1.0) == listed(status="failed") == []
 
 
-def test_a_cluster_that_is_busy_is_asked_again_when_it_says() -> None:
-    answers = [(429, "overloaded"), (429, "overloaded"), (409, "not_recorded")]
+def test_a_cluster_that_is_busy_is_asked_again_and_what_it_refuses_costs_one_execution() -> None:
+    answers = [(403, "forbidden"), (429, "overloaded"), (429, "overloaded"), (409, "not_recorded")]
 
     async def answer(request: web.BaseRequest) -> web.Response:
         status, code = answers.pop(0)
@@ -346,11 +346,12 @@ def test_a_cluster_that_is_busy_is_asked_again_when_it_says() -> None:
             async with Client(
                 f"127.0.0.1:{server.addresses[0][1]}", retry=RetrySettings(attempts_max=1)
             ) as own:
-                return [done async for _, done in taking.of_targets(own, ["0001"], ())]
+                return [done async for _, done in taking.of_targets(own, ["0001", "0002"], ())]
         finally:
             await server.cleanup()
 
-    [done] = asyncio.run(fetch())
+    refused, done = asyncio.run(fetch())
+    assert (refused.verdict.execution, refused.verdict.outcome) == ("0001", "not_replayed")
     assert (done.verdict.outcome, done.verdict.why, answers) == ("not_recorded", "none is kept", [])
 
 
@@ -386,6 +387,29 @@ def test_files_need_no_node_and_the_change_is_for_its_own_workflow_wherever_that
         ) == ("part", "sum", 2)
 
 
+def sealed(place: Place) -> tuple[str, str]:
+    """A bundle, and the key that opens it."""
+    pyrage = pytest.importorskip("pyrage")
+    key = pyrage.x25519.Identity.generate()
+    content = pyrage.encrypt(place.bundle(computing("kept", "1")), [key.to_public()])
+    return place.file("sealed.tnx", content), place.file("key.txt", str(key).encode())
+
+
+def test_a_sealed_file_is_replayed_with_its_key(place: Place) -> None:
+    file, key = sealed(place)
+    done = place.replay(file, "--identity", key)
+    assert (done.returncode, "1  the same" in done.stdout) == (0, True)
+
+
+@soak
+def test_a_key_that_cannot_be_read_leaves_whole_json(place: Place) -> None:
+    file, key = sealed(place)
+    first = place.file("open.tnx", place.bundle(computing("kept", "1")))
+    done = place.replay(first, file, "--identity", f"{key}.gone", "--json")
+    summary = json.loads(done.stdout)["summary"]
+    assert (done.returncode, summary["executions"], summary["complete"]) == (2, 1, False)
+
+
 @soak
 def test_a_change_that_was_tried_on_nothing_is_no_success(place: Place) -> None:
     id = place.client.run(computing("lonely", "1")).id
@@ -398,7 +422,7 @@ def test_a_change_that_was_tried_on_nothing_is_no_success(place: Place) -> None:
 def test_no_execution_at_all_is_no_success(place: Place) -> None:
     done = place.replay("--workflow", "never-run", "--json")
     assert (done.returncode, json.loads(done.stdout)["summary"]["ok"]) == (1, False)
-    assert "nothing was replayed: no execution matches" in done.stderr
+    assert "no execution of never-run matches" in done.stderr
 
 
 @soak

@@ -11,7 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from cli.commands import load
+from cli.replay.taking import Taken
 from cli.replay.tally import Tally, groups_max
+from cli.replay.telling import Document
 from cli.replay.wishes import answers_of
 from cli.replay.wording import summary_lines
 from node.replaying.change import Change
@@ -57,6 +59,20 @@ def test_the_summary_has_a_line_for_each_outcome_and_step() -> None:
         "    1  not recorded         over recordings_execution_bytes_max   e.g. id0",
         "steps ran without a network, in a namespace of their own",
     ]
+
+
+def test_a_signal_that_nobody_reads_is_the_reason_of_its_line() -> None:
+    unread = Difference(kind="signal_unread", execution="e", workflow_id="order", step="paid")
+    tally = tally_of(done("asks_otherwise", differs("other_result", "discount"), unread))
+    assert (
+        list(summary_lines(tally, [], None))[1]
+        == "  1  would ask otherwise  paid: nobody waits for its signal"
+    )
+
+
+def test_json_cannot_steer_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:
+    Document().add(Taken("e"), done("not_replayed", why="\x9b2J"))
+    assert '"why": "\\u009b2J"' in capsys.readouterr().out
 
 
 def test_lines_do_not_grow_with_steps_nor_with_the_ids_in_reasons() -> None:
