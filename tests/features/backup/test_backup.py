@@ -14,8 +14,10 @@ import pytest
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.operations import Retry
 from node.coordinator.settings import Settings
+from node.coordinator.state.breakpoints import Breakpoint
 from node.coordinator.state.budgets import Terms
-from node.coordinator.state.levels import COST_LEVEL
+from node.coordinator.state.levels import BREAKPOINTS_LEVEL, COST_LEVEL
+from node.coordinator.state.state import Stage
 from node.coordinator.state.usage import DAY_S
 from node.errors import Overloaded
 from node.features import schema
@@ -26,6 +28,8 @@ from node.features.backup.in_doubt import begun_again
 from node.features.backup.restore import RestoreRefused, restore_backup
 from node.features.backup.state import BeginAgain
 from node.features.backup.writing import write_backup
+from node.features.breakpoints import questions as breakpoints
+from node.features.breakpoints.state import AddBreakpoint
 from node.features.cost.budgets.questions import GetBudget, PutBudget
 from node.features.cost.prices.state import NodePrice, Prices, SetPrices, price_list_of
 from node.features.cost.pricing import priced
@@ -37,7 +41,7 @@ from raft.files import DataDirectoryLocked, DirectoryLock
 from tests.forward_rig import engine_of
 from tests.unit.coordinator.plans import chain, done, failed, waits
 from tests.unit.coordinator.rig import FakeWorkers, Plans, Rig, raise_level
-from workflow.messages import StepPolicy
+from workflow.messages import BREAKPOINT, SegmentResult, StepPolicy, Wait
 
 TWO = chain(2)
 WAIT = chain(1, effect="wait")
@@ -46,6 +50,8 @@ DEAD = chain(1, effect="read", policy=StepPolicy(on_exhausted="dead_letter"))
 
 
 def behave(task):
+    if task.stops is not None:
+        return SegmentResult({}, (), None, {}, None, Wait(0, BREAKPOINT, name="bp"))
     if task.plan_hash == WAIT.hash:
         return waits(WAIT, 0, duration_s=0.2) if task.resume is None else done(WAIT, 0)
     if task.plan_hash == WRITE.hash:
@@ -175,6 +181,24 @@ async def test_dead_letters_are_there_after_a_restore_and_their_numbers_go_on(tm
         assert [
             letter.id for letter in (await engine_of(rig.engine).ask(ListLetters(LetterFilter()))).items
         ] == ["dl-4", "dl-2"]
+
+
+async def test_a_held_write_is_not_in_doubt_after_a_restore_and_goes_on_when_its_breakpoint_ends(tmp_path):
+    async with node(tmp_path / "a") as rig:
+        await raise_level(rig.engine, BREAKPOINTS_LEVEL)
+        await rig.engine.propose(
+            AddBreakpoint("default", "bp", Breakpoint("w", "s0", "", 1, 0, "ann", 0), 600)
+        )
+        [view] = await rig.engine.start([rig.request("write")])
+        while not rig.engine.state.breakpoints.stopped:
+            await asyncio.sleep(0)
+        await back_up(rig.engine, tmp_path / "file")
+    restore_backup(tmp_path / "file", tmp_path / "b")
+    async with node(tmp_path / "b") as rig:
+        removed = await breakpoints.remove(engine_of(rig.engine).ask, "default", "bp")
+        assert [each.execution_id for each in removed.held] == [view.id]
+        [attempt] = rig.engine.state.executions[view.id].attempts.values()
+        assert (attempt.stage, attempt.failures, attempt.is_unsure) == (Stage.ACTIVE, 0, False)
 
 
 async def test_a_restored_cluster_has_no_members_tokens_or_id_of_the_old_one(tmp_path, backup):
