@@ -116,7 +116,7 @@ def _beside_the_clock(
     a: Acting, step: StepPlan, inputs: Sequence[Value], state: RunState, was: Outcome, got: Outcome
 ) -> Differing:
     """Where a function gives something else whatever the time; nowhere if it has read other stand-ins too."""
-    if a.lacks or a.is_blurred or getattr(step.step.data, "secrets", ()):
+    if a.lacks or a.is_blurred or bool(getattr(step.step.data, "secrets", ())):
         return SAME
     moment, left = a.moment, list(unlike(was, got, {}, fields_counted_max).fields)
     for shift_s in _SHIFTS_S:
