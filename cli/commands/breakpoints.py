@@ -43,6 +43,7 @@ _id_argument = click.argument("breakpoint_id", metavar="ID")
     type=click.IntRange(1),
     help="It holds so many at once; others pass.  [default: 10]",
 )
+@why_option
 @held_options
 @node_option
 @json_option
@@ -58,6 +59,8 @@ def add_command(
     """Hold executions of a workflow before one of its steps."""
     if "@" in workflow_id:
         raise click.UsageError("a breakpoint is for all versions of a workflow: name it without @")
+    if when is not None and not when.strip():
+        raise click.UsageError("--when is empty: leave it out to hold every execution")
     try:
         point = ask(
             addresses,
@@ -140,6 +143,7 @@ def show_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> Non
 @command.command("extend")
 @_id_argument
 @click.option("--for", "for_s", type=Duration(days_max=1), required=True, help="It ends so long from now.")
+@why_option
 @held_options
 @node_option
 @json_option

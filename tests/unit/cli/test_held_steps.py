@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import socket
 from datetime import datetime
 
 import pytest
+from click.testing import CliRunner
 
+from cli.commands import breakpoints
 from cli.debug.orders import CannotDo, LetGo, Named, order_of
 from cli.held_steps import clock_text
 
@@ -30,6 +33,23 @@ def test_the_value_for_a_held_step_is_the_rest_of_the_line(line: str, order: Let
 def test_a_wrong_option_lets_nothing_go(line: str) -> None:
     with pytest.raises(CannotDo, match="with JSON or @FILE"):
         order_of(line)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [
+        (["add", "order", "charge", "--when", " "], "--when is empty"),
+        (["add", "order", "charge", "--why", ""], "give a reason"),
+        (["extend", "bp-1", "--for", "1h", "--why", ""], "give a reason"),
+    ],
+)
+def test_an_empty_condition_or_reason_sets_no_breakpoint(arguments: list[str], said: str) -> None:
+    with socket.socket() as nobody:
+        nobody.bind(("127.0.0.1", 0))
+        done = CliRunner().invoke(
+            breakpoints.command, [*arguments, "--node", f"127.0.0.1:{nobody.getsockname()[1]}"]
+        )
+    assert (done.exit_code, said in done.output) == (2, True)
 
 
 def test_a_time_of_another_day_has_its_date() -> None:
