@@ -42,7 +42,8 @@ class Has(Enum):
     DIGEST = auto()  # of values
     TEXT = auto()  # somebody's: a person, a host, a key
     NAME = auto()  # the same, unless the definition has it
-    PORT = auto()  # the same, unless it is one
+    TAGS = auto()  # a TEXT by its NAME
+    PORT = auto()  # a TEXT, unless it is one
     CODE = auto()  # of an error, or its type
     ERROR = auto()  # its text; a reason
     BEGINNING = auto()  # of an item
@@ -65,7 +66,8 @@ FIELDS: Final[dict[str, dict[Has, str]]] = {
         Has.STATE: "shared",
         Has.VALUE: "signals",
         Has.TEXT: "signal_ids operations keys trace started_by",
-        Has.NAME: "tags tenant label",
+        Has.NAME: "tenant label",
+        Has.TAGS: "tags",
     },
     "Body": _SCOPE,
     "Attempt": {
@@ -237,6 +239,9 @@ class Walk:
             step = owner.step if isinstance(owner, m.Settled) else self.step_id(owner.step)
         return found and self.result(step, found)
 
+    def _tags(self, found: dict[str, str], _: Any) -> dict[str, str]:
+        return {self._leaves(Has.NAME, name): self._leaves(Has.TEXT, text) for name, text in found.items()}
+
     def _record(self, found: bytes, _: Any) -> bytes:
         return encode_execution(self.walked(decode_execution(found)))
 
@@ -281,6 +286,7 @@ _SPECIAL: Final[dict[Has, Mapper]] = {
     Has.KEYS: lambda *_: None,
     Has.RESULTS: Walk._results,
     Has.RESULT: Walk._result,
+    Has.TAGS: Walk._tags,
     Has.RECORD: Walk._record,
     Has.USAGE: Walk._usage,
     Has.TOLD: Walk._told,

@@ -22,6 +22,7 @@ from node.coordinator.replay.evaluating import Evaluate
 from node.coordinator.replay.origins.job import FindOrigin
 from node.coordinator.run import commands as c
 from node.coordinator.run import doubts
+from node.coordinator.state.state import decode_execution, encode_execution
 from node.errors import Forbidden, NotRecorded, RequestInvalid
 from tests.bundles_rig import bundle_of, step_types_of
 from tests.marked import flow, step
@@ -182,6 +183,15 @@ def test_fields_that_the_definition_names_stay_so_that_expressions_and_origins_w
     ]
     assert [(each.name, each.kind) for each in origins[0]] == [(each.name, each.kind) for each in origins[1]]
     assert len(origins[0]) >= 4
+
+
+def test_what_a_tag_says_is_a_stand_in_also_where_the_definition_has_that_word():
+    real = bundle_of(BASKET, ROWS)
+    record = replace(decode_execution(real.sources[real.id].record), tags={"price": "big"})
+    source = replace(real.sources[real.id], record=encode_execution(record))
+    made = with_stand_ins({real.id: source}, real.id, (), key=KEY)[real.id]
+    [(name, text)] = decode_execution(made.record).tags.items()
+    assert (name, len(text), text == "big") == ("price", 3, False)
 
 
 def test_a_named_value_is_real_in_every_round_and_its_copies_are_not():
