@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from asyncio.subprocess import Process
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
@@ -19,6 +19,7 @@ from node.failure import failure_of
 from node.framing import framed
 
 _MESSAGE_BYTES_MAX: Final = limits.answer_bytes_max + 1024 * 1024
+_TOGETHER_BYTES: Final = 16 * 1024
 _decode: Final = msgspec.msgpack.Decoder(m.FromProcess).decode
 
 
@@ -64,11 +65,12 @@ class Conversation:
                         continue
                     since = now()
                     given, pieces = await self._supplied(message)
-                    if isinstance(given, m.Given) and isinstance(given.what, m.Head):
+                    is_source = isinstance(given, m.Given) and isinstance(given.what, m.Head)
+                    if is_source and isinstance(message, m.WantSource) and message.for_timeline:
                         self.computes = message.id
                         timeout.reschedule(since + limits.timelines_s_max - (self.own_since - began))
-                    for each in (given, *pieces):
-                        await piped.send(process, framed(each))
+                    for frames in _together(map(framed, (given, *pieces))):
+                        await piped.send(process, frames)
         except TimeoutError:
             raise TooLarge(self._too_slow()) from None
 
@@ -87,3 +89,14 @@ class Conversation:
             return f"the moments of execution {self.computes} could not be computed within {bound}"
         advice = self.job.advice or "ask with a simpler expression, or search from a later event"
         return f"this could not be computed within {limits.job_s_max:g} s (job_s_max); {advice}"
+
+
+def _together(frames: Iterable[bytes]) -> Iterator[bytes]:
+    """Each write may wake the process."""
+    waiting = b""
+    for frame in frames:
+        waiting += frame
+        if len(waiting) >= _TOGETHER_BYTES:
+            yield waiting
+            waiting = b""
+    yield waiting

@@ -45,11 +45,13 @@ class Stamp(Struct, frozen=True):
 
 
 class WantSource(Struct, frozen=True, tag=True):
-    """Gives a `Head` and its parts; None if that which it has will do. `may_lag`: also if the execution has gone on."""
+    """Gives a `Head` and its parts; None if that which it has will do. `may_lag`: also if the execution has gone on.
+    `for_timeline`: a `Computed` follows."""
 
     id: str
     has: Stamp | None
     may_lag: bool
+    for_timeline: bool = True
 
 
 class Head(Struct, frozen=True):

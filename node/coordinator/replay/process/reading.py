@@ -97,8 +97,7 @@ class ReadingOfNode:
 
     def source(self, id: str) -> Source:
         """What `timeline` would be computed from. Raises as that."""
-        head, parts = _given(m.WantSource(id, None, False), m.Head, Part)
-        write_to_node(m.Computed(None))
+        head, parts = _given(m.WantSource(id, None, False, for_timeline=False), m.Head, Part)
         return Source(head.record, head.control, head.payload, parts)
 
     def language(self, pins: Iterable[str]) -> m.Language:
