@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import re
 import tempfile
@@ -61,23 +62,22 @@ def open_bundle(path: str, identities: Sequence[str] = ()) -> Bundle:
 def bundle_bytes(path: str, identities: Sequence[str] = ()) -> bytes:
     """Its ZIP, unsealed, and not looked into. Raises NoBundle, and Stop for the files of `identities`."""
     too_big = NoBundle(path, f"a bundle has at most {file_bytes_max} bytes (file_bytes_max)")
-    pieces, size = [], 0
+    read = io.BytesIO()
     try:
         with open(path, "rb") as file:
             if os.fstat(file.fileno()).st_size > file_bytes_max:
                 raise too_big
             while piece := file.read(_PIECE_BYTES):  # a pipe tells no size
-                size += len(piece)
-                if size > file_bytes_max:
+                read.write(piece)
+                if read.tell() > file_bytes_max:
                     raise too_big
-                pieces.append(piece)
     except IsADirectoryError:
         raise NoBundle(
             path, "this is a folder: give a .tnx file, or zip an unzipped one again", exits.USAGE
         ) from None
     except (OSError, ValueError) as error:
         raise NoBundle(path, getattr(error, "strerror", None) or str(error), exits.USAGE) from None
-    content = b"".join(pieces)
+    content = read.getvalue()
     try:
         return unsealed(content, identities) if is_sealed(content) else content
     except StaysSealed as error:

@@ -26,6 +26,11 @@ _DIRECTORY_BYTES_MAX: Final = limits.files_max * 200
 _PIECE_BYTES: Final = 1024 * 1024
 _FAST_BYTES: Final = 16 * 1024  # below this, compressing better saves less than it takes
 _ENCRYPTED: Final = 0x41
+_ABOUT: Final = struct.Struct("<5H3I2H")  # of a file: before it, and again in the directory
+_END: Final = struct.Struct("<4s4H2IH")
+_IN_1980: Final = 0x21
+_BY_UNIX: Final = struct.pack("<2B", 20, 3)
+_FOR_ITS_OWNER: Final = 0o100600 << 16
 _DAMAGE: Final = (
     zipfile.BadZipFile,
     zlib.error,
@@ -39,20 +44,47 @@ _AGAIN: Final = "have it sent or exported again"
 
 
 def zipped(files: Mapping[str, bytes], *, to: bytes = b"") -> bytes:
-    """`to`: a ZIP that they are added to. Unzipped, they are for their owner only. Raises TooLarge."""
-    data = io.BytesIO(to)
-    with zipfile.ZipFile(data, "a" if to else "w") as archive:
-        sizes = [*(member.file_size for member in archive.infolist()), *map(len, files.values())]
-        if len(sizes) > limits.files_max:
-            raise TooLarge(f"a bundle would have more than {limits.files_max} files (files_max)")
-        if sum(sizes) > limits.unpacked_bytes_max:
-            bound = f"{limits.unpacked_bytes_max} bytes (unpacked_bytes_max)"
-            raise TooLarge(f"a bundle would have more than {bound}")
-        for name, content in files.items():
-            member = zipfile.ZipInfo(name)
-            member.external_attr = 0o100600 << 16
-            archive.writestr(member, content, zipfile.ZIP_DEFLATED, 1 if len(content) < _FAST_BYTES else 3)
-    return data.getvalue()
+    """`to`: a ZIP of this function that they are added to. Unzipped, they are for their owner only. `zipfile` takes
+    twice as long for a small one. Raises TooLarge."""
+    sizes = [*map(len, files.values())]
+    at, body, directory = 0, [], []
+    if to:
+        sizes += [member.file_size for member in zipfile.ZipFile(io.BytesIO(to)).infolist()]
+        at = _END.unpack(to[-_END.size :])[-2]
+        body, directory = [to[:at]], [to[at : -_END.size]]
+    if len(sizes) > limits.files_max:
+        raise TooLarge(f"a bundle would have more than {limits.files_max} files (files_max)")
+    if sum(sizes) > limits.unpacked_bytes_max:
+        raise TooLarge(
+            f"a bundle would have more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)"
+        )
+    for name, content in files.items():
+        data = _deflated(content)
+        about = _ABOUT.pack(
+            20,
+            0,
+            zipfile.ZIP_DEFLATED,
+            0,
+            _IN_1980,
+            zlib.crc32(content),
+            len(data),
+            len(content),
+            len(name),
+            0,
+        )
+        head = b"PK\3\4" + about + name.encode("ascii")
+        where = struct.pack("<3H2I", 0, 0, 0, _FOR_ITS_OWNER, at)
+        body += head, data
+        directory.append(b"PK\1\2" + _BY_UNIX + about + where + name.encode("ascii"))
+        at += len(head) + len(data)
+    end = _END.pack(b"PK\5\6", 0, 0, len(sizes), len(sizes), sum(map(len, directory)), at, 0)
+    return b"".join([*body, *directory, end])
+
+
+def _deflated(content: bytes) -> bytes:
+    level, memory = (1, 4) if len(content) < _FAST_BYTES else (3, zlib.DEF_MEM_LEVEL)
+    deflating = zlib.compressobj(level, zlib.DEFLATED, -zlib.MAX_WBITS, memory)
+    return deflating.compress(content) + deflating.flush()
 
 
 class Archive:
@@ -89,17 +121,17 @@ class Archive:
             raise BundleInvalid(f"{name} is compressed by {method}: zip the files again, by deflate")
         if member.file_size > self._left:
             raise _too_big()
-        pieces = []
+        content = io.BytesIO()
         try:
             with self._zip.open(member) as file:
                 while piece := file.read(_PIECE_BYTES):
                     self.count(len(piece))
-                    pieces.append(piece)
+                    content.write(piece)
         except _DAMAGE:
             raise BundleInvalid(
                 f"{name} in it is damaged: it is not what the ZIP says of it; {_AGAIN}"
             ) from None
-        return b"".join(pieces)
+        return content.getvalue()
 
     def count(self, size: int) -> None:
         """So many more bytes come of it."""

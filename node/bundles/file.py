@@ -120,7 +120,7 @@ class _Packing:
         self._checksums: dict[str, int] = {}
         self._definitions: dict[bytes, str] = {}
         self._counts = Counts()
-        self._items = texts.Items()
+        self._memory = texts.Memory()
 
     def file(self) -> bytes:
         bundle = self._bundle
@@ -181,8 +181,10 @@ class _Packing:
 
     def _text_of(self, document: Any) -> bytes:
         text = texts.text_of(document)
-        if not self._items.take(text):
-            raise TooLarge(f"a bundle would have more than {limits.items_max} names and elements (items_max)")
+        if not self._memory.take(text):
+            raise TooLarge(
+                f"a bundle would take more than {limits.parsed_bytes_max} bytes of memory (parsed_bytes_max)"
+            )
         return text
 
 
@@ -198,7 +200,7 @@ class _Unpacking:
     def __init__(self, archive: Archive) -> None:
         self._archive = archive
         self._unread = set(archive.names)
-        self._items = texts.Items()
+        self._memory = texts.Memory()
         self._counts = Counts()
         self._definitions: dict[str, bytes] = {}
         self._edited: list[str] = []
@@ -234,7 +236,7 @@ class _Unpacking:
 
     def _read_versions(self) -> Versions:
         """What a later format has beside its number, nobody can know."""
-        document = texts.document_in(VERSIONS, self._content(VERSIONS), self._items)
+        document = texts.document_in(VERSIONS, self._content(VERSIONS), self._memory)
         if type(document) is not dict or type(format := document.get("format")) is not int or format < 1:
             raise BundleInvalid(f"this ZIP is no bundle: its {VERSIONS} has no number of a `format`")
         release = document.get("release")
@@ -257,7 +259,7 @@ class _Unpacking:
 
     def _read_logs(self) -> Logs:
         try:
-            return msgspec.convert(texts.document_in(_LOGS, self._content(_LOGS), self._items), Logs)
+            return msgspec.convert(texts.document_in(_LOGS, self._content(_LOGS), self._memory), Logs)
         except msgspec.ValidationError as error:
             raise BundleInvalid(f"{_LOGS}: {error}") from None
 
@@ -267,35 +269,44 @@ class _Unpacking:
             raise BundleInvalid(f"{_made_by(release)} of an execution at {known}: {_UPGRADE}")
 
     def _execution(self, folder: str) -> tuple[str, Source]:
-        name, of_events = f"{folder}recording.json", f"{folder}events.json"
+        """In steps, so that the values are in memory twice at most."""
+        name = f"{folder}recording.json"
         try:
-            recording = msgspec.convert(self._document(name), _Recording)
-            plan = self._read(name, "plan", _PLAN.read, recording.plan)
-            for move in recording.moves:
-                if type(move) is dict and move.get(KIND) == "Before" and "payload" in move:
-                    before = move.get("control")
-                    has_packages = type(before) is dict and "packages" in before
-                    move["payload"] = self._definition(move["payload"], has_packages=has_packages)
-                    self._archive.count(len(move["payload"]))  # each move has a copy
-            moves = self._read(name, "moves", _MOVES.read, recording.moves)
-            record = self._read(name, "record", _RECORD.read, recording.record | {"journal": []})
-            events = self._document(of_events)
-            for entry in events if type(events) is list else ():
-                if type(entry) is dict:
-                    entry.pop(_STEPS, None)
-            record.journal = self._read(of_events, "", _JOURNAL.read, events)
-            parts = [Part(record.recording, 0, len(moves), encode_moves(moves))] if moves else []
-            payload = self._definition(recording.definition, has_packages=bool(plan.packages))
-            source = Source(encode_execution(record), encode_moves(plan), payload, parts)
+            id, source = self._encoded(name, *self._structs(name, f"{folder}events.json"))
             decode_execution(source.record), decode_control(source.control)
-            for part in parts:
+            for part in source.parts:
                 _decode_moves(part.moves)
-        except msgspec.ValidationError as error:
+        except (msgspec.ValidationError, TypeError, OverflowError) as error:  # a value where none belongs
             raise BundleInvalid(f"{name}: {error}") from None
-        problem = self._counts.problem_with(record, plan, moves)
-        if problem or record.id != recording.id:
-            raise BundleInvalid(f"{name}: {problem or 'its record is of another execution'}")
-        return recording.id, source
+        return id, source
+
+    def _structs(self, name: str, of_events: str) -> tuple[Execution, ControlPlan, list[AnyMove], bytes]:
+        recording = msgspec.convert(self._document(name), _Recording)
+        plan = self._read(name, "plan", _PLAN.read, recording.plan)
+        for move in recording.moves:
+            if type(move) is dict and move.get(KIND) == "Before" and "payload" in move:
+                before = move.get("control")
+                has_packages = type(before) is dict and "packages" in before
+                move["payload"] = self._definition(move["payload"], has_packages=has_packages)
+                self._archive.count(len(move["payload"]))  # each move has a copy
+        moves = self._read(name, "moves", _MOVES.read, recording.moves)
+        record = self._read(name, "record", _RECORD.read, recording.record | {"journal": []})
+        if record.id != recording.id:
+            raise BundleInvalid(f"{name}: its record is of another execution")
+        events = self._document(of_events)
+        for entry in events if type(events) is list else ():
+            if type(entry) is dict:
+                entry.pop(_STEPS, None)
+        record.journal = self._read(of_events, "", _JOURNAL.read, events)
+        return record, plan, moves, self._definition(recording.definition, has_packages=bool(plan.packages))
+
+    def _encoded(
+        self, name: str, record: Execution, plan: ControlPlan, moves: list[AnyMove], payload: bytes
+    ) -> tuple[str, Source]:
+        if problem := self._counts.problem_with(record, plan, moves):
+            raise BundleInvalid(f"{name}: {problem}")
+        parts = [Part(record.recording, 0, len(moves), encode_moves(moves))] if moves else []
+        return record.id, Source(encode_execution(record), encode_moves(plan), payload, parts)
 
     def _read(self, name: str, place: str, read: Any, plain: Any) -> Any:
         try:
@@ -308,7 +319,7 @@ class _Unpacking:
             raise BundleInvalid(f"{name}{where}: {misfit.problem}{advice}") from None
 
     def _document(self, name: str) -> Any:
-        document = texts.document_in(name, self._content(name), self._items)
+        document = texts.document_in(name, self._content(name), self._memory)
         try:
             self._note(name, texts.checksum_of(document))
         except OverflowError:
@@ -324,7 +335,9 @@ class _Unpacking:
             raise BundleInvalid("a recording in it does not name the file of its definition")
         if name not in self._definitions:
             checksum = self._versions.checksums.get(name)
-            payload = texts.definition_in(name, self._content(name), checksum, has_packages=has_packages)
+            payload = texts.definition_in(
+                name, self._content(name), checksum, self._memory, has_packages=has_packages
+            )
             self._note(name, crc32(payload))
             self._definitions[name] = payload
         return self._definitions[name]

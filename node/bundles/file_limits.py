@@ -10,8 +10,8 @@ file_bytes_max: Final = 384 * 1024 * 1024
 """Of the file itself: as much, not compressed, sealed and armored."""
 files_max: Final = 40_000
 """In the ZIP, with its folders and what a desktop adds to them."""
-items_max: Final = 10_000_000
-"""Brackets, names and elements in its JSON: each takes up to 70 bytes of memory."""
+parsed_bytes_max: Final = 512 * 1024 * 1024
+"""Of its JSON in memory: its bytes, four times in a text that is not ASCII, and 64 a bracket, name or element."""
 events_max: Final = 1_000_000
 """Steps that the entries of its journals are about: each makes one event or two."""
 rounds_max: Final = 2_000_000

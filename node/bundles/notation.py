@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import base64
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextvars import ContextVar
 from datetime import datetime
 from typing import Any, Final
 
@@ -32,6 +33,8 @@ _LEFT_OUT: Final = {"$left_out": None}
 """No bytes at all: another place has the value, or there is none yet."""
 _NUMBERS: Final = {"nan": math.nan, "inf": math.inf, "-inf": -math.inf}
 _WHOLES: Final = range(-(2**63), 2**64)
+_ENCODED_MAX: Final = 4  # within each other: each is written and read once more as a whole
+_encoded: Final = ContextVar("encoded", default=0)
 
 _unpack: Final = msgspec.msgpack.Decoder().decode
 _pack: Final = msgspec.msgpack.Encoder().encode
@@ -54,7 +57,7 @@ def written(encoded: bytes) -> Any:
 
 
 def read(plain: Any) -> bytes:
-    """The way back. Raises CodecError, also beyond the codec's depth and size."""
+    """The way back; `plain` is used up. Raises CodecError, also beyond the codec's depth and size."""
     if type(plain) in (dict, list) and b'"$' in _print(plain):
         if plain == _LEFT_OUT:
             return b""
@@ -86,9 +89,9 @@ def written_value(value: Value) -> Any:
 
 
 def read_value(plain: Any) -> Value:
-    """The way back. Raises CodecError."""
+    """The way back. `plain` is used up: a copy would double the memory. Raises CodecError."""
     if type(plain) is list:
-        return [*map(read_value, plain)]
+        return _read_within(plain, enumerate(plain))
     if type(plain) is not dict:
         return plain
     mark = _mark_of(plain)
@@ -106,7 +109,24 @@ def read_value(plain: Any) -> Value:
             raise
         except (ValueError, KeyError):
             raise CodecError(f"what stands behind {mark} is not of that kind") from None
-    return dict(zip(plain, map(read_value, plain.values()), strict=True))
+    return _read_within(plain, plain.items())
+
+
+def _read_within(plain: Any, parts: Iterable[tuple[Any, Any]]) -> Value:
+    for place, each in parts:
+        if type(each) in (dict, list):
+            plain[place] = read_value(each)
+    return plain
+
+
+def _within_encoded(convert: Callable[[Any], Any], what: Any) -> Any:
+    if _encoded.get() >= _ENCODED_MAX:
+        raise CodecError(f"more than {_ENCODED_MAX} of $encoded are within each other")
+    token = _encoded.set(_encoded.get() + 1)
+    try:
+        return convert(what)
+    finally:
+        _encoded.reset(token)
 
 
 def _mark_of(fields: dict[str, Any]) -> str | None:
@@ -150,7 +170,7 @@ def _of(kind: type, plain: Any) -> Any:
 
 _WRITERS: Final[dict[type, Callable[[Any], Any]]] = {
     Bytes: _written_bytes,
-    bytes: lambda encoded: {"$encoded": written(encoded)},  # a value within what the engine has made
+    bytes: lambda encoded: {"$encoded": _within_encoded(written, encoded)},  # in what the engine has made
     datetime: lambda moment: {"$time": moment.isoformat()},
     Int64: lambda number: {"$int64": int(number)},
     JsonNumber: lambda number: {"$json_number": number.text},
@@ -165,7 +185,7 @@ _READERS: Final[dict[str, tuple[type | None, Callable[[Any], Value]]]] = {
     "$number": (str, _NUMBERS.__getitem__),
     "$whole": (str, int),
     "$bytes": (dict, _read_bytes),
-    "$encoded": (None, read),
+    "$encoded": (None, lambda plain: _within_encoded(read, plain)),
     "$time": (str, _read_time),
     "$int64": (int, Int64),
     "$json_number": (str, JsonNumber),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Iterator
+from itertools import filterfalse
 from typing import Any, Final
 from zlib import crc32
 
@@ -18,6 +19,8 @@ from workflow.source import SourceInvalid, decode_text, encoding_of
 
 _INDENTED_BYTES_MAX: Final = 64 * 1024  # above this a move or an entry has one line
 _PIECE_BYTES: Final = 1024 * 1024
+_ITEM_BYTES: Final = 64
+_WIDE: Final = 4  # one character makes Python take so many bytes for each of its text
 _NO_MARKS: Final = bytes(set(range(256)) - set(b"[{,:"))
 _PINNED: Final = HEAD.encode()
 _PINNED_COMPACT: Final = _PINNED.replace(b" ", b"")
@@ -40,42 +43,50 @@ def checksum_of(document: Any) -> int:
     return crc32(_pack(document))
 
 
-class Items:
-    """Counts those of the JSON of one bundle, before memory is taken for them."""
+class Memory:
+    """Counts what the JSON of one bundle would take of it, before that is taken."""
 
     def __init__(self) -> None:
         self._texts: list[bytes] = []
         self._bytes = 0
-        self._count = 0
+        self._size = 0
 
     def take(self, text: bytes) -> bool:
-        """False: with these there are more than `items_max`."""
+        """False: with this it is more than `parsed_bytes_max`."""
         self._texts.append(text)
         self._bytes += len(text)
-        if self._bytes > limits.items_max:  # else there cannot be
-            self._count += sum(map(_items_in, self._texts))
+        if self._bytes * (1 + _ITEM_BYTES) > limits.parsed_bytes_max:  # else it cannot be
+            self._size += sum(map(_size_of, self._texts))
             self._texts.clear()
-        return self._count <= limits.items_max
+        return self._size <= limits.parsed_bytes_max
 
 
-def _items_in(text: bytes) -> int:
-    """Commas and brackets within texts do not count."""
-    text = text.replace(b"\\\\", b"").replace(b'\\"', b"")
-    count, within = 0, 0
+def _size_of(text: bytes) -> int:
+    """Commas and brackets within texts are no elements."""
+    size, within = len(text), 0
+    begun, is_wide = 0, False  # of what goes on in the next piece
+    for escape, plain in ((b"\\\\", b"__"), (b'\\"', b"__"), (b"\\u", b"\xff_")):
+        text = text.replace(escape, plain)
     for at in range(0, len(text), _PIECE_BYTES):
         pieces = text[at : at + _PIECE_BYTES].split(b'"')
-        count += len(b"".join(pieces[within::2]).translate(None, _NO_MARKS))
+        size += _ITEM_BYTES * len(b"".join(pieces[within::2]).translate(None, _NO_MARKS))
         within = (within + len(pieces) - 1) % 2
-        if count > limits.items_max:
+        begun, is_wide = begun + len(pieces[0]), is_wide or not pieces[0].isascii()
+        if len(pieces) > 1:
+            size += (_WIDE - 1) * (begun * is_wide + sum(map(len, filterfalse(bytes.isascii, pieces[1:-1]))))
+            begun, is_wide = len(pieces[-1]), not pieces[-1].isascii()
+        if size > limits.parsed_bytes_max:
             break
-    return count
+    return size + (_WIDE - 1) * begun * is_wide
 
 
-def document_in(name: str, content: bytes, items: Items) -> Any:
+def document_in(name: str, content: bytes, memory: Memory) -> Any:
     """Raises BundleInvalid, RecursionError."""
     text = _utf8(name, content)
-    if not items.take(text):
-        raise BundleInvalid(f"its JSON has more than {limits.items_max} names and elements (items_max)")
+    if not memory.take(text):
+        raise BundleInvalid(
+            f"its JSON would take more than {limits.parsed_bytes_max} bytes of memory (parsed_bytes_max)"
+        )
     try:
         return _parse(text)
     except UnicodeDecodeError:
@@ -106,7 +117,9 @@ def definition_text(payload: bytes) -> bytes:
     return payload
 
 
-def definition_in(name: str, content: bytes, checksum: int | None, *, has_packages: bool) -> bytes:
+def definition_in(
+    name: str, content: bytes, checksum: int | None, memory: Memory, *, has_packages: bool
+) -> bytes:
     """The one with this checksum, if only white space and escapes are others; else as it stands there. Raises
     BundleInvalid, RecursionError."""
     if len(content) <= body_bytes_max and crc32(content) == checksum:
@@ -115,14 +128,14 @@ def definition_in(name: str, content: bytes, checksum: int | None, *, has_packag
     try:
         compact = msgspec.json.format(text, indent=-1)
     except (msgspec.DecodeError, ValueError):
-        document_in(name, text, Items())
+        document_in(name, text, memory)
         raise BundleInvalid(f"{name}: this is no JSON") from None
     if len(compact) > body_bytes_max:
         raise BundleInvalid(f"{name} has more than the {body_bytes_max} bytes that a workflow may have")
     for payload in _compacted(compact):
         if crc32(payload) == checksum:
             return payload
-    document_in(name, compact, Items())
+    document_in(name, compact, memory)
     return _pinned(compact) if has_packages else compact
 
 

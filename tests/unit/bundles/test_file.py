@@ -195,7 +195,7 @@ def test_a_definition_keeps_its_packages_through_an_editor(checksum_fits):
     payload = b'{ "packages":{"thaiyyal-mail":"1.0.0"},"nodes":[]}'
     text = json.dumps(json.loads(texts.definition_text(payload)), indent=4).encode()
     checksum = texts.crc32(payload) if checksum_fits else 0
-    found = texts.definition_in("definition.json", text, checksum, has_packages=True)
+    found = texts.definition_in("definition.json", text, checksum, texts.Memory(), has_packages=True)
     assert (found, pins_in(found)) == (payload, ("thaiyyal-mail==1.0.0",))
 
 

@@ -57,6 +57,11 @@ def with_move(**move):
     return in_file("recording.json", lambda recording: recording["moves"].insert(1, {"at": 1, **move}))
 
 
+def with_answer(answer):
+    taken = {"about": "keyed", "segment": 0, "path": [], "answer": answer}
+    return with_move(**{"is": "AsTold", "count": 0, "taken": [taken]})
+
+
 def in_directory(data, offset, field):
     """Of the last file."""
     at = data.rindex(b"PK\1\2") + offset
@@ -142,6 +147,10 @@ REFUSED = {
     "at record.number: a whole number is expected, and this is a text": in_record(number="1"),
     "at record.context: $pickle is no kind of value": in_record(context={"$pickle": "gAQ="}),
     "at moves[1]: count is missing": with_move(**{"is": "AsTold"}),
+    "more than 4 of $encoded": in_record(context=json.loads('{"$encoded":' * 5 + "1" + "}" * 5)),
+    "too large to convert to float": in_record(created_at={"$whole": "9" * 400}),
+    "recording.json: can't serialize": with_answer({"$whole": "9" * 30}),
+    "recording.json: Encoding objects": with_answer({"$int64": 1}),
     "beyond 64 bits": in_record(context=10**30),
     "its record is of another execution": in_record(id="other"),
     "at `$.execution`": in_versions(execution="1; touch a"),
@@ -186,15 +195,26 @@ def test_a_zip_that_understates_its_size_is_not_unpacked(data):
 
 
 def test_a_small_file_of_millions_of_empty_lists_is_refused_before_they_are_made(data):
-    bomb = with_files(**{"events.json": b"[" + b"[]," * 6_000_000 + b"[]]"})(data)
+    bomb = with_files(**{"events.json": b"[" + b"[]," * 4_200_000 + b"[]]"})(data)
     said, peak = peak_of(lambda: reason(bomb))
-    assert (len(bomb) < 50_000, "(items_max)" in said, peak < 64 * MIB) == (True, True, True)
+    assert (len(bomb) < 50_000, "(parsed_bytes_max)" in said, peak < 64 * MIB) == (True, True, True)
 
 
 def test_commas_and_brackets_within_texts_are_not_counted(data, monkeypatch):
-    monkeypatch.setattr(file_limits, "items_max", 5000)
+    monkeypatch.setattr(file_limits, "parsed_bytes_max", 3 * MIB)
     assert unpacked(in_record(context='\\",[{:\\' * 300_000)(data)).edited == ("recording.json",)
-    assert "(items_max)" in reason(in_record(context=['\\"', "\\"] * 3000)(data))
+    assert "(parsed_bytes_max)" in reason(in_record(context=['\\"', "\\"] * 30_000)(data))
+
+
+@pytest.mark.parametrize("wide", ["😀", r"\ud83d\ude00"])
+@pytest.mark.parametrize("texts", [["@" + "a" * 300_000], ["a" * 300_000 + "@"], ["@" + "a" * 999] * 300])
+def test_a_text_that_one_character_widens_counts_four_times(data, monkeypatch, texts, wide):
+    monkeypatch.setattr(file_limits, "parsed_bytes_max", MIB)
+    monkeypatch.setattr("node.bundles.texts._PIECE_BYTES", 10_000)
+    files = unzipped(in_record(context=[*texts, "grüß"])(data))
+    assert unpacked(zip_of(files)).edited == ("recording.json",)
+    files["recording.json"] = files["recording.json"].replace(b"@", wide.encode())
+    assert "(parsed_bytes_max)" in reason(zip_of(files))
 
 
 def test_a_definition_counts_as_often_as_moves_have_it(data, monkeypatch):
@@ -207,7 +227,7 @@ def test_a_definition_counts_as_often_as_moves_have_it(data, monkeypatch):
 @pytest.mark.parametrize(
     ("limit", "value"),
     [
-        *(("unpacked_bytes_max", 12_000), ("files_max", 6), ("items_max", 500)),
+        *(("unpacked_bytes_max", 12_000), ("files_max", 6), ("parsed_bytes_max", 40_000)),
         *(("events_max", 20), ("rounds_max", 1), ("open_tasks_max", 1)),
     ],
 )

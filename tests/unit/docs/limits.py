@@ -423,7 +423,7 @@ CONSTANTS: Final[tuple[tuple[str, Any, str], ...]] = (
         "of its JSON; then it is neither made nor opened",
     ),
     ("files_max", bundle_files.files_max, "in its ZIP, two for each execution; likewise"),
-    ("items_max", bundle_files.items_max, "brackets, names and elements of its JSON; likewise"),
+    ("parsed_bytes_max", bundle_files.parsed_bytes_max, "that its JSON takes in memory; likewise"),
     ("events_max", bundle_files.events_max, "times that its histories name a step; likewise"),
     ("rounds_max", bundle_files.rounds_max, "of all its loops; likewise"),
     (
