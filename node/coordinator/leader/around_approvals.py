@@ -1,4 +1,4 @@
-"""A breakpoint reaches steps that nobody could steer without it. Beside an approval that would be a way around it.
+"""A breakpoint, or a pause, reaches steps before they have begun. Beside an approval that would be a way around it.
 
 A step *asks* if it is an approval, or a loop or a `sub_workflow` that may come to one: in some version of what it
 starts, however deep.
@@ -23,23 +23,29 @@ if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
 
 
-def check_skip(state: State, x: Execution, step: int, path: tuple[int, ...]) -> None:
-    """Raises Conflict for a step that was stopped at a breakpoint and has not begun: if it would start what asks, for
-    there is no child yet by whose approvers the skip could be judged; and if it chooses a port, or feeds another step
-    of its task, where a step of its execution asks, or of one that waits for that."""
+def check_skip(
+    state: State, x: Execution, step: int, path: tuple[int, ...], *, by_admin: bool = False
+) -> None:
+    """Raises Conflict for a step that has not begun, if it would start what asks: there is no child yet by whose
+    approvers the skip could be judged. An admin may, unless it has stopped at a breakpoint. And for a held one that
+    chooses a port, or feeds another step of its task, where a step of its execution asks, or of one above."""
     program = state.definitions[x.plan].program
     segment, id = program.segment_of(step), program.plan.step_ids[step]
     scope = scope_at(x, program, segment, path)
     attempt = scope.attempts.get(segment) if scope is not None else None
-    if scope is None or attempt is None or attempt.stop is None or attempt.stop.step != id:
+    if scope is None or attempt is None:
         return
+    stop = attempt.stop if attempt.stop is not None and attempt.stop.step == id else None
+    if stop is None and by_admin:
+        return
+    is_held = stop is not None and bool(stop.by)
     has_begun = attempt.stage in (Stage.CHILD, Stage.LOOP) or attempt.resume is not None or attempt.failures
-    if (attempt.stop.by or not has_begun) and _starting(state, x, _with_bodies(program, [step])):
+    if (is_held or not has_begun) and _starting(state, x, _with_bodies(program, [step])):
         raise Conflict(
             f"step {id} is not skipped before it has begun: what it starts may ask for an approval; "
             "let it go on, and whoever may decide that can skip it then"
         )
-    if attempt.stop.by and cannot_stand_in(program, segment, step, scope.outputs) is not None:
+    if is_held and cannot_stand_in(program, segment, step, scope.outputs) is not None:
         for each, _ in _upwards(state, x, path):
             if _asking(state, each, set(state.definitions[each.plan].plan.step_ids)):
                 raise Conflict(

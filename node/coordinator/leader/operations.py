@@ -166,7 +166,9 @@ class Operating:
         value = await self._c.signalling.stand_in(x, program, step, operation.value, operation.path)
         if x.plan != program.plan.hash:
             raise Conflict(f"execution {id} has migrated meanwhile: ask again")
-        check_skip(self._c.replica.state, x, step, operation.path)
+        caller = current_caller()
+        by_admin = caller is None or caller.role == "admin"
+        check_skip(self._c.replica.state, x, step, operation.path, by_admin=by_admin)
         refusal = cannot_skip(x, program, step, operation.path)
         if refusal is not None:
             raise Conflict(refusal)

@@ -10,7 +10,7 @@ import pytest
 
 from node.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView, SignalView
-from node.coordinator.operations import Fork, Skip
+from node.coordinator.operations import Fork, Pause, Skip
 from node.coordinator.run import commands as c
 from node.coordinator.state.limits import Limits
 from node.errors import Conflict, RequestInvalid
@@ -496,6 +496,22 @@ async def test_a_sub_workflow_is_no_way_around_its_approvals() -> None:
             pytest.raises(Conflict, match="step ask was decided, and not for inputs like these"),
         ):
             await it.engine.operate(parent.id, Fork("a" * 26, "paid", inputs=codec.encode({"amount": 9.0})))
+
+
+async def test_a_pause_before_a_sub_workflow_is_no_way_around_its_approvals() -> None:
+    steps = [node("first", "wait_signal", name="go"), node("ask", "sub_workflow", workflow_id="ask")]
+    async with level2() as it:
+        await it.register("ask", {"language": 2} | asks(first=False, approvers=["ann"]))
+        parent = await it.start({"nodes": steps, "edges": edges("first>ask")})
+        await until(lambda: waits(it, parent.id))
+        await it.engine.operate(parent.id, Pause())
+        with acting_as(EVE):
+            await it.engine.operate(parent.id, Skip("first", (), codec.encode(None)))
+            with pytest.raises(Conflict, match="step ask is not skipped before it has begun"):
+                await it.engine.operate(parent.id, Skip("ask", (), codec.encode(True)))
+        with acting_as(ROOT):
+            await it.engine.operate(parent.id, Skip("ask", (), codec.encode(True)))
+        assert output(await it.end(parent.id)) is True
 
 
 @pytest.mark.parametrize("journal_max", [24, 200_000])
