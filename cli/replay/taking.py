@@ -54,11 +54,10 @@ async def of_targets(client: Client | None, targets: Sequence[str], identities: 
 
 async def of_listing(client: Client, wish: Wish, workflow: str | None) -> Bundles:
     """Newest first. `workflow` may have a version or a label: `order@4`."""
-    version = None
+    version: int | None = None
     if workflow is not None and "@" in workflow:
-        workflow, version = named(workflow)
-        if not isinstance(version, int):
-            version = (await client.get_workflow(workflow, version=version)).version
+        workflow, pin = named(workflow)
+        version = pin if isinstance(pin, int) else (await client.get_workflow(workflow, version=pin)).version
     name, _, value = (wish.tag or "").partition("=")
     listed = partial(
         client.list,
