@@ -179,7 +179,7 @@ class Hiding(Walk):
             case str():
                 return value and self.text(Has.TEXT, value)
             case bool():
-                return stand_ins.flag(value)
+                return False  # there are only two: were they told apart, one that is known would tell all
             case int() | float():
                 return stand_ins.number(value)
             case datetime():

@@ -49,10 +49,6 @@ class StandIns:
         self._times: dict[datetime, datetime] = {}
         self._taken: set[object] = set(words)
 
-    def flag(self, flag: bool) -> bool:
-        """There are only two: they are swapped, or not."""
-        return flag ^ (self._drawn(b"flag", 0, 1)[0] < 128)
-
     def text(self, text: str) -> str:
         """With as many characters, and bytes. A login stays one of its kind: the run rule tells people apart by the
         names in them."""

@@ -341,3 +341,10 @@ def test_without_a_recording_there_is_no_bundle_and_with_a_cut_one_it_goes_as_fa
     timeline = ReadingOfBundle(made).timeline(real.id)
     assert (timeline.exact_until, len(timeline.turns)) == (None, 3)
     assert b"fragile" not in written(made)
+
+
+@pytest.mark.parametrize("key", [KEY, bytes(range(32)), bytes(32)])
+def test_nothing_tells_a_true_from_a_false(key):
+    workflow = {"language": 2, "nodes": [{"id": "a", "type": "expression", "data": {"expression": "inputs"}}]}
+    made = hidden(bundle_of(workflow, {"flags": [True, False]}), key=key)
+    assert list(value(made, "inputs").values()) == [[False, False]]
