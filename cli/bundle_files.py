@@ -46,7 +46,7 @@ def names_a_file(text: str) -> bool:
     """Else it is taken for the id of an execution. `./0001a2` is a file."""
     if "/" in text or text.lower().endswith(_ENDINGS):
         return True
-    return not _ID.fullmatch(text) and os.path.isfile(text)
+    return not _ID.fullmatch(text) and os.path.exists(text)
 
 
 def open_bundle(path: str, identities: Sequence[str] = ()) -> Bundle:

@@ -176,6 +176,7 @@ async def test_its_process_has_bounded_memory_and_nothing_of_the_command_open(bu
     [
         ("gone.tnx", 2, "gone.tnx: No such file or directory"),
         ("./", 2, "this is a folder"),
+        (".", 2, "this is a folder"),
         ("notes", 1, "notes: this is no bundle"),
         (f"{ID} --values node.price", 2, "go with --export"),
         (f"{ID} --identity notes", 2, "--identity opens a sealed file"),
