@@ -176,14 +176,14 @@ class _World(InProcess):
 
     def register(self, id: str, compiled: Compiled) -> None:
         put = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
-        self._do(put, c.RegisterWorkflow(id, compiled.plan, "", ""))
+        self.do(put, c.RegisterWorkflow(id, compiled.plan, "", ""))
 
     def _hand_out(self) -> None:
         if self._execution is None or self._ended.done():
             return
         while self._signals:
             name, value = self._signals.pop(0)
-            self._do(c.Signal(self._execution.id, name, codec.encode(from_json(value))))
+            self.do(c.Signal(self._execution.id, name, codec.encode(from_json(value))))
         super()._hand_out()
         asyncio.get_running_loop().call_soon(self._jump_if_idle, self._changes)
 
@@ -217,4 +217,4 @@ class _World(InProcess):
             result = SegmentResult({}, (), None, {}, StepError(code, code, step))
         finally:
             del self._running[key]
-        self._do(c.Completed(*key, result))
+        self.do(c.Completed(*key, result))
