@@ -138,6 +138,8 @@ def test_every_route_that_changes_something_by_its_name_says_what() -> None:
         "revokeToken",
         "revokeGrant",
         "deleteDocument",
+        "extendBreakpoint",
+        "removeBreakpoint",
     }  # they are there, or gone
     # What waits is the call of registerWorkflow inside: tests/features/templates/test_using.py
     registering = {"useTemplate", "updateFromTemplate"}

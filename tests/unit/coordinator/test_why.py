@@ -335,6 +335,6 @@ async def test_every_stage_of_an_attempt_has_a_reason(tmp_path):
 
     assert {stage.name for stage in Stage} == {
         "QUEUED", "ACTIVE", "TIMER", "SIGNAL", "BACKOFF", "LOOP", "CHILD", "HELD", "DEAD", "SLOT", "RATE",
-        "BREAKER",
+        "BREAKER", "BREAKPOINT",
     }  # fmt: skip
     assert c.Held is not None
