@@ -1,0 +1,1 @@
+"""What if: recorded arrivals, times and failures go through the real scheduler, in virtual time."""
