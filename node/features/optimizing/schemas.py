@@ -1,0 +1,188 @@
+"""What the routes answer, as the OpenAPI document has it."""
+
+from __future__ import annotations
+
+from typing import Final, get_args
+
+from node.api.openapi.schema import (
+    ANY,
+    COUNT,
+    COUNT_OR_NULL,
+    SECONDS,
+    TEXT,
+    TEXT_OR_NULL,
+    TIME,
+    TIME_OR_NULL,
+    Json,
+    object_of,
+    ref,
+)
+from node.api.tables import FRESH
+from node.features.optimizing.suggestion import Measure
+
+_NUMBER: Final[Json] = {"type": "number"}
+_NUMBER_OR_NULL: Final[Json] = {"type": ["number", "null"]}
+_FLAG: Final[Json] = {"type": "boolean"}
+
+
+def _said(schema: Json, description: str) -> Json:
+    return {**schema, "description": description}
+
+
+def _array(items: Json, description: str) -> Json:
+    return {"type": "array", "items": items, "description": description}
+
+
+def _or_null(name: str, description: str) -> Json:
+    return {"anyOf": [ref(name), {"type": "null"}], "description": description}
+
+
+_SUGGESTION: Final[dict[str, Json]] = {
+    "number": _said(COUNT, "It stays while the suggestion is open."),
+    "kind": _said(TEXT, "The rule that has found it."),
+    "state": _said({"enum": ["open", "waiting", "trying"]}, "`waiting`: to be tried after another."),
+    "title": TEXT,
+    "steps": _array(TEXT, "Those that it touches."),
+    "changes": _array(ref("SuggestionChange"), "As `workflows diff --json` has them."),
+    "promise": ref("SuggestionPromise"),
+    "evidence": ref("SuggestionEvidence"),
+    "assumes": _array(TEXT, "What the promise rests on."),
+    "could_differ": _array(TEXT, "In results."),
+    "costs": _array(TEXT, "To others: more calls, more memory."),
+    "needs_person": _said(TEXT_OR_NULL, "Why `auto` leaves it out; null: it may take it."),
+    "found_at": TIME,
+}
+_FIGURES: Final = object_of(
+    {"p50_s": SECONDS, "p95_s": SECONDS, "p99_s": SECONDS, "mean_s": SECONDS, "failed": _NUMBER}
+)
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "Suggestions": object_of(
+        {
+            "id": TEXT,
+            "version": _said(COUNT, "The version that the suggestions change."),
+            "looked_at": _said(TIME_OR_NULL, "Null: the rules have not looked at this version."),
+            "is_stale": _said(_FLAG, "A look could find something else."),
+            "executions": _said(COUNT, "Of the version, that the last look has seen."),
+            "executions_min": _said(COUNT, "With fewer, no rule finds anything."),
+            "problems": _array(TEXT, "What the last look could not do."),
+            "auto": ref("SuggestionsAuto"),
+            "suggestions": _array(ref("Suggestion"), "By their numbers."),
+            "trying": _or_null("SuggestionsTrying", "The release that tries some of them."),
+            "outcomes": _array(ref("SuggestionOutcome"), "What came of earlier ones, newest first."),
+            "kinds": _array(
+                object_of({"kind": TEXT, "tried": COUNT, "kept": COUNT, "is_hidden": _FLAG}),
+                "How often the promises of a kind were kept in this tenant; one that is hidden is suggested no more.",
+            ),
+        }
+    ),
+    "SuggestionsAuto": object_of(
+        {
+            "on": _FLAG,
+            "by": _said(TEXT, "Who has switched it on."),
+            "refused": _said(TEXT_OR_NULL, "Why it cannot be switched on."),
+        }
+    ),
+    "Suggestion": object_of(_SUGGESTION),
+    "SuggestionInFull": object_of(
+        {
+            "id": TEXT,
+            "version": COUNT,
+            **_SUGGESTION,
+            "before": _said({"type": "object"}, "The definition of that version."),
+            "after": _said({"type": "object"}, "The same with the change."),
+        }
+    ),
+    "SuggestionChange": object_of(
+        {
+            "kind": {"enum": ["added", "removed", "changed"]},
+            "of": {"enum": ["workflow", "step", "edge"]},
+            "name": _said(TEXT, "Of the step or the edge."),
+            "field": _said(TEXT, "Dotted; empty: all of it."),
+            "before": ANY,
+            "after": ANY,
+        },
+        optional=("before", "after"),
+    ),
+    "SuggestionPromise": object_of(
+        {
+            "text": TEXT,
+            "measure": _said({"enum": list(get_args(Measure))}, "Of executions; less is better."),
+            "step": _said(TEXT_OR_NULL, "The measure is of its attempts, summed for each execution."),
+            "before": _NUMBER,
+            "low": _said(_NUMBER, "It will be from `low` to `high` in 90 of 100 cases."),
+            "high": _NUMBER,
+            "share": _said(_NUMBER, "Of executions that it makes a difference to, from 0 to 1."),
+        }
+    ),
+    "SuggestionEvidence": object_of(
+        {
+            "text": TEXT,
+            "sql": _said(TEXT, "`POST /v1/analytics/query` gives `rows` for it."),
+            "columns": _array(TEXT, "Their names."),
+            "rows": _array({"type": "array", "items": ANY}, "As they were at the look."),
+            "weight": _said(
+                COUNT, "Cases that speak for it. One that was declined comes back at twice as many."
+            ),
+        }
+    ),
+    "SuggestionsTrying": object_of(
+        {
+            "numbers": _array(COUNT, "Of the suggestions in this release."),
+            "waiting": _array(COUNT, "Those that are tried after it."),
+            "from_version": COUNT,
+            "to_version": COUNT,
+            "started_at": TIME,
+            "started_by": _said(TEXT, "Empty: `auto`."),
+            "gives_up_at": TIME,
+            "share": _said(_NUMBER, "Of the starts that the new version gets, in percent."),
+            "waits_for": TEXT,
+        }
+    ),
+    "SuggestionOutcome": object_of(
+        {
+            "number": COUNT,
+            "kind": TEXT,
+            "title": TEXT,
+            "outcome": _said(TEXT, "`kept`, `declined`, or a word for how it has ended otherwise."),
+            "text": _said(TEXT, "What was measured, or the reason."),
+            "promised": TEXT,
+            "version": _said(COUNT_OR_NULL, "That has tried it."),
+            "at": TIME,
+            "by": _said(TEXT, "Empty: the cluster itself."),
+        }
+    ),
+    "SuggestionsPlan": object_of(
+        {
+            "id": TEXT,
+            "is_begun": _said(_FLAG, "False for a dry run."),
+            "rounds": _array(
+                _array(COUNT, "Numbers."), "One release for each; two that touch one step are in two."
+            ),
+            "steps": _array(_NUMBER, "Shares of each release, in percent."),
+            "every_s": SECONDS,
+            "executions_a_day": _NUMBER,
+            "takes_s": _said(_NUMBER_OR_NULL, "All rounds, at that rate; null: nothing starts the workflow."),
+            "gives_up_after_s": _said(SECONDS, "For each round."),
+            "warnings": _array(TEXT, "Sentences for people."),
+            "trying": _or_null("SuggestionsTrying", "Null for a dry run."),
+        }
+    ),
+    "WhatIf": object_of(
+        {
+            "id": TEXT,
+            "version": COUNT,
+            "since": TIME,
+            "until": TIME,
+            "executions": _said(COUNT, "That were replayed."),
+            "refused": _said(TEXT_OR_NULL, "Why it promises nothing."),
+            "recorded": _or_null("WhatIfFigures", "What really happened."),
+            "replayed": _or_null("WhatIfFigures", "The same on paper, with nothing changed."),
+            "changed": _or_null("WhatIfFigures", "On paper, with the change."),
+            "steps_without_times": _array(TEXT, "They were never run."),
+            "assumes": _array(TEXT, "Sentences for people."),
+            **FRESH,
+        }
+    ),
+    "WhatIfFigures": _FIGURES,
+}
