@@ -6,11 +6,11 @@ among the judged ones the younger version would always look worse.
 
 from __future__ import annotations
 
-import math
 from typing import Final, NamedTuple
 
 from node.coordinator.state.releases import DRAWS, HELD, SLICES, Release, Tally, summed
 from node.coordinator.state.state import Execution, State
+from node.predicting.shares import wilson
 from node.tenants import name_of
 
 release_steps_max: Final = 10
@@ -22,7 +22,6 @@ SLOW_TIMES: Final = 3
 BAD_MIN: Final = 3
 """Bad executions before a release turns back. It is looked at every second, and by the intervals alone an equally good
 version would be turned back twice as often (ADR 0045)."""
-_Z: Final = 1.959963984540054  # of 95 %, both sides
 
 GROW, COMPLETE, TURN_BACK, EXPIRE = "grow", "complete", "turn_back", "expire"
 
@@ -32,15 +31,6 @@ class Verdict(NamedTuple):
 
     action: str
     why: str
-
-
-def wilson(count: int, of: int) -> tuple[float, float]:
-    """The 95 % score interval of a proportion, without continuity correction (Newcombe 1998, method 3)."""
-    if of == 0:
-        return 0.0, 1.0
-    middle, spread = count + _Z * _Z / 2, _Z * math.sqrt(count * (of - count) / of + _Z * _Z / 4)
-    whole = of + _Z * _Z
-    return (middle - spread) / whole if count else 0.0, (middle + spread) / whole if count < of else 1.0
 
 
 def interval_of(tally: Tally) -> tuple[float, float]:

@@ -13,6 +13,8 @@ from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct
 
+from node.predicting.shares import wilson
+
 CONFIDENCE: Final = 0.95
 executions_min: Final = 30
 """On each side. Of fewer, with the long tails that durations have, no interval holds."""
@@ -97,14 +99,8 @@ def of_intervals(a: Between, b: Between) -> Difference:
 
 def share_between(count: int, n: int) -> Between:
     """Wilson's interval, with the correction for continuity: failures are few."""
-    z, share = normal_quantile(), count / n
-
-    def end(sign: int) -> float:
-        moved = min(max(share + sign * 0.5 / n, 0.0), 1.0)
-        root = z * math.sqrt(moved * (1 - moved) / n + (z / 2 / n) ** 2)
-        return min(max((moved + z * z / 2 / n + sign * root) / (1 + z * z / n), 0.0), 1.0)
-
-    return Between(min(end(-1), share), share, max(end(1), share))
+    low, high = wilson(count, n, corrected=True)
+    return Between(low, count / n, high)
 
 
 def around_median(n: int) -> list[float]:
