@@ -1,0 +1,1 @@
+"""Predictions against their simplest baselines, on public data."""
