@@ -1,0 +1,55 @@
+"""What is asked of the tables to find suggestions."""
+
+from __future__ import annotations
+
+from typing import ClassVar, Final
+
+from msgspec import Struct, field
+
+from node.features.optimizing.suggestion import Found
+from node.inquiry import Inquiry, Tables
+from workflow.messages import ControlPlan
+
+rule_s_max: Final = 10.0
+other_versions_max: Final = 10
+other_versions_bytes_max: Final = 2**20
+"""Of the definitions of further versions that go with an inquiry."""
+
+
+class Findings(Struct, frozen=True):
+    """`faults`: a line for the log about each patch that validation has refused, and about a rule that has raised.
+    `is_cut`: its time was over before it had seen every step."""
+
+    found: tuple[Found, ...] = ()
+    faults: tuple[str, ...] = ()
+    is_cut: bool = False
+
+
+class FindSuggestions(Inquiry[Findings], frozen=True):
+    """One rule looks at one version. The evidence can be repeated if the tables are complete up to `until`.
+
+    `control`: the stored plan, which tells the effects of Python steps; without it they count as writes. `others`: the
+    definitions of further versions, whose history counts for the steps that are the same in them. `has_callers`: a
+    `sub_workflow` step names this workflow."""
+
+    s_max: ClassVar[float] = rule_s_max
+
+    workflow: str
+    version: int
+    payload: bytes
+    kind: str
+    since: float
+    until: float
+    control: ControlPlan | None = None
+    others: dict[int, bytes] = field(default_factory=dict)
+    has_callers: bool = False
+
+    def period(self) -> tuple[float, float]:
+        """See Inquiry."""
+        return self.since, self.until
+
+    def answer(self, tables: Tables) -> Findings:
+        """See Inquiry."""
+        from node.features.optimizing.finding import findings
+
+        return findings(tables, self)

@@ -1,0 +1,188 @@
+"""What a rule works with. It is a module with one function, and no list names it:
+
+    def find(look: Look) -> Iterator[Found]:
+        for step in look.busiest(each for each in look.outline.steps.values() if …):
+            asked = look.ask(f"SELECT count(*) AS attempts FROM steps WHERE {look.attempts_of(step.id)}")
+            if …:
+                yield look.found(step.id, title, edits, promise, asked.evidence(text, weight))
+
+It says nothing where the data are too few, or the gain is too small. What it has given when its time is over counts.
+Each patch is validated afterwards (finding.py).
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from decimal import Decimal
+from functools import cached_property
+from itertools import groupby
+from typing import Any, Final
+
+import msgspec
+
+from node.features.optimizing import safety
+from node.features.optimizing.outline import Outline, Placed
+from node.features.optimizing.patches import steps_of
+from node.features.optimizing.suggestion import Edit, Evidence, Found, Promise
+from node.inquiry import Tables
+from workflow.definition import LoadError
+
+steps_looked_at_max: Final = 25
+"""By one rule: those with the most time."""
+evidence_rows_max: Final = 100
+
+
+def quoted(text: str) -> str:
+    """As a literal of SQL. What a terminal or a clipboard would change is spelt by its number."""
+    pieces = []
+    for is_plain, chars in groupby(text, str.isprintable):
+        some = "".join(chars)
+        pieces += (
+            ["'" + some.replace("'", "''") + "'"] if is_plain else [f"chr({ord(each)})" for each in some]
+        )
+    return f"({' || '.join(pieces)})" if len(pieces) > 1 else "".join(pieces) or "''"
+
+
+def listed(texts: Iterable[str]) -> str:
+    """For `IN (…)`."""
+    return ", ".join(map(quoted, texts)) or "NULL"
+
+
+@dataclass(frozen=True)
+class Asked:
+    """A query with its answer."""
+
+    sql: str
+    columns: tuple[str, ...]
+    values: Sequence[Sequence[Any]]
+
+    @cached_property
+    def rows(self) -> list[dict[str, Any]]:
+        """By the names of the columns."""
+        return [dict(zip(self.columns, row, strict=True)) for row in self.values]
+
+    def evidence(self, text: str, weight: int) -> Evidence:
+        """The query has to order its rows completely, to round its sums, and to select no time but by `epoch`."""
+        assert len(self.values) <= evidence_rows_max
+        return Evidence(text, self.sql, self.columns, msgspec.json.encode(self.values).decode(), weight)
+
+
+@dataclass(frozen=True)
+class Look:
+    """One rule looks at one version. `others`: the definitions of further versions, by number. `has_callers`: a
+    `sub_workflow` step somewhere names this workflow. `given`: the inquiry, for what only some rules need."""
+
+    tables: Tables
+    kind: str
+    workflow: str
+    version: int
+    outline: Outline
+    since: float
+    until: float
+    others: Mapping[int, bytes]
+    has_callers: bool
+    given: Any = None
+
+    def ask(self, sql: str) -> Asked:
+        """`sql` has no parameters: whoever pastes it has none."""
+        columns = tuple(row[0] for row in self.tables.rows(f"DESCRIBE {sql}"))
+        return Asked(sql, columns, [list(map(_plain, row)) for row in self.tables.rows(sql)])
+
+    def executions(self, versions: Iterable[int] = ()) -> str:
+        """The condition for the table `executions`: runs of the period, of this version unless others are named."""
+        return self._where("ended_at", versions)
+
+    def attempts(self, versions: Iterable[int] = ()) -> str:
+        """The same for `steps` and `waits`."""
+        return self._where("execution_ended_at", versions)
+
+    def attempts_of(self, step: str) -> str:
+        """The same for one step, of all versions in which it is the same."""
+        return f"{self.attempts(self.versions_of(step))}\n  AND step = {quoted(step)}"
+
+    def versions_of(self, *steps: str, by: Callable[[Placed], Hashable] | None = None) -> tuple[int, ...]:
+        """Those in which these steps are what they are in this one: with the same type, data, policy in force and
+        task, in loops that are the same. `by`: what else is to be compared of a step, in place of that."""
+        sign = by or _sign
+
+        def signs(outline: Outline) -> list[Hashable]:
+            found = [outline.steps.get(id) for id in steps]
+            around = [outline.steps[id] for step in found if step for id in step.loops]
+            return [step and sign(step) for step in (*found, *around)]
+
+        own = signs(self.outline)
+        same = [number for number, outline in self._outlines.items() if signs(outline) == own]
+        return tuple(sorted({self.version, *same}))
+
+    def count(self, versions: Iterable[int] = ()) -> int:
+        """Executions of the period."""
+        sql = f"SELECT count(*) FROM executions WHERE {self.executions(versions)}"  # noqa: S608
+        return int(self.tables.rows(sql)[0][0])
+
+    def busiest(self, steps: Iterable[Placed], having: str = "true") -> list[Placed]:
+        """Those of them that have rows, with the most time first. `having`: a condition on a step's group of rows, of
+        all versions, which spares the queries of steps that cannot give anything."""
+        wanted = {step.id: step for step in steps}
+        if not wanted:
+            return []
+        found = self.tables.rows(
+            f"SELECT step FROM steps WHERE {self.attempts([self.version, *self.others])} GROUP BY step "  # noqa: S608
+            f"HAVING {having} ORDER BY sum(ran_s + limited_s + retried_s) DESC, step"
+        )
+        return [wanted[id] for (id,) in found if id in wanted][:steps_looked_at_max]
+
+    def found(
+        self, key: str, title: str, edits: Sequence[Edit], promise: Promise, evidence: Evidence, **more: Any
+    ) -> Found:
+        """`more`: further fields of Found. A rule's own `needs_person` adds to what the definition says."""
+        own = more.pop("needs_person", "")
+        why = own or safety.needs_person(self.outline, edits, is_called=self.is_called)
+        steps = more.pop("steps", steps_of(edits))
+        return Found(self.kind, key, steps, title, tuple(edits), promise, evidence, why, **more)
+
+    @cached_property
+    def is_called(self) -> bool:
+        """Whether another workflow starts this one, or has done so in the period."""
+        where = self._where("ended_at", None)
+        sql = f"SELECT 1 FROM executions WHERE {where} AND parent IS NOT NULL LIMIT 1"  # noqa: S608
+        return self.has_callers or bool(self.tables.rows(sql))
+
+    @cached_property
+    def _outlines(self) -> dict[int, Outline]:
+        found = {}
+        for number, payload in self.others.items():
+            try:
+                other = self.outline.other(payload)
+            except LoadError:
+                continue  # its history is done without
+            if other.plan.definition.packages == self.outline.plan.definition.packages:
+                found[number] = other
+        return found
+
+    def _where(self, column: str, versions: Iterable[int] | None) -> str:
+        numbers = ", ".join(map(str, sorted(set(versions or ())) or [self.version]))
+        of = "" if versions is None else f" AND version IN ({numbers})"
+        return (
+            f"workflow = {quoted(self.workflow)}{of} AND kind = 'run'\n"
+            f"  AND {column} >= {_moment(self.since)} AND {column} < {_moment(self.until)}"
+        )
+
+
+def _sign(step: Placed) -> Hashable:
+    data = {name: value for name, value in step.data.items() if name != "label"}
+    return repr((step.type, msgspec.json.encode(data, order="sorted"), step.policy, step.together))
+
+
+def _moment(time: float) -> str:
+    return f"TIMESTAMPTZ '{datetime.fromtimestamp(time, UTC).isoformat(' ')}'"
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, list):
+        return list(map(_plain, value))
+    if isinstance(value, float) and not math.isfinite(value):
+        return None
+    return float(value) if isinstance(value, Decimal) else value

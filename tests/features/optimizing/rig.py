@@ -1,0 +1,104 @@
+"""Made-up histories in the real tables, and rules that look at them."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from collections import Counter
+from itertools import pairwise
+
+from node.features.analytics.inquiries import Select
+from node.features.analytics.schema import ExecutionRow, Rows, StepRow
+from node.features.optimizing.inquiries import FindSuggestions
+from node.features.optimizing.patches import patched
+from tests.features.analytics.rig import tables_with
+
+SINCE = 1_793_577_600.0
+"""2026-11-02."""
+UNTIL = SINCE + 14 * 86_400
+KINDS = ("queued_s", "limited_s", "waited_s", "ran_s", "retried_s")
+
+
+def step(id, type="http", policy=None, **data):
+    if type == "http":
+        data = {"url": "https://shop.example/", **data}
+    return {"id": id, "type": type, "data": data, **({"policy": policy} if policy is not None else {})}
+
+
+def flow(*steps, edges=None, language=2, **more):
+    """A payload. `edges`: (source, target) and perhaps a port; without them the steps are a chain."""
+    if edges is None:
+        edges = [(a["id"], b["id"]) for a, b in pairwise(steps)]
+    written = [dict(zip(("source", "target", "sourceHandle"), each, strict=False)) for each in edges]
+    return json.dumps({"language": language, "nodes": steps, "edges": written, **more}).encode()
+
+
+class History:
+    """Of one workflow."""
+
+    def __init__(self, workflow="order"):
+        self.workflow = workflow
+        self.rows = Rows()
+
+    def add(self, *attempts, at=None, version=1, kind="run", **columns):
+        """One execution, accepted `at` seconds into the period. An attempt is (step, seconds that it ran), and perhaps
+        a dict of other columns of `steps`. They follow each other, unless one says `after`: the seconds from the
+        acceptance to its turn. `columns`: of `executions`."""
+        number = len(self.rows.executions) + 1
+        began = SINCE + (number * 10.0 if at is None else at)
+        id, now, end, rows = f"x{number:06}", began, began, []
+        for seq, (name, ran_s, *more) in enumerate(attempts, 1):
+            given = {"attempt": 1, "status": "completed", "critical": True, "type": None, "loop_path": ()}
+            given |= more[0] if more else {}
+            ready = began + given.pop("after") if "after" in given else now
+            row = StepRow(
+                id, "default", self.workflow, version, kind, 0, seq, name,
+                ready_at=round(ready * 1e6), ended_at=0, ran_s=ran_s, **given,
+            )  # fmt: skip
+            ended = ready + ran_s + row.queued_s + row.limited_s + row.waited_s
+            row.ended_at = round(ended * 1e6)
+            now = ended + row.retried_s
+            end = max(end, now)
+            rows.append(row)
+        failed = next((row for row in rows if row.status == "failed"), None)
+        whole = ExecutionRow(
+            id, number, "default", self.workflow, version, kind, "failed" if failed else "completed",
+            round(began * 1e6), round(end * 1e6), end - began, attempts=len(rows),
+        )  # fmt: skip
+        if failed:
+            whole.error_code, whole.error_step = failed.error_code, failed.step
+        for row in rows:
+            row.execution_ended_at = whole.ended_at
+            for name in KINDS if row.critical else ():
+                into = "retried_s" if row.status == "retried" else name
+                setattr(whole, into, getattr(whole, into) + getattr(row, name))
+        begun = Counter(row.step for row in rows if row.attempt == 1)
+        whole.path, whole.path_counts = list(begun), list(begun.values())
+        for name, value in columns.items():
+            setattr(whole, name, value)
+        self.rows.executions.append(whole)
+        self.rows.steps += rows
+        return whole
+
+    def findings(self, kind, payload, *, version=1, **more):
+        """Each evidence is checked as well: `analytics sql` gives its columns and rows."""
+        with tempfile.TemporaryDirectory() as folder, tables_with(folder, self.rows, now=UNTIL) as tables:
+            found = FindSuggestions(self.workflow, version, payload, kind, SINCE, UNTIL, **more).answer(
+                tables
+            )
+            for each in found.found:
+                again = Select(each.evidence.sql).answer(tables)
+                assert tuple(name for name, _ in again.columns) == each.evidence.columns
+                assert json.loads(again.rows) == json.loads(each.evidence.rows)
+        return found
+
+    def found(self, kind, payload, **more):
+        """The suggestions of a rule, which has no fault."""
+        found = self.findings(kind, payload, **more)
+        assert not found.faults, found.faults
+        return list(found.found)
+
+
+def after(payload, found):
+    """The steps of the patched definition, by id."""
+    return {each["id"]: each for each in json.loads(patched(payload, found.edits))["nodes"]}
