@@ -87,7 +87,7 @@ def _written(value: Any, own: _Piece | None, other: _Piece | None, indent: str |
     usual = later[-1].lead if later else first.lead or " "
     is_flat = isinstance(value, list) and "\n" not in first.text
     parts: list[str] = []
-    for key, item in _by_key(value).items():
+    for key, item in by_key(value).items():
         piece = owns.get(key)
         lead = first.lead if not parts else piece.lead if piece and piece is not first else usual
         head = piece.head if piece else f"{as_json(key)}: " if isinstance(value, dict) else ""
@@ -98,7 +98,7 @@ def _written(value: Any, own: _Piece | None, other: _Piece | None, indent: str |
     return own.text[0] + ",".join(parts) + own.text[len(own.text[:-1].rstrip()) :]
 
 
-def _by_key(value: dict[str, Any] | list[Any]) -> dict[Any, Any]:
+def by_key(value: dict[str, Any] | list[Any]) -> dict[Any, Any]:
     """Items of arrays are known by what makes them a step or an edge, and by their order."""
     if isinstance(value, dict):
         return value
@@ -114,7 +114,7 @@ def _inside(piece: _Piece | None, like: Any) -> dict[Any, _Piece]:
     """Its members or items, if it is of the same kind as `like`."""
     if piece is None or type(piece.value) is not type(like) or not isinstance(like, dict | list):
         return {}
-    text, values = piece.text, _by_key(piece.value)
+    text, values = piece.text, by_key(piece.value)
     found, keys, end = {}, iter(values), 1
     while (begin := _next(text, end)) < len(text) - 1:
         lead = text[end:begin].rpartition(",")[2]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from difflib import SequenceMatcher
 from typing import Any, Final
@@ -22,9 +22,19 @@ _NO_TEXT: Final = re.compile(r"[-+.\d].*|true|false|null|~|<<|", re.IGNORECASE |
 def as_yaml(tree: Any, model: str = "") -> str:
     """Written anew, with the indentation of `model`."""
     indent = min(map(len, re.findall(r"^ +(?=[^\s#])", model, re.MULTILINE)), default=2)
+    return _emitted(_events(tree), indent)
+
+
+def in_one_line(value: Any) -> str:
+    """As YAML that may stand anywhere, also between brackets."""
+    begin = yaml.SequenceStartEvent(None, None, True, flow_style=True)
+    return _emitted([begin, *_events(value), yaml.SequenceEndEvent()], 2).rstrip()[1:-1]
+
+
+def _emitted(events: Iterable[yaml.Event], indent: int) -> str:
     begin = [yaml.StreamStartEvent(), yaml.DocumentStartEvent()]
-    events = [*begin, *_events(tree), yaml.DocumentEndEvent(), yaml.StreamEndEvent()]
-    return str(yaml.emit(events, indent=indent, width=1 << 30, allow_unicode=True))
+    whole = [*begin, *events, yaml.DocumentEndEvent(), yaml.StreamEndEvent()]
+    return str(yaml.emit(whole, indent=indent, width=1 << 30, allow_unicode=True))
 
 
 def merged_yaml(tree: Any, base: str, ours: str, theirs: str) -> tuple[str, list[str]]:
