@@ -18,6 +18,7 @@ What it takes care of:
   `client.calendars` (schedules.py); who is let in: `client.access` (access.py), credentials.py for how.
 - Executions that have ended, as tables: `client.analytics` (analytics.py).
 - What they cost, prices, budgets and sizes: `client.cost` (cost.py).
+- How a workflow could be faster, safer or cheaper: `client.optimizing` (optimizing.py).
 - An execution as it was at any event: `at`, `evaluate` and `origin` (moments.py); `fork` (forks.py).
 - Holding live executions before a step: `client.breakpoints` (breakpoints.py).
 - GraphQL: `client.graphql` and `client.subscribe` (graphql.py).
@@ -87,6 +88,7 @@ from thaiyyal.marks import MarkCalls, SyncMarks
 from thaiyyal.migrations import MigrationCalls, SyncMigrations
 from thaiyyal.moments import Evaluation, Moment, MomentCalls, Origin, Seq, Where
 from thaiyyal.names import Pin
+from thaiyyal.optimizing import Optimizing, SyncOptimizing
 from thaiyyal.packages import PackageCalls, SyncPackages
 from thaiyyal.people import PeopleCalls, SyncPeople
 from thaiyyal.releases import ReleaseCalls, SyncReleases
@@ -193,6 +195,7 @@ class Client:
         self.compliance = ComplianceCalls(self._connection)
         self.analytics = Analytics(self._connection)
         self.cost = Cost(self._connection)
+        self.optimizing = Optimizing(self._connection)
 
     async def __aenter__(self) -> Client:
         return self
@@ -818,6 +821,7 @@ class SyncClient:
         self.compliance = SyncCompliance(self._client.compliance, self._wait)
         self.analytics = SyncAnalytics(self._client.analytics, self._wait)
         self.cost = SyncCost(self._client.cost, self._wait)
+        self.optimizing = SyncOptimizing(self._client.optimizing, self._wait)
 
     def __enter__(self) -> SyncClient:
         return self
