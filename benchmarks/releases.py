@@ -26,8 +26,8 @@ from benchmarks.load_client import Load, ask, get, post
 from benchmarks.node_under_test import Node, running_nodes
 from benchmarks.report import machine, print_table
 from benchmarks.workloads import one_task
+from node.coordinator.run import judge
 from node.coordinator.state.releases import DRAWS, Release, Tally, Terms
-from node.features.releases import judge
 
 W1: Final = one_task(2)
 BURST: Final = 128

@@ -35,6 +35,7 @@ from node.coordinator import engine as views
 from node.coordinator import feed, operations
 from node.coordinator.audit_log import index as audit_index
 from node.coordinator.leader import asking, marking, needs, unlocking
+from node.coordinator.leader.version_nodes import Use
 from node.coordinator.replay.source import AnyMove
 from node.coordinator.run import commands
 from node.coordinator.state import (
@@ -91,7 +92,6 @@ from node.features.kv import state as kv
 from node.features.marks import leftovers, older, recipes
 from node.features.packages.machines import Machines
 from node.features.packages.questions import Needs, OnNode
-from node.features.releases.nodes import Use
 from node.features.rules import past
 from node.features.schedules import rows as schedules
 from node.features.schedules import views as due_times

@@ -1,5 +1,5 @@
 """Executions that a label has started during its release are counted for it, each once: in `apply`, so that every
-replica has the counts. Only slices are written to; features/releases sums them up and judges."""
+replica has the counts. Only slices are written to; judge.py sums them up and judges."""
 
 from __future__ import annotations
 

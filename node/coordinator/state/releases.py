@@ -1,4 +1,4 @@
-"""A release under way, and what is counted for it. run/judged.py counts; features/releases judges.
+"""A release under way, and what is counted for it. run/judged.py counts; run/judge.py judges.
 
 Field order is the format on disk. All of it is of feature level 10.
 """
@@ -17,6 +17,10 @@ DRAWS: Final = 10_000
 SLICES: Final = 16
 RUNNING: Final = "running"
 HELD: Final = "held"
+release_steps_max: Final = 10
+"""Shares that a release goes through."""
+release_s_max: Final = 30 * 86_400.0
+"""Then it ends: the label stays with the new version if that has all starts, and else goes back."""
 _DURATION_BITS: Final = 5  # of milliseconds: a duration is kept as at most a sixteenth longer
 
 

@@ -19,9 +19,8 @@ from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.workflow_names import LabelName, VersionOrLabel, check_labels, workflow_id_of
-from node.coordinator.state.releases import DRAWS, Terms
+from node.coordinator.state.releases import DRAWS, Terms, release_s_max, release_steps_max
 from node.features.releases import questions as q
-from node.features.releases.judge import release_s_max, release_steps_max
 from node.features.releases.render import SCHEMAS, labels_object
 from node.rights.permissions import Permission
 from thaiyyal.names import LABEL_PATTERN, LABEL_RULE, LIVE

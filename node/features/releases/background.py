@@ -12,10 +12,10 @@ from node.beat import until_beat
 from node.caller import ITSELF, Caller
 from node.cluster.background import Around, Part
 from node.coordinator.coordinator import Coordinator
+from node.coordinator.run import judge
+from node.coordinator.run.commands.releases import CountSlow, DropCounts, JudgeRelease, SetSlow
 from node.coordinator.state.releases import Release
 from node.errors import ThaiyyalError
-from node.features.releases import judge
-from node.features.releases.state import CountSlow, DropCounts, JudgeRelease, SetSlow
 from node.tenants import name_of
 
 log: Final = logging.getLogger(__name__)

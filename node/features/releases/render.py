@@ -18,9 +18,9 @@ from node.api.openapi.schema import (
     ref,
 )
 from node.api.render import compatibility_object, time_text
+from node.coordinator.run.judge import interval_of
 from node.coordinator.state.releases import RUNNING, Tally
 from node.coordinator.state.workflows import Label, Move
-from node.features.releases.judge import interval_of
 from node.features.releases.questions import LabelsView, ReleaseView
 from thaiyyal.names import LIVE
 

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from node.coordinator.run.judge import compared_with, release_s_max, slow_after_s, verdict, wilson
 from node.coordinator.state.releases import HELD, Release, Tally, Terms
-from node.features.releases.judge import compared_with, release_s_max, slow_after_s, verdict, wilson
 
 RELEASE = Release(1, "live", 7, 8, Terms((500, 10_000), 60.0, 30), 0.0, "ann", "", Tally(500), 0.0)
 

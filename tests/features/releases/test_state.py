@@ -7,6 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
+from node.coordinator.run import judge
+from node.coordinator.run.commands import releases as r
 from node.coordinator.run.commands import workflows
 from node.coordinator.run.commands.workflows import Registering
 from node.coordinator.state.effects import Refused
@@ -14,8 +16,6 @@ from node.coordinator.state.levels import RECORDING_LEVEL
 from node.coordinator.state.releases import Tally, Terms
 from node.coordinator.state.state import decode_execution
 from node.coordinator.state.workflows import Mover, draw_of, resolve
-from node.features.releases import judge
-from node.features.releases import state as r
 from tests.unit.coordinator.plans import Machine, chain, done, failed, put
 from tests.unit.coordinator.plans import start as starting
 from workflow.messages import Concurrency

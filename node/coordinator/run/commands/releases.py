@@ -1,10 +1,10 @@
-"""What moves a label: people, and the judge. The rows are the coordinator's (state/workflows.py, state/releases.py), as
-every start reads them."""
+"""What moves a label: people, and the judge. The rows are in state/workflows.py and state/releases.py."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
+from node.coordinator.run import judge, releasing
 from node.coordinator.run.commands.workflows import releasing_text
 from node.coordinator.run.judged import count_slow
 from node.coordinator.run.transition import Transition
@@ -21,7 +21,6 @@ from node.coordinator.state.workflows import (
     labels_max,
     resolve,
 )
-from node.features.releases import judge
 from node.tenants import name_of
 from thaiyyal.names import LIVE, Pin
 
@@ -180,7 +179,7 @@ class SteerRelease(Moving, frozen=True, tag=303):
             action = "hold" if self.hold else "resume"
             workflow.tell(self.label, action, (release.old, release.new), self.mover, at.now, release.share)
         elif not self.hold:
-            _go_on(at, self.workflow, release, self.mover)
+            releasing.go_on(at, self.workflow, release, self.mover)
 
     def told(self) -> Told:
         return Told(
@@ -203,7 +202,7 @@ class RollBack(Moving, frozen=True, tag=304):
 
     def move(self, at: Moment, workflow: Workflow) -> None:
         if (release := workflow.release_of(self.label)) is not None:
-            _end(at, self.workflow, release, "rollback", self.mover, is_taken=False)
+            releasing.end(at, self.workflow, release, "rollback", self.mover, is_taken=False)
             return
         *before, back = workflow.pointers[self.label].before
         workflow.labels = workflow.pointers | {self.label: Label(back, tuple(before))}
@@ -229,9 +228,9 @@ class JudgeRelease(Command, frozen=True, tag=305):
         if action != self.action:
             raise Refusal("conflict", "the counts of the release are others by now")
         if action in (judge.GROW, judge.COMPLETE):
-            _go_on(at, self.workflow, release, Mover(reason=why))
+            releasing.go_on(at, self.workflow, release, Mover(reason=why))
         else:
-            _end(
+            releasing.end(
                 at,
                 self.workflow,
                 release,
@@ -253,7 +252,7 @@ class SetSlow(Own, frozen=True, tag=306):
     slow_s: float
 
     def apply(self, at: Moment) -> None:
-        _put(
+        releasing.put(
             at.state,
             self.workflow,
             replace(_running(at.state, self.workflow, self.number), slow_s=self.slow_s),
@@ -284,47 +283,6 @@ class DropCounts(Own, frozen=True, tag=308):
     def apply(self, at: Moment) -> None:
         for key in self.keys:
             at.state.release_counts.drop(key)
-
-
-_ENDS = {
-    judge.COMPLETE: "completed",
-    judge.TURN_BACK: "turned_back",
-    judge.EXPIRE: "expired",
-    "rollback": "rolled_back",
-}
-
-
-def _go_on(at: Moment, key: str, release: Release, mover: Mover) -> None:
-    if release.share == DRAWS:
-        _end(at, key, release, judge.COMPLETE, mover, is_taken=True)
-        return
-    release = replace(release, step=release.step + 1, since=at.now)
-    _put(at.state, key, release).tell(
-        release.label, judge.GROW, (release.old, release.new), mover, at.now, release.share
-    )
-
-
-def _end(at: Moment, key: str, release: Release, action: str, mover: Mover, *, is_taken: bool) -> None:
-    """`is_taken`: the label stays with the new version."""
-    outcome = ": ".join(filter(None, [mover.by and f"by {mover.by}", mover.reason]))
-    counted = judge.counted(at.state, key, release)
-    workflow = _put(
-        at.state,
-        key,
-        replace(release, status=_ENDS[action], ended_at=at.now, outcome=outcome, counted=counted),
-    )
-    if is_taken:
-        workflow.point(release.label, release.new, action, mover, at.now)
-    else:
-        workflow.turn_back(release.label, release.new)
-        workflow.tell(release.label, action, (release.new, release.old), mover, at.now)
-
-
-def _put(state: State, key: str, release: Release) -> Workflow:
-    workflow = state.workflows[key]
-    workflow.release = release
-    state.workflows[key] = workflow
-    return workflow
 
 
 def _registered(state: State, key: str) -> Workflow:

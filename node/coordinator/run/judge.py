@@ -8,15 +8,11 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from node.coordinator.state.releases import DRAWS, HELD, SLICES, Release, Tally, summed
+from node.coordinator.state.releases import DRAWS, HELD, SLICES, Release, Tally, release_s_max, summed
 from node.coordinator.state.state import Execution, State
 from node.predicting.shares import wilson
 from node.tenants import name_of
 
-release_steps_max: Final = 10
-"""Shares that a release goes through."""
-release_s_max: Final = 30 * 86_400.0
-"""Then it ends: the label stays with the new version if that has all starts, and else goes back."""
 SLOW_S_MIN: Final = 10.0
 SLOW_TIMES: Final = 3
 BAD_MIN: Final = 3

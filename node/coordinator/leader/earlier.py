@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from node.coordinator.leader.callers import live_of
+from node.coordinator.run.judge import slow_after_s
 from node.coordinator.state.journal import Kind
 from node.coordinator.state.releases import Tally
 from node.coordinator.state.state import Execution, decode_execution
 from node.coordinator.state.store.history import HistoryReader
 from node.coordinator.state.workflows import Version
-from node.features.releases.judge import slow_after_s
 from node.tenants import name_of
 
 if TYPE_CHECKING:
