@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol, Self
+from typing import Any, Protocol, Self, TypeVar
 
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.name_settings import NameSettings
@@ -17,7 +17,7 @@ from node.cluster.vault_keeper import VaultKeeper
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.coordinator.state.audit_records import Reported
-from node.errors import ThaiyyalError
+from node.errors import ThaiyyalError, Unavailable
 from node.identity.keeper import IdentityKeeper
 from node.links import Calls
 from node.worker.door import Door
@@ -25,6 +25,8 @@ from node.worker.hosts.hosts import Hosts
 from node.worker.messages import LogLine
 from node.worker.settings import WorkerSettings
 from workflow.steps.base import StepType
+
+T = TypeVar("T")
 
 
 class Start(Protocol):
@@ -63,6 +65,14 @@ class Around:
     chosen: Callable[[], dict[str, str]]  # its settings that are not the defaults, without secrets; blocks
     tell: Callable[[Reported], None]  # the audit log, of what leaves no command
     python_steps: Mapping[str, StepType]  # of its own modules
+    background: Mapping[str, Part]  # by the names of their features; all are there when one of them runs
+
+    def part(self, kind: type[T]) -> T:
+        """What another feature does in the background. Raises Unavailable."""
+        for part in self.background.values():
+            if isinstance(part, kind):
+                return part
+        raise Unavailable(f"this node has no {kind.__name__}")
 
 
 class Part:

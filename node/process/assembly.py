@@ -108,6 +108,8 @@ class Assembly:
         self.catalog = Catalog(self.engine.ask, self.cluster_level)
         self.door = Door(self.vault)
         self.hosts = Hosts(settings.worker, self.door, self.vault)
+        self.background: dict[str, Part] = {}
+        """What features do in it, by their names."""
         around = Around(
             node_id=links.node_id,
             cluster_id=links.cluster_id,
@@ -133,9 +135,8 @@ class Assembly:
             chosen=partial(chosen, settings),
             tell=self.tell,
             python_steps=user_types,
+            background=self.background,
         )
-        self.background: dict[str, Part] = {}
-        """What features do in it, by their names."""
         for name, kind in in_background():
             self.background[name] = part = kind.of(around)
             parts.push_async_callback(part.close)
@@ -202,6 +203,7 @@ class Assembly:
         )
         if coordinator is not None:
             coordinator.signer = lambda: signer_of(links.keeper.identity)
+            coordinator.leader.reporting.input_hashes.secret = lambda: links.keeper.identity.gossip_keys[0]
             coordinator.signalling.sealing = opening
             if self.tracer is not None:
                 coordinator.on_traced_end = partial(tell_execution, self.tracer)
