@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from rich.text import Text
 
-from cli.output import COLOURS, one_line, some
+from cli.output import COLOURS, one_line, range_text, some
 from thaiyyal.cluster import Cluster, Member
 from workflow.resources import GIB, MEMORY
 
@@ -47,10 +47,17 @@ def member_rows(members: Sequence[Member], here: str = "") -> list[tuple[Any, ..
             member.version,
             "all" if member.queues is None else ",".join(member.queues),
             ",".join(f"{name}={value}" for name, value in sorted(member.labels.items())),
-            member.detail,
+            detail_text(member),
         )
         for member in members
     ]
+
+
+def detail_text(member: Member) -> str:
+    """Of a node that drains, also when it is expected to be empty."""
+    empty = member.expected_empty
+    expected = empty and f"expected to be empty {range_text(empty.earliest, empty.latest)}"
+    return "; ".join(filter(None, (member.detail, expected)))
 
 
 def with_means(members: Sequence[Member], here: str, *, at: int) -> tuple[list[str], list[tuple[Any, ...]]]:

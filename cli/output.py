@@ -57,6 +57,7 @@ SYMBOLS: Final = {
 # A screen shows so many steps; of longer workflows the ones that matter now.
 _shown_steps_max: Final = 24
 # And of a step in a loop so many items; a file or a pipe gets all.
+_seconds_shown_s: Final = 300
 _items_max: Final = 20
 # Of tables that go to a file or a pipe; there is no screen to fit.
 _plain_width: Final = 160
@@ -158,6 +159,17 @@ def age_text(moment: str | None, now: datetime | None = None) -> str:
         if seconds >= size:
             return f"{seconds / size:.0f} {unit} ago"
     return f"{seconds:.0f} s ago"
+
+
+def range_text(earliest: str, latest: str, now: datetime | None = None) -> str:
+    """`14:05 to 14:20` of two RFC 3339 times, on this machine's clock: with seconds where these are near, and with
+    the day where that is another."""
+    now = (now or datetime.now(UTC)).astimezone()
+    first, last = datetime.fromisoformat(earliest).astimezone(), datetime.fromisoformat(latest).astimezone()
+    clock = "%H:%M:%S" if (last - now).total_seconds() < _seconds_shown_s else "%H:%M"
+    begins = first.strftime(clock if first.date() == now.date() else f"%Y-%m-%d {clock}")
+    ends = last.strftime(clock if last.date() == first.date() else f"%Y-%m-%d {clock}")
+    return f"about {begins}" if begins.endswith(ends) else f"{begins} to {ends}"
 
 
 def duration_text(started: str | None, finished: str | None) -> str:
@@ -364,6 +376,8 @@ def print_execution(execution: Execution, *, steps: bool = False, count: StepCou
         version = f" version {execution.workflow_version}" if execution.workflow_version else ""
         label = f" ({execution.workflow_label})" if execution.workflow_label else ""
         console.print(f"workflow  {execution.workflow_id}{version}{label}")
+    if (end := execution.expected_end) is not None:
+        console.print(f"expected_end {range_text(end.earliest, end.latest)}")
     if isinstance(execution.inputs, dict) and execution.inputs:
         given = [f"{name} {value_text(value)}" for name, value in execution.inputs.items()]
         console.print(Text(one_line(f"input     {'  '.join(given)}")))

@@ -133,6 +133,9 @@ class Tasks:
     def why_no_walls(self, node_id: str) -> str | None:
         return None
 
+    def empty_at(self, node_id: str, gone_by: float | None) -> None:
+        return None
+
     def room_of(self, node_id: str) -> None:
         return None
 

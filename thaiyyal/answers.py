@@ -63,6 +63,14 @@ class Step:
 
 
 @dataclass(frozen=True, slots=True)
+class ExpectedTime:
+    """80 of 100 come between these two times, by those of earlier ones."""
+
+    earliest: str
+    latest: str
+
+
+@dataclass(frozen=True, slots=True)
 class Execution:
     """One run of a workflow. `raw` is the object as the API sent it."""
 
@@ -87,6 +95,7 @@ class Execution:
     raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     inputs: Any = None  # where they were asked for
     workflow_label: str | None = None  # by which it was started
+    expected_end: ExpectedTime | None = None  # of one under way that is read, where enough is known
 
     @property
     def is_terminal(self) -> bool:
@@ -211,9 +220,15 @@ def execution_of(item: Mapping[str, Any]) -> Execution:
         "error": _error(item.get("error")),
         "steps": None if steps is None else tuple(_step(step) for step in steps),
         "usage": _usage(item.get("usage")),
+        "expected_end": expected_time_of(item.get("expected_end")),
         "raw": item,
     }
     return known(Execution, changed)
+
+
+def expected_time_of(item: Mapping[str, Any] | None) -> ExpectedTime | None:
+    """From the object that the API sent, if any."""
+    return None if item is None else known(ExpectedTime, item)
 
 
 def event_of(item: Mapping[str, Any]) -> Event:

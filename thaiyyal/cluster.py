@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Literal, TypeVar, cast
 from urllib.parse import quote
 
-from thaiyyal.answers import known
+from thaiyyal.answers import ExpectedTime, expected_time_of, known
 from thaiyyal.backup_stream import KEYS_HEADER, Splitter
 from thaiyyal.connection import Connection
 from thaiyyal.errors import ApiError
@@ -96,6 +96,7 @@ class Member:
     why_watched: str = ""
     offered: Mapping[str, float] | None = None
     reserved: Mapping[str, float] | None = None
+    expected_empty: ExpectedTime | None = None  # of one that drains: when its last task ends
 
 
 @dataclass(frozen=True, slots=True)
@@ -314,4 +315,9 @@ class SyncCluster:
 
 def _member(item: Mapping[str, Any]) -> Member:
     queues = item.get("queues")
-    return known(Member, {**item, "queues": None if queues is None else tuple(queues), "raw": item})
+    changed = {
+        "queues": None if queues is None else tuple(queues),
+        "expected_empty": expected_time_of(item.get("expected_empty")),
+        "raw": item,
+    }
+    return known(Member, {**item, **changed})

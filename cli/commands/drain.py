@@ -19,7 +19,7 @@ from cli.addresses import host_and_port, is_loopback
 from cli.held import held_options_with, when_held
 from cli.members import vote_text
 from cli.options import Duration, json_option, node_option
-from cli.output import note, print_json
+from cli.output import note, print_json, range_text
 from cli.questions import ask
 from thaiyyal.client import Client
 from thaiyyal.cluster import Member
@@ -70,11 +70,17 @@ def command(
     elif member.drained:
         note(f"{member.id} at {member.address} is drained; stop it, or let it go with{how_to_leave(member)}")
     elif member.gone_by is not None:
-        note(f"{member.id} at {member.address} drains until {member.gone_by}: {member.running} tasks run, and what "
+        note(f"{member.id} at {member.address} drains until {member.gone_by}: {_running(member)}, and what "
              "will not end by then goes to others, but for writes that have begun")  # fmt: skip
     else:
-        note(f"{member.id} at {member.address} drains: {member.running} tasks run; take it back with: "
+        note(f"{member.id} at {member.address} drains: {_running(member)}; take it back with: "
              f"thaiyyal-node drain {member.id} --off")  # fmt: skip
+
+
+def _running(member: Member) -> str:
+    empty = member.expected_empty
+    expected = "" if empty is None else f" (expected to be empty {range_text(empty.earliest, empty.latest)})"
+    return f"{member.running} tasks run{expected}"
 
 
 def how_to_leave(member: Member) -> str:
@@ -87,13 +93,13 @@ def how_to_leave(member: Member) -> str:
 
 async def _wait_drained(client: Client, member: Member, timeout_s: float) -> Member:
     deadline = time.monotonic() + timeout_s
-    told = ""
+    told = None
     while not member.drained:
         if not member.draining:
             raise exits.Stop(f"somebody took the drain of {member.id} back", exits.NOT_OK)
-        state = f"{member.id}: {member.running} tasks run, {vote_text(member)}"
+        state = member.running, vote_text(member), member.expected_empty is None
         if state != told:
-            note(state)
+            note(f"{member.id}: {_running(member)}, {vote_text(member)}")
             told = state
         if time.monotonic() >= deadline:
             raise exits.Stop(

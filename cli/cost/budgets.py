@@ -14,7 +14,7 @@ from cli.analytics.showing import NOTHING, counted, minute_text, print_list, say
 from cli.cost.report import TENANT_VARIABLE
 from cli.held import held_options
 from cli.options import json_option, node_option
-from cli.output import age_text, note, one_line, print_json
+from cli.output import age_text, note, one_line, print_json, range_text
 from cli.questions import IMPATIENT, ask
 from thaiyyal import cost
 from thaiyyal.client import Client, ClientError
@@ -262,6 +262,10 @@ def _print_budget(budget: Budget) -> None:
     say(f"then      {_THEN[budget['then']]}{but * (budget['then'] != 'nothing')}")
     if budget["held"]:
         say(f"holds     {counted(budget['held'], 'execution')}")
+    if going_on := budget.get("under_way"):
+        end = going_on["expected_end"]
+        until = f"; the last is expected to end {range_text(end['earliest'], end['latest'])}" if end else ""
+        say(f"charges   {counted(going_on['executions'], 'execution')} under way{until}")
     say(f"notify    {budget['notify'] or 'nobody'}")
     for notice in budget["notices"]:
         if notice["execution_id"]:

@@ -89,6 +89,11 @@ def time_or_null(moment: float | None) -> str | None:
     return None if moment is None else time_text(moment)
 
 
+def range_object(times: tuple[float, float] | None) -> dict[str, str] | None:
+    """When something is expected."""
+    return None if times is None else {"earliest": time_text(times[0]), "latest": time_text(times[1])}
+
+
 def _moment(moment: float | None) -> bytes:
     return b"null" if moment is None else b'"%b"' % time_text(moment).encode()
 
@@ -152,6 +157,8 @@ def execution_json(view: ExecutionView) -> bytes:
         parts.append(b',"origin":"%b"' % view.origin.encode())
     if view.starter is not None:
         parts += [b',"started_by":', _encode(starter_object(view.starter))]
+    if view.expected_end is not None:
+        parts += [b',"expected_end":', _encode(range_object(view.expected_end))]
     if view.deduplicated:
         parts.append(b',"deduplicated":true')
     if view.signal is not None:

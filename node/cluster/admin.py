@@ -53,6 +53,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     reserved: dict[str, int | float] | None = (
         None  # of that; None: nobody leads, or it has not told the leader
     )
+    expected_empty: tuple[float, float] | None = None  # it drains: 80 of 100 times its last task ends between
 
 
 class ClusterView(Struct, frozen=True, kw_only=True):

@@ -247,7 +247,7 @@ class EngineServer:
     async def _start_in_doubt(self, request: StartRequest) -> None:
         """It may be in the log of an earlier term: everything of that which can ever count is applied here by now."""
         try:
-            view = await self._coordinator.get(request.execution_id, stale=True)
+            view = await self._coordinator.get(request.execution_id, stale=True, expects=False)
         except NotFound:
             await self._start_all([request])
         except ThaiyyalError as error:
@@ -277,9 +277,9 @@ class EngineServer:
         if view is None or (call.wait_s > 0 and view.status not in TERMINAL):
             try:
                 wait_s = max(deadline - self._loop.time(), 0.0) if call.wait_s > 0 else 0.0
-                view = await self._coordinator.get(begun.id, wait_s=wait_s, stale=True)
+                view = await self._coordinator.get(begun.id, wait_s=wait_s, stale=True, expects=False)
             except Overloaded:  # too many wait: it is started, and that is the answer
-                view = view or await self._coordinator.get(begun.id, stale=True)
+                view = view or await self._coordinator.get(begun.id, stale=True, expects=False)
             except _NO_EFFECT:
                 if view is None:
                     raise
@@ -386,7 +386,7 @@ class EngineServer:
         async with contextlib.aclosing(self._follow(call)) as pages:
             async for page in pages:
                 yield wire.encode(page)
-        view = await self._coordinator.get(call.execution_id, stale=True)
+        view = await self._coordinator.get(call.execution_id, stale=True, expects=False)
         if view.status in TERMINAL:
             nothing: list[ExecutionEvent] = []
             yield wire.encode(nothing)

@@ -107,6 +107,10 @@ class WorkersFace(Protocol):
         """What it lacks for them; "": it has walls. None: it has not told."""
         ...
 
+    def empty_at(self, node_id: str, gone_by: float | None) -> tuple[float, float] | None:
+        """When the last of these is expected to end. None: too little is known."""
+        ...
+
     def room_of(self, node_id: str) -> tuple[Offer, Size] | None:
         """What it offers to steps with `resources`, and what of that is reserved. None: it has told no offer."""
         ...

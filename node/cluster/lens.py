@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from node.cluster.admin import ClusterView, MemberStatus, MemberView, VoteStatus
 from node.cluster.autopilot import (
     AutopilotSettings,
@@ -223,16 +225,17 @@ class ClusterLens:
                 else ""
             )
             running = self._workers.running_of(member.id) if self._workers is not None else 0
-            found.append(
-                self._member(
-                    member,
-                    status,
-                    standing=standing,
-                    running=running,
-                    rtt_s=rtts.get(member.id),
-                    detail=outlook or _DETAILS[standing],
-                )
+            view = self._member(
+                member,
+                status,
+                standing=standing,
+                running=running,
+                rtt_s=rtts.get(member.id),
+                detail=outlook or _DETAILS[standing],
             )
+            if member.draining and running and self._workers is not None:
+                view = replace(view, expected_empty=self._workers.empty_at(member.id, member.gone_by))
+            found.append(view)
         return found
 
     def members_without_leader(self) -> list[MemberView]:

@@ -145,6 +145,7 @@ class Coordinator:
         self.replays = Replays(self)
         """What is computed from recordings."""
         self.rights = Rights(lambda: self.replica.state, self.clock, self.cluster_clock)
+        self._leader.expectations.has_rules = self.rights.are_given
         self.signalling = Signalling(self)
         """Signals and decisions."""
         self._log: RaftLog | None = None
@@ -639,6 +640,7 @@ class Coordinator:
     _ended_view = reading.ended_view
     _ended = reading.ended
     get = reading.get
+    expected_end = reading.expected_end
     get_many = reading.get_many
     list = reading.list_executions
     history = reading.history

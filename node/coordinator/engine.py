@@ -159,6 +159,9 @@ class ExecutionView(Struct, frozen=True, kw_only=True, array_like=True):
     signal: SignalView | None = None  # in the answer to a signal
     starter: Starter | None = None  # what has started it by itself
     label: str = ""  # by which it was started
+    expected_end: tuple[float, float] | None = (
+        None  # 80 of 100 end between these; in the leader's `get` alone
+    )
 
 
 class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):

@@ -7,7 +7,8 @@
     a write that has begun              stays, whatever happens
 
 The loss is committed before another node gets the next attempt, so a late result of the first is fenced. Nothing here
-is durable: a new leader has the time from the state or from the node's report, and knows of no step how long it takes.
+is durable: a new leader has the time from the state or from the node's report, and how long a step takes from
+the record (expected.py).
 """
 
 from __future__ import annotations
@@ -95,7 +96,7 @@ class Departures:
             if not _writes(ready)
             and (now - asked.first_at[key] >= ANSWER_S or left_s <= LAST_CALL_S)
             and not ends_in_time(
-                usual_s=_usual_s(ready), ran_s=self._ran_s(worker, ready, now), left_s=left_s
+                usual_s=self._usual_s(ready), ran_s=self._ran_s(worker, ready, now), left_s=left_s
             )
         ]
         if late:
@@ -139,6 +140,14 @@ class Departures:
             for other in self._scheduler.workers.values()
         )
 
+    def _usual_s(self, ready: Ready) -> float | None:
+        """As this leader has seen it, which is near the longest of the last ones; else as it is recorded."""
+        cost_s = ready.program.costs_s[ready.attempt.segment]
+        if cost_s != UNKNOWN_COST_S:
+            return cost_s
+        times = self._leader.expectations.times_of(ready)
+        return None if times is None or times.basis == "type" else times.quantile_s(0.9)
+
     def _ran_s(self, worker: Worker, ready: Ready, now: float) -> float:
         """At most. Of what another leader has handed out it is only known since when it is ready."""
         handed = worker.handed.get(key_of(ready))
@@ -173,8 +182,3 @@ class Departures:
 
 def _writes(ready: Ready) -> bool:
     return ready.program.writes[ready.attempt.segment]
-
-
-def _usual_s(ready: Ready) -> float | None:
-    cost_s = ready.program.costs_s[ready.attempt.segment]
-    return None if cost_s == UNKNOWN_COST_S else cost_s

@@ -6,7 +6,7 @@ when the first report is committed. When one of the two reports a failure, or is
 decides.
 
 What is learned and what is out is volatile: a new leader knows only what workers report, keeps one of the two and stops
-the other, and learns anew.
+the other, and learns anew. Until it has seen enough attempts it goes by the p95 of the recorded ones (expected.py).
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from node.coordinator.leader.proposals import Receipt
 from node.coordinator.leader.scheduler import is_current, key_of
+from node.coordinator.leader.usual_times import Subject, subject_of
 from node.coordinator.settings import Settings
 from node.coordinator.state.effects import Ready
 from node.coordinator.state.state import AttemptKey
@@ -71,6 +72,7 @@ class Hedging:
         self._steps: dict[tuple[bytes, int], Durations] = {}
         self.out: dict[AttemptKey, float] = {}
         """Attempts that may be hedged -> when they were handed out."""
+        self._untimed: dict[AttemptKey, Ready] = {}  # those of them whose p95 is not known yet
         self._due: list[tuple[float, AttemptKey]] = []
         self._alarm_at = float("inf")
         self._saved = 1.0
@@ -80,6 +82,7 @@ class Hedging:
     def clear(self) -> None:
         """Another leader, another picture. What steps take stays true."""
         self.out.clear()
+        self._untimed.clear()
         self._due.clear()
         self._alarm_at = float("inf")
 
@@ -89,10 +92,26 @@ class Hedging:
         key = key_of(ready)
         self.out[key] = now
         self._saved = min(self._saved + self._settings.hedge_share, _SAVED_MAX)
-        p95_s = self._durations(ready).p95_s(self._settings.hedge_sample_min)
-        if p95_s is not None:
-            heapq.heappush(self._due, (now + p95_s, key))
-            self._set_alarm()
+        self._watch(key, ready, fetch=True)
+
+    def recorded(self, subject: Subject) -> None:
+        """Usual times have come: what was handed out before may be late by them."""
+        for key, ready in list(self._untimed.items()):
+            if subject_of(ready.execution) == subject:
+                del self._untimed[key]
+                self._watch(key, ready, fetch=False)
+
+    def _watch(self, key: AttemptKey, ready: Ready, *, fetch: bool) -> None:
+        sample_min = self._settings.hedge_sample_min
+        p95_s = self._durations(ready).p95_s(sample_min)
+        if p95_s is None:
+            times = self._leader.expectations.times_of(ready, fetch=fetch, by_size=False)
+            if times is None or times.basis == "type" or times.count < sample_min:
+                self._untimed[key] = ready
+                return
+            p95_s = times.quantile_s(0.95)
+        heapq.heappush(self._due, (self.out[key] + p95_s, key))
+        self._set_alarm()
 
     def _durations(self, ready: Ready) -> Durations:
         step = (ready.execution.plan, ready.attempt.segment)
@@ -162,7 +181,9 @@ class Hedging:
 
     def ended(self, ready: Ready, *, well: bool) -> None:
         """An attempt that may be hedged has no worker any more."""
-        since = self.out.pop(key_of(ready), None)
+        key = key_of(ready)
+        since = self.out.pop(key, None)
+        self._untimed.pop(key, None)
         if since is not None and well:
             self._durations(ready).add(self._loop.time() - since)
 

@@ -6,7 +6,7 @@ One proposal carries everything of a moment; while it is being synced the next o
 execution, task or request: waiting clients are `Waiter`s, answered in the apply of their batch. All on one loop.
 
 Its parts: `proposals.py` (inbox and log), `dispatch.py` (to workers), `reports.py` (back from them), `hedges.py`
-(slow ones), `alarms.py`, `guard.py` (breakers), `admission.py`.
+(slow ones), `alarms.py`, `guard.py` (breakers), `admission.py`, `expected.py` (when things will end).
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from node.coordinator.leader.ahead import Window
 from node.coordinator.leader.alarms import Alarms
 from node.coordinator.leader.demand import Demand
 from node.coordinator.leader.dispatch import Dispatching
+from node.coordinator.leader.expected import Expectations
 from node.coordinator.leader.guard import Guard
 from node.coordinator.leader.hedges import Hedging
 from node.coordinator.leader.needs import Needs
@@ -96,6 +97,8 @@ class Leader:
         self.dispatching = Dispatching(self, replica, settings)
         self.reporting = Reporting(self, replica, settings)
         self.hedging = Hedging(self, settings)
+        self.expectations = Expectations(self)
+        self.expectations.usual.on_put = self.hedging.recorded
         self.alarms = Alarms(
             clock, cluster_clock, self.proposing.submit, per_tick_max=settings.timers_per_tick_max
         )
@@ -189,6 +192,11 @@ class Leader:
     def cluster_time(self) -> float:
         """Now, by this node's idea of it."""
         return self._cluster_clock.now()
+
+    @property
+    def loop_time(self) -> float:
+        """Now, as `Worker.handed` has it."""
+        return self._loop.time()
 
     # ---- taking over ------------------------------------------------------------------------------------------
 
@@ -309,6 +317,7 @@ class Leader:
             awaited=takeover.awaited if takeover is not None else frozenset(),
             on_the_way=self.on_the_way(),
             waits_for=self.dispatching.waits_for,
+            longer_than=self.expectations.longer_than,
         )
 
     def adrift(self, x: Execution, on_the_way: set[AttemptKey]) -> list[Ready]:

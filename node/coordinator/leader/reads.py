@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from node.caller import RECOVERY, acting_as, current_caller
 from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionSummary, ExecutionView, Page
 from node.coordinator.leader.calls import Call
+from node.coordinator.leader.expected import Range
 from node.coordinator.leader.views import nobody_runs, status_of, summary_from_history, summary_of, view_of
 from node.coordinator.state.effects import Accepted
 from node.coordinator.state.journal import Expansion
@@ -128,8 +129,9 @@ async def get(
     steps: bool = False,
     wait_s: float = 0.0,
     stale: bool = False,
+    expects: bool = True,
 ) -> ExecutionView:
-    """See Engine. `stale`: what this replica knows, without asking the leader."""
+    """See Engine. `stale`: what this replica knows, without asking the leader. `expects`: with its expected end."""
     await coordinator.read_barrier(stale=stale)
     x = live_execution(coordinator, execution_id)
     if x is None:
@@ -145,7 +147,14 @@ async def get(
             if live is None:
                 return await coordinator._ended_view(execution_id, steps=steps)
             x = live
-    return coordinator._view(x, steps=steps)
+    found = coordinator._view(x, steps=steps)
+    end = expected_end(coordinator, x) if expects and not x.status else None
+    return found if end is None else replace(found, expected_end=end)
+
+
+def expected_end(coordinator: Coordinator, x: Execution) -> Range | None:
+    """For a caller who may read it. See `Expectations.end_of`."""
+    return coordinator.leader.expectations.end_of(x, coordinator.judged_wall())
 
 
 async def get_many(

@@ -808,6 +808,10 @@ class RemoteWorkers:
         worker = self._leader.scheduler.workers.get(node_id)
         return worker.why_no_walls if worker is not None else None
 
+    def empty_at(self, node_id: str, gone_by: float | None) -> tuple[float, float] | None:
+        """See WorkersFace."""
+        return self._leader.expectations.empty_at(node_id, by=gone_by)
+
     def room_of(self, node_id: str) -> tuple[Offer, Size] | None:
         """What it offers to steps with `resources`, and what of that is reserved. None: it has told no offer."""
         worker = self._leader.scheduler.workers.get(node_id)

@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec.structs import replace
+
 from node.coordinator.leader.lanes import Labels
 from node.coordinator.leader.scheduler import Scheduler
 from node.coordinator.leader.standing import Standing
@@ -40,6 +42,7 @@ from node.coordinator.state.state import (
     line_of,
     scopes_of,
 )
+from node.predicting.steps import Times
 from node.worker.messages import NO_PLACE
 from workflow.durations import format_duration
 from workflow.level2.questions import example_of
@@ -47,6 +50,8 @@ from workflow.messages import StepError
 
 REASONS_MAX: Final = 200
 """Of one answer: a loop may have 10,000 bodies under way, and people read these."""
+_UNUSUAL: Final = (99, 95, 90)
+"""Of 100 earlier ones: an attempt that has outlasted so many is said to."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +73,8 @@ class LeaderView:
     """What the definition says of it."""
     waits_for: Callable[[AttemptKey], str] = lambda key: ""
     """A store of secrets, in its worker's words."""
+    longer_than: Callable[[Execution, Scope, Attempt], tuple[float, Times] | None] = lambda *_: None
+    """The share of earlier ones that were over sooner, and their times."""
 
 
 def explain(state: State, x: Execution, view: LeaderView, status: Status) -> Why:
@@ -183,12 +190,26 @@ def _whole(
 
 
 def _reasons(state: State, x: Execution, program: Program, view: LeaderView) -> Iterator[Reason]:
+    told = 0
     for scope in scopes_of(x):
         for attempt in scope.attempts.values():
-            yield _of_attempt(state, x, program, scope, attempt, view)
+            reason = _of_attempt(state, x, program, scope, attempt, view)
+            if (told := told + 1) <= REASONS_MAX and reason.code in ("running", "signal", "child"):
+                reason = _if_unusual(reason, view.longer_than(x, scope, attempt))
+            yield reason
     for scope in scopes_of(x):
         if not x.ending and scope.failed is None:
             yield from _not_reached(program, scope)
+
+
+def _if_unusual(reason: Reason, found: tuple[float, Times] | None) -> Reason:
+    if found is None or found[0] * 100 < _UNUSUAL[-1]:
+        return reason
+    share, times = found
+    of_100 = next(each for each in _UNUSUAL if share * 100 >= each)
+    whose = " steps of its type" if times.basis == "type" else ""
+    text = f"{reason.text}; takes longer than {of_100} of 100{whose} did"
+    return replace(reason, text=text, detail={**reason.detail, "longer_than": of_100 / 100})
 
 
 def _of_attempt(

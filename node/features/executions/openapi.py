@@ -58,6 +58,11 @@ SCHEMAS: Final[dict[str, Json]] = {
                 **object_of({"kind": {"enum": ["schedule"]}, "name": TEXT, "time": TIME, "since": TIME}),
                 "description": "What has started it. It was due at `time`, and covers what came since `since`.",
             },
+            "expected_end": {
+                **ref("ExpectedTime"),
+                "description": "When one execution is read. Absent where it has ended, is paused or held, or too few "
+                "like it are known.",
+            },
             "deduplicated": {
                 "type": "boolean",
                 "description": "True when the idempotency key had started this execution before.",
@@ -77,9 +82,14 @@ SCHEMAS: Final[dict[str, Json]] = {
             "started_by",
             "deduplicated",
             "workflow_label",
+            "expected_end",
             "signal",
         ),
     ),
+    "ExpectedTime": {
+        **object_of({"earliest": TIME, "latest": TIME}),
+        "description": "80 of 100 come between these, by the times of earlier ones.",
+    },
     "Step": object_of(
         {
             "id": TEXT,

@@ -115,6 +115,11 @@ SCHEMAS: Final[dict[str, Json]] = {
                 "description": "Of that, by the steps that it has now. null: not told to this leader.",
             },
             "drained": {"type": "boolean"},
+            "expected_empty": {
+                "anyOf": [ref("ExpectedTime"), {"type": "null"}],
+                "description": "Of a node that drains: when its last task ends. null: too little is known of one of "
+                "them, or the caller's role is for one tenant.",
+            },
             "gone_by": {**TIME_OR_NULL, "description": "Of a drain with `within_s`."},
             "version": TEXT,
             "slots": COUNT,

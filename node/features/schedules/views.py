@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 from statistics import median
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
@@ -26,6 +26,8 @@ from node.values.fields import Plain, Value
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator
+
+_EXPECTED_MAX: Final = 3  # runs of one schedule whose ends are worked out: the oldest
 
 
 class DueView(Struct, frozen=True, array_like=True):
@@ -115,7 +117,7 @@ def schedule_view(leader: Coordinator, key: Key, count: int, *, is_whole: bool =
         place.failures,
         [x.id for x in runs if x.gate == Gate.OPEN][:10],
         sum(x.gate != Gate.OPEN for x in runs),
-        _at_risk(place, runs, leader.judged_wall()),
+        _at_risk(place, runs, leader.judged_wall()) or _expected_late(leader, runs, following),
         (schedule.hook or None)
         if leader.rights.may(Permission.WRITE, workflow_of(schedule.workflow))
         and leader.rights.may_start(schedule.workflow)
@@ -133,6 +135,28 @@ def _at_risk(place: Place, runs: list[Execution], now: float) -> str:
             return f"execution {x.id} should have ended by {time_text(late)}"
         if late and (x.started_at or now) + usual_s > late:
             return f"execution {x.id} should end by {time_text(late)}, and runs take {usual_s:.0f} s"
+    return ""
+
+
+def _expected_late(leader: Coordinator, runs: list[Execution], following: list[DueView]) -> str:
+    """A run that, by where it stands, may end after its deadline, or will keep the next one from starting."""
+    ahead_s = leader.judged_wall() - leader.cluster_clock.now()
+    under_way = [x for x in runs if x.gate == Gate.OPEN]
+    due = next((each for each in following if not each.closed), None)
+    for x in under_way[:_EXPECTED_MAX]:
+        starter = x.starter
+        if starter is None or not leader.rights.may(Permission.READ, workflow_of(x.workflow_id)):
+            continue
+        is_in_way = starter.on_full == "reject" and starter.most == 1 and not starter.batch
+        end = leader.expected_end(x) if starter.late or (is_in_way and due) else None
+        if end is None:
+            continue
+        earliest, latest = end[0] + ahead_s, end[1] + ahead_s
+        text = f"execution {x.id} is expected to end from {time_text(earliest)} to {time_text(latest)}"
+        if starter.late and latest > starter.late:
+            return f"{text}, and should by {time_text(starter.late)}"
+        if is_in_way and due is not None and earliest > due.start:
+            return f"{text}: the run of {time_text(due.time)} would be skipped"
     return ""
 
 

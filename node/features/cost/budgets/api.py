@@ -25,7 +25,7 @@ from node.api.openapi.schema import (
     ref,
 )
 from node.api.problems import invalid_value
-from node.api.render import time_text
+from node.api.render import range_object, time_text
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
@@ -197,7 +197,7 @@ def _reply(call: Call, found: Found) -> Reply:
 
 def _budget_object(found: Found, standing: Standing) -> dict[str, Any]:
     (tenant, workflow, period), budget = standing.key, standing.budget
-    days = days_of(period, found.now)
+    days, going_on = days_of(period, found.now), standing.under_way
     return {
         "id": budget_id(standing.key),
         "tenant": tenant,
@@ -214,6 +214,8 @@ def _budget_object(found: Found, standing: Standing) -> dict[str, Any]:
         "state": budget.status_at(found.now) if found.currency else "unpriced",
         "held": standing.held,
         "forecast": standing.forecast and _forecast_object(standing.forecast),
+        "under_way": going_on
+        and {"executions": going_on.executions, "expected_end": range_object(going_on.expected_end)},
         "notices": [_notice_object(each) for each in budget.notices if found.now < budget.until],
     }
 
@@ -251,6 +253,15 @@ SCHEMAS: Final[dict[str, Json]] = {
             "used_up_at": _told(TIME_OR_NULL, "Null: not within the period, or it is already."),
         }
     ),
+    "BudgetUnderWay": object_of(
+        {
+            "executions": _told(COUNT, "That no budget holds: they go on, and are charged."),
+            "expected_end": _told(
+                {"anyOf": [ref("ExpectedTime"), {"type": "null"}]},
+                "Of the one that is expected to end last. Null: not all of them have an expected end.",
+            ),
+        }
+    ),
     "BudgetNotice": object_of(
         {
             "what": {"enum": ["warned", "used_up"]},
@@ -286,6 +297,10 @@ SCHEMAS: Final[dict[str, Json]] = {
             "forecast": _told(
                 {"anyOf": [ref("BudgetForecast"), {"type": "null"}]},
                 "Null until something was spent on two of the last seven days; of a day, before 03:00 UTC.",
+            ),
+            "under_way": _told(
+                {"anyOf": [ref("BudgetUnderWay"), {"type": "null"}]},
+                "Null unless it is warned or used up, and something is under way.",
             ),
             "notices": _told({"type": "array", "items": ref("BudgetNotice")}, "Of this period."),
         }

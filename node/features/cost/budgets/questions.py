@@ -19,6 +19,7 @@ from node.features.cost.budgets import state
 from node.features.cost.budgets.judging import judge
 from node.features.cost.budgets.spending import Forecast, days_of, forecast_of, spending, spent_in
 from node.features.cost.budgets.telling import specimen_of
+from node.features.cost.budgets.under_way import UnderWay, under_way
 from node.features.cost.money import text_of
 from node.features.cost.pricing import currency_of
 from node.rights.permissions import Permission, permits
@@ -39,6 +40,7 @@ class Standing(Struct, array_like=True, frozen=True):
     spent: str
     held: int
     forecast: Forecast | None
+    under_way: UnderWay | None = None
 
 
 class Found(Struct, array_like=True, frozen=True):
@@ -149,12 +151,13 @@ async def _found(leader: Coordinator, keys: list[BudgetKey]) -> Found:
         for key, _ in rows.stopping(line, now):
             if key in held:
                 held[key] += len(ids)
+    tight = [key for key in keys if currency and key in rows and rows[key].status_at(now) != "free"]
+    going_on = await under_way(leader, tight) if tight else {}
     standings = []
     async for key in slowly(keys):
         if (budget := rows.get(key)) is not None:
             days = by_day.get(key[:2], {})
             spent = text_of(spent_in(days_of(key[2], now), days))
-            standings.append(
-                Standing(key, budget, spent, held[key], forecast_of(key[2], budget.terms, days, now))
-            )
+            forecast = forecast_of(key[2], budget.terms, days, now)
+            standings.append(Standing(key, budget, spent, held[key], forecast, going_on.get(key)))
     return Found(standings, currency, now)

@@ -1,0 +1,214 @@
+"""When something under way is expected to end, by its usual times. Every range holds 80 of 100, in cluster time.
+
+Reads of an execution, schedules and budgets ask `Expectations.end_of`; `why`, drains and hedging ask `times_of` a task.
+None of them waits, and each gets None where next to nothing is known. Starting and running an execution asks nothing.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from node.coordinator.leader.tasks import task_for
+from node.coordinator.leader.usual_times import Usual, UsualTimes
+from node.coordinator.state.effects import Ready
+from node.coordinator.state.journal import Kind
+from node.coordinator.state.program import Program
+from node.coordinator.state.state import PHASE_MASK, Attempt, Execution, Phase, Scope, Stage, State, scopes_of
+from node.predicting.left import Open, time_left
+from node.predicting.runs import runs_min
+from node.predicting.steps import Times
+from node.worker.usage import bytes_given
+
+if TYPE_CHECKING:
+    from node.coordinator.leader.leader import Leader
+
+Range = tuple[float, float]
+"""The earliest and the latest."""
+
+YOUNG_S: Final = 0.5
+"""Nothing is fetched for the sake of what is younger: it may well have ended before that is here."""
+expectations_per_s_max: Final = 100
+"""Expected ends that the leader works out, about a millisecond each; further answers go without one."""
+_SAVED_S: Final = 3.0
+_ENTRIES_OF_ONE: Final = 10_000  # a history that costs as much to read as one expectation
+_OPEN_MAX: Final = 8  # steps that tell of an execution: those that are open longest
+_TAIL: Final = 0.1
+_TELLING_MIN: Final = 5  # attempts that took longer than one under way has so far
+_HELD: Final = frozenset({Stage.HELD, Stage.DEAD, Stage.BREAKPOINT, Stage.BREAKER})
+_TO_RUN: Final = frozenset({Stage.QUEUED, Stage.ACTIVE})
+
+
+class Expectations:
+    """Of one leader."""
+
+    def __init__(self, leader: Leader) -> None:
+        self._leader = leader
+        self.usual = UsualTimes(lambda: leader.cluster_time)
+        self._saved = expectations_per_s_max * _SAVED_S
+        self._saved_at = 0.0
+        self.has_rules = _has_none
+        """Of a tenant: then one who may read a workflow need not know the times of others."""
+
+    def end_of(self, x: Execution, wall: float) -> Range | None:
+        """None also for one that has ended, is ending, or is held until somebody acts. `wall`: the time of day."""
+        leader = self._leader
+        if x.status or not leader.is_leading:
+            return None
+        now, state = leader.cluster_time, leader.state
+        usual = self.usual.of(x, fetch=now - x.created_at >= YOUNG_S)
+        if usual is None or usual.executions < runs_min or not self._may_work(x, now) or is_held(state, x):
+            return None
+        return expected_end(x, state.definitions[x.plan].program, usual, now=now, wall=wall)
+
+    def times_of(self, ready: Ready, *, fetch: bool = True, by_size: bool = True) -> Times | None:
+        """Of its task in a runner: with an input of about that size, else of its step, else of its type."""
+        x, program, segment = ready.execution, ready.program, ready.attempt.segment
+        usual = self.usual.of(x, of_steps=True, fetch=fetch)
+        if usual is None:
+            return None
+        step = program.last_steps[segment]
+        type = program.last_types[segment] if len(program.segments[segment].steps) == 1 else ""
+        size = _size_of(ready) if by_size and step in usual.tasks.by_size else None
+        times = usual.tasks.times(step, type, size)
+        if times is None and not self.has_rules(x.tenant):
+            return usual.types.times(step, type)
+        return times
+
+    def longer_than(self, x: Execution, scope: Scope, attempt: Attempt) -> tuple[float, Times] | None:
+        """The share of earlier ones that were over sooner than this, which runs or waits for a signal or a child."""
+        leader = self._leader
+        program = leader.state.definitions[x.plan].program
+        ready = Ready(x, scope, attempt, attempt.number, program)
+        if attempt.stage in _TO_RUN:
+            open_s = self._ran_s(ready)
+            times = self.times_of(ready, fetch=open_s >= YOUNG_S)
+        else:
+            open_s = leader.cluster_time - attempt.since
+            usual = self.usual.of(x, fetch=open_s >= YOUNG_S)
+            times = usual and usual.waits.times(program.last_steps[attempt.segment])
+        return None if times is None or open_s < YOUNG_S else (times.longer_than(open_s), times)
+
+    def empty_at(self, worker_id: str, *, by: float | None = None) -> Range | None:
+        """When the last of the tasks that a worker has will have ended. `by`: it is taken away then."""
+        worker, tasks = self._leader.scheduler.workers.get(worker_id), []
+        for ready in worker.running.values() if worker is not None else ():
+            tasks.append((self.times_of(ready), self._ran_s(ready)))  # all, so that all are fetched
+        known = [(times, ran_s) for times, ran_s in tasks if times is not None]
+        left = last_of(known) if known and len(known) == len(tasks) else None
+        now = self._leader.cluster_time
+        limit = math.inf if by is None or by < now else by
+        return None if left is None else (min(now + left[0], limit), min(now + left[1], limit))
+
+    def _ran_s(self, ready: Ready) -> float:
+        """At most. Of what another leader has handed out it is only known since when it is ready."""
+        leader, attempt = self._leader, ready.attempt
+        key = (ready.execution.id, attempt.segment, ready.scope.path, attempt.number)
+        worker = leader.scheduler.worker_of(key)
+        handed = worker.handed.get(key) if worker is not None else None
+        return leader.loop_time - handed[0] if handed is not None else leader.cluster_time - attempt.since
+
+    def _may_work(self, x: Execution, now: float) -> bool:
+        earned = max(now - self._saved_at, 0.0) * expectations_per_s_max
+        self._saved, self._saved_at = min(self._saved + earned, expectations_per_s_max * _SAVED_S), now
+        if self._saved < 1:
+            return False
+        self._saved -= 1 + len(x.journal) / _ENTRIES_OF_ONE
+        return True
+
+
+def is_held(state: State, x: Execution) -> bool:
+    """How long it takes is up to somebody, or to something that no history tells of; the same for its children."""
+    if x.paused is not None or x.gate or x.is_migrating or x.ending:
+        return True
+    queues = state.definitions[x.plan].program.queues
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            stage = attempt.stage
+            if stage in _HELD or (stage in _TO_RUN and queues[attempt.segment] in state.paused_queues):
+                return True
+            child = state.executions.get(attempt.name or "") if stage == Stage.CHILD else None
+            if child is not None and not child.gate and not child.ending and is_held(state, child):
+                return True
+    return False
+
+
+def expected_end(x: Execution, program: Program, usual: Usual, *, now: float, wall: float) -> Range | None:
+    """Pure. By the steps that are open, and for how long, and by those that have ended."""
+    began_at, turns = _turns_of(x)
+    open, least_s = [], 0.0
+    for attempt in x.attempts.values():
+        for_s = now - turns.get(attempt.segment, attempt.since)
+        open.append(_open(x, program, attempt, for_s))
+        if attempt.stage in (Stage.TIMER, Stage.BACKOFF, Stage.RATE):
+            least_s = max(least_s, attempt.due - (wall if attempt.wall else now))
+    done = [
+        program.last_steps[segment]
+        for segment in turns
+        if x.phases[program.local[segment]] & PHASE_MASK in (Phase.DONE, Phase.FAILED)
+    ]
+    open.sort(key=lambda each: -each.for_s)
+    left = time_left(usual.runs, now - began_at, open[:_OPEN_MAX], done)
+    if left is None or left.high_s < least_s:
+        return None
+    limit = max(x.deadline, now) if x.deadline else math.inf
+    return min(now + max(left.low_s, least_s), limit), min(now + left.high_s, limit)
+
+
+def last_of(tasks: Sequence[tuple[Times, float]]) -> Range | None:
+    """Pure. Seconds until all have ended, of (usual times, how long it has run). None: hardly any took as long as one
+    of them has."""
+    behind = [times.longer_than(ran_s) for times, ran_s in tasks]
+    if any((1 - share) * times.count < _TELLING_MIN for (times, _), share in zip(tasks, behind, strict=True)):
+        return None
+
+    def all_ended(after_s: float) -> float:
+        return math.prod(
+            (times.longer_than(ran_s + after_s) - share) / (times.longer_than(math.inf) - share)
+            for (times, ran_s), share in zip(tasks, behind, strict=True)
+        )
+
+    def after(chance: float) -> float:
+        low_s, high_s = 0.0, max(times.quantile_s(1.0) - ran_s for times, ran_s in tasks)
+        for _ in range(16):
+            middle_s = (low_s + high_s) / 2
+            low_s, high_s = (middle_s, high_s) if all_ended(middle_s) < chance else (low_s, middle_s)
+        return high_s
+
+    return after(_TAIL), after(1 - _TAIL)
+
+
+def _turns_of(x: Execution) -> tuple[float, dict[int, float]]:
+    """When it was accepted, or brought back by a retry; and when each task outside of loops had its first turn."""
+    began_at, turns = x.created_at, dict[int, float]()
+    for entry in [entry for entry in x.journal if not entry.path]:
+        if entry.kind == Kind.FINISHED:
+            began_at = math.inf
+            turns = {segment: at for segment, at in turns.items() if segment not in x.attempts}
+        elif entry.kind == Kind.SCHEDULED and entry.segment >= 0:
+            began_at = min(began_at, entry.at)
+            turns.setdefault(entry.segment, max(entry.at, x.created_at))
+    return max(began_at, x.created_at) if began_at < math.inf else x.created_at, turns
+
+
+def _open(x: Execution, program: Program, attempt: Attempt, for_s: float) -> Open:
+    step, loop = program.last_steps[attempt.segment], attempt.loop
+    if loop is not None and not is_open_ended(program, attempt.segment):
+        return Open(step, for_s, len(loop.items), loop.done, loop.max_concurrency or len(loop.items))
+    if attempt.stage in _TO_RUN and attempt.resume is None and program.segments[attempt.segment].body is None:
+        return Open(step, for_s, _size_of(Ready(x, x, attempt, attempt.number, program)))
+    return Open(step, for_s)
+
+
+def is_open_ended(program: Program, segment: int) -> bool:
+    """A loop of which nobody knows beforehand how many rounds it has."""
+    return program.plan.step_types[program.segments[segment].steps[0]] == "while_loop"
+
+
+def _size_of(ready: Ready) -> int:
+    return bytes_given(task_for(ready, None))
+
+
+def _has_none(tenant: str) -> bool:
+    return False

@@ -1,0 +1,54 @@
+"""What goes on spending when a budget is used up, and until when."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.coordinator.leader.slowly import slowly
+from node.coordinator.state.budgets import BudgetKey
+from node.coordinator.state.state import Execution, Gate
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+expected_of_budgets_max: Final = 100
+"""Executions whose ends are worked out for one answer about budgets; a budget with more tells only their number."""
+
+
+class UnderWay(Struct, array_like=True, frozen=True):
+    """`expected_end`: of the one that is expected to end last; None unless each has one."""
+
+    executions: int
+    expected_end: tuple[float, float] | None
+
+
+async def under_way(leader: Coordinator, keys: Collection[BudgetKey]) -> dict[BudgetKey, UnderWay]:
+    """Of those that have any; for a caller who sees these budgets."""
+    charged: dict[tuple[str, str], list[Execution]] = {key[:2]: [] for key in keys}
+    async for x in slowly(leader.state.executions.values()):
+        if x.gate != Gate.BUDGET:
+            for workflow in {"", x.workflow_id}:
+                if (theirs := charged.get((x.tenant, workflow))) is not None:
+                    theirs.append(x)
+    found, room = {}, expected_of_budgets_max
+    for whose, theirs in charged.items():
+        if len(theirs) > room:
+            found[whose] = UnderWay(len(theirs), None)
+        elif theirs:
+            room -= len(theirs)
+            found[whose] = UnderWay(len(theirs), await _last_end(leader, theirs))
+    return {key: found[key[:2]] for key in keys if key[:2] in found}
+
+
+async def _last_end(leader: Coordinator, executions: list[Execution]) -> tuple[float, float] | None:
+    ends = []
+    for x in executions:  # all of them, so that the times of all are fetched
+        if leader.state.executions.get(x.id) is x:
+            ends.append(leader.expected_end(x))
+            await asyncio.sleep(0)
+    known = [end for end in ends if end is not None]
+    return max(known, key=lambda end: end[1]) if known and len(known) == len(ends) else None

@@ -1,0 +1,140 @@
+"""The usual times of workflows, of their last executions."""
+
+from __future__ import annotations
+
+import math
+from typing import ClassVar, Final
+
+from msgspec import Struct
+
+from node.coordinator.leader.usual_times import Usual
+from node.inquiry import Inquiry, Tables
+from node.predicting.runs import Run, Visit, runs_min, runs_of, runs_read_max
+from node.predicting.steps import Attempt, Steps, attempts_max, steps_of
+
+usual_rows_max: Final = 1_000_000
+"""Attempts in the executions that tell the usual times of a workflow: of long ones, fewer are read."""
+_FETCHED_MAX: Final = 60_000  # rows that one statement gives
+_TYPES_MAX: Final = 10
+
+
+class Task(Struct, frozen=True, array_like=True):
+    """Steps that go to a worker together, by their ids; it has the name of the last. `type`: of its only step, or
+    empty. `is_counted`: a loop whose items are known when it begins."""
+
+    steps: tuple[str, ...]
+    type: str
+    is_counted: bool
+
+
+class Wanted(Struct, frozen=True, array_like=True):
+    """Of executions that have ended `since`. `with_types`: steps without times get those of their types."""
+
+    workflow: str
+    version: int | None
+    tasks: list[Task]
+    since: float
+    with_types: bool
+
+
+_EXECUTIONS: Final = """
+    SELECT id, duration_s, epoch(accepted_at), epoch(ended_at), attempts FROM executions
+    WHERE workflow = $1 AND kind = 'run' AND ended_at >= to_timestamp($2) AND status IN ('completed', 'failed')
+        AND retries = 0 AND origin IS NULL AND ($3 OR version IS NOT DISTINCT FROM $4)
+    ORDER BY ended_at DESC, id LIMIT $5
+"""
+_CHOSEN: Final = "workflow = $1 AND execution_ended_at >= to_timestamp($2) AND execution_id IN (SELECT unnest($3::VARCHAR[]))"
+_HELD: Final = f"""
+    SELECT DISTINCT execution_id FROM waits WHERE {_CHOSEN} AND waited_for IN ('pause', 'breakpoint', 'dead_letter')
+"""  # noqa: S608
+_ROWS: Final = f"""
+    SELECT * FROM steps JOIN (SELECT unnest($4::VARCHAR[]) AS step, unnest($5::BIGINT[]) AS task) USING (step)
+    WHERE {_CHOSEN}
+"""  # noqa: S608
+_VISITS: Final = f"""
+    SELECT execution_id, task, epoch(min(ready_at)), epoch(max(ended_at)), max(items),
+        CASE WHEN sum(waited_s) = 0 THEN max(bytes_in) END
+    FROM ({_ROWS}) WHERE len(loop_path) = 0 GROUP BY ALL
+"""  # noqa: S608
+_LAST: Final = (
+    "QUALIFY row_number() OVER (PARTITION BY task ORDER BY ended_at DESC) <= $6 ORDER BY ended_at DESC"
+)
+_TASKS: Final = f"""
+    SELECT task, bytes_in, wall_us / 1e6, status <> 'completed' FROM ({_ROWS})
+    WHERE wall_us > 0 AND status <> 'stopped' AND NOT lost AND NOT in_summed_loop AND items IS NULL {_LAST}
+"""  # noqa: S608
+_WAITS: Final = f"SELECT task, waited_s FROM ({_ROWS}) WHERE waited_s > 0 AND status <> 'stopped' {_LAST}"  # noqa: S608
+_OF_TYPE: Final = """
+    SELECT ran_s, status <> 'completed' FROM steps
+    WHERE type = $1 AND kind = 'run' AND execution_ended_at >= to_timestamp($2) AND status <> 'stopped' AND NOT lost
+        AND NOT in_summed_loop AND items IS NULL
+    ORDER BY ended_at DESC LIMIT $3
+"""
+
+
+class ReadUsualTimes(Inquiry[list[Usual]], frozen=True):
+    """One for each that is wanted; to be asked of one tenant's rows. A version with few executions has the times of
+    all versions. Executions do not count whose end or course somebody has decided: by a cancel, a pause, a retry."""
+
+    s_max: ClassVar[float] = 20.0
+    wanted: list[Wanted]
+
+    def period(self) -> tuple[float, float]:
+        return min(each.since for each in self.wanted), math.inf
+
+    def answer(self, tables: Tables) -> list[Usual]:
+        return [_usual(tables, each) for each in self.wanted]
+
+
+def _usual(tables: Tables, wanted: Wanted) -> Usual:
+    tasks, ended = wanted.tasks, _last_executions(tables, wanted)
+    if not ended:
+        return Usual(types=_types(tables, wanted, Steps()))
+    names = [task.steps[-1] for task in tasks]
+    places = [(step, place) for place, task in enumerate(tasks) for step in task.steps]
+    chosen = wanted.workflow, min(each[2] for each in ended.values()) - 1, list(ended)
+    rows = *chosen, [step for step, _ in places], [place for _, place in places]
+    visits: dict[str, list[Visit]] = {id: [] for id in ended}
+    for id, task, ready_at, ended_at, items, bytes_in in tables.rows(_VISITS, *rows):
+        accepted_at = ended[id][1]
+        size = bytes_in if items is None else items if tasks[task].is_counted else 0
+        visits[id].append(Visit(names[task], ready_at - accepted_at, ended_at - accepted_at, size or 0))
+    for (id,) in tables.rows(_HELD, *chosen):
+        del visits[id]
+    each_max = max(min(2 * attempts_max, _FETCHED_MAX // len(tasks)), runs_min)
+    ran = steps_of(
+        Attempt(names[task], tasks[task].type, bytes_in, took_s, failed)
+        for task, bytes_in, took_s, failed in tables.rows(_TASKS, *rows, each_max)
+    )
+    waited = steps_of(
+        Attempt(names[task], "", None, took_s) for task, took_s in tables.rows(_WAITS, *rows, each_max)
+    )
+    runs = runs_of(Run(ended[id][0], each) for id, each in visits.items())
+    return Usual(runs, ran, waited, _types(tables, wanted, ran), len(visits))
+
+
+def _last_executions(tables: Tables, wanted: Wanted) -> dict[str, tuple[float, float, float]]:
+    """By id, the newest first: duration, when it was accepted, when it ended."""
+    count = max(min(runs_read_max, _FETCHED_MAX // len(wanted.tasks)), 2 * runs_min)
+    for of_all_versions in (False, True):
+        found = tables.rows(
+            _EXECUTIONS, wanted.workflow, wanted.since, of_all_versions, wanted.version, count
+        )
+        if len(found) >= runs_min:
+            break
+    ended, rows = {}, 0
+    for id, duration_s, accepted_at, ended_at, attempts in found:
+        if rows > usual_rows_max:
+            break
+        ended[id] = duration_s, accepted_at, ended_at
+        rows += attempts
+    return ended
+
+
+def _types(tables: Tables, wanted: Wanted, own: Steps) -> Steps:
+    lacking = (task.type for task in wanted.tasks if task.type and not own.times(task.steps[-1], task.type))
+    return steps_of(
+        Attempt("", type, None, took_s, failed)
+        for type in (list(dict.fromkeys(lacking))[:_TYPES_MAX] if wanted.with_types else ())
+        for took_s, failed in tables.rows(_OF_TYPE, type, wanted.since, attempts_max)
+    )
