@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from itertools import pairwise
 from typing import Annotated, Final
 
 import msgspec
@@ -14,12 +13,12 @@ from node.api.bodies import Because, WorkflowObject
 from node.api.idempotency import key_of_call
 from node.api.openapi.schema import CHANGES, TEXT, query
 from node.api.problems import invalid_query, invalid_value
+from node.api.release_terms import ByKey, Every, JudgedMin, Shares, terms_of
 from node.api.render import compatibility_object
 from node.api.replies import AnyReply, Reply, as_json
 from node.api.router import FOUND, Route
 from node.api.server import Call
 from node.api.workflow_names import LabelName, VersionOrLabel, check_labels, workflow_id_of
-from node.coordinator.state.releases import DRAWS, Terms, release_s_max, release_steps_max
 from node.features.releases import questions as q
 from node.features.releases.render import SCHEMAS, labels_object
 from node.rights.permissions import Permission
@@ -30,7 +29,6 @@ __all__ = ["SCHEMAS"]  # which is looked for here
 TAG: Final = "releases"
 TAG_ABOUT: Final = "Which version of a workflow starts: labels, releases step by step, rollbacks"
 
-_KEY: Final = re.compile(r'inputs(?:\.[A-Za-z_][A-Za-z0-9_]*|\["[\w :-]+"\])+')
 _LOOKS: Final = (400, 404, 409, 503)
 _LABELS: Final = {200: "WorkflowLabels"}
 Seen = Annotated[int, Meta(ge=0, le=1 << 53)]
@@ -58,12 +56,10 @@ class ReleaseBody(_MoveBody, frozen=True):
 
     version: VersionOrLabel
     label: LabelName = LIVE
-    steps: Annotated[
-        tuple[Annotated[float, Meta(ge=0.01, le=100)], ...], Meta(max_length=release_steps_max)
-    ] = ()
-    every_s: Annotated[float, Meta(ge=1, le=release_s_max)] = 900.0
-    min: Annotated[int, Meta(ge=1, le=1_000_000_000)] = 30
-    by_key: Annotated[str, Meta(max_length=200)] | None = None
+    steps: Shares = ()
+    every_s: Every = 900.0
+    min: JudgedMin = 30
+    by_key: ByKey | None = None
     force: bool = False
 
 
@@ -152,10 +148,9 @@ async def release(call: Call) -> AnyReply:
     """Move `live` to a version, step by step or at once; it turns back by itself when that is worse."""
     fields = await call.read(ReleaseBody)
     asked = _asked(call, fields.label, fields)
+    terms = terms_of(fields.steps, fields.every_s, fields.min, fields.by_key)
     return _reply(
-        await call.ask(
-            q.BeginRelease(asked, fields.version, _terms(fields), fields.force, key_of_call(call, fields))
-        )
+        await call.ask(q.BeginRelease(asked, fields.version, terms, fields.force, key_of_call(call, fields)))
     )
 
 
@@ -253,26 +248,6 @@ async def check_compatibility(call: Call) -> AnyReply:
         raise invalid_value("workflow", "must be an object")
     found = await call.ask(q.GetCompatibility(_id(call), payload, fields.version, fields.against))
     return Reply(as_json(compatibility_object(found)))
-
-
-def _terms(fields: ReleaseBody) -> Terms:
-    shares = [round(step * 100) for step in fields.steps]
-    if any(one >= other for one, other in pairwise(shares)):
-        raise invalid_value("steps", "each share is higher than the one before, as in 5, 25, 100")
-    if DRAWS not in shares:
-        shares.append(DRAWS)
-    if len(shares) > release_steps_max:
-        raise invalid_value("steps", f"are at most {release_steps_max}, with the last one, which is 100")
-    if len(shares) * fields.every_s > release_s_max:
-        days = len(shares) * fields.every_s / 86_400
-        raise invalid_value(
-            "every_s", f"{len(shares)} steps would take {days:g} days (limit: {release_s_max / 86_400:g})"
-        )
-    if fields.by_key and not _KEY.fullmatch(fields.by_key):
-        raise invalid_value(
-            "by_key", 'is an input, as in inputs.customer, inputs.order.shop or inputs["customer-id"]'
-        )
-    return Terms(tuple(shares), fields.every_s, fields.min, fields.by_key or "")
 
 
 def _id(call: Call) -> str:
