@@ -18,6 +18,7 @@ from node.api.openapi.schema import (
     ref,
 )
 from node.api.tables import FRESH
+from node.features.optimizing.paper.outcome import Verdict
 from node.features.optimizing.suggestion import Measure
 
 _NUMBER: Final[Json] = {"type": "number"}
@@ -37,6 +38,7 @@ def _or_null(name: str, description: str) -> Json:
     return {"anyOf": [ref(name), {"type": "null"}], "description": description}
 
 
+_MEASURE: Final = _said({"enum": list(get_args(Measure))}, "Of executions; less is better.")
 _SUGGESTION: Final[dict[str, Json]] = {
     "number": _said(COUNT, "It stays while the suggestion is open."),
     "kind": _said(TEXT, "The rule that has found it."),
@@ -52,15 +54,13 @@ _SUGGESTION: Final[dict[str, Json]] = {
     "needs_person": _said(TEXT_OR_NULL, "Why `auto` leaves it out; null: it may take it."),
     "found_at": TIME,
 }
-_FIGURES: Final = object_of(
-    {"p50_s": SECONDS, "p95_s": SECONDS, "p99_s": SECONDS, "mean_s": SECONDS, "failed": _NUMBER}
-)
 
 SCHEMAS: Final[dict[str, Json]] = {
     "Suggestions": object_of(
         {
             "id": TEXT,
             "version": _said(COUNT, "The version that the suggestions change."),
+            "missing": _said(TEXT_OR_NULL, "What the cluster lacks for suggestions, and what to do."),
             "looked_at": _said(TIME_OR_NULL, "Null: the rules have not looked at this version."),
             "is_stale": _said(_FLAG, "A look could find something else."),
             "executions": _said(COUNT, "Of the version, that the last look has seen."),
@@ -81,6 +81,7 @@ SCHEMAS: Final[dict[str, Json]] = {
             "on": _FLAG,
             "by": _said(TEXT, "Who has switched it on."),
             "refused": _said(TEXT_OR_NULL, "Why it cannot be switched on."),
+            "ended": _said(TEXT_OR_NULL, "Why it has gone off by itself."),
         }
     ),
     "Suggestion": object_of(_SUGGESTION),
@@ -107,7 +108,7 @@ SCHEMAS: Final[dict[str, Json]] = {
     "SuggestionPromise": object_of(
         {
             "text": TEXT,
-            "measure": _said({"enum": list(get_args(Measure))}, "Of executions; less is better."),
+            "measure": _MEASURE,
             "step": _said(TEXT_OR_NULL, "The measure is of its attempts, summed for each execution."),
             "before": _NUMBER,
             "low": _said(_NUMBER, "It will be from `low` to `high` in 90 of 100 cases."),
@@ -147,14 +148,27 @@ SCHEMAS: Final[dict[str, Json]] = {
             "outcome": _said(TEXT, "`kept`, `declined`, or a word for how it has ended otherwise."),
             "text": _said(TEXT, "What was measured, or the reason."),
             "promised": TEXT,
+            "measured": _or_null("SuggestionMeasured", "Null: too little was."),
             "version": _said(COUNT_OR_NULL, "That has tried it."),
             "at": TIME,
             "by": _said(TEXT, "Empty: the cluster itself."),
         }
     ),
+    "SuggestionMeasured": object_of(
+        {
+            "measure": _MEASURE,
+            "old": _said(_NUMBER, "Of the old version; both are of the same hours."),
+            "new": _NUMBER,
+            "low": _said(_NUMBER, "The difference, new less old, is from `low` to `high`."),
+            "high": _NUMBER,
+            "old_executions": COUNT,
+            "new_executions": COUNT,
+        }
+    ),
     "SuggestionsPlan": object_of(
         {
             "id": TEXT,
+            "text": _said(TEXT, "For people: how long it takes."),
             "is_begun": _said(_FLAG, "False for a dry run."),
             "rounds": _array(
                 _array(COUNT, "Numbers."), "One release for each; two that touch one step are in two."
@@ -172,17 +186,42 @@ SCHEMAS: Final[dict[str, Json]] = {
         {
             "id": TEXT,
             "version": COUNT,
+            "verdict": _said({"enum": list(get_args(Verdict))}, "All but `answered` promise nothing."),
+            "text": _said(TEXT, "For people; without a prediction it says why."),
             "since": TIME,
             "until": TIME,
-            "executions": _said(COUNT, "That were replayed."),
-            "refused": _said(TEXT_OR_NULL, "Why it promises nothing."),
+            "executions": _said(COUNT, "That were replayed: the last ones of `executions_all`."),
+            "executions_all": COUNT,
+            "workers": _said(COUNT, "That there were."),
+            "slots": _said(COUNT, "Of all of them together."),
             "recorded": _or_null("WhatIfFigures", "What really happened."),
             "replayed": _or_null("WhatIfFigures", "The same on paper, with nothing changed."),
-            "changed": _or_null("WhatIfFigures", "On paper, with the change."),
-            "steps_without_times": _array(TEXT, "They were never run."),
+            "off": _said(_NUMBER_OR_NULL, "The replayed p95 over the recorded one, less 1."),
+            "prediction": _or_null("WhatIfPrediction", "On paper, with the change."),
+            "never_ran": _array(TEXT, "Steps that have no times."),
             "assumes": _array(TEXT, "Sentences for people."),
             **FRESH,
         }
     ),
-    "WhatIfFigures": _FIGURES,
+    "WhatIfFigures": object_of(
+        {
+            **dict.fromkeys(("p50_s", "p95_s", "p99_s", "mean_s"), SECONDS),
+            "failed": _said(_NUMBER, "The share of executions, from 0 to 1."),
+            "attempts": _said(_NUMBER, "Of steps, for each execution."),
+        }
+    ),
+    "WhatIfPrediction": object_of(
+        {
+            "figures": ref("WhatIfFigures"),
+            **dict.fromkeys(("p95_s", "p99_s", "mean_s", "p95_gain_s", "mean_gain_s"), ref("WhatIfRange")),
+            "share": _said(_NUMBER, "Of executions whose duration changes by more than 5 %."),
+        }
+    ),
+    "WhatIfRange": object_of(
+        {
+            "likely": _NUMBER,
+            "low": _said(_NUMBER, "It is from `low` to `high` in 90 of 100 cases."),
+            "high": _NUMBER,
+        }
+    ),
 }
