@@ -171,6 +171,13 @@ class Look:
         )
 
 
+def work_of(step: Placed) -> Hashable:
+    """For `versions_of`: what it does, however it is bounded, tried and handed out."""
+    apart = ("label", {"http": "timeout", "for_each": "max_concurrency"}.get(step.type))
+    data = {name: value for name, value in step.data.items() if name not in apart}
+    return step.type, msgspec.json.encode(data, order="sorted")
+
+
 def _sign(step: Placed) -> Hashable:
     data = {name: value for name, value in step.data.items() if name != "label"}
     return repr((step.type, msgspec.json.encode(data, order="sorted"), step.policy, step.together))

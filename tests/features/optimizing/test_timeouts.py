@@ -1,0 +1,96 @@
+"""The rule `timeouts`, on made-up histories in the real tables."""
+
+import random
+
+from tests.features.optimizing.rig import History, after, flow, step
+
+HUNG = {"status": "failed", "error_code": "http_failed"}
+TIMED_OUT = {"status": "failed", "error_code": "timeout"}
+READS = {"effect": "read"}
+
+
+def calls(count=300, *, every=50, hung=(30.0, HUNG), name="quote", history=None, seed=1, **more):
+    history, chance = history or History(), random.Random(seed)
+    for number in range(count):
+        is_hung = every and number % every == 7
+        history.add((name, *hung) if is_hung else (name, chance.uniform(0.1, 0.3)), **more)
+    return history
+
+
+def test_the_timeout_of_a_request_that_hangs_is_cut_to_a_multiple_of_the_longest_that_completed():
+    name = 'it\'s; -- ?$1 "q"'
+    history, payload = calls(1200, name=name), flow(step(name))
+    history.add((name, 2.1))
+    history.add((name, 20.0), kind="trial")
+    [found] = history.found("timeouts", payload)
+    assert found.title == f"{name}: timeout 30s -> 10s"
+    assert after(payload, found)[name]["data"]["timeout"] == "10s"
+    assert found.evidence.text == "1,201 attempts, none completed after 2.1 s; 24 hung"
+    assert (found.promise.text, found.needs_person) == ("-20 s for 2 %", "")
+    assert found.promise.low < 0.2 * 0.98 + 10 * 0.02 < found.promise.high < found.promise.before
+
+
+def test_nothing_is_said_without_hangs_with_few_attempts_or_where_some_complete_late():
+    slow = calls()
+    slow.add(("quote", 12.0))
+    for history in (calls(every=0), calls(45, every=10), calls(every=150), slow):
+        assert history.found("timeouts", flow(step("quote"))) == []
+
+
+def test_a_step_without_a_timeout_gets_one_though_its_runner_was_ended_without_a_word():
+    history = calls(hung=(0.0, {**TIMED_OUT, "queued_s": 300.2}))
+    payload = flow(step("quote", "ask", READS))
+    [found] = history.found("timeouts", payload)
+    assert (found.title, found.needs_person) == ("quote: timeout none -> 1s", "")
+    assert after(payload, found)["quote"]["policy"] == {"effect": "read", "timeout_s": 1}
+
+
+def test_the_timeout_in_force_is_the_one_that_is_changed():
+    history = calls(hung=(20.0, TIMED_OUT))
+    by_policy = flow(step("quote", policy={"timeout_s": 20}))
+    [found] = history.found("timeouts", by_policy)
+    assert after(by_policy, found)["quote"]["policy"] == {"timeout_s": 1}
+    by_guard = flow(step("quote"), step("bound", "timeout", timeout="20s"))
+    [found] = history.found("timeouts", by_guard)
+    assert after(by_guard, found)["bound"]["data"] == {"timeout": "1s"}
+    assert "guard" in found.needs_person
+    assert history.found("timeouts", flow(step("quote", timeout="{{ inputs.t }}"))) == []
+
+
+def test_at_level_1_a_request_gets_a_policy_which_a_person_has_to_agree_to():
+    payload = flow(step("quote"), language=1)
+    [found] = calls(hung=(30.0, {**HUNG, "error_code": "step_failed"})).found("timeouts", payload)
+    assert after(payload, found)["quote"]["policy"] == {"timeout_s": 1}
+    assert "`timeout`, not `step_failed`" in found.needs_person
+
+
+def test_other_versions_count_where_the_step_does_the_same_and_had_as_much_time():
+    payload, history = flow(step("quote")), calls(version=1)
+    history.add(("quote", 25.0), version=2)
+    beside = flow(step("quote"), step("other"))
+    assert history.found("timeouts", payload, version=3, others={1: beside})
+    for other in (flow(step("quote", url="https://else.example/")), flow(step("quote", timeout="2s"))):
+        assert history.found("timeouts", payload, version=3, others={1: other}) == []
+    patient = flow(step("quote", timeout="60s"))
+    assert history.found("timeouts", payload, version=3, others={1: beside, 2: patient}) == []
+
+
+def test_failures_of_a_summed_loop_whose_successes_left_no_rows_prove_nothing():
+    history = History()
+    for _ in range(80):
+        again = {"attempt": 2, "in_summed_loop": True}
+        history.add(
+            ("quote", 30.0, {**HUNG, "status": "retried", "in_summed_loop": True}), ("quote", 0.1, again)
+        )
+    payload = flow(step("each", "for_each"), step("quote"), edges=[("each", "quote", "item")])
+    assert history.found("timeouts", payload) == []
+
+
+def test_where_long_timeouts_are_what_outlasts_an_outage_a_person_decides():
+    history, hung = calls(every=0), {**HUNG, "status": "retried"}
+    for _ in range(6):
+        history.add(
+            ("quote", 30.0, hung), ("quote", 30.0, {**hung, "attempt": 2}), ("quote", 0.1, {"attempt": 3})
+        )
+    [found] = history.found("timeouts", flow(step("quote", policy={"retry": {}})))
+    assert "in spells" in found.needs_person
