@@ -63,7 +63,7 @@ class Side:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """`status`: running, held; completed, turned_back, rolled_back, expired. Shares are in percent."""
+    """`status`: running, held; completed, turned_back, rolled_back, expired, gave_way. Shares are in percent."""
 
     name: str
     label: str

@@ -83,6 +83,16 @@ def check_unbroken(found: Compatibility) -> None:
 
 async def callers_of(leader: Coordinator, tenant: str, workflow_id: str, label: str) -> list[Calling]:
     """Those that start it by this label: rows, and the versions that some label points to."""
+    found = await _all_callers(leader, tenant, workflow_id)
+    return [each for each in found if (each.call.pin or LIVE) == label]
+
+
+async def is_called(leader: Coordinator, tenant: str, workflow_id: str) -> bool:
+    """Does a step of a version that some label points to start it, by whichever name?"""
+    return any(each.workflow_id for each in await _all_callers(leader, tenant, workflow_id))
+
+
+async def _all_callers(leader: Coordinator, tenant: str, workflow_id: str) -> list[Calling]:
     state = leader.state
     found = _of_rows(state, tenant, workflow_id)
     async for key, workflow in slowly(state.workflows.items()):
@@ -94,7 +104,7 @@ async def callers_of(leader: Coordinator, tenant: str, workflow_id: str, label: 
             found += [
                 Calling(f"{id}@{number}", id, call) for call in await _calls(leader, definition, workflow_id)
             ]
-    return [each for each in found if (each.call.pin or LIVE) == label]
+    return found
 
 
 async def versions_in_use(leader: Coordinator, tenant: str, workflow_id: str) -> set[int]:

@@ -171,7 +171,7 @@ async def _drop_oldest(coordinator: Coordinator, row: str, workflow: Workflow, r
 def _view(
     state: State, workflow_id: str, workflow: Workflow, version: Version, *, payload: bool
 ) -> WorkflowView:
-    definition, labels, release = state.definitions[version.plan], workflow.pointers, workflow.running
+    definition, labels, release = state.definitions[version.plan], workflow.pointers, workflow.in_the_way
     return WorkflowView(
         id=workflow_id,
         version=version.version,

@@ -57,8 +57,8 @@ class LabelMove:
             leader.rights.check_workflow(self._id)
         self.workflow = registered(leader.state, own_tenant(), self._id)
         self.to = shown(self.workflow, self._id, to).version if to else 0
-        self._seen_at = self.workflow.seen_at(asked.label) if asked.seen_at is None else asked.seen_at
-        self.head = row, asked.label, self._seen_at, Mover(leader.asker("")[0], asked.reason, key)
+        seen_at = self.workflow.seen_at(asked.label) if asked.seen_at is None else asked.seen_at
+        self.head = row, asked.label, seen_at, Mover(leader.asker("")[0], asked.reason, key)
 
     def is_due(self, command: Moving) -> bool:
         """False: it is a repetition. Raises what `apply` would refuse it with."""
@@ -70,13 +70,13 @@ class LabelMove:
             raise refusal_error(Refused(refused.code, refused.message)) from None
         return True
 
-    async def compatibility(self, *, force: bool) -> Compatibility:
+    async def compatibility(self, command: Moving, *, force: bool) -> Compatibility:
         """Without `force` it raises RequestInvalid where callers break."""
         leader, id, label = self._leader, self._id, self._asked.label
-        if not self._seen_at:
+        if not command.seen_at:
             return Compatibility()
         if self.to:
-            before, after = payload_of(leader, id, self._seen_at), payload_of(leader, id, self.to)
+            before, after = payload_of(leader, id, command.seen_at), payload_of(leader, id, self.to)
             found = await compatibility(leader, own_tenant(), id, label, before=before, after=after)
         else:
             callers = await callers_of(leader, own_tenant(), id, label)
@@ -94,7 +94,7 @@ class LabelMove:
         if not force and len(command.terms.shares) > 1:
             _check_subjects(leader, command, self.workflow)
             await _check_key(leader, command)
-        found = await self.compatibility(force=force)
+        found = await self.compatibility(command, force=force)
         return Tally() if old is None else await earlier_of(leader, command.workflow, old), found
 
     async def make(self, command: Moving) -> None:

@@ -20,6 +20,10 @@ BAD_MIN: Final = 3
 version would be turned back twice as often (ADR 0045)."""
 
 GROW, COMPLETE, TURN_BACK, EXPIRE = "grow", "complete", "turn_back", "expire"
+GIVE_WAY: Final = "give_way"
+"""No verdict: a release with a promise ends for somebody else's change, and nothing is held against its version."""
+THE_PROMISE: Final = "the tables, to compare both versions in what was promised"
+"""What such a release waits for last, in each step in which both versions get starts."""
 
 
 class Verdict(NamedTuple):
@@ -110,6 +114,8 @@ def _waits_for(release: Release, old: Tally, new: Tally, now: float, oldest_at: 
     # A step must not outrun those that hang. The leader counts them within a second.
     if oldest_at < due and now < due + max(release.slow_s, SLOW_S_MIN) + 2:
         return f"the last executions of version {release.new} that began in this step"
+    if release.has_promise and release.share < DRAWS and release.vouched <= release.step:
+        return THE_PROMISE
     return ""
 
 

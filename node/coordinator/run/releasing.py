@@ -15,6 +15,7 @@ _ENDS = {
     judge.TURN_BACK: "turned_back",
     judge.EXPIRE: "expired",
     "rollback": "rolled_back",
+    judge.GIVE_WAY: "gave_way",
 }
 
 
@@ -41,8 +42,15 @@ def end(at: Moment, key: str, release: Release, action: str, mover: Mover, *, is
     if is_taken:
         workflow.point(release.label, release.new, action, mover, at.now)
     else:
-        workflow.turn_back(release.label, release.new)
+        if action != judge.GIVE_WAY:
+            workflow.turn_back(release.label, release.new)
         workflow.tell(release.label, action, (release.new, release.old), mover, at.now)
+
+
+def give_way(at: Moment, key: str, workflow: Workflow, by: str, why: str) -> None:
+    """Ends the release under way, if it has a promise."""
+    if (release := workflow.running) is not None and release.has_promise:
+        end(at, key, release, judge.GIVE_WAY, Mover(by, why), is_taken=False)
 
 
 def put(state: State, key: str, release: Release) -> Workflow:

@@ -1,6 +1,6 @@
 """A release under way, and what is counted for it. run/judged.py counts; run/judge.py judges.
 
-Field order is the format on disk. All of it is of feature level 10.
+Field order is the format on disk. It is of feature level 10, where no other is named.
 """
 
 from __future__ import annotations
@@ -104,10 +104,14 @@ class Release(Struct, array_like=True, frozen=True):
     since: float  # of the present step
     slow_s: float = 0.0  # what takes longer is bad; 0: not known
     step: int = 0
-    status: str = RUNNING  # | HELD | completed | turned_back | rolled_back | expired
+    status: str = RUNNING  # | HELD | completed | turned_back | rolled_back | expired | gave_way
     ended_at: float = 0.0
     outcome: str = ""
     counted: tuple[Tally, Tally] | None = None  # of `old` and `new`, once it has ended
+    has_promise: bool = False
+    """Level 18, as the next. It tries suggestions: it gives way to whoever else moves `live` or begins a release."""
+    vouched: int = 0
+    """With a promise: so many of its steps the tables have let pass. The last one needs none."""
 
     @property
     def share(self) -> int:

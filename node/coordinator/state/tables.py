@@ -88,6 +88,9 @@ class Rows(dict[K, R]):
         """Part of `apply`: the cluster goes on from a copy, or from one voter's log. What came after that is not known,
         and may have happened."""
 
+    def workflow_deleted(self, key: str) -> None:
+        """Part of `apply`, for tables of features: the workflow with this `tenants.key_of` is gone."""
+
     def voter_revoked(self) -> None:
         """Part of `apply`: what was on the disk of a node that may vote is in other hands."""
 

@@ -101,6 +101,12 @@ class Workflow(Struct, array_like=True):
         return self.release if self.release is not None and not self.release.ended_at else None
 
     @property
+    def in_the_way(self) -> Release | None:
+        """The same, unless it gives way to a registration or another release."""
+        release = self.running
+        return None if release is None or release.has_promise else release
+
+    @property
     def pointers(self) -> dict[str, Label]:
         """Its labels; to be read only."""
         if self.labels is not None:

@@ -107,7 +107,7 @@ class SetLabel(Change[LabelsView], frozen=True, tag=301):
         command = state.SetLabel(*move.head, move.to)
         if not move.is_due(command):
             return _view(leader, command.id, move.workflow)
-        return await _made(leader, move, command, await move.compatibility(force=self.force))
+        return await _made(leader, move, command, await move.compatibility(command, force=self.force))
 
 
 class BeginRelease(Change[LabelsView], frozen=True, tag=302):
@@ -123,6 +123,8 @@ class BeginRelease(Change[LabelsView], frozen=True, tag=302):
     async def answer(self, leader: Coordinator, in_doubt: bool) -> LabelsView:
         move = LabelMove(leader, self.asked, self.key, to=self.version)
         command = state.BeginRelease(*move.head, move.to, self.terms, Tally())
+        if command.seen_at == move.workflow.seen_at(command.label):
+            command = replace(command, seen_at=command.found_at(move.workflow))
         if not move.is_due(command):
             return _view(leader, command.id, move.workflow)
         earlier, found = await move.prepared(command, force=self.force)

@@ -108,7 +108,8 @@ def _array(items: Json, description: str) -> Json:
 
 _PERCENT: Final[Json] = {"type": "number", "minimum": 0, "maximum": 100}
 _ACTIONS: Final = (
-    "register, apply, label, unlabel, release, grow, hold, resume, complete, rollback, turn_back, expire"
+    "register, apply, label, unlabel, release, grow, hold, resume, complete, rollback, turn_back, expire, "
+    "give_way"
 )
 SCHEMAS: Final[dict[str, Json]] = {
     "WorkflowLabels": object_of(
@@ -145,7 +146,9 @@ SCHEMAS: Final[dict[str, Json]] = {
         {
             "name": TEXT,
             "label": TEXT,
-            "status": {"enum": ["running", "held", "completed", "turned_back", "rolled_back", "expired"]},
+            "status": {
+                "enum": ["running", "held", "completed", "turned_back", "rolled_back", "expired", "gave_way"]
+            },
             "steps": _array(_PERCENT, "Shares of the new version."),
             "step": {**COUNT, "description": "Place in `steps`, from 0."},
             "share": _PERCENT,

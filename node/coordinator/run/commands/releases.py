@@ -49,9 +49,13 @@ class Moving(Command, frozen=True):
         """Without its tenant."""
         return name_of(self.workflow)[1]
 
+    def found_at(self, workflow: Workflow) -> int:
+        """Where the label is, for this move."""
+        return workflow.seen_at(self.label)
+
     def check(self, workflow: Workflow) -> None:
         """Raises Refusal."""
-        found = workflow.seen_at(self.label)
+        found = self.found_at(workflow)
         if found != self.seen_at:
             places = [f"at version {each}" if each else "not set" for each in (found, self.seen_at)]
             text = (
@@ -109,10 +113,15 @@ class BeginRelease(Moving, frozen=True, tag=302):
     terms: Terms
     earlier: Tally
 
+    def found_at(self, workflow: Workflow) -> int:
+        """Once a release with a promise has given way."""
+        release = workflow.release_of(self.label)
+        return release.old if release is not None and release.has_promise else super().found_at(workflow)
+
     def check(self, workflow: Workflow) -> None:
         self.check_known(workflow, self.version)
-        if workflow.running is not None:
-            raise Refusal("conflict", releasing_text(self.id, workflow.running))
+        if workflow.in_the_way is not None:
+            raise Refusal("conflict", releasing_text(self.id, workflow.in_the_way))
         super().check(workflow)
         self.check_room(workflow)
         if self.seen_at == self.version:
@@ -129,6 +138,7 @@ class BeginRelease(Moving, frozen=True, tag=302):
             raise Refusal("conflict", text)
 
     def move(self, at: Moment, workflow: Workflow) -> None:
+        releasing.give_way(at, self.workflow, workflow, self.mover.by, f"version {self.version} is released")
         if self.label == LIVE:
             workflow.put(replace(workflow[self.version], is_turned_back=False))
         if not self.seen_at:

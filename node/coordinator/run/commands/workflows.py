@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from node.coordinator.run.judged import counts_of
+from node.coordinator.run.releasing import give_way
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Command, Own, Told
 from node.coordinator.state.effects import Answer, Refused
@@ -139,6 +140,9 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
         if how.from_file:
             workflow.applied = version.version
         if state.level >= LABELS_LEVEL and not how.hold and not version.is_turned_back:
+            if version.version != workflow.current.version:
+                why = f"version {version.version} was registered"
+                give_way(t, self.workflow_id, workflow, how.mover.by, why)
             workflow.point(LIVE, version.version, "apply" if how.from_file else "register", how.mover, t.now)
         workflow.note_call(how.mover.key)
         state.workflows[self.workflow_id] = workflow
@@ -180,7 +184,7 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
         name, how = name_of(self.workflow_id)[1], self.how or Registering()
         if workflow is None or workflow.has_moved_by(how.mover.key):
             return ""
-        if not how.hold and (release := workflow.release_of(LIVE)) is not None:
+        if not how.hold and (release := workflow.in_the_way) is not None and release.label == LIVE:
             return f"{releasing_text(name, release)}; with --hold (`hold`) this is registered meanwhile"
         seen, live = [workflow.current], workflow.pointers.get(LIVE)
         if live is None or workflow.versions[-1].version not in live.before:  # it is held, or was turned back
@@ -248,6 +252,8 @@ class DeleteWorkflow(Command, frozen=True, tag=12):
             return Refused("not_found", f"no workflow {self.workflow_id!r} is registered")
         for version in workflow.versions:
             state.definitions[version.plan].references -= 1
+        for rows in state.more.values():
+            rows.workflow_deleted(self.workflow_id)
         if state.level >= LABELS_LEVEL:
             if len(state.deleted_workflows) >= deleted_kept_max:
                 _forget_deleted(state)
