@@ -1,0 +1,63 @@
+"""What the leader does by itself: it has the rules look, sees suggestions through, and fetches usual times."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Self
+
+from node.api.tables import HasTables
+from node.cluster.background import Around, Part
+from node.features.optimizing.expecting.part import Expecting
+from node.features.optimizing.office import Office
+from node.features.optimizing.room import has_processor
+from node.features.optimizing.state import BOOKS
+
+
+class Optimizing(Part):
+    """Of one node."""
+
+    @classmethod
+    def of(cls, node: Around) -> Self:
+        """See Part. Features are made in the order of their names: analytics is there."""
+        leader = node.coordinator
+        office = None if leader is None else Office(leader, node.part(HasTables), has_processor)
+        return cls(office, Expecting.of(node))
+
+    def __init__(self, office: Office | None, expecting: Expecting) -> None:
+        self.office = office
+        self._expecting = expecting
+
+    async def run(self) -> None:
+        """See Part."""
+        async with asyncio.TaskGroup() as parts:
+            if self.office is not None:
+                parts.create_task(self.office.run(), name="optimizing.office")
+            await self._expecting.run()
+
+    async def close(self) -> None:
+        """See Part."""
+        if self.office is not None:
+            await self.office.close()
+
+    def figures(self) -> Mapping[str, Any]:
+        """See Part."""
+        if self.office is None:
+            return {}
+        counts, books = self.office.counts, BOOKS.of(self.office.leader.state)
+        by_name = {
+            what: {
+                name.removeprefix(f"{what}."): count
+                for name, count in counts.items()
+                if name.startswith(what)
+            }
+            for what in ("fault", "outcome")
+        }
+        return {
+            **self._expecting.figures(),
+            "looks_total": counts["looks_total"],
+            "put_off_total": counts["put_off_total"],
+            "faults_total": by_name["fault"],
+            "outcomes_total": by_name["outcome"],
+            "trying": len(books.trying),
+        }

@@ -1,0 +1,300 @@
+"""What is kept of suggestions: one row for each workflow, and one for each tenant.
+
+Field order is the format on disk. The bounds here decide inside `apply`: another number is another rule.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import astuple, replace
+
+from node.caller import Caller
+from node.coordinator.state.releases import Terms
+from node.coordinator.state.tables import Rows
+from node.features.optimizing.suggestion import DAYS, Found, Promise
+from node.predicting.shares import wilson
+from node.tenants import name_of
+
+entries_of_workflow_max: Final = 50
+"""Suggestions, answers and outcomes of a workflow. Above, the oldest outcomes go, then the newest suggestions, then
+the oldest answers; ten outcomes and ten suggestions stay."""
+entries_max: Final = 10_000
+"""The same of the cluster. Above, the tenant with the most loses those of the workflow that was looked at longest ago;
+its answers go last."""
+suggestion_bytes_max: Final = 32 * 1024
+"""Of one suggestion with its evidence. A larger one is a fault of its rule."""
+suggested_bytes_of_workflow_max: Final = 256 * 1024
+"""Of the open suggestions of a workflow. Above, the newest are left out."""
+suggested_bytes_max: Final = 32 * 1024 * 1024
+"""The same of the cluster. Above, as with `entries_max`."""
+tried_at_once_max: Final = 10
+"""Suggestions that one call tries, together or one after the other."""
+TRYING_S: Final = DAYS * 86_400.0
+RECORD_S: Final = 90 * 86_400.0
+"""So long it counts that a promise was kept or not: a kind that is hidden gets another chance."""
+_RECORDED: Final = 20  # of each kind
+_ALWAYS: Final = 10
+
+KEPT: Final = "kept"
+BROKEN: Final = "broken"  # it brings less than half of what it promised
+WORSE: Final = "worse"
+TURNED_BACK: Final = "turned_back"  # by the judge of releases
+ROLLED_BACK: Final = "rolled_back"  # by a person
+GAVE_UP: Final = "gave_up"
+UNPROVEN: Final = "unproven"  # a person has made it live before its promise was settled
+STOPPED: Final = "stopped"  # for a reason that says nothing of it: it is open again
+DECLINED: Final = "declined"
+
+
+class Suggestion(Struct, array_like=True, frozen=True):
+    """`number` stands for these edits, and is never given to others. `version`, `executions`: what its evidence is of.
+    `is_alone`: it was turned back together with others, and is tried by itself."""
+
+    number: int
+    found: Found
+    found_at: float
+    version: int
+    executions: int
+    is_alone: bool = False
+
+
+class Answer(Struct, array_like=True, frozen=True):
+    """It is not suggested until its evidence has twice this `weight`. With `edits`, a digest: these were made live
+    once, and only `auto` leaves them out, since somebody has taken them back."""
+
+    kind: str
+    key: str
+    weight: int
+    edits: str = ""
+
+
+class Measured(Struct, array_like=True, frozen=True):
+    """A measure of both versions over the same hours. The difference, new less old, is from `low` to `high`."""
+
+    old: float
+    new: float
+    low: float
+    high: float
+    old_executions: int
+    new_executions: int
+
+
+class Result(Struct, array_like=True, frozen=True):
+    """What has come of one suggestion: a word of those above, and a sentence."""
+
+    number: int
+    outcome: str
+    text: str
+    measured: Measured | None = None
+
+
+class Outcome(Struct, array_like=True, frozen=True):
+    """`version` 0: none has tried it. `by` "": the cluster itself."""
+
+    result: Result
+    kind: str
+    title: str
+    promise: Promise
+    version: int
+    at: float
+    by: str
+
+
+class Trying(Struct, array_like=True, frozen=True):
+    """What somebody wants tried, with whose rights. `rounds`: numbers for each release, the present one first.
+    `release`: its number; 0: it has not begun. `proven`: its promises were kept, and its last step is under way."""
+
+    rounds: tuple[tuple[int, ...], ...]
+    terms: Terms
+    caller: Caller
+    reason: str
+    is_auto: bool
+    asked_at: float
+    since: float = 0.0
+    release: int = 0
+    old: int = 0
+    new: int = 0
+    proven: tuple[Result, ...] = ()
+
+    @property
+    def numbers(self) -> set[int]:
+        """Of all rounds."""
+        return {number for each in self.rounds for number in each}
+
+
+class Auto(Struct, array_like=True, frozen=True):
+    """It acts with the rights that this caller has at each moment."""
+
+    caller: Caller
+    since: float
+
+
+class Seen(Struct, array_like=True, frozen=True):
+    """What a look has seen of a version. `used`: (day, attempts on it) of the workflow's last use. `rate`: starts by
+    `live` in a second."""
+
+    version: int = 0
+    used: tuple[int, int] = (0, 0)
+    executions: int = 0
+    rate: float = 0.0
+    problems: tuple[str, ...] = ()
+
+
+class Book(Struct, array_like=True, frozen=True):
+    """All of one workflow; it belongs to the tenant. `suggestions` are patches of `seen.version`, by their numbers;
+    answers and outcomes have the oldest first. `auto_ended`: why that has gone off by itself. `keys`: of the last
+    calls."""
+
+    seen: Seen = Seen()
+    looked_at: float = 0.0
+    numbered: int = 0
+    suggestions: tuple[Suggestion, ...] = ()
+    answers: tuple[Answer, ...] = ()
+    outcomes: tuple[Outcome, ...] = ()
+    trying: Trying | None = None
+    auto: Auto | None = None
+    auto_ended: str = ""
+    keys: tuple[str, ...] = ()
+
+    @property
+    def entries(self) -> int:
+        """See `entries_max`."""
+        return len(self.suggestions) + len(self.answers) + len(self.outcomes)
+
+    @property
+    def bytes(self) -> int:
+        """Of its suggestions; the texts of the rest are short."""
+        return sum(size_of(each.found) for each in self.suggestions)
+
+    @property
+    def wanted(self) -> set[int]:
+        """Those that are tried, or wait for it."""
+        return set() if self.trying is None else self.trying.numbers
+
+    def suggestion(self, number: int) -> Suggestion | None:
+        """None: it is not open."""
+        return next((each for each in self.suggestions if each.number == number), None)
+
+
+def size_of(found: Found) -> int:
+    """About its bytes, by named fields: replicas of two releases have to agree."""
+    evidence = found.evidence
+    texts = [found.kind, found.key, found.title, found.needs_person, found.promise.text, found.promise.step]
+    texts += [*found.steps, *found.assumes, *found.could_differ, *found.costs]
+    texts += [evidence.text, evidence.sql, evidence.rows, *evidence.columns]
+    texts += [str(part) for edit in found.edits for part in astuple(edit)]
+    return sum(len(text.encode(errors="replace")) + 4 for text in texts)
+
+
+def trimmed(book: Book) -> Book:
+    """Within the bounds of a workflow."""
+    outcomes, answers, suggestions = book.outcomes, book.answers, list(book.suggestions)
+    outcomes = outcomes[-max(_ALWAYS, entries_of_workflow_max - len(answers) - len(suggestions)) :]
+    room, size = max(_ALWAYS, entries_of_workflow_max - len(answers) - len(outcomes)), book.bytes
+    for each in reversed(book.suggestions):
+        is_over = len(suggestions) > room or size > suggested_bytes_of_workflow_max
+        if is_over and each.number not in book.wanted:
+            suggestions.remove(each)
+            size -= size_of(each.found)
+    answers = answers[-(entries_of_workflow_max - len(suggestions) - len(outcomes)) :]
+    return replace(book, suggestions=tuple(suggestions), answers=answers, outcomes=outcomes)
+
+
+class Books(Rows[str, Book]):
+    """By `tenants.key_of`. `trying`, `autos`: the keys of those that have such a thing."""
+
+    __slots__ = ("_bytes", "_entries", "autos", "trying")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.trying: set[str] = set()
+        self.autos: set[str] = set()
+        self._entries: Counter[str] = Counter()  # by tenant, as the next
+        self._bytes: Counter[str] = Counter()
+
+    def __setitem__(self, key: str, book: Book) -> None:
+        self._uncount(key)
+        super().__setitem__(key, book)
+        self._entries[name_of(key)[0]] += book.entries
+        self._bytes[name_of(key)[0]] += book.bytes
+        if book.trying is not None:
+            self.trying.add(key)
+        if book.auto is not None:
+            self.autos.add(key)
+
+    def __delitem__(self, key: str) -> None:
+        self._uncount(key)
+        super().__delitem__(key)
+
+    def _uncount(self, key: str) -> None:
+        if (book := self.get(key)) is not None:
+            self._entries[name_of(key)[0]] -= book.entries
+            self._bytes[name_of(key)[0]] -= book.bytes
+            self.trying.discard(key)
+            self.autos.discard(key)
+
+    def load(self, rows: Iterable[tuple[str, Book]]) -> None:
+        """See Rows."""
+        for key, book in rows:
+            self[key] = book
+        self.changed = {}
+
+    def put(self, key: str, book: Book) -> None:
+        """Within all bounds."""
+        self[key] = trimmed(book)
+        for sums, most in ((self._entries, entries_max), (self._bytes, suggested_bytes_max)):
+            while sums.total() > most and self._shed(max(sums, key=lambda each: (sums[each], each))):
+                pass
+
+    def _shed(self, tenant: str) -> bool:
+        """False: all that it has is being tried."""
+        own = [(book.looked_at, key, book) for key, book in self.items() if name_of(key)[0] == tenant]
+        own.sort(key=lambda each: each[:2])
+        for _, key, book in own:
+            wanted = tuple(each for each in book.suggestions if each.number in book.wanted)
+            if book.outcomes or len(wanted) < len(book.suggestions):
+                self[key] = replace(book, looked_at=0.0, suggestions=wanted, outcomes=())
+                return True
+        for _, key, book in own:
+            if book.answers:
+                self[key] = replace(book, answers=book.answers[1:])
+                return True
+        return False
+
+    def workflow_deleted(self, key: str) -> None:
+        """See Rows."""
+        self.drop(key)
+
+    def check_invariants(self) -> None:
+        """See Rows."""
+        assert self.trying == {key for key, book in self.items() if book.trying is not None}
+        assert self.autos == {key for key, book in self.items() if book.auto is not None}
+        assert self._entries.total() == sum(book.entries for book in self.values())
+        for book in self.values():
+            numbers = [each.number for each in book.suggestions]
+            assert numbers == sorted(set(numbers))
+            assert book.wanted.issubset(numbers)
+            assert book.entries <= entries_of_workflow_max
+
+
+class Record(Struct, array_like=True, frozen=True):
+    """The last promises of each kind, as (when, was it kept), oldest first; it belongs to the tenant."""
+
+    kinds: dict[str, tuple[tuple[float, bool], ...]] = {}
+
+    def with_one(self, kind: str, now: float, *, is_kept: bool) -> Record:
+        """One more is settled."""
+        return Record(self.kinds | {kind: (*self.kinds.get(kind, ()), (now, is_kept))[-_RECORDED:]})
+
+    def of(self, kind: str, now: float) -> tuple[int, int]:
+        """(kept, tried)"""
+        counted = [is_kept for at, is_kept in self.kinds.get(kind, ()) if at > now - RECORD_S]
+        return sum(counted), len(counted)
+
+    def hides(self, kind: str, now: float) -> bool:
+        """Are surely fewer than half of its promises kept?"""
+        return wilson(*self.of(kind, now))[1] < 0.5

@@ -1,0 +1,1 @@
+"""A suggestion is tried by an ordinary release, whose steps also wait for what the tables say of its promise."""

@@ -1,0 +1,119 @@
+"""What is asked of the tables before a release, and during it."""
+
+from __future__ import annotations
+
+from typing import ClassVar, Final
+
+from msgspec import Struct
+
+from node.features.optimizing.rows import Measured
+from node.features.optimizing.trying.promises import QUANTILES, compared
+from node.inquiry import Inquiry, Tables
+
+compared_executions_max: Final = 50_000
+"""Of each version. Of more, a promise is judged by a random part."""
+RATE_S: Final = 7 * 86_400.0
+"""How often a workflow starts is told by so long: all days of a week."""
+
+_TIME: Final = "sum(ran_s + queued_s + limited_s + waited_s + retried_s)"
+_OF_STEPS: Final = {
+    "attempts": "count(*)",
+    "calls": "sum(calls)",
+    "cpu_s": "sum(coalesce(occupied['cpu'], cpu_us / 1e6))",
+    "memory_gib_s": "sum(occupied['memory'])",
+}
+_OF_EXECUTIONS: Final = {"attempts": "attempts", "calls": "calls", "failed": "(status = 'failed')::int"}
+
+
+class Traffic(Struct, frozen=True):
+    """`executions`: of the version. `rate`: starts by `live` in a second, of any version."""
+
+    executions: int
+    rate: float
+
+
+class CountTraffic(Inquiry[Traffic], frozen=True):
+    """Of what has ended since then."""
+
+    s_max: ClassVar[float] = 10.0
+    workflow: str
+    version: int
+    since: float
+
+    def period(self) -> tuple[float, float]:
+        """See Inquiry."""
+        return self.since, float("inf")
+
+    def answer(self, tables: Tables) -> Traffic:
+        """See Inquiry."""
+        week = tables.now - RATE_S
+        [(executions, starts, first)] = tables.rows(
+            "SELECT count(*) FILTER (version = ?), count(*) FILTER (label = 'live' AND ended_at >= to_timestamp(?)), "
+            "epoch(min(accepted_at)) FROM executions WHERE workflow = ? AND kind = 'run' "
+            "AND ended_at >= to_timestamp(?)",
+            *(self.version, week, self.workflow, self.since),
+        )
+        return Traffic(executions, starts / max(tables.now - max(first, week), 1.0) if starts else 0.0)
+
+
+class Stretch(Struct, frozen=True):
+    """A time in which the new version had this share of the starts, above 0 and below 1."""
+
+    since: float
+    until: float
+    share: float
+
+
+class CompareVersions(Inquiry[list[Measured]], frozen=True):
+    """Each of `measures`, (measure, step), of the executions that `live` has started in these stretches.
+
+    Where the share was small, only a part of the old version's executions count: so both sides have the same part of
+    theirs from each stretch, and a slow night in the first step is not held against one of them."""
+
+    workflow: str
+    old: int
+    new: int
+    stretches: list[Stretch]
+    measures: list[tuple[str, str]]
+
+    def period(self) -> tuple[float, float]:
+        """See Inquiry."""
+        return self.stretches[0].since, float("inf")
+
+    def answer(self, tables: Tables) -> list[Measured]:
+        """See Inquiry."""
+        return [compared(measure, *self._values(tables, measure, step)) for measure, step in self.measures]
+
+    def _values(self, tables: Tables, measure: str, step: str) -> tuple[list[float], list[float]]:
+        odds = [each.share / (1 - each.share) for each in self.stretches]
+        within = " OR ".join(
+            [
+                "(accepted_at > to_timestamp(?) AND accepted_at <= to_timestamp(?) AND (version = ? OR draw < ?))"
+            ]
+            * len(odds)
+        )
+        values: list[object] = [self.workflow, self.old, self.new]
+        for each, own in zip(self.stretches, odds, strict=True):
+            values += [each.since, each.until, self.new, own / max(odds)]
+        is_time = measure in (*QUANTILES, "mean_s")
+        value, joined = _OF_EXECUTIONS.get(measure, "duration_s"), ""
+        if measure != "failed" and (step or not (is_time or measure in _OF_EXECUTIONS)):
+            value = "coalesce(summed, 0)"
+            joined = (
+                f"LEFT JOIN (SELECT execution_id, {_OF_STEPS.get(measure, _TIME)} AS summed FROM steps "  # noqa: S608 - our own words
+                "WHERE workflow = ? AND execution_ended_at >= to_timestamp(?) AND ? IN ('', step) GROUP BY 1) "
+                "ON execution_id = id"
+            )
+            values += [self.workflow, self.stretches[0].since, step]
+        # The median guards against slowness: what fails at once is not fast.
+        ends = "status = 'completed'" if measure == "p50_s" else "status <> 'cancelled'"
+        found = tables.rows(
+            "WITH sides AS (SELECT id, version, status, duration_s, attempts, calls, "  # noqa: S608
+            "hash(id) % 1000003 / 1000003 AS draw FROM executions "
+            f"WHERE workflow = ? AND kind = 'run' AND label = 'live' AND {ends} AND version IN (?, ?) AND ({within}) "
+            f"QUALIFY row_number() OVER (PARTITION BY version ORDER BY hash(id, 1)) <= {compared_executions_max}) "
+            f"SELECT version, ({value})::double FROM sides {joined}",
+            *values,
+        )
+        old, new = ([each for version, each in found if version == side] for side in (self.old, self.new))
+        return old, new
