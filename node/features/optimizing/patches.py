@@ -60,6 +60,7 @@ class _Document:
     def __init__(self, tree: dict[str, Any]) -> None:
         self._tree = tree
         self._is_folded = str(tree.get("language")) != "2"
+        self._edges_have_ids = any(self._get(each, "id") for each in self._all("edges"))
 
     def apply(self, edit: Edit) -> None:
         match edit:
@@ -143,7 +144,7 @@ class _Document:
         edges = self._tree[self._key(self._tree, "edges")] = self._all("edges")
         edge = {"source": source, "target": target, **({"sourceHandle": port} if port else {})}
         ids = [self._get(each, "id") for each in edges]
-        if any(ids):  # editors that give ids need them
+        if self._edges_have_ids:  # editors that give ids need them
             name = f"{source}-{target}"
             free = (name + f"-{number}" * (number > 1) for number in range(1, len(ids) + 2))
             edge = {"id": next(each for each in free if each not in ids), **edge}

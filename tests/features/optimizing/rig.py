@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import shutil
 import tempfile
+import weakref
 from collections import Counter
 from itertools import pairwise
+from pathlib import Path
+
+import msgspec
 
 from node.features.analytics.inquiries import Select
+from node.features.analytics.process.engine import connect
+from node.features.analytics.process.tables import Tables
 from node.features.analytics.schema import ExecutionRow, Rows, StepRow
 from node.features.optimizing.inquiries import FindSuggestions
 from node.features.optimizing.patches import patched
-from tests.features.analytics.rig import tables_with
+from tests.features.analytics.rig import write_parts
 
 SINCE = 1_793_577_600.0
 """2026-11-02."""
@@ -39,6 +47,9 @@ class History:
     def __init__(self, workflow="order"):
         self.workflow = workflow
         self.rows = Rows()
+        self._written = b"", []
+        self._folder = tempfile.mkdtemp()
+        weakref.finalize(self, shutil.rmtree, self._folder)
 
     def add(self, *attempts, at=None, version=1, kind="run", **columns):
         """One execution, accepted `at` seconds into the period. An attempt is (step, seconds that it ran), and perhaps
@@ -80,9 +91,17 @@ class History:
         self.rows.steps += rows
         return whole
 
+    @contextlib.contextmanager
+    def tables(self):
+        """The files are written anew only when the rows have changed."""
+        with contextlib.chdir(self._folder), contextlib.closing(connect()) as connection:
+            if (encoded := msgspec.json.encode(self.rows)) != self._written[0]:
+                self._written = encoded, write_parts(self.rows)
+            yield Tables(connection, Path("work"), self._written[1], now=UNTIL)
+
     def findings(self, kind, payload, *, version=1, **more):
         """Each evidence is checked as well: `analytics sql` gives its columns and rows."""
-        with tempfile.TemporaryDirectory() as folder, tables_with(folder, self.rows, now=UNTIL) as tables:
+        with self.tables() as tables:
             found = FindSuggestions(self.workflow, version, payload, kind, SINCE, UNTIL, **more).answer(
                 tables
             )

@@ -1,0 +1,140 @@
+"""Edits of definitions, and the frame that checks what rules give."""
+
+import json
+import sys
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+
+from node.coordinator.compiler import language_compiler
+from node.errors import Unavailable
+from node.features.optimizing import rules
+from node.features.optimizing.finding import findings
+from node.features.optimizing.inquiries import FindSuggestions
+from node.features.optimizing.outline import Outline
+from node.features.optimizing.patches import PatchInvalid, patched, set_field
+from node.features.optimizing.rules.rule import quoted
+from node.features.optimizing.suggestion import AddEdge, AddStep, DropEdge, DropStep, Promise
+from tests.features.optimizing.rig import SINCE, UNTIL, History, flow, step
+from workflow.node_labels import stand_in
+from workflow.packages.described import Package, StepDescribed
+from workflow.steps.registry import LEVEL1
+
+DRAWN = """{
+\t"nodes": [
+\t\t{"type": "number", "id": "n", "position": {"x": 1.50, "y": 1e2}, "data": {"value": 12345678901234567890123}},
+\t\t{"id": "größe", "type": "http", "data": {"url": "https:\\/\\/a.example"}, "policy": {"timeout_s": 30.0}}
+\t],
+\t"language": 2,
+\t"edges": [{"id": "e1", "source": "n", "target": "größe", "animated": true}]
+}
+""".encode()
+
+
+def test_what_an_edit_does_not_touch_keeps_its_characters():
+    assert patched(DRAWN, []) == DRAWN
+    assert patched(DRAWN, [set_field("größe", "policy.timeout_s", 4.0)]) == DRAWN.replace(b"30.0", b"4")
+    without = patched(DRAWN, [set_field("größe", "policy.timeout_s", None)])
+    assert without == DRAWN.replace(b', "policy": {"timeout_s": 30.0}', b"")
+
+
+def test_a_step_is_put_between_two_and_drawn_beside_its_neighbour():
+    added = AddStep(json.dumps(step("m", "expression", expression="input")), "n")
+    edits = [added, DropEdge("n", "größe"), AddEdge("n", "m"), AddEdge("m", "größe", "error")]
+    found = json.loads(patched(DRAWN, edits))
+    assert found["nodes"][1]["position"] == {"x": 1.5, "y": 190}
+    assert found["edges"][1] == {"id": "m-größe", "source": "m", "target": "größe", "sourceHandle": "error"}
+    assert json.loads(patched(DRAWN, [*edits, DropStep("m")])) == {**json.loads(DRAWN), "edges": []}
+
+
+def test_level_1_is_edited_in_the_letter_case_that_it_has():
+    payload = (
+        b'{"Nodes":[{"ID":"a","type":"http","Policy":{"priority":1},"data":{"url":"https://a.example"}}]}'
+    )
+    after = Outline(patched(payload, [set_field("a", "policy.timeout_s", 2)])).steps["a"].policy
+    assert (after.priority, after.timeout_s) == (1, 2)
+
+
+@pytest.mark.parametrize(
+    ("payload", "edit"),
+    [
+        (DRAWN, set_field("nobody", "policy.hedge", True)),
+        (DRAWN, set_field("n", "type.below", 1)),
+        (DRAWN, DropEdge("n", "größe", "error")),
+        (DRAWN, AddStep('{"id": "n"}', "n")),
+        (DRAWN, AddStep("{", "n")),
+        (b'{"nodes": [{"id": "a", "data": {"x": 1}, "data": {}}]}', set_field("a", "policy.priority", 1)),
+    ],
+)
+def test_an_edit_that_does_not_fit_is_refused(payload, edit):
+    with pytest.raises(PatchInvalid):
+        patched(payload, [edit])
+
+
+def test_the_stored_plan_tells_the_effects_of_python_steps_and_of_those_of_packages():
+    registry = {**LEVEL1, **{effect: stand_in(effect, effect) for effect in ("pure", "read", "write")}}
+    package = Package(name="db", version="1.0", steps={"db.get": StepDescribed(effect="read")})
+    payload = flow(
+        step("a", "pure"),
+        step("b", "task", step="read"),
+        step("c", "write", {"effect": "read"}),
+        step("d", "write"),
+        step("e", "db.get"),
+    )
+    stored = language_compiler(registry)(payload, {package.pin: package})
+    outline = Outline(stored.payload, stored.control)
+    assert [each.effect for each in outline.steps.values()] == ["pure", "read", "read", "write", "read"]
+    assert outline.steps["b"].together == ("a", "b")
+    hedged = outline.other(patched(stored.payload, [set_field("e", "policy.hedge", True)]))
+    assert hedged.plan.definition.packages == ("db==1.0",)
+    assert Outline(payload).steps["b"].effect == "write"
+
+
+@pytest.fixture(scope="module")
+def history():
+    history = History()
+    history.add(("a", 1.0), parent="x")
+    return history
+
+
+@pytest.fixture
+def rule(monkeypatch):
+    def plant(find):
+        monkeypatch.setattr(rules, "KINDS", ("own",))
+        monkeypatch.setitem(sys.modules, f"{rules.__name__}.own", SimpleNamespace(find=find))
+
+    return plant
+
+
+def suggestion(look, key, path, value):
+    evidence = look.ask("SELECT 1.5 AS one, ['a'] AS list").evidence("", 1)
+    return look.found(key, "", [set_field("a", path, value)], Promise("calls", "", 2, 1, 1, 1, ""), evidence)
+
+
+def test_a_patch_that_is_refused_is_a_fault_and_what_was_found_before_a_rule_raised_counts(rule, history):
+    def find(look):
+        yield suggestion(look, "refused", "policy.timeout_s", "soon")
+        yield suggestion(look, "idle", "policy.hedge", None)
+        yield suggestion(look, "good", "policy.hedge", True)
+        raise KeyError("lost")
+
+    rule(find)
+    found = history.findings("own", flow(step("a")))
+    assert [each.key for each in found.found] == ["good"]
+    assert "another workflow starts this one" in found.found[0].needs_person
+    for fault, words in zip(found.faults, ("timeout_s", "changes nothing", "KeyError"), strict=True):
+        assert words in fault
+    with pytest.raises(Unavailable):
+        history.findings("later", flow(step("a")))
+
+
+def test_a_rule_whose_time_is_over_gives_what_it_has(rule, history):
+    rule(lambda look: (suggestion(look, str(number), "policy.hedge", True) for number in count()))
+    asked = FindSuggestions("order", 1, flow(step("a")), "own", SINCE, UNTIL)
+    with history.tables() as tables:
+        found = findings(tables, asked, clock=count().__next__)
+        hostile = ["", "it's", "a\0b\x1b[2J\n", "\\'; --", "\u202e"]
+        assert [tables.rows(f"SELECT {quoted(each)}")[0][0] for each in hostile] == hostile
+    assert all(quoted(each).isprintable() for each in hostile)
+    assert (len(found.found), found.faults, found.is_cut) == (3, (), True)

@@ -1,0 +1,111 @@
+"""Which edits `auto` may take."""
+
+import pytest
+
+from node.features.optimizing.outline import Outline
+from node.features.optimizing.patches import set_field
+from node.features.optimizing.safety import needs_person
+from node.features.optimizing.suggestion import DropEdge
+from tests.features.optimizing.rig import flow, step
+
+RETRY = {"retry": {"max_attempts": 5, "non_retryable": ["x"]}}
+A, B = step("a", policy={"timeout_s": 20, **RETRY}), step("b")
+WRITE = step("w", method="POST")
+SIZED = step("a", "own", {"effect": "read", "resources": {"memory": "2GiB", "memory_max": "4GiB"}})
+SHORTER = set_field("a", "policy.timeout_s", 2)
+WIDER = set_field("l", "data.max_concurrency", 20)
+SLOTS = set_field("a", "policy.concurrency.max", 8)
+
+
+def looping(*body, after=(), policy=None, **data):
+    edges = [("l", each["id"], "item") for each in body] + [("l", each["id"]) for each in after]
+    return flow(step("l", "for_each", policy, items=[1], **data), *body, *after, edges=edges)
+
+
+def limited(**concurrency):
+    return step("a", policy={"concurrency": {"max": 4, **concurrency}})
+
+
+@pytest.mark.parametrize(
+    ("payload", "edit"),
+    [
+        (flow(WRITE, A, step("w2", method="POST")), SHORTER),
+        (flow(WRITE, A, B, edges=[("w", "a"), ("w", "b")]), SHORTER),
+        (flow(B), set_field("b", "data.timeout", "2s")),
+        (flow(step("n", "number", value=1), B), set_field("b", "policy.hedge", True)),
+        (flow(A), set_field("a", "policy.retry.max_attempts", 2)),
+        (flow(A, language=1), set_field("a", "policy.retry.non_retryable", ["x", "y"])),
+        (looping(A, after=[WRITE]), WIDER),
+        (looping(A), SHORTER),
+        (flow(limited()), SLOTS),
+        (flow(B, policy={"concurrency": {"max": 2}}), set_field("", "policy.concurrency.max", 4)),
+        (flow(SIZED), set_field("a", "policy.resources.memory", "1GiB")),
+        (flow(WRITE), set_field("w", "policy.labels", {"prefer:class": "fast"})),
+    ],
+)
+def test_auto_may_take_what_cannot_change_a_result(payload, edit):
+    assert needs_person(Outline(payload), [edit]) == ""
+    assert "another workflow" in needs_person(Outline(payload), [edit], is_called=True)
+
+
+@pytest.mark.parametrize(
+    ("payload", "edit", "why"),
+    [
+        (flow(A, B), DropEdge("a", "b"), "their order"),
+        (flow(A), set_field("a", "data.url", "https://b.example"), "`data.url`"),
+        (flow(A), set_field("a", "policy.effect", "pure"), "`policy.effect`"),
+        (flow(A), set_field("gone", "policy.hedge", True), "does not fit"),
+        (flow(A, B, edges=[("a", "b", "error")]), SHORTER, "is caught"),
+        (flow(A, step("t", "try_catch")), SHORTER, "is caught"),
+        (
+            flow(B, step("t", "timeout", timeout="9s")),
+            set_field("t", "data.timeout", "2s"),
+            "shows its timeout",
+        ),
+        (flow(B, step("r", "retry")), set_field("r", "data.max_attempts", 2), "guard"),
+        (flow(A), set_field("a", "policy.on_exhausted", "pause"), "`policy.on_exhausted`"),
+        (flow(step("a", policy={"timeout_s": 9, "on_exhausted": "dead_letter"})), SHORTER, "a person"),
+        (looping(A, tolerated_failures=1), SHORTER, "tolerates"),
+        (looping(A, after=[step("t", "try_catch")]), SHORTER, "`l` is caught"),
+        (looping(A, policy=RETRY), WIDER, "as a whole"),
+        (flow(WRITE), set_field("w", "data.timeout", "2s"), "end that under way"),
+        (flow(step("a", "of_unknown_effect")), SHORTER, "end that under way"),
+        (
+            flow(step("a", method="PUT", policy=RETRY)),
+            set_field("a", "policy.retry.max_attempts", 2),
+            "writes",
+        ),
+        (flow(A), set_field("a", "policy.timeout_s", 25), "more time"),
+        (flow(A), set_field("a", "policy.timeout_s", None), "more time"),
+        (flow(B), set_field("b", "policy.timeout_s", 2), "not `http_failed`"),
+        (flow(A), set_field("a", "policy.retry.max_attempts", 6), "more attempts"),
+        (flow(A), set_field("a", "policy.retry.non_retryable", ["y"]), "more attempts"),
+        (flow(A), set_field("a", "policy.retry.initial_interval_s", 0.1), "outlasts"),
+        (flow(A, WRITE, edges=[]), SHORTER, "side by side"),
+        (flow(A, B, WRITE, edges=[("a", "w")]), SHORTER, "side by side"),
+        (flow(A, step("c", "sub_workflow", workflow_id="c"), edges=[]), SHORTER, "side by side"),
+        (flow(A, step("s", "wait_signal", name="s", timeout="5s")), SHORTER, "another time"),
+        (looping(A, WRITE), SHORTER, "another order"),
+        (looping(WRITE), WIDER, "another order"),
+        (looping(step("c", "cache", cache_op="set", cache_key="k")), WIDER, "another order"),
+        (looping(step("s", "wait_signal", name="s")), WIDER, "its turn"),
+        (looping(A, max_concurrency="{{ inputs.n }}"), WIDER, "computed"),
+        (looping(limited(on_full="reject")), WIDER, "when it is full"),
+        (looping(step("a", policy={"schedule_to_start_s": 5})), WIDER, "too long for a worker"),
+        (flow(A, policy={"concurrency": {"max": 2, "on_full": "cancel_oldest"}}), SHORTER, "when it is full"),
+        (flow(limited(max=1)), SLOTS, "lock"),
+        (flow(limited(key="'shop'")), SLOTS, "shared"),
+        (flow(limited(), WRITE), SLOTS, "another order"),
+        (flow(SIZED), set_field("a", "policy.resources.memory_max", "3GiB"), "whether it completes"),
+        (flow(B), set_field("b", "policy.labels", {"zone": "a"}), "other nodes"),
+        (
+            flow(step("m", "number", value=1), step("n", "number", value=1), A, language=1),
+            set_field("n", "policy.labels", {"prefer:a": "b"}),
+            "",
+        ),
+    ],
+)
+def test_a_person_decides_whatever_could(payload, edit, why):
+    found = needs_person(Outline(payload), [edit])
+    assert found
+    assert why in found
