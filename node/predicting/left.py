@@ -12,8 +12,12 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, groupby
+from operator import attrgetter
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
+from node.predicting.pace import Earlier, by_pace, paced_from
 from node.predicting.quantiles import quantiles, worth
 from node.predicting.runs import Kept, Runs, runs_min
 from node.predicting.steps import size_class
@@ -23,6 +27,7 @@ alike_min: Final = 9
 open_steps_max: Final = 16
 """Open steps of an execution that tell its end: those that take the most time."""
 _SHARES: Final = (0.1, 0.5, 0.9)
+_WITHIN: Final = 0.999999  # of a visit: its time is kept with seven digits, and the one before has ended
 _GOLDEN: Final = (math.sqrt(5) - 1) / 2  # its multiples spread evenly between 0 and 1
 
 
@@ -33,7 +38,7 @@ class Open(NamedTuple):
     step: str
     for_s: float
     size: int = 0
-    done: int = 0
+    done: int | None = None
     at_once: int = 1
     due_s: float | None = None
 
@@ -48,13 +53,13 @@ class Left(NamedTuple):
     runs: int
 
 
-class _Past(NamedTuple):
+class _Past(Struct, gc=False):
     weight: float
     duration_s: float
     visits: list[Kept]
 
 
-class _Stay(NamedTuple):
+class _Stay(Struct, gc=False):
     """An earlier visit of an open step. `left_s`: what it says is left of the open one. `to_end_s`: what its run had
     left at the like moment, and `after_s` at its end. `apart`: classes between the two sizes."""
 
@@ -65,7 +70,7 @@ class _Stay(NamedTuple):
     apart: int
 
 
-class _Told(NamedTuple):
+class _Told(Struct, gc=False):
     """What one moment of an earlier run says is left. `unlike`: in how many things it differs."""
 
     unlike: int
@@ -102,13 +107,14 @@ def time_left(
 
 
 def _of_nearest(pasts: Sequence[_Past], told: list[_Told]) -> Left | None:
-    """Of those that differ in nothing; while these are fewer than 20, also of those that differ in one thing, and so on."""
+    """Of those that differ in nothing; while these are few, also of those that differ in one thing, and so on."""
     values: list[tuple[float, float]] = []
     weights: dict[int, float] = {}
-    for _, equally_unlike in groupby(sorted(told), key=lambda each: each.unlike):
-        for _, run, left_s in equally_unlike:
-            values.append((left_s, pasts[run].weight))
-            weights[run] = pasts[run].weight
+    unlike = attrgetter("unlike")
+    for _, equally_unlike in groupby(sorted(told, key=unlike), key=unlike):
+        for each in equally_unlike:
+            weights[each.run] = pasts[each.run].weight
+            values.append((each.left_s, weights[each.run]))
         if worth(list(weights.values())) >= runs_min:
             break
     if len(weights) < alike_min:
@@ -121,7 +127,8 @@ class _Done:
     """What the execution has done, by the places of its steps, to be held against moments of earlier runs."""
 
     def __init__(self, counts: Counter[int] | None) -> None:
-        self.counts = counts
+        self.counts = None if counts is None else dict(counts)
+        self._total = 0 if counts is None else counts.total()
         self._courses: dict[int, list[int]] = {}
 
     def unlike(self, run: int, visits: Sequence[Kept], to_end_s: float) -> int:
@@ -129,7 +136,7 @@ class _Done:
         if self.counts is None:
             return 0
         if run not in self._courses:
-            missing, course = dict(self.counts), [self.counts.total()]
+            missing, course = self.counts.copy(), [self._total]
             for visit in visits:
                 count = missing[visit[0]] = missing.get(visit[0], 0) - 1
                 course.append(course[-1] + (1 if count < 0 else -1))
@@ -138,9 +145,9 @@ class _Done:
 
 
 def _by_age(pasts: Sequence[_Past], age_s: float, had: _Done) -> Iterator[_Told]:
-    for run, (_, duration_s, visits) in enumerate(pasts):
-        if duration_s >= age_s:
-            yield _Told(had.unlike(run, visits, duration_s - age_s), run, duration_s - age_s)
+    for run, past in enumerate(pasts):
+        if (left_s := past.duration_s - age_s) >= 0:
+            yield _Told(had.unlike(run, past.visits, left_s), run, left_s)
 
 
 def _by_steps(pasts: Sequence[_Past], stays: dict[int, list[_Stay]], had: _Done) -> Iterator[_Told]:
@@ -153,18 +160,17 @@ def _by_steps(pasts: Sequence[_Past], stays: dict[int, list[_Stay]], had: _Done)
     others = [_Lender(place, stays[place], pasts) for place in beside]
     ended = {*beside, *(had.counts or ())} - {lead}
     last_run, rivals = -1, list[Kept]()
-    for turn, (run, left_s, to_end_s, after_s, unlike) in enumerate(stays[lead]):
-        visits = pasts[run].visits
-        unlike += had.unlike(run, visits, to_end_s)
+    for turn, stay in enumerate(stays[lead]):
+        run, left_s, after_s, visits = stay.run, stay.left_s, stay.after_s, pasts[stay.run].visits
+        unlike = stay.apart + had.unlike(run, visits, stay.to_end_s)
         for other in others:
             own = other.by_run.get(run)
             unlike += own is None
             left_s = max(left_s, (own or other.lent(turn)).left_s)
         if run != last_run:
             last_run, rivals = run, [visit for visit in visits if visit[0] in ended]
-        lead_ends_s = after_s
         for _, took_s, rival_after_s, _, _ in rivals:
-            if rival_after_s < after_s and rival_after_s + took_s * 0.999 > lead_ends_s:
+            if rival_after_s < after_s and rival_after_s + took_s * 0.999 > stay.after_s:  # it ran beside it
                 after_s = rival_after_s
         yield _Told(unlike, run, left_s + after_s)
 
@@ -188,53 +194,45 @@ def _stays(
     """Empty where next to nothing is known."""
     if len(visits) < alike_min:
         return []
-    for_s, size = max(open.for_s, 0.0), max(open.size, 0)
-    tooks_s = [v[1] * (size / v[3]) ** growth if size and v[3] else v[1] for _, v in visits]
-    if open.due_s is not None:
-        lefts_s = [max(open.due_s, 0.0)] * len(visits)
-    elif max(8, 2 * open.at_once) <= open.done <= size and for_s:
-        lefts_s = _by_pace(open, [visit for _, visit in visits], tooks_s)
-    elif not growth and size > 4 * max(visit[3] for _, visit in visits) > 0:
-        return []  # far bigger than any, and nothing says what that costs
-    else:
-        lefts_s = [took_s - for_s if took_s > for_s or not for_s else -1.0 for took_s in tooks_s]
-        if sum(left_s >= 0 for left_s in lefts_s) < alike_min:
-            # Nothing tells how long it will go on. Before a wait of days, some seconds more do not matter.
-            usual_s = quantiles([(visit[2], pasts[run].weight) for run, visit in visits], [0.1])[0]
-            if for_s * 20 > usual_s:
-                return []
-            lefts_s = [for_s] * len(visits)
+    open = open._replace(for_s=max(open.for_s, 0.0), size=max(open.size, 0))
+    for_s, size, kept = open.for_s, open.size, [visit for _, visit in visits]
+    lefts_s = _lefts_s(open, growth, kept)
+    if not lefts_s:
+        return []
+    if len(lefts_s) - lefts_s.count(None) < alike_min:
+        # Nothing tells how long it will go on. Before a wait of days, some seconds more do not matter.
+        if for_s * 20 > quantiles([(visit[2], pasts[run].weight) for run, visit in visits], [0.1])[0]:
+            return []
+        lefts_s = [for_s] * len(visits)
     return [
         _Stay(
             run,
             left_s,
-            after_s + took_s * 0.999999 * (left_s / (for_s + left_s) if for_s else 1.0),
+            after_s + took_s * _WITHIN * (left_s / (for_s + left_s) if for_s else 1.0),
             after_s,
             abs(size_class(size) - size_class(int(its_size))) if size and its_size else 0,
         )
         for (run, (_, took_s, after_s, its_size, _)), left_s in zip(visits, lefts_s, strict=True)
-        if left_s >= 0
+        if left_s is not None
     ]
 
 
-def _by_pace(loop: Open, visits: Sequence[Kept], tooks_s: Sequence[float]) -> list[float]:
-    """A loop that is well under way goes on as fast as it has so far, give or take as much as the second halves of
-    earlier ones differed from their first. Where halves are unknown, as much as they differed from each other."""
-    usual_s = sorted(tooks_s)[len(tooks_s) // 2]
-    swings = [
-        math.log((took_s - half_s) / half_s)
-        if 0 < half_s < took_s
-        else 2 * math.log(scaled_s / usual_s)
-        if scaled_s and usual_s
-        else 0.0
-        for (_, took_s, _, _, half_s), scaled_s in zip(visits, tooks_s, strict=True)
+def _lefts_s(open: Open, growth: float, visits: Sequence[Kept]) -> Sequence[float | None]:
+    """What each visit says is left of the open step; None of one that was over sooner. Empty: none is like it."""
+    _, for_s, size, done, at_once, due_s = open
+    if due_s is not None:
+        return [max(due_s, 0.0)] * len(visits)
+    scaled_s = [
+        took_s * (size / its) ** growth if size and its else took_s for _, took_s, _, its, _ in visits
     ]
-    middle = sorted(swings)[len(swings) // 2]
-    items = max(loop.size - loop.done, loop.at_once, 1)  # the last ones take their time, however few they are
-    chance = 1 / loop.done + 1 / items  # against 4 / size, for two halves
-    steady_s = loop.for_s * items / loop.done
-    return [
-        steady_s
-        * math.exp(min(middle + (swing - middle) * math.sqrt(chance * (visit[3] or loop.size) / 4), 9))
-        for visit, swing in zip(visits, swings, strict=True)
-    ]
+    if done is not None and paced_from(at_once) <= done <= size and for_s:
+        earlier = [
+            Earlier(its or size, took_s, half_s, s)
+            for (_, took_s, _, its, half_s), s in zip(visits, scaled_s, strict=True)
+        ]
+        return by_pace(earlier, for_s=for_s, items=size, done=done, at_once=at_once)
+    if not growth and size > 4 * max(visit[3] for visit in visits) > 0:
+        return []  # far bigger than any, and nothing says what that costs
+    # A loop that has no pace yet is like those that had none at its age.
+    part = min((paced_from(at_once) + at_once / 2) / size, 1.0) if done is not None and size else 1.0
+    return [took_s - for_s if took_s * part > for_s or not for_s else None for took_s in scaled_s]

@@ -1,0 +1,111 @@
+"""Times and failures of steps."""
+
+import math
+import random
+
+import msgspec
+import pytest
+
+from node.predicting.quantiles import quantiles
+from node.predicting.shares import Z_90, wilson
+from node.predicting.steps import Attempt, Steps, attempts_max, groups_max, steps_of, times_of
+
+
+def some(count, took_s, step="quote", bytes_in=100, failed=False):
+    return [Attempt(step, "http", bytes_in, took_s, failed)] * count
+
+
+def test_the_next_value_is_within_the_range_of_twenty_as_often_as_is_said():
+    chance, within = random.Random(1), 0
+    for _ in range(3000):
+        low, high = quantiles([(chance.expovariate(1), 1.0) for _ in range(20)], (0.1, 0.9))
+        within += low <= chance.expovariate(1) <= high
+    assert 0.78 < within / 3000 < 0.83
+
+
+def test_a_value_counts_by_its_weight():
+    values = [(float(value), 1.0 if value < 500 else 3.0) for value in range(1000)]
+    assert quantiles(values, (0.25, 0.625)) == pytest.approx([500, 750], abs=2)
+
+
+def test_times_are_those_of_the_size_then_of_the_step_then_of_the_type():
+    steps = steps_of(
+        some(20, 1.0) + some(30, 9.0, bytes_in=9000) + some(19, 9.5, bytes_in=10**6) + some(19, 0.1, "rare")
+    )
+    told = [
+        steps.times(step, "http", size)
+        for step, size in (
+            ("quote", 120),
+            ("quote", 10_000),
+            ("quote", 10**6),
+            ("quote", None),
+            ("rare", 100),
+        )
+    ]
+    assert [(times.basis, times.count) for times in told] == [
+        ("size", 20),
+        ("size", 30),
+        ("step", 69),
+        ("step", 69),
+        ("type", 88),
+    ]
+    assert [times.quantile_s(0.5) for times in told[:2]] == [1.0, 9.0]
+    assert steps.times("rare", "sql") is None
+    assert steps.failure("rare", "sql") is None
+
+
+def test_attempts_of_other_workflows_tell_of_their_type_alone():
+    steps = steps_of(some(20, 2.0, step=""))
+    assert (steps.by_step, steps.by_size, steps.times("any", "http").basis) == ({}, {}, "type")
+
+
+def test_newer_attempts_outweigh_more_older_ones():
+    times = times_of([1.0] * 150 + [5.0] * 350)
+    assert times.quantile_s(0.5) == 1.0
+    assert times.mean_s < 2.5
+    assert times_of([1.0] * attempts_max + [5.0] * 1000).quantile_s(1.0) == 1.0
+
+
+def test_longer_than_99_of_100_is_not_said_of_fewer_or_of_an_equal_time():
+    assert times_of([float(n) for n in range(98)]).longer_than(1000) < 0.99
+    assert times_of([float(n % 50) for n in range(200)]).longer_than(1000) >= 0.99
+    assert times_of([float(n % 50) for n in range(200)]).longer_than(25) == pytest.approx(0.5, abs=0.06)
+    assert times_of([3.0] * 200).longer_than(3.0) == 0
+
+
+def test_failed_attempts_count_as_failures_and_not_as_times():
+    steps = steps_of((some(9, 0.2) + some(1, 30.0, failed=True)) * 10)
+    failure = steps.failure("quote")
+    assert steps.times("quote").quantile_s(1.0) == 0.2
+    assert failure.share == pytest.approx(0.1, abs=0.01)
+    assert 0.05 < failure.low < failure.share < failure.high < 0.17
+
+
+def test_a_step_that_always_fails_has_a_probability_and_no_times():
+    steps = steps_of(some(20, 1.0, failed=True))
+    assert (steps.times("quote", "http"), steps.failure("quote").high) == (None, 1.0)
+
+
+def test_the_interval_of_a_failure_has_the_true_probability_in_nine_of_ten_cases():
+    chance, held = random.Random(2), 0
+    for _ in range(300):
+        attempts = [Attempt("quote", "", None, 1.0, chance.random() < 0.1) for _ in range(400)]
+        failure = steps_of(attempts).failure("quote")
+        held += failure.low <= 0.1 <= failure.high
+    assert 0.86 < held / 300 < 0.94
+
+
+def test_an_interval_of_less_confidence_is_narrower_and_one_of_nothing_is_everything():
+    assert wilson(81, 263, Z_90) == pytest.approx((0.2633, 0.3566), abs=1e-4)
+    assert wilson(0, 0) == wilson(0, 0, corrected=True) == (0.0, 1.0)
+
+
+def test_times_that_cannot_be_are_left_out():
+    assert steps_of(some(19, 1.0) + some(5, math.nan) + some(5, -1.0) + some(5, math.inf)) == Steps()
+
+
+def test_what_is_known_is_bounded_and_can_be_sent():
+    steps = steps_of(attempt for step in range(300) for attempt in some(20, 1.0, f"step{step}"))
+    assert len(steps.by_step) == 300
+    assert len(steps.by_type) + len(steps.by_step) + len(steps.by_size) == groups_max
+    assert msgspec.msgpack.decode(msgspec.msgpack.encode(steps), type=Steps) == steps
