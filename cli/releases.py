@@ -26,9 +26,28 @@ reason_option: Final = click.option(
     "--reason", default="", help="Why; it is kept with the move of the label."
 )
 force_option: Final = click.option("--force", is_flag=True, help="Go on although callers break.")
+every_option: Final = click.option(
+    "--every",
+    "every_s",
+    type=Duration(30),
+    default="15m",
+    show_default=True,
+    help="How long each step is watched, at least.",
+)
+min_option: Final = click.option(
+    "--min",
+    type=click.IntRange(1),
+    default=30,
+    show_default=True,
+    help="Executions of the version that are judged before it goes on.",
+)
+by_option: Final = click.option(
+    "--by", "by_key", metavar="inputs.NAME", help="Draw shares from this input, so that nobody changes sides."
+)
 
 
-def _shares(context: click.Context, parameter: click.Parameter, text: str | None) -> list[float]:
+def read_shares(context: click.Context, parameter: click.Parameter, text: str | None) -> list[float]:
+    """`5%,25%,100%`, in percent."""
     if text is None:
         return []
     parts = [part.strip().removesuffix("%").strip() for part in text.split(",")]
@@ -40,26 +59,14 @@ def _shares(context: click.Context, parameter: click.Parameter, text: str | None
 @click.command("release")
 @click.argument("name", metavar="ID@VERSION")
 @click.option(
-    "--steps", metavar="5%,25%,100%", callback=_shares, help="Shares of the starts; without it, all at once."
+    "--steps",
+    metavar="5%,25%,100%",
+    callback=read_shares,
+    help="Shares of the starts; without it, all at once.",
 )
-@click.option(
-    "--every",
-    "every_s",
-    type=Duration(30),
-    default="15m",
-    show_default=True,
-    help="How long each step is watched, at least.",
-)
-@click.option(
-    "--min",
-    type=click.IntRange(1),
-    default=30,
-    show_default=True,
-    help="Executions of the version that are judged before it goes on.",
-)
-@click.option(
-    "--by", "by_key", metavar="inputs.NAME", help="Draw shares from this input, so that nobody changes sides."
-)
+@every_option
+@min_option
+@by_option
 @click.option("--label", default=LIVE, show_default=True, help="The label that moves.")
 @click.option("--follow", is_flag=True, help="Stay until it has ended; exit status 1 unless it completed.")
 @reason_option

@@ -23,11 +23,11 @@ from cli.output import note, one_line, print_json, some
 from cli.questions import ask
 from cli.workflow_folder_files import Folder, entries, file_names, id_of, read_folder, source_in, stop_at
 from cli.workflow_folder_plan import Item, Wishes, all_of, in_order, make_plan
-from cli.workflow_git import change_lines, change_object, fit_lines, print_lines, print_tree, with_packages
+from cli.workflow_git import change_lines, fit_lines, print_lines, print_tree, with_packages
 from cli.workflow_git_files import as_received, as_sent, check_workflow, form_of, write_like
 from thaiyyal.client import ApiError, Client, WaitsForAgreement, Workflow
 from workflow.versions.calls import calls_in
-from workflow.versions.difference import Tree
+from workflow.versions.difference import Tree, change_object
 from workflow.versions.layout import as_json as json_of
 from workflow.versions.layout import json_like
 

@@ -28,7 +28,7 @@ from thaiyyal.answers import compatibility_of
 from thaiyyal.client import ApiError, Client, Workflow
 from workflow.source import Source, SourceInvalid, decode_text, read_source
 from workflow.versions.calls import input_changes
-from workflow.versions.difference import ABSENT, Change, Tree, difference, is_graph, summary
+from workflow.versions.difference import ABSENT, Change, Tree, change_object, difference, is_graph, summary
 from workflow.versions.layout import as_json as json_of
 from workflow.versions.layout import json_like, tree_of
 from workflow.versions.merging import Conflict, merged
@@ -190,12 +190,7 @@ def _side_by_side(*values: Any) -> list[str]:
     return ["…" * bool(start) + text[start : len(text) - end] + "…" * bool(end) for text in texts]
 
 
-def change_object(change: Change) -> dict[str, Any]:
-    """For programs."""
-    return {"kind": change.kind, **_present(change)}
-
-
-def _present(found: Change | Conflict) -> dict[str, Any]:
+def _present(found: Conflict) -> dict[str, Any]:
     return {name: value for name, value in found._asdict().items() if value is not ABSENT}
 
 

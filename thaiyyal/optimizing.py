@@ -4,8 +4,7 @@
     await client.optimizing.try_out("order", [each["number"] for each in found["suggestions"][:2]])
     await client.optimizing.what_if("order", workers=6, rate=2)
 
-Answers are the objects of the HTTP API. `if_version`: only while `live` is at the `version` that the caller saw; else
-`conflict`.
+Answers are the objects of the HTTP API. A number stands for one change, and is never given to another.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from thaiyyal.analytics import Answer, ask_tables
 from thaiyyal.connection import Connection
 from thaiyyal.starts import Payload, payload_of
 
-_LOOK_S: Final = 180.0  # each rule has 10 s, and may wait as long for its turn
+_LOOK_S: Final = 310.0  # a node gives up waiting after 300 s
 
 
 class Terms(TypedDict, total=False):
@@ -59,19 +58,16 @@ class Optimizing:
         numbers: Sequence[int],
         *,
         reason: str = "",
-        if_version: int | None = None,
         **terms: Unpack[Terms],
     ) -> Answer:
         """Begins a release of them, which is turned back unless they keep their promises. Two that touch one step are
         tried one after the other."""
-        body = _said(numbers=list(numbers), reason=reason, if_version=if_version, **terms)
-        return await self._call("POST", _path(workflow_id, "try"), body)
+        body = _said(numbers=list(numbers), reason=reason, **terms)
+        return await ask_tables(self._connection, "POST", _path(workflow_id, "try"), {}, body)
 
-    async def decline(
-        self, workflow_id: str, number: int, *, reason: str = "", if_version: int | None = None
-    ) -> Answer:
+    async def decline(self, workflow_id: str, number: int, *, reason: str = "") -> Answer:
         """It comes back only when its evidence has doubled."""
-        body = _said(reason=reason, if_version=if_version)
+        body = _said(reason=reason)
         return await self._call("POST", _path(workflow_id, number, "decline"), body)
 
     async def set_auto(self, workflow_id: str, on: bool) -> Answer:

@@ -68,7 +68,7 @@ STREAMS: Final = {"followChanges": "changes", "followExecution": "events", "foll
 
 ONLY_LOOK: Final = frozenset(
     {"planRules", "planReach", "tryMigration", "findPerson", "listPersonReads", "searchPerson", "checkData"}
-    | {"findSecrets"}
+    | {"findSecrets", "planSuggestions"}
 )
 """Queries, though they are posted and need a permission to change something."""
 
@@ -95,6 +95,7 @@ FIELDS: Final = {
     "listTokens": "joinTokens",
     "createToken": "createJoinToken",
     "revokeToken": "revokeJoinToken",
+    "askWhatIf": "whatIf",
 }
 """By operation."""
 
@@ -164,7 +165,6 @@ TYPES: Final = {
     "WorkflowTemplateOrigin": "TemplateOrigin",
     "SampleVerdictDifference": "SampleDifference",
     "SampleVerdictStep": "SampleStep",
-    "TemplateChangeOf": "TemplateChangePart",
     "TemplateMissing": "MissingNeed",
     "TemplateNeedsConnection": "ConnectionNeed",
     "TemplateSigner": "CatalogueSigner",
@@ -172,6 +172,7 @@ TYPES: Final = {
     "TemplateTrialStep": "SampleStep",
     "TemplatesFacets": "TemplateFacets",
     "UpdateFromTemplateChoice": "ConflictChoice",
+    "SuggestionsKind": "SuggestionKindRecord",
 }
 """By the schema, or by the name that its place gives it."""
 
@@ -182,6 +183,9 @@ PROPERTIES: Final = {
     ("Moment", "id"): "executionId",  # caches would take all moments of an execution for one
     ("OriginLine", "execution"): "executionId",
     ("ForkForecast", "origin"): "originId",
+    **{
+        (name, "id"): "workflowId" for name in ("SuggestionInFull", "SuggestionsPlan", "WhatIf")
+    },  # as of a moment
 }
 """By schema and property."""
 
@@ -202,6 +206,9 @@ ENUMS: Final = {
     ("Trigger", "state"): "TriggerState",
     ("PersonItem", "kind"): "PersonItemKind",
     ("ScheduleBody", "on_closed"): "OnClosed",
+    ("TemplateChange", "kind"): "TemplateChangeKind",
+    ("TemplateChange", "of"): "TemplateChangePart",
+    ("SuggestionPromise", "measure"): "PromisedMeasure",
 }
 """Those that stand in several places are called after one."""
 
@@ -210,6 +217,7 @@ SCHEMAS: Final[dict[tuple[str, str], dict[str, Any]]] = {
     ("Question", "form"): {"type": "array", "items": {"type": "object"}},  # as the workflow has written them
     ("LettersBody", "workflow"): {"type": "string"},  # the id of one
     ("proveAuditRecord", "number"): {"type": "integer"},  # in an address everything is a text
+    **{(name, "number"): {"type": "integer"} for name in ("getSuggestion", "declineSuggestion")},
     ("getQuestion", "path"): {"type": "array", "items": {"type": "integer"}},
 }
 """Properties and parameters that are taken for something else than the document says."""

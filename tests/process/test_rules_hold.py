@@ -95,6 +95,8 @@ class Things(NamedTuple):
         if "/backfills/" in route.path:
             id = self.backfill
         path = route.path.replace("{id}", quote(id)).replace("{seq}", "last")
+        if "/suggestions/" in route.path:
+            path = path.replace("{number}", "1")
         if route.name in ("getTemplate", "useTemplate"):
             path = path.replace("{catalogue}/{name}", "built-in/order")
         if route.name == "getStatistics":  # figures move from part to part each minute
@@ -213,6 +215,9 @@ def body_of(route: Route, about: Things) -> Any:
         "putWorkflowLabel": {"version": 1},
         "releaseWorkflow": {"version": 1},
         "checkCompatibility": {"version": 1},
+        "planSuggestions": {"numbers": [1]},
+        "trySuggestions": {"numbers": [1]},
+        "setSuggestionsAuto": {"on": False},
         "renameSteps": {"workflow": workflow, "steps": {"a": "b"}},
         "validateWorkflow": {"workflow": workflow},
         "originalExecute": workflow,

@@ -55,6 +55,14 @@ def difference(before: Tree, after: Tree) -> list[Change]:
     return [*changes, *reordered(before, after)]
 
 
+def change_object(change: Change) -> Tree:
+    """For programs."""
+    return {
+        "kind": change.kind,
+        **{name: value for name, value in change._asdict().items() if value is not ABSENT},
+    }
+
+
 def summary(changes: Iterable[Change]) -> str:
     """In a line: `1 field changed, 2 edges added`."""
     counts = Counter(("field", "changed") if each.field else (each.of, each.kind) for each in changes)

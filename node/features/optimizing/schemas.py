@@ -64,7 +64,7 @@ SCHEMAS: Final[dict[str, Json]] = {
             "looked_at": _said(TIME_OR_NULL, "Null: the rules have not looked at this version."),
             "is_stale": _said(_FLAG, "A look could find something else."),
             "executions": _said(COUNT, "Of the version, that the last look has seen."),
-            "executions_min": _said(COUNT, "With fewer, no rule finds anything."),
+            "executions_min": _said(COUNT, "With fewer the rules do not look by themselves."),
             "problems": _array(TEXT, "What the last look could not do."),
             "auto": ref("SuggestionsAuto"),
             "suggestions": _array(ref("Suggestion"), "By their numbers."),
@@ -82,6 +82,8 @@ SCHEMAS: Final[dict[str, Json]] = {
             "by": _said(TEXT, "Who has switched it on."),
             "refused": _said(TEXT_OR_NULL, "Why it cannot be switched on."),
             "ended": _said(TEXT_OR_NULL, "Why it has gone off by itself."),
+            "hindered": _said(TEXT_OR_NULL, "Why it is on, and does nothing for now."),
+            "until": _said(TIME_OR_NULL, "When the login that it acts for counts no more."),
         }
     ),
     "Suggestion": object_of(_SUGGESTION),
@@ -119,6 +121,7 @@ SCHEMAS: Final[dict[str, Json]] = {
     "SuggestionEvidence": object_of(
         {
             "text": TEXT,
+            "version": _said(COUNT, "Whose executions it is of; an earlier one, if another was kept since."),
             "sql": _said(TEXT, "`POST /v1/analytics/query` gives `rows` for it."),
             "columns": _array(TEXT, "Their names."),
             "rows": _array({"type": "array", "items": ANY}, "As they were at the look."),
@@ -188,8 +191,8 @@ SCHEMAS: Final[dict[str, Json]] = {
             "version": COUNT,
             "verdict": _said({"enum": list(get_args(Verdict))}, "All but `answered` promise nothing."),
             "text": _said(TEXT, "For people; without a prediction it says why."),
-            "since": TIME,
-            "until": TIME,
+            "since": TIME_OR_NULL,
+            "until": TIME_OR_NULL,
             "executions": _said(COUNT, "That were replayed: the last ones of `executions_all`."),
             "executions_all": COUNT,
             "workers": _said(COUNT, "That there were."),

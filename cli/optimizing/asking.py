@@ -1,0 +1,105 @@
+"""What the commands of `optimize` share: how they are called, and how they ask."""
+
+from __future__ import annotations
+
+import difflib
+import re
+import shlex
+from collections.abc import Callable, Coroutine
+from typing import Any, Final, TypeVar
+
+import click
+
+from cli.options import Group, json_option, named, node_option
+from cli.output import one_line
+from cli.questions import ask
+from thaiyyal.client import ApiError, Client
+
+T = TypeVar("T")
+
+_LIST: Final = "list"
+_AS_TYPED: Final = {"every_s": "--every", "by_key": "--by", "last_s": "--last", "numbers": "NUMBER"}
+"""Fields of a body that are not called as their option is."""
+
+
+class _Optimize(Group):
+    """Where no command is named it is `list`. Options may stand before the command, too."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """As click, with the command first."""
+        places = [
+            at
+            for at, word in enumerate(args)
+            if not word.startswith("-") and args[max(at - 1, 0)] not in ("-n", "--node")
+        ]
+        if not places or ctx.resilient_parsing:
+            return super().parse_args(ctx, args)
+        first = args[places[0]]
+        if first not in self.commands or "--" in args[: places[0]]:
+            if len(places) > 1:
+                raise click.UsageError(self._what_was_meant([args[at] for at in places]), ctx)
+            return super().parse_args(ctx, [_LIST, *args])
+        if len(places) == 1 and not {*args} & {*ctx.help_option_names}:
+            raise click.UsageError(
+                f"`{first}` needs a workflow. For one that is called so: optimize {_LIST} {first}",
+                click.Context(self.commands[first], ctx, first),
+            )
+        return super().parse_args(ctx, [first, *args[: places[0]], *args[places[0] + 1 :]])
+
+    def _what_was_meant(self, words: list[str]) -> str:
+        first, second, *rest = words
+        if second in self.commands:
+            return f"the command comes first: optimize {shlex.join([second, first, *rest])}"
+        if near := difflib.get_close_matches(first, self.commands, n=1):
+            return f"No such command {first!r}. Did you mean {near[0]!r}?"
+        if second.isdigit():
+            return f"to look at a suggestion: optimize show {shlex.join([first, second])}"
+        return f"No such command {first!r}; without one it takes a single workflow."
+
+
+@click.group(cls=_Optimize, subcommand_metavar="WORKFLOW | COMMAND [ARGS]...")
+@node_option
+@json_option
+def group(addresses: list[str], as_json: bool) -> None:
+    """Its options are those of each command, which gets them."""
+
+
+def _id(context: click.Context, parameter: click.Parameter, name: str) -> str:
+    if name in ("", ".", "..") or "/" in name:
+        raise click.BadParameter(
+            "it is the id of a registered workflow, as `thaiyyal-node workflows list` has them"
+        )
+    id, _ = named(name)
+    if "@" in name:
+        raise click.BadParameter(f"it is about the version that is live: write {id}")
+    return id
+
+
+workflow_argument: Final = click.argument("workflow", callback=_id)
+NUMBER: Final = click.IntRange(1, 2**31 - 1)
+
+
+def asked(addresses: list[str], question: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    """As `ask`; a refusal names options, not the fields of a body."""
+    try:
+        return ask(addresses, question)
+    except ApiError as error:
+        error.detail = one_line(error.detail)
+        if error.code == "invalid_value" and (field := re.match(r"(\w+)(\[\d+\])?:", error.detail)):
+            error.detail = _AS_TYPED.get(field[1], f"--{field[1]}") + error.detail[field.end() - 1 :]
+            error.problems, error.what_to_do = [], ""
+        elif error.code == "not_found":
+            is_of_number = "suggestion" in error.detail
+            error.what_to_do = (
+                "" if is_of_number else "`thaiyyal-node workflows list` has those that are registered."
+            )
+        elif error.code in ("conflict", "too_large"):
+            error.what_to_do = ""  # the detail says it
+        raise
+
+
+def typed(command: str, workflow: str, *more: object) -> str:
+    """A command to be pasted."""
+    is_short = command == _LIST and workflow not in group.commands
+    words = [*([] if is_short else [command]), *(["--"] if workflow.startswith("-") else []), workflow]
+    return " ".join(["thaiyyal-node optimize", shlex.join(words), *map(str, more)])

@@ -1,0 +1,120 @@
+"""Suggestions, and what has come of them, for people."""
+
+from __future__ import annotations
+
+import sys
+import textwrap
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from rich.cells import cell_len
+
+from cli.analytics.showing import counted, say
+from cli.output import age_text, one_line, out_console
+from thaiyyal.analytics import Answer
+
+_HEADINGS: Final = ("#", "CHANGE", "PROMISES (90 %)", "EVIDENCE")
+_outcomes_shown_max: Final = 5
+"""--json has all."""
+
+
+def say_beside(label: str, text: str, style: str = "") -> None:
+    """A sentence; on a narrow screen it goes on below its own beginning."""
+    room = max(out_console().width - len(label), 20) if sys.stdout.isatty() else sys.maxsize
+    lines = textwrap.wrap(one_line(text), room, break_long_words=False, break_on_hyphens=False)
+    for at, line in enumerate(lines):
+        say((" " * len(label) if at else label) + line, style)
+
+
+def numbers_text(numbers: Sequence[int]) -> str:
+    """`1, 2 and 4`."""
+    *first, last = map(str, numbers)
+    return f"{', '.join(first)} and {last}" if first else last
+
+
+def print_suggestions(found: Answer) -> None:
+    """A table, with what each costs below its row; where that is too wide for the screen, a few lines for each."""
+    suggestions = found["suggestions"]
+    rows = [
+        [
+            one_line(cell)
+            for cell in (str(s["number"]), s["title"], s["promise"]["text"], s["evidence"]["text"])
+        ]
+        for s in suggestions
+    ]
+    widths = [max(map(cell_len, column)) for column in zip(_HEADINGS, *rows, strict=True)]
+    is_table = not sys.stdout.isatty() or sum(widths) + 2 * len(widths) - 2 <= out_console().width
+    margin = " " * (widths[0] + 2)
+
+    def padded(row: Sequence[str]) -> str:
+        cells = [cell + " " * (width - cell_len(cell)) for cell, width in zip(row, widths, strict=True)]
+        return "  ".join([row[0].rjust(widths[0]), *cells[1:]]).rstrip()
+
+    if is_table:
+        say(padded(_HEADINGS), "bold")
+    for at, (each, row) in enumerate(zip(suggestions, rows, strict=True)):
+        remarks = list(_remarks(each, found))
+        if is_table:
+            say(padded(row))
+            for label, text in remarks:
+                say_beside(f"{margin}  {label}: ", text, "bright_black")
+            continue
+        if at:
+            say("")
+        say_beside(f"{row[0]:>{widths[0]}}  ", row[1], "bold")
+        for label, text in (("promises (90 %)", row[2]), ("evidence", row[3]), *remarks):
+            say_beside(f"{margin}{label:<17}", text)
+
+
+def _remarks(suggestion: Answer, found: Answer) -> Iterator[tuple[str, str]]:
+    if suggestion["state"] != "open":
+        yield "state", "is being tried" if suggestion["state"] == "trying" else "waits to be tried"
+    yield from (("costs", each) for each in suggestion["costs"])
+    yield from (("could differ", each) for each in suggestion["could_differ"])
+    if found["auto"]["on"] and suggestion["needs_person"]:
+        yield "not by auto", suggestion["needs_person"]
+    for kind in found["kinds"]:
+        if kind["kind"] == suggestion["kind"] and kind["kept"] < kind["tried"]:
+            yield "record", record_text(kind)
+
+
+def record_text(kind: Answer) -> str:
+    """How often its promises were kept."""
+    return f"{kind['kept']} of {counted(kind['tried'], 'promise')} about {kind['kind']} kept"
+
+
+def auto_text(auto: Answer) -> str:
+    """On or off, and why."""
+    if not auto["on"]:
+        return f"auto has gone off: {auto['ended']}" if auto["ended"] else "auto is off"
+    waits = f", and waits: {auto['hindered']}" if auto["hindered"] else ""
+    return f"auto is on, with the rights of {auto['by']}{waits}"
+
+
+def print_trying(trying: Answer) -> None:
+    """What is under way."""
+    head = f"trying {numbers_text(trying['numbers'])}"
+    if trying["to_version"]:
+        head += f" as version {trying['to_version']}, on {trying['share']:g} % of the starts"
+    head += f"; then {numbers_text(trying['waiting'])}" if trying["waiting"] else ""
+    say_beside("", head, "bold")
+    say_beside("  ", f"begun {age_text(trying['started_at'])} by {trying['started_by'] or 'auto'}")
+    say_beside("  ", f"waits for {trying['waits_for']}")
+
+
+def print_outcomes(outcomes: Sequence[Answer]) -> None:
+    """The newest."""
+    say("earlier", "bold")
+    for each in outcomes[:_outcomes_shown_max]:
+        print_outcome(each, "  ")
+    if len(outcomes) > _outcomes_shown_max:
+        say(f"  and {len(outcomes) - _outcomes_shown_max} more, which --json has")
+
+
+def print_outcome(outcome: Answer, margin: str = "") -> None:
+    """What it was, and how it has ended."""
+    label = f"{margin}{outcome['number']}  "
+    by = f" by {outcome['by']}" if outcome["by"] else ""
+    how = f"{outcome['outcome'].replace('_', ' ')} {age_text(outcome['at'])}{by}"
+    say_beside(label, outcome["title"])
+    say_beside(" " * len(label), f"{how}: {outcome['text']}" if outcome["text"] else how)

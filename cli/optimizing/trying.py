@@ -1,0 +1,173 @@
+"""`optimize try` and `optimize auto`."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shlex
+from typing import Any, Final
+
+import click
+
+from cli import exits
+from cli.analytics.showing import minute_text, say, seconds_text
+from cli.held import held_options
+from cli.optimizing import lines
+from cli.optimizing.asking import NUMBER, asked, typed, workflow_argument
+from cli.options import json_option, node_option
+from cli.output import note, one_line, print_json
+from cli.releases import by_option, every_option, min_option, read_shares, reason_option
+from thaiyyal.analytics import Answer
+from thaiyyal.client import Client
+
+_LOOK_S: Final = 1.0
+
+
+@click.command("try")
+@workflow_argument
+@click.argument("numbers", metavar="NUMBER...", type=NUMBER, nargs=-1, required=True)
+@click.option(
+    "--steps",
+    metavar="SHARES",
+    default="5%,25%,100%",
+    show_default=True,
+    callback=read_shares,
+    help="Shares of the starts.",
+)
+@every_option
+@min_option
+@by_option
+@click.option("--dry-run", is_flag=True, help="Only say how long it would take.")
+@click.option("--follow", is_flag=True, help="Stay until it has ended; exit status 1 unless all were kept.")
+@reason_option
+@held_options
+@node_option
+@json_option
+def try_command(
+    workflow: str,
+    numbers: tuple[int, ...],
+    dry_run: bool,
+    follow: bool,
+    reason: str,
+    addresses: list[str],
+    as_json: bool,
+    **terms: Any,
+) -> None:
+    """Release suggestions in steps; what does not keep its promise is turned back.
+
+    It says first how long that will take. Both versions are compared over the same hours; after 14 days without a
+    verdict it gives up. Two that touch the same step are tried one after the other.
+    """
+    if dry_run and follow:
+        raise click.UsageError("a dry run begins nothing that could be followed")
+    plan = asked(addresses, lambda client: client.optimizing.plan(workflow, numbers, **terms))
+    if dry_run and as_json:
+        print_json(plan)
+        return
+    for line in _plan_lines(plan):
+        if as_json:
+            note(one_line(line))
+        else:
+            lines.say_beside("", line)
+    if dry_run:
+        return
+    begun = asked(
+        addresses, lambda client: client.optimizing.try_out(workflow, numbers, reason=reason, **terms)
+    )
+    if follow:
+        _print_end(
+            asked(addresses, lambda client: _follow(client, workflow, numbers)), numbers, as_json=as_json
+        )
+    elif as_json:
+        print_json(begun)
+    else:
+        if begun["trying"] is not None:
+            say("")
+            lines.print_trying(begun["trying"])
+        note(f"look at it: {typed('list', workflow)}")
+        note(f"stop it:    thaiyyal-node workflows rollback {shlex.quote(workflow)}")
+
+
+def _plan_lines(plan: Answer) -> list[str]:
+    rounds = ", then ".join(
+        [lines.numbers_text(each) + " together" * (len(each) > 1) for each in plan["rounds"]]
+    )
+    steps = ", ".join([f"{step:g}" for step in plan["steps"]])
+    return [
+        f"{plan['id']}: {rounds}, on {steps} % of the starts, each for {seconds_text(plan['every_s'])} or more",
+        plan["text"],
+        *(f"warning: {each}" for each in plan["warnings"]),
+    ]
+
+
+async def _follow(client: Client, workflow: str, numbers: tuple[int, ...]) -> Answer:
+    """Until none of them is tried, or waits for it."""
+    stood, waited = None, ""
+    while True:
+        found = await client.optimizing.suggestions(workflow)
+        trying = found["trying"]
+        if trying is None or {*numbers}.isdisjoint([*trying["numbers"], *trying["waiting"]]):
+            return found
+        if trying["to_version"] and stood != (stood := (trying["to_version"], trying["share"])):
+            move = f"{trying['from_version']} → {trying['to_version']} for {trying['share']:g} %"
+            note(f"trying {lines.numbers_text(trying['numbers'])}  {move}")
+        if waited != (waited := re.sub(r"[0-9.,]+", "", trying["waits_for"])):
+            note(one_line(f"  waits for {trying['waits_for']}"))
+        await asyncio.sleep(_LOOK_S)
+
+
+def _print_end(found: Answer, numbers: tuple[int, ...], *, as_json: bool) -> None:
+    ends = {each["number"]: each for each in reversed(found["outcomes"]) if each["number"] in numbers}
+    if as_json:
+        print_json(found)
+    else:
+        say("")
+        for number in sorted(ends):
+            lines.print_outcome(ends[number])
+        say(f"{found['id']}@live: version {found['version']}")
+    if lost := sorted({number for number in numbers if ends.get(number, {}).get("outcome") != "kept"}):
+        raise exits.Stop(
+            f"{lines.numbers_text(lost)} {'was' if len(lost) == 1 else 'were'} not kept", exits.NOT_OK
+        )
+
+
+@click.command("auto")
+@workflow_argument
+@click.argument("switch", metavar="[on|off]", type=click.Choice(["on", "off"]), required=False)
+@held_options
+@node_option
+@json_option
+def auto_command(workflow: str, switch: str | None, addresses: list[str], as_json: bool) -> None:
+    """Have what cannot change a result tried by itself; without on or off, say how it is.
+
+    That is retries, timeouts, hedging, sizes, placement and concurrency, but for steps whose failure is caught and
+    whatever could touch a write. It acts with your rights, and is refused for a workflow that is applied from a folder.
+    """
+    found = asked(
+        addresses,
+        lambda client: (
+            client.optimizing.suggestions(workflow)
+            if switch is None
+            else client.optimizing.set_auto(workflow, switch == "on")
+        ),
+    )
+    if as_json:
+        print_json(found)
+        return
+    auto = found["auto"]
+    lines.say_beside("", f"{workflow}: {lines.auto_text(auto)}")
+    if auto["until"]:
+        lines.say_beside("  ", f"until {minute_text(auto['until'])} UTC, when that login counts no more")
+    if not auto["on"] and auto["refused"] and auto["refused"] != auto["ended"]:
+        lines.say_beside("  ", f"it cannot be switched on: {auto['refused']}")
+    for each in found["suggestions"] if auto["on"] else ():
+        label, why = f"  {each['number']}  ", each["needs_person"]
+        lines.say_beside(label, each["title"])
+        lines.say_beside(" " * len(label), f"needs a person: {why}" if why else "auto takes it")
+    if switch == "off" and found["trying"] is not None:
+        note(
+            f"what is being tried goes on; stop it with: thaiyyal-node workflows rollback {shlex.quote(workflow)}"
+        )
+
+
+COMMANDS: Final = (try_command, auto_command)
