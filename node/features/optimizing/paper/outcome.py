@@ -45,13 +45,15 @@ class Node(Struct, frozen=True):
 
 class Change(Struct, frozen=True):
     """None: as it was. `workers`: so many nodes like those that there were. `slots`: of each. `rate`: times the
-    recorded arrivals. `takes_s`: what steps take that never ran, or take instead of what was recorded."""
+    recorded arrivals. `takes_s`: what steps take that never ran, or take instead of what was recorded. `beyond`:
+    for a rule that says so among its assumptions, times the load ever seen that a service with flat times may get."""
 
     workers: int | None = None
     slots: int | None = None
     rate: float = 1.0
     definition: bytes | None = None
     takes_s: dict[str, float] = {}
+    beyond: float = 1.0
 
     def check(self) -> None:
         """Raises RequestInvalid."""
