@@ -21,10 +21,9 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.coordinator.state.node_time import NodeTimeKey, labels_in
+from node.coordinator.state.prices import Chooser, Prices, price_list_of
 from node.coordinator.state.usage import Quantities, UsageKey, UsageRow, kind_of
 from node.features.cost.money import ONE, amount_of, shared_out
-from node.features.cost.prices.choosing import Chooser
-from node.features.cost.prices.state import Prices, price_list_of
 from workflow.resources import CPU, MEMORY, NODES, SLOTS
 
 if TYPE_CHECKING:

@@ -17,6 +17,7 @@ from node.coordinator.settings import Settings
 from node.coordinator.state.breakpoints import Breakpoint
 from node.coordinator.state.budgets import Terms
 from node.coordinator.state.levels import BREAKPOINTS_LEVEL, COST_LEVEL
+from node.coordinator.state.prices import NodePrice, Prices, price_list_of
 from node.coordinator.state.state import Stage
 from node.coordinator.state.usage import DAY_S
 from node.errors import Overloaded
@@ -31,7 +32,7 @@ from node.features.backup.writing import write_backup
 from node.features.breakpoints import questions as breakpoints
 from node.features.breakpoints.state import AddBreakpoint
 from node.features.cost.budgets.questions import GetBudget, PutBudget
-from node.features.cost.prices.state import NodePrice, Prices, SetPrices, price_list_of
+from node.features.cost.prices.state import SetPrices
 from node.features.cost.pricing import priced
 from node.features.dead_letters.questions import ListLetters, change_one
 from node.features.dead_letters.views import LetterFilter

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from node.coordinator.run.commands import Batch
 from node.coordinator.state.budgets import Terms
+from node.coordinator.state.prices import MeterPrice, Prices
 from node.coordinator.state.state import Gate
 from node.coordinator.state.usage import DAY_S
 from node.errors import Overloaded
@@ -17,7 +18,7 @@ from node.features.cost.budgets import watching
 from node.features.cost.budgets.questions import DeleteBudget, GetBudget, PutBudget
 from node.features.cost.budgets.state import LetGoHeld, NoteBudgetStart
 from node.features.cost.budgets.watching import LOOK_S, Watching
-from node.features.cost.prices.state import MeterPrice, Prices, SetPrices
+from node.features.cost.prices.state import SetPrices
 from tests.features.schedules.rig import TOLD, WORK, scheduled
 from tests.unit.coordinator.dispatch_rig import virtual
 from tests.unit.coordinator.rig import echo

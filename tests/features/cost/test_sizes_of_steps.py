@@ -8,7 +8,7 @@ import pytest
 
 from node.features.analytics.schema import Rows
 from node.features.cost.sizes.inquiries import MeasureSteps
-from node.features.cost.sizes.steps import Asked, advice_for, line_of, round_cpu, round_memory, written
+from node.sizing.advice import Asked, advice_for, line_of, round_cpu, round_memory, written
 from tests.features.analytics.insights_rig import MONDAY, add
 from tests.features.analytics.rig import tables_with
 from workflow.policy import parse_policy

@@ -21,9 +21,10 @@ from msgspec.structs import replace
 from node.coordinator.engine import ExecutionView
 from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.node_time import labels_in
+from node.coordinator.state.prices import NodePrice, Prices
 from node.coordinator.state.state import State
 from node.coordinator.state.usage import DAY_S, add_to, per_second
-from node.features.cost.prices.state import NodePrice, Prices, SetPrices
+from node.features.cost.prices.state import SetPrices
 from node.features.cost.pricing import priced
 from node.offer import Offer
 from node.worker.messages import TaskFrame

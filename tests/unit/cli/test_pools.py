@@ -14,8 +14,7 @@ from cli.placing import Need, Node, Shape, Supply
 from cli.pool_options import read_pools
 from cli.pool_scaler import Kind, PoolScaler, price_of
 from cli.pools import Pools, unfit
-from node.features.cost.prices.choosing import Chooser
-from node.features.cost.prices.state import NodePrice, Prices
+from node.coordinator.state.prices import Chooser, NodePrice, Prices
 from node.worker.scaling import Bounds
 from tests.unit.cli.conftest import Command
 from tests.unit.cli.test_autoscale import worker

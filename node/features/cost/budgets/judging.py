@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Final
 from node.caller import acting_as
 from node.coordinator.leader.slowly import slowly
 from node.coordinator.state.budgets import PERIODS, Budget, BudgetKey, Notice, budget_id
+from node.coordinator.state.prices import price_list_of
 from node.coordinator.state.usage import DAY_S
 from node.features.cost.budgets.spending import days_of, spending, spent_in, status_of
 from node.features.cost.budgets.state import JudgeBudgets, Verdict, judged
 from node.features.cost.money import text_of
-from node.features.cost.prices.state import price_list_of
 
 if TYPE_CHECKING:
     from node.coordinator.coordinator import Coordinator

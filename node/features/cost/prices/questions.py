@@ -9,10 +9,9 @@ from msgspec import Struct
 
 from node.caller import who_asks
 from node.cluster.questions import Change, Question
+from node.coordinator.state.prices import Chooser, PriceList, Prices, price_list_of
 from node.coordinator.state.usage import DAY_S
 from node.features.cost.prices import state
-from node.features.cost.prices.choosing import Chooser
-from node.features.cost.prices.state import PriceList, Prices, price_list_of
 from workflow.resources import amounts_of
 
 if TYPE_CHECKING:

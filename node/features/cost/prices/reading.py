@@ -9,9 +9,9 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
+from node.coordinator.state.prices import MeterPrice, NodePrice, Prices
 from node.errors import Problem, RequestInvalid
 from node.features.cost.calendar_days import day_in, day_text
-from node.features.cost.prices.state import MeterPrice, NodePrice, Prices
 from workflow.resources import CPU, MEMORY, NAME, TAKEN_NAMES, names_max
 
 price_rows_max: Final = 1000

@@ -2,6 +2,5 @@
 
 inquiries.py   what the tables of analytics are asked
 questions.py   what the leader is asked: what steps ask for, and which nodes there are
-steps.py       from both, the advice for a step; pure
-nodes.py       the same for a kind of node
+nodes.py       from both, the advice for a kind of node; pure. That for a step is node/sizing
 """

@@ -12,10 +12,12 @@ from node.api.server import Call
 from node.api.tables import FRESH, PROBLEMS, asked, freshness_object, whose
 from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.usage import DAY_S
-from node.features.cost.sizes import nodes, steps
-from node.features.cost.sizes.inquiries import Load, MeasureLoad, MeasureSteps, Needs, Spread
+from node.features.cost.sizes import nodes
+from node.features.cost.sizes.inquiries import Load, MeasureLoad, MeasureSteps
 from node.features.cost.sizes.questions import GetPools, ListAskedSizes
 from node.rights.permissions import Permission
+from node.sizing import advice as steps
+from node.sizing.needs import Needs, Spread
 from workflow.resources import NODES
 
 __all__ = ["get_node_sizes", "get_step_sizes"]

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from node.coordinator.state.usage import Quantities
 from node.features.cost.sizes.inquiries import WORK_COVERED, Load
-from node.features.cost.sizes.steps import ATTEMPTS_MIN, HEADROOM
+from node.sizing.advice import ATTEMPTS_MIN, HEADROOM
 from workflow.resources import CPU, SLOTS
 
 _SEEN_MIN: Final = 0.9

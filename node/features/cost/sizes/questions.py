@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from node.cluster.questions import Question
 from node.coordinator.leader.registry import registered
@@ -17,11 +15,10 @@ from node.coordinator.state.members import Member
 from node.coordinator.state.node_time import labels_in
 from node.coordinator.state.usage import DAY_S, add_to, kind_of, per_second
 from node.features.cost.sizes.nodes import Node, Pool
-from node.features.cost.sizes.steps import DAYS, Asked
 from node.rights.judge import CLUSTER
 from node.rights.permissions import Permission
+from node.sizing.advice import DAYS, Asked, asked_in
 from node.tenants import name_of, own_tenant
-from workflow.messages import ControlPlan
 from workflow.resources import SLOTS
 
 if TYPE_CHECKING:
@@ -32,7 +29,6 @@ __all__ = ["GetPools", "ListAskedSizes"]
 _METHOD: Final = "engine.cost_sizes"
 steps_max: Final = 2000
 """In an answer; those with `resources` come first."""
-_NAMED_MAX: Final = 5
 
 
 class AskedSizes(Struct, array_like=True, frozen=True):
@@ -75,24 +71,6 @@ class ListAskedSizes(Question[AskedSizes], frozen=True, tag=1):
             await asyncio.sleep(0)
         steps = sorted((own + shared)[:steps_max], key=lambda asked: asked.workflow)
         return AskedSizes(steps, count - len(steps), leader.cluster_clock.now())
-
-
-def asked_in(workflow: str, version: int, plan: ControlPlan) -> Iterator[Asked]:
-    """Its steps, but for loops and those that only wait."""
-    for segment in plan.segments:
-        if segment.body is not None or (segment.effect == "wait" and len(segment.steps) == 1):
-            continue
-        *before, last = (
-            Asked(workflow, version, plan.step_ids[at], plan.step_types[at]) for at in segment.steps
-        )
-        yield from (replace(asked, measured_with=last.step) for asked in before)
-        yield replace(
-            last,
-            resources=segment.policy and segment.policy.resources,
-            writes=segment.effect == "write",
-            with_steps=tuple(asked.step for asked in before[:_NAMED_MAX]),
-            is_of_package=bool(segment.package),
-        )
 
 
 class Pools(Struct, array_like=True, frozen=True):

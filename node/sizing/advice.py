@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import json
 import math
+from collections.abc import Iterator
 from typing import Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from node.features.cost.sizes.inquiries import Needs, Spread, Wanted
+from node.sizing.needs import Needs, Spread, Wanted
 from workflow import resources as sizes
-from workflow.messages import Resources, Size
+from workflow.messages import ControlPlan, Resources, Size
 from workflow.resources import GIB, MIB, cpu_text, memory_text
 
 DAYS: Final = 14
@@ -20,6 +22,7 @@ _NEAR: Final = 1.25
 """What is asked for stays if it is enough, and at most so much more than is advised."""
 _SHARED_BYTES: Final = 2 * GIB
 """The address space of a shared runner, unless its node says otherwise."""
+_NAMED_MAX: Final = 5
 
 Verdict = Literal["keep", "change", "add", "slot", "too_few", "not_measured"]
 
@@ -49,6 +52,24 @@ class Advice(Struct, frozen=True):
     verdict: Verdict
     why: list[str]
     resources: Resources | None = None
+
+
+def asked_in(workflow: str, version: int, plan: ControlPlan) -> Iterator[Asked]:
+    """Its steps, but for loops and those that only wait."""
+    for segment in plan.segments:
+        if segment.body is not None or (segment.effect == "wait" and len(segment.steps) == 1):
+            continue
+        *before, last = (
+            Asked(workflow, version, plan.step_ids[at], plan.step_types[at]) for at in segment.steps
+        )
+        yield from (replace(asked, measured_with=last.step) for asked in before)
+        yield replace(
+            last,
+            resources=segment.policy and segment.policy.resources,
+            writes=segment.effect == "write",
+            with_steps=tuple(asked.step for asked in before[:_NAMED_MAX]),
+            is_of_package=bool(segment.package),
+        )
 
 
 def advice_for(asked: Asked, needs: Needs) -> Advice:
