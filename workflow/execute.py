@@ -19,6 +19,7 @@ from time import perf_counter_ns
 from typing import Any, Final
 
 from workflow import codec
+from workflow.asked import digest_of
 from workflow.breakpoints import Watch
 from workflow.codec import CodecError
 from workflow.definition import Definition, LoadError
@@ -28,7 +29,17 @@ from workflow.graph import inputs_of, is_satisfied
 from workflow.inputs import bind_inputs, numbers_of_level
 from workflow.level2.beginnings import beginning_of
 from workflow.level2.plan import ITEM, context_names
-from workflow.messages import BREAKPOINT, SegmentResult, Spawn, StepError, Task, Wait, steps_to_run, try_of
+from workflow.messages import (
+    BREAKPOINT,
+    SegmentResult,
+    Spawn,
+    StepError,
+    Task,
+    Usage,
+    Wait,
+    steps_to_run,
+    try_of,
+)
 from workflow.plan import Plan, StepPlan, compile_plan
 from workflow.steps.base import RunState, Services, Suspend
 from workflow.trials.given import GIVEN, begin, take_given
@@ -344,6 +355,7 @@ class _SegmentRun:
             task = watch.task
         self.plan = plan
         self.task = task
+        self._services = services
         self.segment = plan.segments[task.segment]
         self.outputs: dict[int, bytes] = {}
         self.timings: dict[int, tuple[int, int]] = {}
@@ -438,9 +450,18 @@ class _SegmentRun:
             state,
             self.timings,
             error,
+            usage=self._asked(error) if segment.effect == "read" and self._services.digests_inputs else None,
             retry_after_s=retry_after_s,
             problems=self.problems,
         )
+
+    def _asked(self, error: StepError | None) -> Usage | None:
+        """At a breakpoint a person may have given the step another input."""
+        step = self.plan.steps[self.segment.steps[-1]]
+        has_run = step.index in self.timings if error is None else error.node == step.id
+        if not has_run or self.task.stops is not None or self.task.level < 18:
+            return None
+        return Usage(input_hash=digest_of(self.plan, step, self.state, self._services))
 
     def _live_edges(self) -> tuple[int, ...]:
         exits = self.plan.exits.get(self.segment.index)

@@ -211,6 +211,7 @@ class Usage(Struct, frozen=True, array_like=True, gc=False):
     calls: Used = 0  # requests of `http` steps
     meters: tuple[tuple[str, float], ...] = ()  # what it bought elsewhere; from level 14 on, as the next
     occupied: tuple[Occupied, ...] = ()  # in the journal; several where it is a sum
+    input_hash: str = ""  # in hex, of what a step that reads has asked for (asked.py); from level 18 on
 
 
 class SegmentResult(Struct, frozen=True, array_like=True):

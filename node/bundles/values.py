@@ -97,7 +97,7 @@ FIELDS: Final[dict[str, dict[Has, str]]] = {
     "Paused": {Has.TEXT: "by claimed_by", Has.ERROR: "reason"},
     "Starter": {Has.OURS: "table on_full", Has.TEXT: "name key batch by delivery"},
     "Migrated": {Has.OURS: "unkept"},
-    "Usage": {Has.NAME: "meters"},
+    "Usage": {Has.NAME: "meters", Has.TEXT: "input_hash"},
     "Occupied": {Has.NAME: "kind"},
     "Size": {Has.NAME: "counts"},
     "SegmentResult": {Has.RESULTS: "outputs", Has.STATE: "state", Has.KEYS: "marked", Has.ERROR: "problems"},

@@ -360,6 +360,8 @@ class Runner:
             sum([full_size(value) for value in outcome.outputs.values()]),
             attempt.calls,
             tuple(attempt.meters.copy().items()) if attempt.meters else (),  # a thread of the step may go on
+            (),
+            "" if outcome.usage is None or attempt.access.is_sealed else outcome.usage.input_hash,
         )
         outcome = msgspec.structs.replace(outcome, error=error, usage=usage)
         encoded = _encode(outcome)
@@ -497,6 +499,7 @@ def main() -> None:
         ask_client=ask_client,
         call_package=packages,
         ask_tables=ask_tables,
+        digests_inputs=True,
     )
     runner = Runner(settings, outbox, page, Segments(services, payloads), leftovers, packages)
     runner.serve(inbox, splitter, further)

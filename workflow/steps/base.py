@@ -307,6 +307,8 @@ class Services:
     """(step id, {sql, query, params}) -> as `POST /v1/analytics/sql` answers. Raises StepFailed."""
     veil: Veil | None = field(default=None, repr=False)
     """Of a task with breakpoints; None: their conditions may see all of it."""
+    digests_inputs: bool = False
+    """The result of a task that ends with a read has, as its `usage`, the digest of what that step has asked for."""
 
     def rng(self, execution_id: str, step_id: str) -> random.Random:
         """Randomness of one step of one execution: the same on every attempt."""

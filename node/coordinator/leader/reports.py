@@ -10,6 +10,7 @@ import msgspec
 
 from node.coordinator.leader.believing import believed
 from node.coordinator.leader.breakpoints import Problems
+from node.coordinator.leader.input_hashes import InputHashes
 from node.coordinator.leader.lanes import Waiting
 from node.coordinator.leader.proposals import Receipt
 from node.coordinator.leader.workers import Worker
@@ -45,6 +46,7 @@ class Reporting:
         self.requeues: dict[AttemptKey, int] = {}
         """How often an attempt has come back that nobody could start."""
         self.problems: Final = Problems()
+        self.input_hashes: Final = InputHashes()
 
     def outcomes(
         self, worker_id: str, outcomes: Iterable[TaskOutcome], receipt: Receipt | None = None
@@ -227,6 +229,9 @@ class Reporting:
         if usage is not None:
             held_us = min(usage.cpu_us if is_io else usage.wall_us, away_us)
             cut = believed(usage, worker if ready is not None else None, away_us, has_level=has_level)
+            if usage.input_hash:
+                keyed = self.input_hashes.of(usage.input_hash, ready, self._leader.cluster_level)
+                cut = msgspec.structs.replace(cut, input_hash=keyed)
             if cut is not usage:
                 result = msgspec.structs.replace(result, usage=cut)
         if ready is None or worker is None:

@@ -91,7 +91,7 @@ def _add_meters(sums: dict[str, float], meters: Iterable[tuple[str, float]]) -> 
 
 
 def together(usages: Iterable[Usage]) -> Usage:
-    """The sum; of memory the highest."""
+    """The sum; of memory the highest. It has no hash of an input."""
     wall = cpu = memory = bytes_in = bytes_out = calls = 0
     meters: dict[str, float] = {}
     held: dict[tuple[str, Size | None, bool], int] = {}

@@ -129,6 +129,9 @@ class StepRow(Struct, gc=False):
     in_summed_loop: Annotated[
         Truth, "Of a loop that the history sums up, in which attempts that go well leave no row."
     ] = False
+    input_hash: Annotated[
+        TextOrNull, "Of a step that reads: the same where it asked the same. NULL where values are sealed."
+    ] = None
 
 
 class WaitRow(Struct, gc=False):

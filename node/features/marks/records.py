@@ -11,6 +11,7 @@ from node.coordinator.state.asked import Asked
 from node.coordinator.state.deadletters import BY_POLICY
 from node.coordinator.state.journal import Entry, Kind, operation_entry, operation_of
 from node.coordinator.state.state import Brought, Execution, Kept, Scope, bytes_begun, held_bytes
+from node.coordinator.state.usage import decode_usage, encode_usage
 from node.features.marks.recipes import Recipe, StepRecipe
 from node.features.marks.values import Resealer
 from node.values.marked import Classes, Lock
@@ -27,6 +28,13 @@ _HIDDEN: Final = "~"  # so begins what stands for a key (`Seals.mark`)
 def inputs_of(x: Execution) -> list[tuple[bytes, bytes]]:
     """(encoded name, encoded value)"""
     return (fields_of(x.context) if x.context is not None else None) or []
+
+
+def _without_input_hash(entry: Entry) -> Entry:
+    """It would go on telling which executions were about the same person."""
+    if entry.usage is None or not (usage := decode_usage(entry.usage)).input_hash:
+        return entry
+    return replace(entry, usage=encode_usage(replace(usage, input_hash="")))
 
 
 class Record:
@@ -89,7 +97,7 @@ class Record:
         for asked in x.closed or ():
             await self._question(asked)
         x.error = self._error(x.error)
-        x.journal = [self._entry(entry) for entry in x.journal]
+        x.journal = [self._entry(_without_input_hash(entry)) for entry in x.journal]
         if x.paused is not None and x.paused.by == BY_POLICY:
             x.paused = replace(x.paused, reason=sealer.text(x.paused.reason, recipe.classes))
         x.held = held_bytes(x)

@@ -128,6 +128,7 @@ def _add_span(
             usage.bytes_in,
             usage.bytes_out,
         )
+        last.input_hash = usage.input_hash or None
         if usage.meters:
             last.meters = dict(usage.meters)
         if usage.occupied:

@@ -150,7 +150,7 @@ class Catalog:
         return default if found is None else float(found[0])
 
     def has_facts(self) -> bool:
-        """Was any ever written here?"""
+        """Was any ever written here, or a hash of an input?"""
         return bool(self.value(HAS_FACTS))
 
     def extent(self) -> tuple[int, float | None]:

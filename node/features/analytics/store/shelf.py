@@ -6,14 +6,18 @@ import math
 import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import Final
 
 from node.features.analytics.process.engine import Connection, quoted, rows_in
-from node.features.analytics.schema import EXECUTIONS, day_of
+from node.features.analytics.schema import EXECUTIONS, STEPS, Table, day_of
 from node.features.analytics.store.catalog import WANTS_COPIES, WANTS_HISTORY, KeptCatalog
 from node.features.analytics.store.chores import Bounds, Said
 from node.features.analytics.store.numbers import Numbers
 from node.features.analytics.store.parts import DAMAGED, Part, day_text, is_sound
 from node.features.analytics.store.writing import Written, put_in_place, write_again
+
+INPUT_HASHES: Final = "#input_hash"
+"""The hashes of what a workflow's steps have asked for are sealed as a fact is, under a name that no fact can have."""
 
 
 class Shelf:
@@ -77,9 +81,9 @@ class Shelf:
         old = self._having(self.catalog.parts(tenant, since=since), is_earlier)
         return old, [write_again(self.connection, self.work, [part], without=is_earlier) for part in old]
 
-    def _having(self, parts: Iterable[Part], condition: str) -> list[Part]:
+    def _having(self, parts: Iterable[Part], condition: str, table: Table = EXECUTIONS) -> list[Part]:
         def has(part: Part) -> bool:
-            select = f"SELECT 1 FROM ({rows_in(EXECUTIONS, [part])}) WHERE {condition} LIMIT 1"  # noqa: S608
+            select = f"SELECT 1 FROM ({rows_in(table, [part])}) WHERE {condition} LIMIT 1"  # noqa: S608
             return bool(self.connection.execute(select).fetchall())
 
         return [part for part in parts if not part.log and has(part)]
@@ -98,8 +102,11 @@ class Shelf:
         known = self.catalog.connection.execute(select, key).fetchone()
         if known is not None and rewritten_at <= known[0]:
             return
-        has_it = f"workflow = {quoted(workflow)} AND map_contains(facts, {quoted(fact)})"
-        for part in self._having(self.catalog.parts(tenant), has_it):
+        table, has_it = EXECUTIONS, f"map_contains(facts, {quoted(fact)})"
+        if fact == INPUT_HASHES:
+            table, has_it = STEPS, "input_hash IS NOT NULL"
+        parts = self.catalog.parts(tenant) if self.catalog.has_facts() else []
+        for part in self._having(parts, f"workflow = {quoted(workflow)} AND {has_it}", table):
             changed = without_facts([(workflow, fact, math.inf)])
             self.exchange([part], [write_again(self.connection, self.work, [part], changed=changed)])
         with self.catalog.changing():
@@ -175,11 +182,20 @@ class Shelf:
                 )
 
 
-def without_facts(sealed: Sequence[tuple[str, str, float]]) -> str:
+def without_facts(sealed: Sequence[tuple[str, str, float]]) -> dict[str, str]:
     """For `write_again`. `sealed`: (workflow, fact, until)."""
-    gone = " OR ".join(
-        f"(workflow = {quoted(workflow)} AND fact.key = {quoted(fact)} AND epoch(ended_at) <= {min(until, 1e18)!r})"
-        for workflow, fact, until in sealed
-    )
-    kept = "map_from_entries(list_filter(map_entries({0}), lambda fact: NOT ({1}))) AS {0}"
-    return ", ".join(kept.format(column, gone) for column in ("facts", "figures")) if gone else ""
+    facts, hashes, changed = [], [], {}
+    for workflow, fact, until in sealed:
+        of_it, by_then = f"workflow = {quoted(workflow)}", f"<= {min(until, 1e18)!r}"
+        if fact == INPUT_HASHES:
+            hashes.append(f"({of_it} AND epoch(execution_ended_at) {by_then})")
+        else:
+            facts.append(f"({of_it} AND fact.key = {quoted(fact)} AND epoch(ended_at) {by_then})")
+    if facts:
+        kept = "map_from_entries(list_filter(map_entries({0}), lambda fact: NOT ({1}))) AS {0}"
+        changed[EXECUTIONS.name] = ", ".join(
+            kept.format(column, " OR ".join(facts)) for column in ("facts", "figures")
+        )
+    if hashes:
+        changed[STEPS.name] = f"CASE WHEN NOT ({' OR '.join(hashes)}) THEN input_hash END AS input_hash"
+    return changed

@@ -17,12 +17,12 @@ from node.features.analytics.making.facts import Facts, fact_reader
 from node.features.analytics.making.rows import add_rows
 from node.features.analytics.making.timeline import Layout
 from node.features.analytics.process.engine import rows_in
-from node.features.analytics.schema import EXECUTIONS, TABLES, ExecutionRow, Rows, day_of
+from node.features.analytics.schema import EXECUTIONS, STEPS, TABLES, ExecutionRow, Rows, day_of
 from node.features.analytics.store.catalog import HAS_FACTS, WANTS_COPIES
 from node.features.analytics.store.chores import Adopt, Said, TakeOver
 from node.features.analytics.store.numbers import Numbers
 from node.features.analytics.store.parts import Part, is_sound
-from node.features.analytics.store.shelf import Shelf, without_facts
+from node.features.analytics.store.shelf import INPUT_HASHES, Shelf, without_facts
 from node.features.analytics.store.writing import Written, described, write_again, write_rows
 from node.inquiry import Gap
 
@@ -143,13 +143,13 @@ class _Batch:
         return self._plans[name]
 
     def _add_facts(self, row: ExecutionRow, x: Execution, plan: _Plan, rewritten_at: float) -> None:
-        if plan.facts is None:
-            return
-        row.facts, row.figures, sealed = plan.facts(x)
-        if rewritten_at or plan.has_marks:
-            for fact in sealed:
-                key = (x.tenant, x.workflow_id, fact, x.plan)
-                self._sealed[key] = max(self._sealed.get(key, 0.0), rewritten_at)
+        sealed: tuple[str, ...] = (INPUT_HASHES,) if x.key_rows else ()
+        if plan.facts is not None:
+            row.facts, row.figures, facts = plan.facts(x)
+            sealed += facts if rewritten_at or plan.has_marks else ()
+        for fact in sealed:
+            key = (x.tenant, x.workflow_id, fact, x.plan)
+            self._sealed[key] = max(self._sealed.get(key, 0.0), rewritten_at)
 
     def _give_up(self, number: int, ended_at: float, error: Exception) -> None:
         with self._shelf.catalog.changing():
@@ -183,11 +183,14 @@ class _Batch:
 
     def _drop_sealed(self, tenant: str, rows: Rows) -> None:
         with_facts = [row for row in rows.executions if row.facts]
-        if with_facts and not self._shelf.catalog.has_facts():
+        hashed = [row for row in rows.steps if row.input_hash is not None]
+        workflows = {row.workflow for row in with_facts} | {row.workflow for row in hashed}
+        if workflows and not self._shelf.catalog.has_facts():
             self._shelf.catalog.put(HAS_FACTS, 1)
-        sealed = {
-            name: self._shelf.sealed_until(tenant, name) for name in {row.workflow for row in with_facts}
-        }
+        sealed = {name: self._shelf.sealed_until(tenant, name) for name in workflows}
+        for step in hashed:
+            if step.execution_ended_at / 1e6 <= sealed[step.workflow].get(INPUT_HASHES, -math.inf):
+                step.input_hash = None
         for row in with_facts:
             for fact, until in sealed[row.workflow].items():
                 if row.ended_at / 1e6 <= until:
@@ -229,7 +232,8 @@ def adopt(shelf: Shelf, chore: Adopt) -> int:
     if written is None:
         return 0
     facts = f"SELECT 1 FROM ({rows_in(EXECUTIONS, [part], folder)}) WHERE cardinality(facts) > 0 LIMIT 1"  # noqa: S608
-    if connection.execute(facts).fetchall():
+    hashes = f"SELECT 1 FROM ({rows_in(STEPS, [part], folder)}) WHERE input_hash IS NOT NULL LIMIT 1"  # noqa: S608
+    if connection.execute(facts).fetchall() or connection.execute(hashes).fetchall():
         shelf.catalog.put(HAS_FACTS, 1)
     retried = [(id, number, at) for id, number, retries, at in rows if retries and number not in unwanted]
     old, new = shelf.without_earlier(part.tenant, retried)

@@ -65,17 +65,18 @@ def write_again(
     *,
     lying_in: Path | None = None,
     without: str = "",
-    changed: str = "",
+    changed: Mapping[str, str] | None = None,
 ) -> Written | None:
     """Parts of one tenant and day as one, in order of workflows; None: nothing is left. `without`: a condition for
-    executions that are left out. `changed`: what stands in `REPLACE (…)` for their rows."""
+    executions that are left out. `changed`: by table, what stands in `REPLACE (…)` for its rows."""
     executions = f"({rows_in(EXECUTIONS, parts, lying_in)})"
     selects = {}
     for table in TABLES:
         source = f"({rows_in(table, parts, lying_in)})"
         if without:
             source += f" WHERE {table.execution} NOT IN (SELECT id FROM {executions} WHERE {without})"  # noqa: S608
-        columns = f"* REPLACE ({changed})" if changed and table is EXECUTIONS else columns_of(table)
+        replaced = (changed or {}).get(table.name)
+        columns = f"* REPLACE ({replaced})" if replaced else columns_of(table)
         order = "" if table is EXECUTIONS else ", seq"
         order = f"workflow, {table.ended}, {table.execution}{order}"
         selects[table.name] = f"SELECT {columns} FROM {source} ORDER BY {order}"  # noqa: S608
