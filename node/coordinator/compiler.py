@@ -15,6 +15,7 @@ from node.coordinator.state.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
 from node.values.binding import Bind
 from workflow import codec, payload
+from workflow.asked import takes_of
 from workflow.definition import Definition, LoadError
 from workflow.inputs import bind_inputs
 from workflow.level2 import questions
@@ -67,6 +68,7 @@ def language_compiler(
             definition.written,
             definition.required_labels,
             python_steps(plan),
+            takes_of(plan),
         )
 
     return compile_payload

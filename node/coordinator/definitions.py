@@ -21,6 +21,7 @@ from typing import Protocol, TypeVar
 from node.coordinator.other_code import PythonStep
 from node.errors import Conflict
 from node.values.binding import Bind
+from workflow.asked import Takes
 from workflow.definition import UNMARKED, Written
 from workflow.messages import ControlPlan
 from workflow.packages.pins import NO_PACKAGES, Packages, missing_text, pins_in
@@ -54,6 +55,7 @@ class Compiled:
     written: Written = UNMARKED
     node_labels: Mapping[str, str] = field(default_factory=dict)  # that all its steps require
     python_steps: tuple[PythonStep, ...] = ()  # whose effects `control` does not know: leader/fitting.py
+    takes: Mapping[str, Takes] = field(default_factory=dict)  # by id, of Python steps whose function is known
 
 
 T = TypeVar("T")

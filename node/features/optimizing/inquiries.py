@@ -6,8 +6,11 @@ from typing import ClassVar, Final
 
 from msgspec import Struct, field
 
+from node.features.optimizing.offers import NodeOffer
+from node.features.optimizing.paper.outcome import Node
 from node.features.optimizing.suggestion import Found
 from node.inquiry import Inquiry, Tables
+from workflow.asked import Takes
 from workflow.messages import ControlPlan
 
 rule_s_max: Final = 10.0
@@ -30,7 +33,7 @@ class FindSuggestions(Inquiry[Findings], frozen=True):
 
     `control`: the stored plan, which tells the effects of Python steps; without it they count as writes. `others`: the
     definitions of further versions, whose history counts for the steps that are the same in them. `has_callers`: a
-    `sub_workflow` step names this workflow."""
+    `sub_workflow` step names this workflow. `nodes`: the members."""
 
     s_max: ClassVar[float] = rule_s_max
 
@@ -43,6 +46,9 @@ class FindSuggestions(Inquiry[Findings], frozen=True):
     control: ControlPlan | None = None
     others: dict[int, bytes] = field(default_factory=dict)
     has_callers: bool = False
+    offers: tuple[NodeOffer, ...] = ()
+    takes: dict[str, Takes] = field(default_factory=dict)  # as `Compiled` has it
+    nodes: tuple[Node, ...] = ()
 
     def period(self) -> tuple[float, float]:
         """See Inquiry."""
