@@ -16,7 +16,7 @@ from node.coordinator.state.effects import Ready
 from node.coordinator.state.journal import Kind
 from node.coordinator.state.program import Program
 from node.coordinator.state.state import PHASE_MASK, Attempt, Execution, Phase, Scope, Stage, State, scopes_of
-from node.predicting.left import Open, time_left
+from node.predicting.left import Open, open_steps_max, time_left
 from node.predicting.runs import runs_min
 from node.predicting.steps import Times
 from node.worker.usage import bytes_given
@@ -33,7 +33,6 @@ expectations_per_s_max: Final = 100
 """Expected ends that the leader works out, about a millisecond each; further answers go without one."""
 _SAVED_S: Final = 3.0
 _ENTRIES_OF_ONE: Final = 10_000  # a history that costs as much to read as one expectation
-_OPEN_MAX: Final = 8  # steps that tell of an execution: those that are open longest
 _TAIL: Final = 0.1
 _TELLING_MIN: Final = 5  # attempts that took longer than one under way has so far
 _HELD: Final = frozenset({Stage.HELD, Stage.DEAD, Stage.BREAKPOINT, Stage.BREAKER})
@@ -138,18 +137,20 @@ def expected_end(x: Execution, program: Program, usual: Usual, *, now: float, wa
     """Pure. By the steps that are open, and for how long, and by those that have ended."""
     began_at, turns = _turns_of(x)
     open, least_s = [], 0.0
-    for attempt in x.attempts.values():
-        for_s = now - turns.get(attempt.segment, attempt.since)
-        open.append(_open(x, program, attempt, for_s))
+    for attempt in sorted(x.attempts.values(), key=lambda each: turns.get(each.segment, now))[
+        :open_steps_max
+    ]:
+        each = _open(x, program, attempt, now - turns.get(attempt.segment, attempt.since))
+        due_s = attempt.due - (wall if attempt.wall else now)
         if attempt.stage in (Stage.TIMER, Stage.BACKOFF, Stage.RATE):
-            least_s = max(least_s, attempt.due - (wall if attempt.wall else now))
+            least_s = max(least_s, due_s)
+        open.append(each._replace(due_s=due_s) if attempt.stage == Stage.TIMER else each)
     done = [
         program.last_steps[segment]
         for segment in turns
         if x.phases[program.local[segment]] & PHASE_MASK in (Phase.DONE, Phase.FAILED)
     ]
-    open.sort(key=lambda each: -each.for_s)
-    left = time_left(usual.runs, now - began_at, open[:_OPEN_MAX], done)
+    left = time_left(usual.runs, now - began_at, open, done)
     if left is None or left.high_s < least_s:
         return None
     limit = max(x.deadline, now) if x.deadline else math.inf

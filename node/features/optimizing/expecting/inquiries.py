@@ -20,11 +20,13 @@ _TYPES_MAX: Final = 10
 
 class Task(Struct, frozen=True, array_like=True):
     """Steps that go to a worker together, by their ids; it has the name of the last. `type`: of its only step, or
-    empty. `is_counted`: a loop whose items are known when it begins."""
+    empty. `is_counted`: a loop whose items are known when it begins. `loop`: the place of the outermost one that it is
+    in; -1: none."""
 
     steps: tuple[str, ...]
     type: str
     is_counted: bool
+    loop: int = -1
 
 
 class Wanted(Struct, frozen=True, array_like=True):
@@ -43,7 +45,9 @@ _EXECUTIONS: Final = """
         AND retries = 0 AND origin IS NULL AND ($3 OR version IS NOT DISTINCT FROM $4)
     ORDER BY ended_at DESC, id LIMIT $5
 """
-_CHOSEN: Final = "workflow = $1 AND execution_ended_at >= to_timestamp($2) AND execution_id IN (SELECT unnest($3::VARCHAR[]))"
+_CHOSEN: Final = """
+    workflow = $1 AND execution_ended_at >= to_timestamp($2) AND execution_id IN (SELECT unnest($3::VARCHAR[]))
+"""
 _HELD: Final = f"""
     SELECT DISTINCT execution_id FROM waits WHERE {_CHOSEN} AND waited_for IN ('pause', 'breakpoint', 'dead_letter')
 """  # noqa: S608
@@ -55,6 +59,11 @@ _VISITS: Final = f"""
     SELECT execution_id, task, epoch(min(ready_at)), epoch(max(ended_at)), max(items),
         CASE WHEN sum(waited_s) = 0 THEN max(bytes_in) END
     FROM ({_ROWS}) WHERE len(loop_path) = 0 GROUP BY ALL
+"""  # noqa: S608
+_HALVES: Final = f"""
+    SELECT execution_id, task, count(*), median(ended_at) FROM (
+        SELECT execution_id, task, loop_path[1], epoch(max(ended_at)) AS ended_at FROM ({_ROWS}) GROUP BY ALL
+    ) GROUP BY ALL
 """  # noqa: S608
 _LAST: Final = (
     "QUALIFY row_number() OVER (PARTITION BY task ORDER BY ended_at DESC) <= $6 ORDER BY ended_at DESC"
@@ -93,12 +102,20 @@ def _usual(tables: Tables, wanted: Wanted) -> Usual:
     names = [task.steps[-1] for task in tasks]
     places = [(step, place) for place, task in enumerate(tasks) for step in task.steps]
     chosen = wanted.workflow, min(each[2] for each in ended.values()) - 1, list(ended)
-    rows = *chosen, [step for step, _ in places], [place for _, place in places]
+    rows = *chosen, *_columns(places)
+    inner = [(step, task.loop) for task in tasks if task.loop >= 0 for step in task.steps]
+    halves = {
+        (id, loop, items): half_at
+        for id, loop, items, half_at in (tables.rows(_HALVES, *chosen, *_columns(inner)) if inner else ())
+    }  # by their number: of a loop that the history sums up, the items that have rows tell nothing
     visits: dict[str, list[Visit]] = {id: [] for id in ended}
     for id, task, ready_at, ended_at, items, bytes_in in tables.rows(_VISITS, *rows):
         accepted_at = ended[id][1]
         size = bytes_in if items is None else items if tasks[task].is_counted else 0
-        visits[id].append(Visit(names[task], ready_at - accepted_at, ended_at - accepted_at, size or 0))
+        half_s = halves.get((id, task, items), accepted_at) - accepted_at
+        visits[id].append(
+            Visit(names[task], ready_at - accepted_at, ended_at - accepted_at, size or 0, half_s)
+        )
     for (id,) in tables.rows(_HELD, *chosen):
         del visits[id]
     each_max = max(min(2 * attempts_max, _FETCHED_MAX // len(tasks)), runs_min)
@@ -111,6 +128,10 @@ def _usual(tables: Tables, wanted: Wanted) -> Usual:
     )
     runs = runs_of(Run(ended[id][0], each) for id, each in visits.items())
     return Usual(runs, ran, waited, _types(tables, wanted, ran), len(visits))
+
+
+def _columns(places: list[tuple[str, int]]) -> tuple[list[str], list[int]]:
+    return [step for step, _ in places], [place for _, place in places]
 
 
 def _last_executions(tables: Tables, wanted: Wanted) -> dict[str, tuple[float, float, float]]:

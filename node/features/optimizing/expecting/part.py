@@ -69,9 +69,17 @@ def tasks_of(program: Program) -> list[Task]:
             tuple(ids[step] for step in segment.steps),
             program.last_types[segment.index] if len(segment.steps) == 1 else "",
             not is_open_ended(program, segment.index),
+            _outermost_loop(program, segment.index),
         )
         for segment in program.segments
     ]
+
+
+def _outermost_loop(program: Program, segment: int) -> int:
+    loop = -1
+    while (body := program.scope_of[segment]) in program.loop_of:
+        loop = segment = program.loop_of[body]
+    return loop
 
 
 class Expecting(Part):
