@@ -1,0 +1,320 @@
+"""The leader tells from recorded times when things will end: real coordinators and tables, in virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime
+
+import msgspec
+import pytest
+
+from cli.output import range_text
+from node.caller import Caller, acting_as
+from node.coordinator.engine import ExecutionView
+from node.coordinator.leader import expected, usual_times
+from node.coordinator.leader.usual_times import Kept, Subject, Usual, UsualTimes
+from node.coordinator.run import commands as c
+from node.errors import Unavailable
+from node.features.cost.budgets.under_way import under_way
+from node.features.schedules.background import Timekeeper
+from node.predicting.steps import times_of
+from tests.features.optimizing.expecting_rig import evenly, timed
+from tests.features.schedules.rig import Scheduled
+from tests.unit.coordinator.dispatch_rig import only, virtual
+from tests.unit.coordinator.plans import Seg, chain, done, make_plan, spawns, waits
+from workflow.messages import StepPolicy
+
+approx = pytest.approx
+TWO = chain(2, level=2)
+ONE = make_plan([Seg(effect="read")], name="one")
+HEDGED = make_plan([Seg(effect="read", policy=StepPolicy(hedge=True))], name="hedged")
+LOOP = make_plan([Seg(body=1), Seg(effect="read", scope=1)], name="loop")
+FUSED = make_plan([Seg(steps=2), Seg(effect="read", after=[0])], name="fused")
+PLANS = {"order": TWO, "one": ONE, "hedged": HEDGED, "loop": LOOP, "fused": FUSED}
+USUAL = [(seconds, 2) for seconds in evenly(4, 8)]
+
+
+@virtual
+async def test_the_range_follows_an_execution_and_is_missing_when_it_has_outlasted_all_or_has_ended(tmp_path):
+    async with timed(tmp_path, PLANS) as t:
+        await t.history("order", USUAL)
+        id, slow = await t.start("order", 7, 2), await t.start("order", 12, 2)
+        await asyncio.sleep(1)
+        assert (await t.leader.get(id)).expected_end is None, "a read does not wait for the tables"
+        assert await t.left(id) == approx((5.4, 8.6), abs=0.25)
+        await asyncio.sleep(5)
+        assert await t.left(id) == approx((2.2, 3.8), abs=0.25), "only those that took as long tell of it"
+        await asyncio.sleep(1.5)
+        assert await t.left(id) == approx((1.5, 1.5), abs=0.2)
+        await asyncio.sleep(2)
+        assert (await t.left(id), await t.left(slow)) == (None, None)
+        await asyncio.sleep(3)
+        assert await t.left(slow) == approx((1.4, 1.4), abs=0.3), "in its next step it is as the others were"
+
+
+@virtual
+async def test_the_tables_are_asked_only_for_a_reader_and_only_when_they_can_know_more(tmp_path):
+    async with timed(tmp_path, PLANS) as t:
+        await t.history("order", USUAL[:10])
+        id = await t.start("order", 60, 2)
+        await asyncio.sleep(1)
+        assert (await t.left(id), t.queries) == (None, [])
+        await t.history("order", USUAL)
+        young = await t.start("order", 60, 2)
+        assert (await t.left(young), t.queries) == (None, [])
+        await asyncio.sleep(1)
+        assert await t.left(young) is not None
+        await asyncio.sleep(10)
+        await t.left(young)
+        assert len(t.queries) == 1, "nothing has ended since"
+        await t.history("order", [(1, 1)])
+        await asyncio.sleep(5)
+        await t.left(young)
+        assert len(t.queries) == 2
+
+
+@virtual
+async def test_reads_are_answered_while_the_tables_fail_and_keep_the_times_that_they_had(tmp_path, caplog):
+    async with timed(tmp_path, PLANS) as t:
+        await t.history("order", USUAL)
+        await t.history("one", [(5,)] * 20)
+        id = await t.start("order", 5, 2)
+        await asyncio.sleep(1)
+        assert await t.left(id) is not None
+        t.failure = Unavailable("no voter has the tables")
+        await asyncio.sleep(7)
+        id, other = await t.start("order", 5, 2), await t.start("one", 5)
+        for _ in range(3):
+            await asyncio.sleep(1)
+            assert await t.left(id) is not None
+            assert await t.left(other) is None
+        assert len(t.queries) == 3, "it is not tried again at once"
+        assert caplog.text.count("usual times cannot be read") == 1
+
+
+@virtual
+async def test_what_is_paused_has_no_expected_end_and_tells_nothing_of_others(tmp_path):
+    async with timed(tmp_path, PLANS) as t:
+        cancelled = [await t.start("order", 3, 30) for _ in range(30)]
+        await asyncio.sleep(4)
+        for id in cancelled:
+            await t.leader.cancel(id)
+        await t.history("order", [(3, 3)] * 20)
+        id = await t.start("order", 3, 3)
+        await asyncio.sleep(1)
+        assert await t.left(id) == approx((5, 5), abs=0.2)
+        await t.leader.propose(c.Pause(id, "ann", "", "k1"))
+        assert await t.left(id) is None
+        await t.leader.propose(c.Resume(id, "ann", "", "k2"))
+        assert await t.left(id) is not None
+        await t.leader.propose(c.PauseQueue("default", True, "ann", ""))
+        assert await t.left(id) is None
+
+
+@virtual
+async def test_a_tenant_learns_nothing_of_another_and_under_rules_a_workflow_nothing_of_another(tmp_path):
+    async with timed(tmp_path, PLANS) as t:
+        with acting_as(Caller("bob", "other", "admin", "token")):
+            await t.leader.register_workflow(workflow_id="order", payload=b"order")
+        await t.history("order", [(2, 2)] * 50)
+        ours = await t.start("one", 30)
+        theirs = await t.start("order", 30, 1, tenant="other")
+        await asyncio.sleep(1)
+        assert await t.left(theirs) is None
+        await asyncio.sleep(4)
+        assert "longer" not in (await t.twice(lambda: t.leader.why(theirs))).reasons[0].text
+        [reason] = (await t.twice(lambda: t.leader.why(ours))).reasons
+        assert reason.text.endswith("takes longer than 99 of 100 steps of its type did")
+        t.leader.state.rights.put_rules("default", "permit(principal, action, resource);", 0, t.now(), "ann")
+        assert "longer" not in (await t.leader.why(ours)).reasons[0].text
+        assert t.queries == ["default"]
+
+
+@virtual
+async def test_a_timer_tells_its_own_end_and_a_loop_goes_by_its_items(tmp_path):
+    def script(task, plan, seconds):
+        if task.segment == 0 and task.resume is None and plan is FUSED:
+            return 0.01, waits(plan, 0, duration_s=seconds)
+        if task.segment == 0 and task.resume is None:
+            return 0.01, spawns(plan, 0, [b"\x01"] * int(seconds), at_once=1)
+        return (0.01, done(plan, 0)) if task.segment == 0 else None
+
+    async with timed(tmp_path, PLANS) as t:
+        t.script = script
+        await t.history("fused", [(seconds, 2) for seconds in evenly(1, 3, 20)])
+        await t.history("loop", [(2, 1), (8, 1)] * 20)
+        sleeps, short, long = (
+            await t.start("fused", 3600, 2),
+            await t.start("loop", 2, 1),
+            await t.start("loop", 8, 1),
+        )
+        await asyncio.sleep(1)
+        assert await t.left(sleeps) == approx((3601, 3601), abs=0.3)
+        assert await t.left(short) == approx((1, 1), abs=0.3)
+        assert await t.left(long) == approx((7, 7), abs=0.5)
+
+
+@virtual
+async def test_why_says_of_a_step_that_it_takes_longer_than_others_of_its_size_did(tmp_path):
+    async with timed(tmp_path, PLANS) as t:
+        await t.history("one", [(each,) for each in evenly(1, 2, 120)])
+        await t.history("one", [(6,)] * 20, more="x" * 5000)
+        id, big = await t.start("one", 30), await t.start("one", 30, more="x" * 5000)
+        await asyncio.sleep(1.2)
+        [reason] = (await t.twice(lambda: t.leader.why(id))).reasons
+        assert ("longer" in reason.text, reason.detail) == (False, {"worker": "v1"})
+        await asyncio.sleep(3)
+        [reason] = (await t.leader.why(id)).reasons
+        assert reason.text.endswith("; takes longer than 99 of 100 did")
+        assert (reason.code, reason.detail["longer_than"]) == ("running", 0.99)
+        assert "longer" not in (await t.leader.why(big)).reasons[0].text
+        await asyncio.sleep(3)
+        assert (await t.leader.why(big)).reasons[0].text.endswith("95 of 100 did"), (
+            "20 cannot tell of 1 in 100"
+        )
+
+
+@pytest.mark.parametrize(("recorded", "seconds"), [(True, 1.0), (False, 10.0)])
+@virtual
+async def test_a_new_leader_hedges_its_first_attempt_by_the_recorded_p95(tmp_path, recorded, seconds):
+    async with timed(tmp_path, PLANS, voters=3) as t:
+        await t.history("hedged", [(0.5,)] * 30)
+        t.failure = None if recorded else Unavailable("no tables")
+        t.cluster.elect("v2")
+        await t.cluster.until(lambda: all(t.cluster.remote.status_of(id) == "up" for id in t.cluster.all()))
+        tries = []
+        t.script = lambda task, plan, seconds: (
+            tries.append(t.now()) or 10 if not tries else 0.5,
+            done(plan, 0),
+        )
+        view = await t.cluster.ended(await t.start("hedged", 0))
+        assert view.finished_at - view.created_at == approx(seconds, abs=0.15)
+        assert t.leader.stats()["hedges_total"] == recorded
+
+
+@virtual
+async def test_a_node_that_drains_is_empty_when_its_last_task_ends(tmp_path):
+    async with timed(tmp_path, PLANS, workers=("w1",)) as t:
+        await t.history("one", [(each,) for each in evenly(4, 8, 120)])
+        await only(t.cluster, "w1")
+        for _ in range(8):
+            await t.start("one", 20)
+        await asyncio.sleep(1)
+
+        async def left(by=None):
+            end = t.cluster.remote.empty_at("w1", by)
+            return end and tuple(each - t.now() for each in end)
+
+        assert await t.twice(left) == approx((3 + 4 * 0.1 ** (1 / 8), 3 + 4 * 0.9 ** (1 / 8)), abs=0.35)
+        assert await left(t.now() + 2) == approx((2, 2))
+        await asyncio.sleep(8)
+        assert await left() is None
+
+
+@virtual
+async def test_a_new_leader_hands_over_at_once_what_by_the_record_outlasts_its_node(tmp_path):
+    async with timed(tmp_path, PLANS, voters=2, workers=("w1",)) as t:
+        await t.history("one", [(20,)] * 20)
+        t.cluster.elect("v2")
+        await t.cluster.until(lambda: all(t.cluster.remote.status_of(id) == "up" for id in t.cluster.all()))
+        await only(t.cluster, "w1")
+        id = await t.start("one", 20)
+        await t.cluster.until(lambda: t.cluster.where(id) == ["w1"])
+        t.run_tasks(t.cluster.nodes["v2"])
+        await t.leader.drain_member("w1", within_s=15)
+        await t.cluster.until(lambda: t.cluster.where(id) == ["v2"], within_s=2)
+
+
+@pytest.mark.parametrize(
+    ("terms", "told"),
+    [
+        ({"when": {"every": "1h"}, "finish_within": "2m"}, ", and should by "),
+        ({"when": {"every": "1h"}, "finish_within": "3m"}, ""),
+        ({"when": {"every": "1m"}}, "would be skipped"),
+        ({"when": {"every": "1m"}, "concurrency": {"on_full": "queue"}}, ""),
+    ],
+)
+@virtual
+async def test_a_schedule_tells_of_a_run_that_is_expected_to_end_too_late(tmp_path, terms, told):
+    async with timed(tmp_path, PLANS) as t:
+        await t.history("order", [(seconds, 30) for seconds in evenly(60, 120, 20)])
+        schedules = Scheduled(t.cluster)
+        t.beside(Timekeeper(t.leader, schedules.ask, t.leader.start))
+        first = datetime.fromtimestamp(t.leader.judged_wall() + 60, UTC).isoformat()[:16]
+        terms = {**terms, "when": {**terms["when"], "from": first}}
+        await schedules.put(workflow="order", inputs={"seconds": [100.0, 30.0]}, **terms)
+        await schedules.sleep_until(f"{first}Z")
+        await asyncio.sleep(1)
+        view = await t.twice(schedules.view)
+        assert (told in view.at_risk, "is expected to end from" in view.at_risk) == (True, bool(told))
+        with acting_as(Caller("bob", "default", "unknown", "token")):
+            assert (await schedules.view()).at_risk == ""
+
+
+@virtual
+async def test_a_budget_tells_what_is_under_way_and_when_the_last_of_it_ends(tmp_path):
+    whole, of_order, idle = ("default", "", "day"), ("default", "order", "day"), ("other", "", "day")
+    async with timed(tmp_path, PLANS) as t:
+        await t.history("order", USUAL)
+        await t.start("order", 8, 2)
+        await asyncio.sleep(2)
+        await t.start("order", 8, 2)
+        await t.start("one", 30)
+        await asyncio.sleep(1)
+        found = await t.twice(lambda: under_way(t.leader, [whole, of_order, idle]))
+        assert found.keys() == {whole, of_order}
+        assert (found[whole].executions, found[whole].expected_end) == (3, None)
+        assert found[of_order].executions == 2
+        assert [each - t.now() for each in found[of_order].expected_end] == approx([5.4, 8.6], abs=0.25)
+
+
+@virtual
+async def test_readers_get_no_more_of_the_leader_than_its_limit(tmp_path, monkeypatch):
+    monkeypatch.setattr(expected, "expectations_per_s_max", 2)
+    async with timed(tmp_path, PLANS) as t:
+        await t.history("order", USUAL)
+        id = await t.start("order", 8, 2)
+        await asyncio.sleep(1)
+        await t.left(id)
+        assert sum([(await t.leader.get(id)).expected_end is not None for _ in range(50)]) in range(3, 7)
+        await asyncio.sleep(1)
+        assert await t.left(id) is not None
+
+
+async def test_the_times_that_were_asked_for_least_lately_make_room(monkeypatch):
+    monkeypatch.setattr(usual_times, "usual_bytes_max", 250)
+    times = UsualTimes(lambda: 0.0)
+    a, b, last = (Subject("default", name, 1, b"") for name in "abc")
+    for subject in (a, b, a, last):
+        times.put(subject, Kept(Usual(), 100, 1.0))
+    assert (list(times.kept), times.bytes) == ([a, last], 200)
+
+
+def test_the_last_of_several_tasks_is_the_long_one_where_the_others_are_short():
+    long, short = times_of(evenly(100, 200, 120)), times_of(evenly(1, 2, 120))
+    assert expected.last_of([(long, 0.0), *[(short, 0.0)] * 9]) == approx((110, 190), abs=2.5)
+
+
+def test_a_view_of_a_leader_that_expects_nothing_is_read():
+    view = ExecutionView(
+        id="x", workflow_id="w", workflow_version=1, status="running", created_at=0.0, started_at=None,
+        finished_at=None, node_results={}, final_output=None, error=None, expected_end=(1.0, 2.0),
+    )  # fmt: skip
+    fields = msgspec.msgpack.decode(msgspec.msgpack.encode(view))
+    earlier = fields[: ExecutionView.__struct_fields__.index("label") + 1]
+    assert msgspec.convert(earlier, ExecutionView) == msgspec.structs.replace(view, expected_end=None)
+
+
+@pytest.mark.parametrize(
+    ("earliest", "latest", "text"),
+    [
+        ("04T14:05:10", "04T14:20:50", "14:05 to 14:20"),
+        ("04T14:00:10", "04T14:00:50", "14:00:10 to 14:00:50"),
+        ("04T15:00:10", "04T15:00:50", "about 15:00"),
+        ("04T23:00:00", "05T23:00:00", "23:00 to 2027-01-05 23:00"),
+        ("06T01:00:00", "06T02:00:00", "2027-01-06 01:00 to 02:00"),
+    ],
+)
+def test_a_range_is_shown_as_exactly_as_it_is_near(earliest, latest, text):
+    now = datetime.fromisoformat("2027-01-04T14:00").astimezone()
+    assert range_text(f"2027-01-{earliest}", f"2027-01-{latest}", now) == text

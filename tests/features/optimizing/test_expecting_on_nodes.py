@@ -1,0 +1,137 @@
+"""Expected ends and recorded times on real nodes, with their own tables and processes."""
+
+from __future__ import annotations
+
+import os
+import re
+from datetime import datetime
+
+import pytest
+
+from benchmarks.optimizing import ends
+from tests.cluster_load import kill
+from tests.cluster_process import eventually, running_cluster
+from tests.features.analytics.test_goals_and_saved_on_a_node import Person
+from tests.ledger import Behaviour, ledger
+from tests.node_process import node, run_cli
+from thaiyyal.client import Start
+
+pytestmark = pytest.mark.timeout(240)
+in_soak = pytest.mark.skipif(not os.environ.get("THAIYYAL_SOAK"), reason="with THAIYYAL_SOAK=1")
+PATIENT = {"attempts_max": 100, "total_max_s": 60.0, "delay_max_s": 0.5}
+LOAD = "--load", "benchmarks.optimizing.ends_steps"
+RESTS = ends.flow(
+    ends.step("rest", "delay", duration="{{ inputs.rest }}"), ends.step("end", "number", value=1)
+)
+CLOCK = r"(about )?[-\d :]+( to [-\d :]+)?"
+
+
+def run_all(client, workflow, inputs):
+    for each in client.batch([Start(workflow_id=workflow, inputs=each) for each in inputs]):
+        assert client.wait(each.id, timeout_s=60).status == "completed"
+
+
+def test_the_api_the_client_graphql_and_the_commands_tell_an_expected_end(tmp_path):
+    with node(tmp_path / "n", "--slots", "1") as served, served.client() as client:
+        client.register_workflow(RESTS, workflow_id="order")
+        run_all(client, "order", [{"rest": "10ms"}] * 20)
+        started = client.start(workflow_id="order", inputs={"rest": "1h"})
+        assert "expected_end" not in started.raw
+        end = eventually(lambda: client.get(started.id).expected_end, timeout_s=60, what="an expected end")
+        for each in (end.earliest, end.latest):
+            assert (
+                3599
+                < (datetime.fromisoformat(each) - datetime.fromisoformat(started.created_at)).seconds
+                < 3660
+            )
+        listed = client.graphql("{ executions(first: 2) { nodes { expectedEnd { earliest latest } } } }").data
+        assert [bool(each["expectedEnd"]) for each in listed["executions"]["nodes"]] == [True, False]
+        assert re.search(f"\nexpected_end {CLOCK}\n", run_cli("get", started.id, node=served).stdout)
+
+        served.request("PUT", "/v1/cost/prices", {"currency": "EUR", "nodes": [{"per_hour": "100000"}]})
+        served.request("PUT", "/v1/cost/budgets/default:day", {"amount": "0.000001", "then": "nothing"})
+        said = run_cli("cost", "budget", "default", node=served).stdout
+        assert re.search(f"1 execution under way; the last is expected to end {CLOCK}\n", said), said
+
+        bob = Person(served, "other")
+        bob.register(order=RESTS)
+        theirs = bob.do(
+            "POST", "/v1/executions", {"workflow_id": "order", "inputs": {"rest": "1h"}, "wait_s": 0.6}
+        )
+        for _ in range(2):
+            assert "expected_end" not in bob.do("GET", f"/v1/executions/{theirs['id']}?wait_s=0.1")
+        client.pause(started.id)
+        assert "expected_end" not in client.get(started.id).raw
+
+
+@in_soak
+def test_hedging_goes_on_with_the_recorded_times_after_the_leader_was_killed(tmp_path):
+    options = "--slots", "1", "--allow-http", "--allow-localhost"
+    with ledger() as sink, running_cluster(tmp_path, voters=3, options=options) as cluster:
+
+        def requests():
+            return [attempt for attempt in sink.of("price") if attempt.body["n"] == 100]
+
+        sink.behave = lambda attempt: Behaviour(hangs=attempt.body["n"] == 100 and not requests())
+        calls = {"method": "PUT", "url": sink.url("price"), "body": {"n": "{{ inputs.n }}"}}
+        step = {"id": "ask", "type": "http", "data": calls, "policy": {"effect": "read", "hedge": True}}
+        with cluster.client(**PATIENT) as client:
+            client.register_workflow({"language": 2, "nodes": [step]}, workflow_id="prices")
+            run_all(client, "prices", [{"n": n} for n in range(30)])
+            kill(cluster, cluster.leader().data_dir.name)
+            slow = client.start(workflow_id="prices", inputs={"n": 100})
+            assert client.wait(slow.id, timeout_s=25).status == "completed", (
+                "an http step gives up after 30 s"
+            )
+        assert len(requests()) == 2
+
+
+@in_soak
+def test_a_drain_tells_when_the_node_will_be_empty_and_every_node_tells_an_expected_end(tmp_path):
+    work = ends.flow(ends.call("work", 1, {"queue": "far"}, spread=0.2))
+    with running_cluster(tmp_path, voters=1, options=("--slots", "1", *LOAD, "--queues", "far")) as cluster:
+        cluster.add("w0")
+        cluster.wait_formed(voters=1, up=2)
+        leader, worker = cluster.nodes["v0"], cluster.nodes["w0"]
+        with worker.client(**PATIENT) as client:
+            client.register_workflow(work, workflow_id="work")
+            run_all(client, "work", [{"slow": 0.1}])  # the leader sees that it only awaits
+            run_all(client, "work", [{"slow": 15}] * 24)
+            client.cluster.pause(cluster.ids["v0"])
+            started = client.start(workflow_id="work", inputs={"slow": 40})
+            eventually(lambda: client.get(started.id).expected_end, timeout_s=12, what="an expected end")
+            client.cluster.pause(cluster.ids["v0"], on=False)
+            client.cluster.drain(cluster.ids["w0"])
+            eventually(
+                lambda: any(each.expected_empty for each in client.cluster.members()),
+                timeout_s=12,
+                what="a range",
+            )
+            assert re.search(
+                f"expected to be empty {CLOCK}", run_cli("drain", cluster.ids["w0"], node=leader).stderr
+            )
+            members = Person(leader, "default", "operator").do("GET", "/v1/cluster/members")["members"]
+            assert [each["expected_empty"] for each in members] == [None, None]
+            eventually(
+                lambda: "takes longer than 95 of 100 did" in run_cli("why", started.id, node=worker).stdout,
+                timeout_s=40,
+                what="that it takes long",
+                every_s=1.0,
+            )
+
+
+@pytest.mark.parametrize(
+    ("within", "outside", "missing", "passes"),
+    [
+        (800, 200, 100, True),
+        (700, 300, 0, False),
+        (900, 100, 0, False),
+        (800, 200, 400, False),
+        (8, 2, 0, False),
+    ],
+)
+def test_the_load_test_passes_only_where_most_reads_have_a_range_that_holds_as_said(
+    within, outside, missing, passes
+):
+    ranges = [(1.0, 3.0)] * within + [(3.0, 4.0)] * outside + [None] * missing
+    assert ends.verdict_of([ends.Read("order", 0.5, 0.0, each, 2.0) for each in ranges])[0] == passes
