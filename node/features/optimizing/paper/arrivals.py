@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from itertools import accumulate, pairwise
 from typing import Final
 
-_AT_ONCE: Final = 32
+_AT_ONCE: Final = 256
 
 
 def at_rate(times: Sequence[float], rate: float) -> list[tuple[float, int]]:
-    """(when, which of the recorded ones), in order. A copy of some arrivals in a row has their gaps in another order:
-    it fills the same stretch of time, and does not come in the same moments unless they did."""
+    """(when, which of the recorded ones), in order. A copy of some arrivals in a row begins in their midst and goes
+    round: it fills the same stretch of time with the same bursts, and is independent of them from moment to moment."""
     chance = random.Random(2)  # noqa: S311
     copies = math.ceil(rate)
     found = []
@@ -25,8 +25,8 @@ def at_rate(times: Sequence[float], rate: float) -> list[tuple[float, int]]:
             which = list(range(first, first + len(some)))
             if copy and len(some) > 1:
                 gaps = [later - at for at, later in pairwise(some)]
-                chance.shuffle(gaps)
-                chance.shuffle(which)
+                turn = len(gaps) * copy // copies
+                gaps, which = gaps[turn:] + gaps[:turn], which[turn:] + which[:turn]
                 some = list(accumulate(gaps, initial=some[0] + statistics.median(gaps) * copy / copies))
             count = round(kept * (first + len(some))) - round(kept * first)
             found += chance.sample(list(zip(some, which, strict=True)), count)

@@ -177,21 +177,22 @@ def _curve_of(timed: Sequence[tuple[float, float]]) -> Curve | None:
     classes: dict[int, list[tuple[float, float]]] = {}
     for load, ran_s in timed:
         classes.setdefault(round(2 * math.log2(load)), []).append((load, math.log(max(ran_s, 1e-6))))
-    pools: list[tuple[int, float, float]] = []  # (calls, sum of loads, sum of logarithms)
+    pools: list[tuple[int, float, float, float]] = []  # (calls, sum of logarithms, lowest load, highest)
     squares = 0.0
     for _, some in sorted(classes.items()):
         if len(some) < _CALLS_MIN:
             continue
-        count, loads, logs = len(some), sum(load for load, _ in some), sum(log for _, log in some)
+        count, logs = len(some), sum(log for _, log in some)
+        low = high = sum(load for load, _ in some) / count
         squares += sum(log * log for _, log in some) - logs * logs / count
-        while pools and pools[-1][2] / pools[-1][0] >= logs / count:
+        while pools and pools[-1][1] / pools[-1][0] >= logs / count:
             before = pools.pop()
-            count, loads, logs = count + before[0], loads + before[1], logs + before[2]
-        pools.append((count, loads, logs))
+            count, logs, low = count + before[0], logs + before[1], before[2]
+        pools.append((count, logs, low, high))
     if len(pools) < 2:
         return None
-    least = pools[0][2] / pools[0][0]
+    least = pools[0][1] / pools[0][0]
     error = math.sqrt(max(squares, 0.0) / len(timed) * (1 / pools[0][0] + 1 / pools[-1][0]))
-    if pools[-1][2] / pools[-1][0] - least < max(math.log(_MORE), 4 * error):
+    if pools[-1][1] / pools[-1][0] - least < max(math.log(_MORE), 4 * error):
         return None
-    return Curve([(loads / count, math.exp(logs / count - least)) for count, loads, logs in pools])
+    return Curve([(load, math.exp(logs / count - least)) for count, logs, *ends in pools for load in ends])

@@ -1,0 +1,242 @@
+"""What-if with other workers and arrivals, against a queue that knows nothing of the scheduler."""
+
+from __future__ import annotations
+
+import random
+from itertools import pairwise
+
+import msgspec
+import pytest
+
+from node.errors import RequestInvalid
+from node.features.analytics.schema import WaitRow
+from node.features.optimizing.paper import beside
+from node.features.optimizing.paper.arrivals import at_rate
+from node.features.optimizing.paper.outcome import Change, Node
+from node.offer import Offer
+from tests.features.optimizing.paper_rig import (
+    WAY_S,
+    at_random,
+    awaited,
+    held,
+    on_paper,
+    p95,
+    p95_on,
+    queued,
+    served,
+    task,
+)
+from tests.features.optimizing.rig import SINCE, History, flow, step
+from workflow.messages import Size
+
+WORK = flow(task("work"))
+
+
+def jobs_of(count, per_second, seed=1):
+    chance = random.Random(seed)
+    return [(at, chance.uniform(0.05, 0.15)) for at in at_random(count, per_second, seed)]
+
+
+def bursts(count, size, every_s, ran_s=0.2):
+    return [(at // size * every_s, ran_s) for at in range(count)]
+
+
+def likely(outcome):
+    assert outcome.prediction is not None, outcome.text
+    return outcome.prediction.p95_s.likely
+
+
+@pytest.mark.parametrize("had", [2, 8])
+def test_each_number_of_slots_is_predicted_from_the_recording_of_another(had):
+    jobs = jobs_of(500, 17)
+    with on_paper(queued(jobs, {"n1": had}), WORK, nodes=[Node("n1", had)]) as what_if:
+        for slots in (2, 4, 8):
+            outcome, real_s = what_if(slots=slots), p95_on(jobs, slots)
+            assert likely(outcome) == pytest.approx(real_s, rel=0.1)
+            assert outcome.prediction.p95_s.low <= real_s <= outcome.prediction.p95_s.high
+            assert (outcome.workers, outcome.slots, outcome.executions) == (1, had, 500)
+            assert (outcome.prediction.p95_gain_s.low > 0) == (had == 2 < slots)
+
+
+def test_further_workers_have_the_slots_that_the_recorded_ones_were_seen_full_with():
+    jobs = bursts(240, 24, 5.0)
+    with on_paper(queued(jobs, {"a": 3, "b": 3}), WORK) as what_if:
+        for workers in (1, 4):
+            outcome = what_if(workers=workers)
+            assert likely(outcome) == pytest.approx(p95_on(jobs, 3 * workers), rel=0.05)
+        assert (outcome.workers, outcome.slots) == (2, 6)
+        assert what_if(workers=4) == outcome, "the same for the same rows"
+
+
+def test_slots_are_those_of_then_although_the_node_has_others_by_now_and_one_has_joined_since():
+    nodes = [Node("n1", 16), Node("later", 16, joined_at=SINCE + 3600), Node("down", 4, takes_work=False)]
+    with on_paper(queued(bursts(100, 20, 5.0), {"n1": 2}), WORK, nodes=nodes) as what_if:
+        assert (what_if().verdict, what_if().workers, what_if().slots) == ("answered", 1, 2)
+
+
+def test_a_worker_that_had_nothing_to_do_counts_and_one_that_was_away_while_others_waited_does_not():
+    nodes = [Node("n1", 2), Node("n2", 2)]
+    with on_paper(queued(bursts(40, 1, 1.0), {"n1": 2}), WORK, nodes=nodes) as what_if:
+        assert what_if().workers == 2
+    with on_paper(queued(bursts(40, 20, 5.0), {"n1": 2}), WORK, nodes=nodes) as what_if:
+        assert (what_if().workers, what_if().verdict) == (1, "answered")
+
+
+def test_a_worker_that_came_and_slots_that_changed_within_the_period_are_replayed_at_their_times():
+    history = queued(bursts(400, 20, 5.0), {"n1": 2})
+    queued([(at + 100, ran_s) for at, ran_s in bursts(400, 20, 5.0)], {"n1": 4}, history)
+    queued([(at + 200, ran_s) for at, ran_s in bursts(400, 40, 5.0)], {"n1": 4, "n2": 4}, history)
+    with on_paper(history, WORK) as what_if:
+        outcome = what_if()
+    assert (outcome.workers, outcome.slots) == (2, 8)
+    assert outcome.replayed.mean_s == pytest.approx(outcome.recorded.mean_s, rel=0.03)
+
+
+@pytest.mark.parametrize("seen", [None, [("default", "order")]])
+def test_other_work_keeps_its_slots_and_is_not_named_whoever_may_see_it(seen):
+    jobs = jobs_of(600, 34)
+    is_ours = [at % 3 == 0 for at in range(len(jobs))]
+    history = queued(jobs, {"n1": 4}, workflows=["order" if own else "merger" for own in is_ours])
+    with on_paper(history, WORK, seen=seen) as what_if:
+        outcome = what_if(slots=3)
+    assert (outcome.executions, outcome.executions_all, outcome.slots) == (200, 200, 4)
+    assert likely(outcome) == pytest.approx(p95_on(jobs, 3, is_ours), rel=0.1)
+    assert likely(outcome) > 3 * p95_on(jobs[::3], 3), "which it would take alone"
+    assert b"merger" not in msgspec.json.encode(outcome)
+
+
+def test_waits_that_nothing_explains_make_it_say_so_and_promise_nothing():
+    history = History()
+    for at in range(40):
+        history.add(("work", 0.1, held(0.1, 3.0 if at % 4 == 0 else WAY_S)))
+    with on_paper(history, WORK) as what_if:
+        outcome = what_if(slots=8)
+    assert (outcome.verdict, outcome.prediction) == ("unlike", None)
+    assert "0.102 s, and 3.1 s were recorded: 97 % off" in outcome.text
+
+
+def test_a_higher_priority_passes_the_other_work_by_the_order_of_the_scheduler():
+    jobs = [(at + number % 20 * 0.001, ran_s) for number, (at, ran_s) in enumerate(bursts(400, 20, 5.0))]
+    history = queued(jobs, {"n1": 1}, workflows=["order" if at % 20 == 19 else "bulk" for at in range(400)])
+    with on_paper(history, WORK) as what_if:
+        outcome = what_if(definition=flow(task("work", priority=9)))
+    assert outcome.recorded.p95_s == pytest.approx(4.0, rel=0.02)
+    assert likely(outcome) < 1.0
+
+
+def test_a_child_is_replayed_with_its_parent_which_waits_as_long_as_it_takes():
+    history, jobs = History(), [(at + WAY_S, ran_s) for at, ran_s in bursts(60, 12, 5.0)]
+    for (at, ran_s), (queued_s, _) in zip(jobs, served(jobs, {"n1": 2}), strict=True):
+        history.workflow = "order"
+        parent = history.add(("sub", 0.0, held(0.0, 2 * WAY_S, waited_s=queued_s + ran_s)), at=at - WAY_S)
+        history.workflow = "part"
+        child = history.add(("work", ran_s, held(ran_s, queued_s)), at=at, parent=parent.id)
+        times = child.accepted_at, child.ended_at, child.duration_s
+        history.rows.waits.append(
+            WaitRow(
+                parent.id,
+                "default",
+                "order",
+                1,
+                "run",
+                parent.ended_at,
+                1,
+                "sub",
+                "child",
+                child.id,
+                *times,
+                True,
+            )
+        )
+    with on_paper(history, flow(step("sub", "sub_workflow", workflow_id="part"))) as what_if:
+        assert likely(what_if()) == pytest.approx(1.2, rel=0.03)
+        assert likely(what_if(slots=6)) == pytest.approx(0.4, rel=0.03)
+
+
+def test_steps_that_await_need_no_slot():
+    history = History()
+    for at, ran_s in bursts(60, 30, 20.0):
+        history.add(("call", ran_s, awaited(ran_s)), at=at)
+    with on_paper(history, flow(task("call", "read")), nodes=[Node("n1", 8)]) as what_if:
+        assert likely(what_if(slots=1)) < 0.25 * 30 / 4
+
+
+def test_steps_with_resources_go_by_what_nodes_offer_and_not_by_slots():
+    jobs, history = bursts(48, 8, 10.0, 1.0), History()
+    for (at, ran_s), (queued_s, _) in zip(jobs, served(jobs, {"n1": 2}), strict=True):
+        history.add(("work", ran_s, held(ran_s, queued_s, occupied={"cpu": 2.0})), at=at)
+    payload = flow(task("work", resources={"cpu": 2}))
+    for nodes in ([Node("n1", 1, offer=Offer(Size(4000, 2**33)))], []):
+        with on_paper(history, payload, nodes=nodes) as what_if:
+            assert [round(likely(what_if(**change))) for change in ({"slots": 8}, {"workers": 2})] == [4, 2]
+            assert "that work asks for" in what_if(definition=flow(task("work", resources={"cpu": 6}))).text
+
+
+def test_a_queue_that_no_worker_takes_gets_no_answer():
+    with on_paper(queued(jobs_of(30, 1), {"n1": 2}), WORK, nodes=[Node("n1", 2, ("default",))]) as what_if:
+        outcome = what_if(definition=flow(task("work", queue="gpu")))
+    assert (outcome.verdict, outcome.prediction) == ("unknown", None)
+    assert "the queue, the labels or the resources that work asks for" in outcome.text
+
+
+def test_a_higher_rate_is_as_twice_the_arrivals_and_one_that_is_too_high_is_said_not_to_be_kept_up_with():
+    with on_paper(queued(jobs_of(800, 7), {"n1": 2}), WORK, nodes=[Node("n1", 2)]) as what_if:
+        twice, too_high = what_if(rate=2), what_if(rate=4)
+    real_s = p95_on([(at / 2, ran_s) for at, ran_s in jobs_of(800, 7)], 2)
+    assert twice.prediction.p95_s.low <= real_s <= twice.prediction.p95_s.high
+    assert real_s > 1.2 * twice.recorded.p95_s
+    assert "not keep up" not in twice.text
+    assert "not keep up" in too_high.text
+
+
+def test_more_arrivals_keep_bursts_in_their_moments_and_even_ones_even():
+    doubled = at_rate([float(at // 50 * 3600) for at in range(200)], 2)
+    assert (len(doubled), {at for at, _ in doubled}) == (400, {0.0, 3600.0, 7200.0, 10800.0})
+    even = [at for at, _ in at_rate([float(at) for at in range(96)], 2)]
+    assert {later - at for at, later in pairwise(even)} == {0.5}
+    assert [len(at_rate(at_random(1000, 1), rate)) for rate in (0.1, 1, 2.5)] == [100, 1000, 2500]
+
+
+def test_of_too_many_executions_the_last_are_replayed_and_that_is_said():
+    jobs = jobs_of(200, 5)
+    for bound in ({"executions_max": 50}, {"attempts_max": 50}):
+        with on_paper(queued(jobs, {"n1": 2}), WORK, **bound) as what_if:
+            outcome = what_if()
+        assert "the last 50 of 200 executions" in outcome.text
+        assert (outcome.since, outcome.until) == pytest.approx(
+            (SINCE + jobs[150][0], SINCE + jobs[-1][0]), abs=1e-5
+        )
+
+
+def test_of_too_much_other_work_that_counts_which_was_near_and_then_fewer_executions(monkeypatch):
+    jobs = [(at * 1.0, 0.1) for at in range(3000)]
+    history = queued(jobs, {"n1": 1}, workflows=["other" if at % 50 else "order" for at in range(3000)])
+    for most, least, executions in ((1000, 60, 60), (500, 20, 50)):
+        monkeypatch.setattr(beside, "attempts_beside_max", most)
+        with on_paper(history, WORK) as what_if:
+            assert least <= what_if().executions <= executions
+            assert what_if().verdict == "answered"
+
+
+def test_few_executions_get_no_answer_and_cancelled_ones_other_versions_and_trials_are_not_counted():
+    history = queued(jobs_of(19, 1), {"n1": 1})
+    for columns in ({"status": "cancelled"}, {"version": 2}, {"kind": "trial"}, {"retries": 1}):
+        history.add(("work", 0.1, held(0.1)), **columns)
+    with on_paper(history, WORK) as what_if:
+        assert (what_if().verdict, what_if().executions) == ("too_few", 19)
+    with on_paper(History(), WORK) as what_if:
+        assert "0 executions of this version can be replayed, and it takes 20" in what_if().text
+        with pytest.raises(RequestInvalid, match=r"JSON|json|parse"):
+            what_if(definition=b"{")
+
+
+@pytest.mark.parametrize("change", [{"workers": 0}, {"slots": 10**6}, {"rate": 0.0}, {"rate": float("nan")}])
+def test_numbers_out_of_range_are_refused_with_their_limit(change):
+    with pytest.raises(RequestInvalid, match="limit: paper_"):
+        Change(**change).check()
+
+
+def test_the_recorded_p95_is_that_of_the_tables():
+    history = queued(jobs_of(90, 17), {"n1": 2})
+    with on_paper(history, WORK) as what_if:
+        assert what_if().recorded.p95_s == pytest.approx(p95([x.duration_s for x in history.rows.executions]))
